@@ -87,7 +87,7 @@ pub fn serve(host: &impl Host) {
         match what {
             Local::Ready { guest, epoch, id } => hand_over(host, Name { guest, epoch, id }),
             Local::Stays { guest, .. } => call_off(guest.0.into()),
-            Local::Started { .. } | Local::Gone { .. } => {}
+            _ => {}
         }
     }
     while let Some((id, news)) = guests::take_news() {

@@ -8,6 +8,7 @@ use crate::node::Journal;
 use crate::replication::comparison::Comparison;
 use crate::service::card::{CardState, CardStep};
 use crate::service::cards::Cards;
+use crate::service::checkpoints::BoardCheckpoints;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::fetch::Store;
 use crate::service::health::BoardHealth;
@@ -171,6 +172,11 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
 
     /// Ends that: nothing of the guest waits for the copy any more.
     fn unprotect(&mut self, _: GuestId, _: Epoch, _: MoveId) {}
+
+    /// How the backups of this board's guests are kept up to date.
+    fn checkpoints(&self) -> BoardCheckpoints {
+        BoardCheckpoints::new()
+    }
 
     /// Ends a move, if it has not ended; a copy that was stopped for it goes on, unless it is frozen.
     fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MoveId);

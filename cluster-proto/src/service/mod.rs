@@ -12,6 +12,7 @@
 
 pub mod card;
 pub mod cards;
+pub mod checkpoints;
 mod codec;
 pub mod contents;
 pub mod fetch;

@@ -1,0 +1,40 @@
+//! How guests' backups are kept up to date, as the guests' board tells who asks. It decides nothing: which backup counts is in the ledger.
+
+use heapless::Vec;
+
+use crate::ids::GuestId;
+use crate::limits::BOARD_BACKUPS;
+use crate::wire::codec::record;
+
+record! {
+    /// A guest's checkpoints of late. Sums are over the last `window_ms`.
+    Checkpoints {
+        /// Whose.
+        guest: GuestId,
+        /// Bytes that are left to send of the first copy, at most; zero once the backup has that.
+        first_left: u64,
+        /// The age of the newest checkpoint that is safe, microseconds: so much the guest would lose. Zero while there is none.
+        lag_us: u32,
+        /// Over how long the rest is counted, milliseconds. Zero: nothing was counted yet.
+        window_ms: u32,
+        /// Checkpoints that became safe.
+        count: u32,
+        /// Pages that the guest wrote, each once for a checkpoint.
+        pages: u32,
+        /// Bytes that went to the backup.
+        bytes: u64,
+        /// How long the guest stood still, microseconds.
+        still_us: u32,
+        /// The part of that for which it waited for the line to its backup, microseconds.
+        throttled_us: u32,
+        /// How long the first output behind a checkpoint waited, on average, microseconds; zero if none did.
+        delay_us: u32,
+        /// How long a core of the guest's board worked for it, microseconds.
+        work_us: u32,
+    }
+}
+
+impl Copy for Checkpoints {}
+
+/// Those of a board's guests.
+pub type BoardCheckpoints = Vec<Checkpoints, BOARD_BACKUPS>;
