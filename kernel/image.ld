@@ -24,7 +24,7 @@ SECTIONS
 
     .data : { *(.data.rel.ro .data.rel.ro.*) *(.got .got.*) *(.data .data.*) }
     /* Room for the bytes of .sparse that are not zero: scripts/build fills it in, and leaves .sparse out of the flat image. */
-    .sparse_bytes : ALIGN(16) { _sparse_bytes = .; . += 4K; . = ALIGN(4K); _file_end = .; }
+    .sparse_bytes : ALIGN(16) { _sparse_bytes = .; . += 6K; . = ALIGN(4K); _file_end = .; }
     .sparse : ALIGN(4K) { _sparse_start = .; *(.sparse) . = ALIGN(4K); }
     ASSERT(SIZEOF(.sparse) <= 16M, "an offset of .sparse_bytes has 24 bits")
 

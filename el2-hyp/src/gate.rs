@@ -19,6 +19,14 @@
 //! use el2_hyp::gate::{Gate, Ticks};
 //! Gate::shut().open(Ticks::NEVER, 0);
 //! ```
+//!
+//! **What waits for a backup.** If another board keeps a copy of the guest that is to go on in its stead, nothing may leave it before that copy has all that led to it. So a guest's frame enters the switch, its byte is shown on
+//! a console, and its write goes to replicated volumes only with a [`Cleared`] value, which the guest's gate alone makes: for what was sent before a checkpoint that is safe there, or of a guest without such a copy.
+//!
+//! ```compile_fail,E0423
+//! use el2_hyp::gate::Cleared;
+//! let forged = Cleared(());
+//! ```
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
@@ -86,12 +94,20 @@ impl Authority {
     }
 }
 
+/// Leave for a guest's output: whoever would go on in the guest's stead has all that led to it. Only a [`Gate`] makes one.
+#[derive(Debug)]
+pub struct Cleared(());
+
 /// A guest's gate, as all cores see it: shut, or open until a moment in an epoch of the guest's ownership.
 #[derive(Debug)]
 pub struct Gate {
     /// Zero while it is shut.
     until: AtomicU64,
     epoch: AtomicU64,
+    /// The checkpoint for which what the guest sends now waits; zero if it does not wait. Numbers only grow.
+    awaited: AtomicU64,
+    /// The newest checkpoint that is safe elsewhere.
+    safe: AtomicU64,
 }
 
 impl Gate {
@@ -100,7 +116,43 @@ impl Gate {
         Self {
             until: AtomicU64::new(0),
             epoch: AtomicU64::new(0),
+            awaited: AtomicU64::new(0),
+            safe: AtomicU64::new(0),
         }
+    }
+
+    /// The guest is at rest for a checkpoint, whose number this gives. What it sends from now on waits for the next one.
+    pub fn checkpoint(&self) -> u64 {
+        let number = self.awaited().max(self.safe.load(Ordering::Acquire) + 1);
+        self.awaited.store(number + 1, Ordering::Release);
+        number
+    }
+
+    /// The guest can go on elsewhere from that checkpoint, or will never go on from an earlier one.
+    pub fn note_safe(&self, checkpoint: u64) {
+        self.safe.fetch_max(checkpoint, Ordering::AcqRel);
+    }
+
+    /// The guest has no backup, and nothing of it waits: what it sends from now on does not either.
+    pub fn wait_no_more(&self) {
+        self.awaited.store(0, Ordering::Release);
+    }
+
+    /// The checkpoint for which what the guest sends now has to wait; zero, which is always safe, if there is none.
+    #[inline]
+    pub fn awaited(&self) -> u64 {
+        self.awaited.load(Ordering::Acquire)
+    }
+
+    /// Leave for what the guest sends now, unless that has to wait.
+    #[inline]
+    pub fn clear(&self) -> Option<Cleared> {
+        (self.awaited() == 0).then_some(Cleared(()))
+    }
+
+    /// Leave for what the guest sent before that checkpoint, if that is safe.
+    pub fn clear_before(&self, checkpoint: u64) -> Option<Cleared> {
+        (self.safe.load(Ordering::Acquire) >= checkpoint).then_some(Cleared(()))
     }
 
     /// Opens it until a moment, exclusive, or shuts it with moment zero. One core at a time opens gates.
@@ -192,6 +244,23 @@ mod tests {
             last = permit.epoch();
         }
         writer.join().unwrap();
+    }
+
+    #[test]
+    fn what_is_sent_waits_for_the_checkpoint_behind_it() {
+        let gate = Gate::shut();
+        assert!(gate.clear().is_some());
+        let first = gate.checkpoint();
+        let sent = gate.awaited();
+        gate.note_safe(first);
+        assert!(gate.clear().is_none() && gate.clear_before(sent).is_none());
+        gate.note_safe(gate.checkpoint());
+        assert!(gate.clear().is_none() && gate.clear_before(sent).is_some());
+        gate.wait_no_more();
+        assert!(gate.clear().is_some());
+        // With another backup, what was cleared stays so, and nothing else is.
+        gate.note_safe(gate.checkpoint());
+        assert!(gate.clear_before(sent).is_some() && gate.clear_before(gate.awaited()).is_none());
     }
 
     #[test]

@@ -20,8 +20,13 @@ pub enum HostInterrupt {
 
 /// The board's Ethernet, for a batch of frames.
 pub trait Network {
-    /// Forwards what a guest's card sends.
-    fn forward(&self, from: PortId, frame: Result<&Frame<'_>, Malformed>) -> Forwarded;
+    /// Forwards what a guest's card sends, now or when its [gate](crate::gate) clears it.
+    fn forward(
+        &self,
+        guest: usize,
+        from: PortId,
+        frame: Result<&Frame<'_>, Malformed>,
+    ) -> Forwarded;
     /// A card's queue was reset: it does not wait for room any more.
     fn forget(&self, port: PortId);
     /// The batch is over: whoever got something is told. No lock of a device is held.

@@ -12,7 +12,7 @@
 //! - [`frame`], [`gate`], [`switch`]: the network between guests, board and wire.
 //! - [`machine`]: the guest machine's map. - [`image`], [`fdt`]: a kernel's place in memory, and the device tree that it is given.
 //! - [`sched`]: which vCPU runs on which core. - [`meter`]: how long something has lasted. - [`published`]: what all cores find without a lock.
-//! - [`record`]: a guest as bytes. - [`migration`]: how it becomes them while it runs, and what they become.
+//! - [`record`]: a guest as bytes. - [`migration`]: how it becomes them while it runs, and what they become. - [`checkpoint`]: again and again, for its backup.
 //! - [`arch`]: system registers and assembly. - [`errata`]: what some cores need besides. - [`vcpu`], [`guest`]: the virtual machine put together.
 #![cfg_attr(not(test), no_std)]
 
@@ -21,6 +21,8 @@ extern crate alloc;
 pub mod addr;
 #[cfg(any(target_os = "none", test))]
 pub mod arch;
+#[cfg(any(target_os = "none", test))]
+pub mod checkpoint;
 pub mod clock;
 pub mod debug;
 pub mod device;

@@ -11,6 +11,7 @@ use platform::gic::{GicError, KICK};
 
 use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, PerCore};
+use crate::protection::traffic;
 use crate::{console, day, disk, duties, fault, guests, net, queue, smp, work};
 
 /// QEMU's GICv2 does not look at its lines when a guest ends a physical interrupt through a list register: a timer that is due again by then is told of only when something
@@ -318,7 +319,10 @@ pub struct GuestConsole(usize);
 impl Sink for GuestConsole {
     #[inline]
     fn put(&mut self, byte: u8) {
-        console::put(self.0, byte);
+        match guests::gate(self.0).clear() {
+            Some(cleared) => console::put(self.0, byte, &cleared),
+            None => traffic::say(self.0, byte),
+        }
     }
 
     #[inline]

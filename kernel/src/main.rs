@@ -5,7 +5,7 @@
 //! - [`console`]: the board's line, shared with its guests. - [`fault`]: when EL2 itself fails.
 //! - [`smp`], [`spectre`]: the cores. - [`interrupts`], [`percore`], [`queue`]: what they share. - [`power`]: the switch and the watchdog. - [`health`]: clock and temperature. - [`led`]: how the board is, for who stands before it. - [`random`]: random numbers. - [`clock`], [`day`]: the time. - [`load`]: who has what of the cores.
 //! - [`host`]: the board as its guests need it. - [`guests`], [`assemble`], [`place`]: guests from the boot package, with their devices, into memory.
-//! - [`migration`]: guests move while they run. - [`standalone`]: what becomes of guests when no cluster decides.
+//! - [`migration`]: guests move while they run. - [`protection`]: they outlive their board. - [`standalone`]: what becomes of guests when no cluster decides.
 //! - [`devices`], [`net`], [`disk`]: the board's own card and disk, and what they are for. [`replication`]: volumes that another board has, too.
 //! - [`agent`]: the board's part in its cluster. - [`images`]: what guests are started from. - [`upgrade`]: the next image for a board that boots from a card.
 //! - [`duties`]: what core 0 does for the whole board. - [`operator`]: what is asked for at the console. - [`work`]: what takes long, in steps. - [`core_loop`]: what every core does for ever.
@@ -41,6 +41,7 @@ mod operator;
 mod percore;
 mod place;
 mod power;
+mod protection;
 mod queue;
 mod random;
 mod replication;

@@ -64,6 +64,20 @@ pub fn initialise_heap() {
     unsafe { HEAP.lock().init(HEAP_MEMORY.0.get() as usize, HEAP_SIZE) };
 }
 
+/// Gives the heap as much again, once and for good: boards that keep no checkpoints do not pay for their streams. None if there is no memory for it.
+pub fn double_heap() -> Option<()> {
+    static DONE: Once = Once::new();
+    let double = || {
+        for block in allocate_blocks(HEAP_SIZE as u64).ok_or(())? {
+            let start = block.0 as usize;
+            // SAFETY: the block was just taken, is never given back, and the identity map covers it.
+            unsafe { HEAP.lock().add_to_heap(start, start + BLOCK_2M as usize) };
+        }
+        Ok::<_, ()>(())
+    };
+    DONE.try_call_once(double).ok().copied()
+}
+
 /// What of the heap is in use, in bytes.
 pub fn heap_used() -> usize {
     HEAP.lock().stats_alloc_actual()
@@ -238,6 +252,43 @@ pub fn allocate(pages: usize) -> Option<Pa> {
 pub fn free(at: Pa, pages: usize) {
     FRAMES.lock().dealloc((at.0 / PAGE_SIZE) as usize, pages);
     STATE.lock().free_frames += pages;
+}
+
+/// So many frames, a power of two, as bytes for EL2's own use. They hold whatever they did, and are given back when this is dropped.
+pub struct Owned<const PAGES: usize>(Pa);
+
+impl<const PAGES: usize> Owned<PAGES> {
+    /// How many bytes.
+    pub const LENGTH: usize = PAGES * PAGE_SIZE as usize;
+
+    /// None if the board has not that much to spare.
+    pub fn new() -> Option<Self> {
+        /// Frames that stay free for guests' tables: 8 MiB.
+        const SPARED: usize = 2048;
+        (frames().0 >= PAGES + SPARED)
+            .then(|| allocate(PAGES))?
+            .map(Self)
+    }
+}
+
+impl<const PAGES: usize> AsRef<[u8]> for Owned<PAGES> {
+    fn as_ref(&self) -> &[u8] {
+        // SAFETY: the frames are this value's, and the identity map covers them.
+        unsafe { core::slice::from_raw_parts(self.0.0 as *const u8, Self::LENGTH) }
+    }
+}
+
+impl<const PAGES: usize> AsMut<[u8]> for Owned<PAGES> {
+    fn as_mut(&mut self) -> &mut [u8] {
+        // SAFETY: as above.
+        unsafe { core::slice::from_raw_parts_mut(self.0.0 as *mut u8, Self::LENGTH) }
+    }
+}
+
+impl<const PAGES: usize> Drop for Owned<PAGES> {
+    fn drop(&mut self) {
+        free(self.0, PAGES);
+    }
 }
 
 /// Frames of a block of 2 MiB.

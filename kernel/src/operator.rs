@@ -8,8 +8,8 @@ use el2_hyp::guest::Stop;
 use crate::console::{self, Command};
 use crate::host::CoreHost;
 use crate::{
-    agent, guests, health, info, load, memory, migration, net, percore, power, replication,
-    standalone, warn,
+    agent, guests, health, info, load, memory, migration, net, percore, power, protection,
+    replication, standalone, warn,
 };
 
 /// Sees to everything that has come in on the line.
@@ -21,7 +21,10 @@ pub fn serve(host: &CoreHost) {
                 let _ = slot.guest.receive(host, byte);
             }
         }
-        Command::Freeze { .. } | Command::Restart { .. } | Command::Move { .. }
+        Command::Freeze { .. }
+        | Command::Restart { .. }
+        | Command::Move { .. }
+        | Command::Protect { .. }
             if agent::is_member() =>
         {
             info!("the cluster decides over this board's guests: see 'hearth guest --help'");
@@ -39,6 +42,11 @@ pub fn serve(host: &CoreHost) {
         Command::Move { guest } => {
             if let Some(slot) = guests::find(guest) {
                 standalone::move_within(slot);
+            }
+        }
+        Command::Protect { guest } => {
+            if let Some(slot) = guests::find(guest) {
+                standalone::protect_within(slot);
             }
         }
         Command::Watch { guest } => {
@@ -98,6 +106,7 @@ fn tell_status() {
     health::tell_status();
     agent::tell_status();
     replication::tell_status();
+    protection::tally::tell_status();
     if let Some(network) = net::network() {
         network.tell_status();
     }

@@ -9,6 +9,8 @@ use core::sync::atomic::{AtomicU16, Ordering};
 
 use cluster_proto::bulk::frame::{Key, Name};
 use cluster_proto::ids::{BoardId, Epoch, GuestId, MoveId};
+use cluster_proto::ledger::types::Protection;
+use cluster_proto::limits::BOARD_BACKUPS;
 use cluster_proto::node::Local;
 use cluster_proto::package::Package;
 use el2_hyp::arch::timer;
@@ -19,7 +21,9 @@ use el2_hyp::lock::Mutex;
 use crate::guests::{self, MakeError, News, Slot, Stays};
 use crate::images::Source;
 use crate::migration::ends::{self, End};
+use crate::migration::stream::Way;
 use crate::migration::{Arrival, Departure, To, lanes, limits, news, report};
+use crate::protection::{Backup, Protector};
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{console, info, net, random, warn};
 
@@ -86,8 +90,8 @@ pub fn serve(host: &impl Host) {
     while let Some(what) = news::take_news() {
         match what {
             Local::Ready { guest, epoch, id } => hand_over(host, Name { guest, epoch, id }),
-            Local::Stays { guest, .. } => call_off(guest.0.into()),
-            _ => {}
+            Local::Stays { guest, .. } | Local::Unbacked { guest, .. } => call_off(guest.0.into()),
+            Local::Started { .. } | Local::Gone { .. } | Local::Backed { .. } => {}
         }
     }
     while let Some((id, news)) = guests::take_news() {
@@ -128,6 +132,17 @@ pub fn move_within(slot: &Slot) {
     }
 }
 
+/// Keeps a backup of a guest in another place of this board, or no longer: what protection costs, rehearsed without another board.
+pub fn protect_within(slot: &Slot) {
+    let name = &slot.guest.name;
+    if lanes::protects(slot.guest.id).is_some() {
+        call_off(slot.guest.id);
+        info!("guest {name} has no backup any more");
+    } else if let Err(why) = begin_backup(slot) {
+        warn!("guest {name} gets no backup: {why}");
+    }
+}
+
 /// Why a guest is not moved within the board.
 enum Unmoved {
     /// As many move as can at the same time.
@@ -136,6 +151,8 @@ enum Unmoved {
     Stays(Stays),
     /// There is no second place for it.
     NoPlace(MakeError),
+    /// There is no memory for its checkpoints.
+    NoMemory,
 }
 
 impl fmt::Display for Unmoved {
@@ -143,21 +160,51 @@ impl fmt::Display for Unmoved {
         match self {
             Self::Busy => f.write_str("others do, and it has to wait for them"),
             Self::Stays(why) => write!(f, "{why}"),
+            Self::NoMemory => f.write_str("no memory is left for its checkpoints"),
             Self::NoPlace(why) => write!(f, "{why}"),
         }
     }
 }
 
-/// Both ends of the move are here: the guest is named by the place that it leaves.
 fn begin_move(slot: &Slot) -> Result<(), Unmoved> {
     let (leave, come) = lanes::count();
     if leave >= lanes::MAX_DEPARTURES || come >= lanes::MAX_ARRIVALS {
         return Err(Unmoved::Busy);
     }
+    let (copy, [from, to]) = second_place(slot)?;
+    let board = To::Board(BoardId(slot.source().guest.first_board().0));
+    ends::open(End::Arrival(Arrival::new(copy, to)));
+    ends::open(End::Departure(Departure::new(from, board, limits(None))));
+    Ok(())
+}
+
+fn begin_backup(slot: &Slot) -> Result<(), Unmoved> {
+    if lanes::arrivals().count() >= BOARD_BACKUPS {
+        return Err(Unmoved::Busy);
+    }
+    let (copy, [from, to]) = second_place(slot)?;
+    let Some(backup) = Backup::new(copy, to) else {
+        return Err(no_memory(slot, copy));
+    };
+    let protector = Protector::new(slot, from, Protection::Memory);
+    let protector = protector.ok_or_else(|| no_memory(slot, copy))?;
+    ends::open(End::Backup(backup));
+    ends::open(End::Protector(protector));
+    Ok(())
+}
+
+/// Undoes [`second_place`].
+fn no_memory(slot: &Slot, copy: &Slot) -> Unmoved {
+    guests::end_copy(slot.guest.id);
+    guests::arrival_failed(copy.guest.id);
+    Unmoved::NoMemory
+}
+
+/// A place for a copy of a guest, and the ways of both ends: the guest is named by the place that it has.
+fn second_place(slot: &Slot) -> Result<(&'static Slot, [Way; 2]), Unmoved> {
     let from = slot.guest.id;
     guests::begin_copy(from).map_err(Unmoved::Stays)?;
     let source = Box::new(slot.source().clone());
-    let board = BoardId(source.guest.first_board().0);
     let to = guests::create_for_arrival(source).map_err(|why| {
         guests::end_copy(from);
         Unmoved::NoPlace(why)
@@ -167,14 +214,10 @@ fn begin_move(slot: &Slot) -> Result<(), Unmoved> {
         epoch: Epoch(0),
         id: MoveId(u64::from(u32::from_le_bytes(random::draw()))),
     };
-    let key = Key::within(name);
     let copy = guests::find(to).expect("it was just made");
     let itself = net::network().expect("a board has a switch").itself();
-    let comes = Arrival::new(copy, key.clone(), itself);
-    let leaves = Departure::new(from, key.clone(), (To::Board(board), itself), limits(None));
-    ends::open(to, key.clone(), End::Arrival(comes));
-    ends::open(from, key, End::Departure(leaves));
-    Ok(())
+    let way = |place| Way::new(place, Key::within(name), itself);
+    Ok((copy, [from, to].map(way)))
 }
 
 /// All of a guest has come to its new place: from here on that copy is the guest, if neither was ended meanwhile.

@@ -8,7 +8,7 @@
 //! 64 KiB that is to be cut. That is [`Offload`], checked here against the headers. A receiver that takes it gets the frame as it is; for any
 //! other, [`Frame::finish`] makes finished frames of at most [`MAX_WIRE`] bytes, one at a time.
 //!
-//! Read on in [`layers`] (headers), [`offload`] (what guests may leave to the device), [`segment`] (the cutting), [`vlan`] (tags), [`checksum`], [`wake`] (what wakes a guest).
+//! Read on in [`layers`] (headers), [`offload`] (what guests may leave to the device), [`segment`] (the cutting), [`vlan`] (tags), [`checksum`], [`wake`] (what wakes a guest), [`waiting`] (frames whose turn has not come).
 
 pub mod announce;
 pub mod checksum;
@@ -18,6 +18,7 @@ pub mod segment;
 #[cfg(test)]
 mod tests;
 pub mod vlan;
+pub mod waiting;
 pub mod wake;
 
 use crate::device::virtio::chain::{Reader, Segment};
@@ -73,9 +74,11 @@ impl<'a> Frame<'a> {
         })
     }
 
-    /// As [`finished`](Self::finished), with its headers read, as if a guest had sent it.
-    #[cfg(test)]
-    pub(crate) fn read_finished(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    /// As [`finished`](Self::finished), of one that a guest has sent: with its headers read.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn read_finished(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut frame = Self::finished(bytes)?;
         frame.layers = Layers::read(frame.head());
         Ok(frame)

@@ -257,7 +257,7 @@ impl Guest {
             {
                 card.note(address);
             }
-            match network.forward(card.port, frame) {
+            match network.forward(self.id, card.port, frame) {
                 Forwarded::Done => Sent::Done,
                 Forwarded::Wait => Sent::Wait,
             }
@@ -312,6 +312,15 @@ impl Guest {
             Ok(Delivered::Asleep) => self.knock(host, card, frame),
             delivered => card.delivery(delivered),
         }
+    }
+
+    /// Whether a card has no buffer for a frame now.
+    pub fn is_card_full(&self, slot: usize) -> bool {
+        let Some(Device::Network(card)) = self.devices.get(slot) else {
+            return false;
+        };
+        let is_full = card.receive.lock().is_full(&self.memory);
+        is_full.inspect_err(|error| card.fail(*error)) == Ok(true)
     }
 
     /// A batch of frames for a card is over.

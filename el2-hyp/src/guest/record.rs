@@ -1,7 +1,7 @@
 //! A guest as bytes, and a guest made of them.
 //!
 //! **To bytes.** Pages and blocks go while the guest runs (`record::content`). Then it stops: no vCPU is loaded, none will be, and nothing is in flight at the board's
-//! disk, and its cards take no frames ([`Guest::set_still`]). [`Guest::write_state`] writes the rest, a section a call.
+//! disk (or that is [paused](Guest::pause)), and its cards take no frames ([`Guest::set_still`]). [`Guest::write_state`] writes the rest, a section a call.
 //!
 //! **From bytes.** A guest with the same vCPUs and devices was made, and never ran. Its memory and disks have been filled. [`Guest::can_adopt`] compares what has come with
 //! what was made, and changes nothing; [`Guest::adopt`] then cannot fail. After that each vCPU that is on is to be put on a core, as after PSCI's CPU_ON.
@@ -122,6 +122,13 @@ impl Guest {
     /// How many blocks the disk in a slot has, if that has an ephemeral one.
     pub fn disk_blocks(&self, slot: usize) -> Option<u32> {
         self.with_disk(slot, |overlay| overlay.blocks())
+    }
+
+    /// The first ephemeral disk from a slot on that may have changed blocks: its slot, and how many blocks it has.
+    pub fn next_changed_disk(&self, from: usize) -> Option<(usize, u32)> {
+        (from..self.devices.len()).find_map(|slot| {
+            self.with_disk(slot, |it| it.has_changed().then(|| (slot, it.blocks())))?
+        })
     }
 
     /// Makes all blocks in `range` of the disk in a slot that differ from its image count as changed: a copy begins.
@@ -352,6 +359,28 @@ impl Guest {
                 Device::Entropy(_, entropy) => drop(entropy.lock()),
             }
         }
+    }
+
+    /// As [`set_still`](Self::set_still), for a stop that does not wait for the board's disk: what that completes is kept from the guest until it [goes on](Self::unpause).
+    pub fn pause(&self) {
+        self.set_still(true);
+        for device in &self.devices {
+            if let Device::Block(_, block) = device {
+                block.lock().pause();
+            }
+        }
+    }
+
+    /// Ends a [pause](Self::pause).
+    pub fn unpause<H: Host>(&self, host: &H) {
+        self.set_still(false);
+        for (slot, device) in self.devices.iter().enumerate() {
+            if let Device::Block(_, block) = device {
+                let kept = block.lock().unpause();
+                kept.for_each(|done| self.complete(host, slot, [done]));
+            }
+        }
+        self.resume_disks(host);
     }
 
     /// Asks the guest to announce itself to its networks, by each card whose driver can, and has it look at both queues of each: what happened in them last, before it came to this

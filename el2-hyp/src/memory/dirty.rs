@@ -96,8 +96,17 @@ impl DirtyLog {
     /// # Panics
     /// If the range goes beyond [`words`](Self::words).
     pub fn count(&self, words: Range<usize>) -> u64 {
-        let ones = |word: &AtomicU64| u64::from(word.load(Ordering::Relaxed).count_ones());
-        self.words[words].iter().map(ones).sum()
+        assert!(words.end <= self.words());
+        let next = |word: &usize| self.next_word(word + 1);
+        let set = core::iter::successors(self.next_word(words.start), next);
+        let ones = |word: usize| u64::from(self.words[word].load(Ordering::Relaxed).count_ones());
+        set.take_while(|word| *word < words.end).map(ones).sum()
+    }
+
+    /// The first word from `from` on in which a page is logged.
+    pub fn next_word(&self, from: usize) -> Option<usize> {
+        let is_set = |word: &AtomicU64| word.load(Ordering::Relaxed) != 0;
+        Some(from + self.words.get(from..)?.iter().position(is_set)?)
     }
 
     /// Whether page `page` of RAM is logged.

@@ -167,6 +167,17 @@ impl GuestMemory {
         .map(|_| ())
     }
 
+    /// Copies a page to `to`, which has what it once was. Which of its lines of 64 bytes were others, a bit each.
+    pub fn read_changes(
+        &self,
+        page: u32,
+        to: &mut [u8; PAGE_SIZE as usize],
+    ) -> Result<u64, OutOfRange> {
+        let (from, _) = self.piece(self.offset(self.page(page), PAGE_SIZE)?, PAGE_SIZE);
+        // SAFETY: a page of this guest lies in one block, and no reference covers it.
+        Ok(unsafe { copy::copy_changes(to, from) })
+    }
+
     /// Whether `length` bytes from `ipa`, a multiple of 64 that begins at one, are all zero.
     pub fn is_zero(&self, ipa: Ipa, length: usize) -> Result<bool, OutOfRange> {
         let at = self.offset(ipa, length as u64)?;

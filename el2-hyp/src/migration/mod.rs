@@ -5,9 +5,10 @@
 
 pub mod log;
 pub mod receiver;
+pub(crate) mod sections;
 pub mod sender;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use core::fmt;
 
@@ -59,12 +60,12 @@ pub trait Place {
     fn has_said(&self, from: u64, said: &[u8]);
 }
 
-fn tlb(guest: &Guest) -> GuestTlb {
+pub(crate) fn tlb(guest: &Guest) -> GuestTlb {
     GuestTlb(guest.vttbr())
 }
 
 /// Writes a page of a guest's RAM back from the caches and drops it there. The guest's own may be off: then it finds what EL2 wrote, and EL2 what it wrote.
-fn clean_page(memory: &GuestMemory, page: u32) {
+pub(crate) fn clean_page(memory: &GuestMemory, page: u32) {
     if memory.is_untouched(memory.page(page)) {
         return;
     }

@@ -6,7 +6,7 @@ use super::{Place, clean_page};
 use crate::arch::timer;
 use crate::guest::Guest;
 use crate::guest::record::Mismatch;
-use crate::record::content::put_pages;
+use crate::record::content::{put_change, put_pages};
 use crate::record::intake::{Error, Event, Intake, Parts, Taken};
 use crate::record::units::{Content, Units};
 use crate::record::{Malformed, header};
@@ -89,6 +89,11 @@ impl Receiver {
                 clean(guest, units);
                 Ok(())
             }
+            Event::Changes(mut changes) => changes.try_for_each(|change| {
+                put_change(change, &guest.memory).map_err(Refused::Content)?;
+                clean_page(&guest.memory, change.page);
+                Ok(())
+            }),
             Event::Blocks(disk, units) => guest
                 .put_blocks(disk.into(), units)
                 .map_err(Refused::Content),

@@ -3,27 +3,24 @@
 use core::fmt;
 
 use super::log::{Log, NoTables};
-use super::{Place, clean_page, tlb};
+use super::{Place, clean_page, sections, tlb};
 use crate::addr::PAGE_SIZE;
 use crate::arch::timer::{self, microseconds};
 use crate::memory::GuestMemory;
 use crate::memory::dirty::PAGES_PER_WORD;
 use crate::record::content::write_pages;
-use crate::record::images::to_record;
 use crate::record::precopy::{Limits, Next, Precopy, Round, Stop, Why};
-use crate::record::{Encoder, Kind, NoRoom, Writer};
+use crate::record::{NoRoom, Writer};
 use crate::stage2::dirty::HARVEST_WORDS;
 
 /// Bytes that a page takes of a record, with its number and form.
 const PAGE_BYTES: u64 = PAGE_SIZE + 5;
 /// Pages that a step looks at.
-const PAGES_AT_ONCE: usize = 64;
+pub(crate) const PAGES_AT_ONCE: usize = 64;
 /// Blocks of a disk that a step looks at.
-const BLOCKS_AT_ONCE: u32 = 4096;
+pub(crate) const BLOCKS_AT_ONCE: u32 = 4096;
 /// Bytes of a guest's state besides memory and disks, at most: of each vCPU and device, and of what it has once.
 const STATE_BYTES: u64 = 2048;
-/// Bytes of a console's backlog that are read at once.
-const BACKLOG_AT_ONCE: usize = 256;
 /// What a stop takes whatever is left, by estimate: to bring vCPUs off their cores, and to begin elsewhere.
 const STOP_US: u64 = 1000;
 /// Percent of its speed that a guest has which nobody slows.
@@ -228,6 +225,19 @@ impl<P: Place> Sender<P> {
         matches!(self.phase, Phase::RoundOver)
     }
 
+    /// When a round [is over](Self::is_round_over), the caller decides instead: another follows, of so many pages. How many rounds there were.
+    pub(crate) fn another_round(&mut self, pages: u64) -> u32 {
+        self.due = (pages * PAGE_BYTES, pages * PAGE_BYTES);
+        self.phase = Phase::Pages(0);
+        self.report.rounds += 1;
+        self.report.rounds
+    }
+
+    /// The caller writes the rest of the record. The log stays on until this is [given up](Self::give_up).
+    pub(crate) fn take_writer(&mut self) -> Writer {
+        core::mem::take(&mut self.writer)
+    }
+
     /// Goes on by a step of bounded length. A section is written to `buffer`.
     ///
     /// # Errors
@@ -253,16 +263,12 @@ impl<P: Place> Sender<P> {
                 }
             }
             Phase::Header => {
-                let header = guest.header();
-                let write = |to: &mut Encoder<'_>| header.to_record(to);
-                let length = self.writer.section(buffer, Kind::Header, 0, write);
+                let length = sections::header(place, &mut self.writer, buffer);
                 self.phase = Phase::Images;
                 return section(length);
             }
             Phase::Images => {
-                let images = place.images();
-                let write = |to: &mut Encoder<'_>| to_record(&images, to);
-                let length = self.writer.section(buffer, Kind::Images, 0, write);
+                let length = sections::images(place, &mut self.writer, buffer);
                 self.phase = Phase::Marking(0, 0);
                 self.round_began = timer::now();
                 return section(length);
@@ -281,7 +287,7 @@ impl<P: Place> Sender<P> {
             }
             Phase::State(step) if step == guest.state_sections() => {
                 self.phase = Phase::Ending;
-                return section(self.write_backlog(place, buffer));
+                return section(sections::backlog(place, &mut self.writer, buffer));
             }
             Phase::State(step) => {
                 let length =
@@ -304,22 +310,6 @@ impl<P: Place> Sender<P> {
             }
         }
         Ok(Step::More)
-    }
-
-    /// What the console has shown.
-    fn write_backlog(&mut self, place: &P, buffer: &mut [u8]) -> Result<usize, NoRoom> {
-        self.writer.section(buffer, Kind::Backlog, 0, |to| {
-            let Some((from, _)) = place.said(0, &mut []) else {
-                return to.u64(0);
-            };
-            to.u64(from);
-            let mut at = from;
-            let mut said = [0; BACKLOG_AT_ONCE];
-            while let Some((_, length @ 1..)) = place.said(at, &mut said) {
-                to.bytes(&said[..length]);
-                at += length as u64;
-            }
-        })
     }
 
     /// The next blocks of a disk that differ from its image are to be sent.

@@ -36,7 +36,7 @@ const LIMITS: Limits = Limits {
 };
 
 #[derive(Default)]
-struct Frames(BTreeMap<u64, Box<Table>>);
+pub struct Frames(BTreeMap<u64, Box<Table>>);
 
 // SAFETY: the map owns every table that `allocate` returned until `free`.
 unsafe impl Tables for Frames {
@@ -55,7 +55,7 @@ unsafe impl Tables for Frames {
 }
 
 /// A guest with its stage 2.
-struct Home {
+pub struct Home {
     scene: Scene,
     stage2: Mutex<Logged<Frames>>,
     is_stopped: Cell<bool>,
@@ -66,7 +66,7 @@ struct Home {
 }
 
 impl Home {
-    fn of(scene: Scene) -> Self {
+    pub fn of(scene: Scene) -> Self {
         let memory = &scene.guest.memory;
         let mut stage2 = Stage2::new(Frames::default()).expect("there are frames");
         for (block, pa) in memory.blocks().iter().enumerate() {
@@ -87,7 +87,7 @@ impl Home {
     }
 
     /// The guest itself writes a word, by its stage 2.
-    fn store(&self, at: u64, value: u64) {
+    pub fn store(&self, at: u64, value: u64) {
         assert!(!self.is_stopped.get(), "a guest that is still writes");
         let ipa = Ipa(RAM_BASE + at);
         let (guest, fault) = (&self.scene.guest, Fault { ipa, va: None });
@@ -99,7 +99,7 @@ impl Home {
         unsafe { (pa.0 as *mut u64).write(value) };
     }
 
-    fn bytes(&self) -> Vec<u8> {
+    pub fn bytes(&self) -> Vec<u8> {
         let memory = &self.scene.guest.memory;
         let mut bytes = vec![0; memory.size() as usize];
         memory.read(memory.base(), &mut bytes).expect("RAM");
@@ -143,6 +143,7 @@ impl Place for Home {
     }
     fn said(&self, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
         let said = self.said.borrow();
+        let from = from.min(said.len() as u64);
         let rest = &said[from as usize..];
         let length = rest.len().min(to.len());
         to[..length].copy_from_slice(&rest[..length]);
@@ -154,12 +155,12 @@ impl Place for Home {
     }
 }
 
-fn devices() -> Box<[Device]> {
+pub fn devices() -> Box<[Device]> {
     Box::new([Device::entropy(Generator::new([7; 32])), Device::console()])
 }
 
 /// A guest that has run: what is in its registers it has to find again.
-fn source() -> Home {
+pub fn source() -> Home {
     let scene = Scene::with(1, devices());
     let marks = Box::new(|frame: &mut crate::arch::enter::Frame| {
         frame.x[19] = 4711;
@@ -227,7 +228,7 @@ impl Move {
 }
 
 /// Each case copies all of a guest, twice.
-fn few() -> ProptestConfig {
+pub fn few() -> ProptestConfig {
     let config = ProptestConfig::default();
     let cases = config.cases.div_ceil(16);
     ProptestConfig { cases, ..config }

@@ -3,6 +3,7 @@
 use core::cell::RefCell;
 use core::ops::Range;
 
+use super::changes::Change;
 use super::codec::{Malformed, NoRoom, require};
 use super::section::{Kind, Writer};
 use super::units::{Batch, Content, Packer, Tally, UNIT_BYTES, Units};
@@ -126,6 +127,17 @@ pub fn put_pages(units: Units<'_>, memory: &GuestMemory) -> Result<(), Malformed
         memory.write(memory.page(first), unit).map_err(beyond)?;
     }
     Ok(())
+}
+
+/// Puts the changed lines of a page into `memory`.
+///
+/// # Errors
+/// If it has no such page.
+pub fn put_change(change: Change<'_>, memory: &GuestMemory) -> Result<(), Malformed> {
+    let page = memory.page(change.page);
+    let put = |(at, bytes)| memory.write(Ipa(page.0 + at as u64), bytes);
+    let beyond = |_| Malformed::Value("the number of a page");
+    change.runs().try_for_each(put).map_err(beyond)
 }
 
 /// Makes a page zeros, unless it is.

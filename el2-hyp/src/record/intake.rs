@@ -9,6 +9,7 @@ use core::fmt;
 
 use heapless::Vec;
 
+use super::changes::Changes;
 use super::codec::{Decoder, Malformed, require};
 use super::device::Arrived;
 use super::header::Header;
@@ -60,6 +61,8 @@ pub enum Event<'a> {
     Images(Images<'a>),
     /// Pages of RAM, counted from its start.
     Pages(Units<'a>),
+    /// Lines of pages of RAM.
+    Changes(Changes<'a>),
     /// Blocks of the disk in a slot. How many that has is for the caller to compare.
     Blocks(u8, Units<'a>),
     /// The last of what the console has shown, and the position of its first byte since the guest's first.
@@ -174,6 +177,10 @@ impl Intake {
             Kind::Pages if slot == 0 => {
                 let units = Units::read(section.payload, pages).map_err(malformed)?;
                 Ok(Event::Pages(units))
+            }
+            Kind::Changes if slot == 0 => {
+                let changes = Changes::read(section.payload, pages).map_err(malformed)?;
+                Ok(Event::Changes(changes))
             }
             Kind::Blocks if header.slots.get(slot) == Some(&DeviceId::Block) => {
                 let units = Units::read(section.payload, u32::MAX).map_err(malformed)?;

@@ -34,6 +34,15 @@ pub struct Limits {
     pub slowest: u8,
 }
 
+impl Limits {
+    /// For a guest that is never slowed down, and may be still for any time.
+    pub const NONE: Self = Self {
+        downtime: u64::MAX,
+        at_worst: u64::MAX,
+        slowest: 100,
+    };
+}
+
 /// A round that is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Round {

@@ -65,6 +65,8 @@ kinds! {
     Watchdog = 11,
     /// The images that it was started from.
     Images = 12,
+    /// Lines of pages that have changed. Only checkpoints have them.
+    Changes = 13,
 }
 
 /// What is wrong with a section, before anybody has looked what is in it.
@@ -144,6 +146,13 @@ impl<'a> Section<'a> {
     pub fn length(&self) -> usize {
         HEAD_BYTES + self.payload.len()
     }
+}
+
+/// What the section at the beginning of `bytes` claims to be, unchecked: its kind, and its length with its head. None if the head is not all there.
+pub fn claim(bytes: &[u8]) -> Option<(Option<Kind>, usize)> {
+    let [k0, k1, _, _, _, _, _, _, a, b, c, d, ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
+    let length = HEAD_BYTES.saturating_add(u32::from_le_bytes([a, b, c, d]) as usize);
+    Some((Kind::from_number(u16::from_le_bytes([k0, k1])), length))
 }
 
 /// Writes sections, and counts them.

@@ -1,13 +1,13 @@
 //! One Ethernet switch for each board. Its ports are the uplink, the board itself, and each guest's network cards.
 //!
 //! **How it is put together.** The board makes one [`Switch`], and [`attach`](Switch::attach)es a port for each network card of a guest. Frames enter by
-//! [`forward`](Switch::forward), or [`send_own`](Switch::send_own) for the board's, and are handed out, within that call, through [`Ports`]: a guest's
+//! [`forward`](Switch::forward) if they are guests', by [`receive`](Switch::receive) from the wire, or [`send_own`](Switch::send_own) for the board's, and are handed out, within that call, through [`Ports`]: a guest's
 //! receive half, the board's stack, the [`Uplink`]. The switch itself holds no lock and no frame. All its state is atomics, so that cores forward at
 //! once; `Ports` takes the locks that it needs, in the order: a transmit half, then one receive half or the uplink at a time.
 //!
 //! ```text
 //! transmit.serve(memory, budget, |frame| match frame {
-//!     Ok(frame) => switch.forward(port, frame, now(), &ports),
+//!     Ok(frame) => switch.forward(port, frame, &cleared, now(), &ports),
 //!     Err(malformed) => switch.refuse(port, malformed),
 //! })
 //! ```
@@ -46,7 +46,7 @@ use core::ops::RangeInclusive;
 use core::sync::atomic::{AtomicU64, Ordering};
 
 use crate::frame::{Frame, Mac, Malformed, Transport};
-use crate::gate::Ticks;
+use crate::gate::{Cleared, Ticks};
 use crate::lock::Mutex;
 
 pub use behind::{Station, Stations};
@@ -254,15 +254,32 @@ impl Switch {
         self.finish(from, 0, Err(Stay::Lost(malformed.into())))
     }
 
-    /// Forwards a frame that came in by a guest's port, or from the wire, at `now`.
+    /// Forwards a guest's frame that came in by its port at `now`.
     #[inline]
     pub fn forward(
         &self,
         from: PortId,
         frame: &Frame,
+        _: &Cleared,
         now: Ticks,
         ports: &impl Ports,
     ) -> Forwarded {
+        self.take(from, frame, now, ports)
+    }
+
+    /// The port of the card on this board whose own address that is.
+    pub fn port_of(&self, mac: Mac) -> Option<PortId> {
+        self.homes.find(mac)
+    }
+
+    /// Forwards a frame that came from the wire at `now`.
+    #[inline]
+    pub fn receive(&self, frame: &Frame, now: Ticks, ports: &impl Ports) -> Forwarded {
+        self.take(PortId::UPLINK, frame, now, ports)
+    }
+
+    #[inline]
+    fn take(&self, from: PortId, frame: &Frame, now: Ticks, ports: &impl Ports) -> Forwarded {
         let routed = self.route(from, frame, now, ports);
         self.finish(from, frame.length(), routed)
     }

@@ -50,6 +50,11 @@ impl PortId {
         self.0 as usize
     }
 
+    /// The port at that place.
+    pub(crate) const fn from_index(index: u8) -> Self {
+        Self(index)
+    }
+
     pub(super) const fn bit(self) -> u64 {
         1 << self.0
     }

@@ -1,6 +1,7 @@
 use super::counters::LOSSES;
 use super::*;
 use crate::frame::MAX_WIRE;
+use crate::gate::Gate;
 use proptest::prelude::*;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -122,12 +123,14 @@ impl Scene {
 
     /// A frame as a guest sends it: with its headers read.
     fn forward(&self, from: PortId, bytes: &[u8]) -> Forwarded {
-        let frame = if from == PortId::UPLINK {
-            Frame::finished(bytes).unwrap()
-        } else {
-            Frame::read_finished(bytes).unwrap()
-        };
-        self.switch.forward(from, &frame, self.now, &self.ends)
+        if from == PortId::UPLINK {
+            let frame = Frame::finished(bytes).unwrap();
+            return self.switch.receive(&frame, self.now, &self.ends);
+        }
+        let frame = Frame::read_finished(bytes).unwrap();
+        let cleared = Gate::shut().clear().unwrap();
+        let (switch, now) = (&self.switch, self.now);
+        switch.forward(from, &frame, &cleared, now, &self.ends)
     }
 
     /// Who gets it.

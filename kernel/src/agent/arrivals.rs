@@ -18,8 +18,10 @@ use super::state::Hands;
 use super::{BoardAgent, BoardLedger};
 use crate::guests;
 use crate::migration::ends::{self, End};
+use crate::migration::stream::Way;
 use crate::migration::{Arrival, hold, knocks, lanes, progress};
 use crate::net::datagram::Room;
+use crate::protection::Backup;
 use crate::{info, warn};
 
 impl<H: Host> Hands<'_, H> {
@@ -42,13 +44,14 @@ impl<H: Host> Hands<'_, H> {
                 continue;
             }
             let Name { guest, epoch, id } = name;
+            let is_backup = is_backup(agent.node().ledger(), name);
             let verdict = match agent.await_guest(now, (guest, epoch, id), self) {
                 Awaiting::Over => Verdict::Refused(Refusal::Unawaited),
-                Awaiting::Here if lanes::count().1 < lanes::MAX_ARRIVALS => {
+                Awaiting::Here if is_backup || lanes::count().1 < lanes::MAX_ARRIVALS => {
                     let ledger = agent.node().ledger();
                     match self.begin_arrival(ledger, key.clone(), from) {
                         Ok(()) => continue,
-                        Err(refusal) => Verdict::Refused(refusal),
+                        Err(verdict) => verdict,
                     }
                 }
                 // It asks again.
@@ -69,11 +72,12 @@ impl<H: Host> Hands<'_, H> {
         ledger: &BoardLedger,
         key: Key,
         from: Endpoint,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Verdict> {
+        const NO_ROOM: Verdict = Verdict::Refused(Refusal::NoRoom);
         let guest = key.name().guest;
         let Some(source) = self.state.describe(ledger, guest) else {
             warn!("guest {guest} is not let in: the ledger's description makes no guest here");
-            return Err(Refusal::NoRoom);
+            return Err(NO_ROOM);
         };
         let name = source.guest.name.clone();
         let made = guests::create_for_arrival(source).or_else(|why| {
@@ -81,6 +85,17 @@ impl<H: Host> Hands<'_, H> {
             guests::create_for_arrival(again.ok_or(why)?)
         });
         match made {
+            Ok(place) if is_backup(ledger, key.name()) => {
+                let slot = guests::find(place).expect("it was just made");
+                let Some(end) = Backup::new(slot, Way::new(place, key, from)) else {
+                    warn!("guest {name} is not let in: no memory is left for its checkpoints");
+                    guests::arrival_failed(place);
+                    return Err(NO_ROOM);
+                };
+                info!("this board is the backup of guest {name}");
+                ends::open(End::Backup(end));
+                Ok(())
+            }
             Ok(place) => {
                 let slot = guests::find(place).expect("it was just made");
                 let whence = match key.name().id.is_of_file() {
@@ -90,13 +105,15 @@ impl<H: Host> Hands<'_, H> {
                 let address = Ipv4Addr::from(from.address);
                 info!("guest {name} comes from {whence} {address}");
                 progress::begin(key.name(), Step::Comes);
-                let end = Arrival::new(slot, key.clone(), from);
-                ends::open(place, key, End::Arrival(end));
+                let end = Arrival::new(slot, Way::new(place, key, from));
+                ends::open(End::Arrival(end));
                 Ok(())
             }
+            // It asks again.
+            Err(why) if why.lacks_room() && is_making_room(ledger) => Err(Verdict::Going),
             Err(why) => {
                 warn!("guest {name} is not let in: {why}");
-                Err(Refusal::NoRoom)
+                Err(NO_ROOM)
             }
         }
     }
@@ -128,6 +145,9 @@ impl<H: Host> Hands<'_, H> {
             epoch: Epoch(epoch.0 - 1),
             id,
         };
+        if lanes::want(name) {
+            return Err(Reason::Busy);
+        }
         let whole = lanes::find_arrival(name).and_then(|place| {
             let parts = lanes::take_whole(place, name)?;
             Some((place, parts))
@@ -155,4 +175,16 @@ impl<H: Host> Hands<'_, H> {
             progress::goes_on(name);
         }
     }
+}
+
+/// Whether the stream of that name is for a guest's backup.
+fn is_backup(ledger: &BoardLedger, name: Name) -> bool {
+    let backup = ledger.shelter(name.guest).backup;
+    backup.is_some_and(|it| it.id == name.id)
+}
+
+/// Whether a place is about to be free: its guest is being taken apart, or it has a backup that the ledger has given up.
+pub(super) fn is_making_room(ledger: &BoardLedger) -> bool {
+    let is_given_up = |(place, name)| lanes::keeps_copy(place) && !is_backup(ledger, name);
+    guests::is_leaving() || lanes::arrivals().any(is_given_up)
 }

@@ -1,8 +1,8 @@
 //! What the board keeps of each copy of a guest that it has.
 
 use cluster_proto::agent::book::Destination;
-use cluster_proto::ids::{BoardId, Epoch, GuestId, MoveId};
-use cluster_proto::ledger::types::{Reason, Share};
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
+use cluster_proto::ledger::types::{Protection, Reason, Share};
 use cluster_proto::service::Unsaved;
 
 /// A copy of a guest on this board.
@@ -14,6 +14,10 @@ pub struct GuestCopy {
     pub reason: Reason,
     /// A move that was ordered and has not begun.
     pub ordered: Option<Ordered>,
+    /// A backup that was ordered and has not begun.
+    pub backup: Option<OrderedBackup>,
+    /// Until then none begins: a tool wants the guest saved, and the log of what it writes serves one at a time.
+    pub kept_for_save: Micros,
     /// What it has of the board's cores.
     pub share: Share,
     /// The last time that it was to be saved: the name that a tool gave it, and why it was not, if it was not.
@@ -28,6 +32,8 @@ impl GuestCopy {
             epoch,
             reason: Reason::Operator,
             ordered: None,
+            backup: None,
+            kept_for_save: Micros(0),
             share: Share::DEFAULT,
             save: None,
         }
@@ -42,4 +48,13 @@ pub struct Ordered {
     pub at: Destination,
     /// How long the guest may be still for it, milliseconds, if that was said.
     pub downtime: Option<u16>,
+}
+
+/// An ordered backup.
+#[derive(Clone, Copy)]
+pub struct OrderedBackup {
+    pub id: MoveId,
+    pub to: BoardId,
+    pub at: Destination,
+    pub kind: Protection,
 }

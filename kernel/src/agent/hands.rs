@@ -1,22 +1,23 @@
 //! What the cluster's agent does to the board.
 
-use cluster_proto::agent::book::{Destination, Endpoint};
+use cluster_proto::agent::book::Destination;
 use cluster_proto::agent::{self, Brought, JournalLost};
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::from_manifest::gear_of;
-use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Micros, MoveId};
-use cluster_proto::ledger::types::{Digest, Gear, Reason};
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
+use cluster_proto::ledger::types::{Digest, Gear, Protection, Reason};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES, WEIGHT_MAX};
 use cluster_proto::node::{Journal, Local};
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::service::card::{CardState, CardStep};
 use cluster_proto::service::cards::Cards;
+use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::load::{Counts, Totals};
 use cluster_proto::service::overlays::{FullDisk, FullDisks, MAX_OVERLAYS};
-use cluster_proto::service::progress::{Progress, Step};
+use cluster_proto::service::progress::Progress;
 use cluster_proto::service::seal::Seal;
 use cluster_proto::service::silent::{MAX_SILENT, SilentGuest, SilentGuests};
 use cluster_proto::service::volumes::{DiskVolumes, Renewals, VolumeOrder, VolumeState};
@@ -28,16 +29,16 @@ use el2_hyp::sched::{Cap, Weight};
 
 use super::BoardLedger;
 use super::addresses::counts;
-use super::copy::{GuestCopy, Ordered};
+use super::arrivals::is_making_room;
+use super::copy::{GuestCopy, Ordered, OrderedBackup};
 use super::saves::unsaved;
 use super::state::Hands;
 use crate::boot::image;
 use crate::clock::ticks_at;
-use crate::guests::{self, News, Stays};
-use crate::migration::ends::{self, End};
-use crate::migration::{Departure, To, hold, lanes, limits, news, progress};
-use crate::net::datagram::BULK_PORT;
-use crate::queue::{self, MAX_BOARD_GUESTS};
+use crate::guests::{self, News};
+use crate::migration::{lanes, news, progress};
+use crate::protection::tally;
+use crate::queue;
 use crate::upgrade::{self, Sealed};
 use crate::{console, health, info, journal, replication, volumes, warn};
 
@@ -91,71 +92,6 @@ impl<H: Host> Hands<'_, H> {
                 }
             }
         }
-    }
-}
-
-/// Guests that move between boards.
-impl<H: Host> Hands<'_, H> {
-    /// Begins moves that were ordered and wait for their turn.
-    pub fn begin_moves(&mut self, era: Era) {
-        for place in 0..MAX_BOARD_GUESTS {
-            let Some(copy) = &mut self.state.copies[place] else {
-                continue;
-            };
-            let Some(ordered) = copy.ordered else {
-                continue;
-            };
-            // It goes when it is saved.
-            if lanes::saves(place).is_some() {
-                continue;
-            }
-            let (leave, _) = lanes::count();
-            if leave >= lanes::MAX_DEPARTURES {
-                return;
-            }
-            if hold::waits(hold::Step::Ordered, place).is_some() {
-                continue;
-            }
-            copy.ordered = None;
-            let (guest, epoch, id) = (copy.guest, copy.epoch, ordered.id);
-            if let Err(reason) = self.begin_move(place, (era, Name { guest, epoch, id }), ordered) {
-                news::tell(Local::Stays {
-                    guest,
-                    epoch,
-                    id,
-                    reason,
-                });
-            }
-        }
-    }
-
-    fn begin_move(
-        &mut self,
-        place: usize,
-        (era, name): (Era, Name),
-        order: Ordered,
-    ) -> Result<(), Reason> {
-        let secret = self.state.secret.as_ref().ok_or(Reason::CannotMove)?;
-        let Destination::One(peer) = order.at else {
-            return Err(Reason::DestinationLost);
-        };
-        let slot = guests::find(place).ok_or(Reason::Busy)?;
-        if let Err(why) = guests::begin_copy(place) {
-            warn!("guest {} does not move: {why}", slot.guest.name);
-            // For what cannot change, a drain has the guest stopped and started elsewhere.
-            return Err(match why {
-                Stays::Pinned => Reason::CannotMove,
-                Stays::NotRunning | Stays::Frozen | Stays::Copied => Reason::Busy,
-            });
-        }
-        info!("guest {} moves to board {}", slot.guest.name, order.to);
-        progress::begin(name, Step::Knocks);
-        let key = secret.stream(era, name);
-        let port = BULK_PORT;
-        let to = (To::Board(order.to), Endpoint { port, ..peer });
-        let end = Departure::new(place, key.clone(), to, limits(order.downtime));
-        ends::open(place, key, End::Departure(end));
-        Ok(())
     }
 
     /// Gives guests of the board's cores what the ledger says.
@@ -266,6 +202,8 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
                 guests::start(place);
                 Ok(())
             }
+            // A backup may have what it needs, and is about to give way.
+            Err(why) if why.lacks_room() && is_making_room(ledger) => Err(Reason::Busy),
             Err(why) => {
                 warn!("guest {name} cannot be started: {why}");
                 self.state.note_start(guest, Some(&why));
@@ -297,6 +235,27 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
             };
             copy.ordered = Some(ordered);
         }
+    }
+
+    fn protect(
+        &mut self,
+        (guest, epoch, id): (GuestId, Epoch, MoveId),
+        (to, at): (BoardId, Destination),
+        kind: Protection,
+    ) {
+        if let Some(place) = self.state.place_of(guest, epoch)
+            && let Some(copy) = &mut self.state.copies[place]
+        {
+            copy.backup = Some(OrderedBackup { id, to, at, kind });
+        }
+    }
+
+    fn unprotect(&mut self, guest: GuestId, epoch: Epoch, id: MoveId) {
+        self.abandon_move(guest, epoch, id);
+    }
+
+    fn checkpoints(&self) -> BoardCheckpoints {
+        tally::of_late()
     }
 
     fn progress(&self, guest: GuestId) -> Option<Progress> {
@@ -412,6 +371,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
             && let Some(copy) = &mut self.state.copies[place]
         {
             copy.ordered = copy.ordered.filter(|ordered| ordered.id != id);
+            copy.backup = copy.backup.filter(|ordered| ordered.id != id);
             lanes::abandon(place, Name { guest, epoch, id });
         }
     }
@@ -465,6 +425,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
             lanes::abandon_all(place);
         } else {
             guests::destroy(self.host, place);
+            lanes::stir(place);
         }
     }
 

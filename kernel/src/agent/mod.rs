@@ -1,7 +1,7 @@
 //! The board's part in its cluster: the protocol's agent, with the board's hands.
 //!
 //! - here: its life on core 0, which alone runs it. - [`hands`]: what it does to the board. - [`state`]: what it keeps of it, with its [`copy`] of each guest. - [`addresses`]: which are whose. - [`view`]: a guest of the ledger as a board starts it.
-//! - [`load`]: how busy the board is. - [`arrivals`]: guests that come from elsewhere. - [`saves`]: guests that are saved to files. [`volumes`]: those that another board has, too.
+//! - [`load`]: how busy the board is. - [`arrivals`], [`departures`]: guests that come and go. - [`saves`]: guests that are saved to files. - [`backups`]: guests that are protected. - [`volumes`]: those that another board has, too.
 //!
 //! **Time.** Core 0 serves it whenever a datagram has come or its deadline has passed: EL2's timer is armed for that, also while a guest runs there. Nothing else
 //! that the core does at EL2 takes longer than [`crate::host`] says, so that a heartbeat is never late by more.
@@ -10,7 +10,9 @@
 
 mod addresses;
 mod arrivals;
+mod backups;
 mod copy;
+mod departures;
 mod hands;
 mod load;
 mod saves;
@@ -44,6 +46,7 @@ use crate::clock::{now, ticks_at};
 use crate::migration::{knocks, news};
 use crate::net;
 use crate::net::datagram::FRAME_BYTES;
+use crate::queue::MAX_BOARD_GUESTS;
 use crate::{day, guests, info, journal, led, memory, random, smp, upgrade, warn};
 use state::{Hands, State};
 
@@ -307,11 +310,13 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     if let Some(time) = agent.time_of_day(now()) {
         day::tell(now(), time.unix_ms);
     }
-    if !agent.node().keeps_former_key() {
-        hands.state.leave_former_key();
+    if !agent.node().keeps_former_key() && hands.state.leave_former_key() {
+        // Their streams would go on under the former key for ever.
+        (0..MAX_BOARD_GUESTS).for_each(backups::renew);
     }
     hands.let_go_on();
     hands.begin_moves(agent.node().era());
+    hands.begin_backups(agent.node().era());
     hands.drop_arrivals(agent);
     hands.share_out(agent.node().ledger());
     hands.keep_volumes(agent);

@@ -4,16 +4,22 @@ use core::net::Ipv4Addr;
 
 use cluster_proto::agent::book::Destination;
 use cluster_proto::bulk::frame::Name;
-use cluster_proto::ids::{Epoch, Era, GuestId, MoveId};
+use cluster_proto::ids::{Epoch, Era, GuestId, MoveId, Span};
 use cluster_proto::ledger::types::Reason;
 use cluster_proto::service::Unsaved;
 use el2_hyp::host::Host;
 
+use super::backups;
 use super::state::Hands;
+use crate::clock::now;
 use crate::guests;
 use crate::info;
 use crate::migration::ends::{self, End};
+use crate::migration::stream::Way;
 use crate::migration::{Departure, SAVE_LIMITS, To, lanes};
+
+/// A tool that was told to wait asks again within this.
+const ASKS_AGAIN: Span = Span::millis(2_000);
 
 impl<H: Host> Hands<'_, H> {
     /// A tool wants a guest saved, and repeats that to hear how it ended. What there is to say, if anything.
@@ -48,6 +54,11 @@ impl<H: Host> Hands<'_, H> {
         if !slot.guest.has_all_in_record() {
             return Err(Unsaved::Pinned);
         }
+        if let Some(copy) = &mut self.state.copies[place]
+            && core::mem::replace(&mut copy.kept_for_save, now().after(ASKS_AGAIN)) <= now()
+        {
+            backups::renew(place);
+        }
         guests::begin_copy(place).map_err(|why| match why {
             guests::Stays::NotRunning => Unsaved::NotHere,
             guests::Stays::Frozen => Unsaved::Frozen,
@@ -59,9 +70,8 @@ impl<H: Host> Hands<'_, H> {
             slot.guest.name,
             Ipv4Addr::from(peer.address)
         );
-        let key = secret.stream(Era::BLANK, name);
-        let end = Departure::new(place, key.clone(), (To::File, peer), SAVE_LIMITS);
-        ends::open(place, key, End::Departure(end));
+        let way = Way::new(place, secret.stream(Era::BLANK, name), peer);
+        ends::open(End::Departure(Departure::new(way, To::File, SAVE_LIMITS)));
         Ok(())
     }
 

@@ -99,11 +99,10 @@ impl State {
         self.package = Some(package.clone());
     }
 
-    /// Has guests move under the package's own key, since no board needs the former one any more.
-    pub fn leave_former_key(&mut self) {
-        if let Some(key) = self.next_key.take() {
-            self.move_under(key);
-        }
+    /// Has guests move under the package's own key, since no board needs the former one any more. Whether that is news.
+    pub fn leave_former_key(&mut self) -> bool {
+        let next = self.next_key.take();
+        next.inspect(|key| self.move_under(*key)).is_some()
     }
 
     fn move_under(&mut self, key: FrameKey) {

@@ -6,6 +6,7 @@
 //!
 //! A core that faults cannot wait for a lock: [`emergency`] writes past all of this.
 
+mod command;
 mod mux;
 mod pace;
 mod record;
@@ -14,12 +15,14 @@ use core::fmt::{self, Write};
 use core::sync::atomic::{AtomicU16, Ordering};
 
 use el2_hyp::arch::timer;
+use el2_hyp::gate::Cleared;
 use el2_hyp::lock::Mutex;
 use platform::tree::Tree;
 use platform::uart;
 use spin::Once;
 
-pub use mux::{Command, Mode};
+pub use command::Command;
+pub use mux::Mode;
 
 struct Line {
     uart: Option<uart::Console>,
@@ -150,7 +153,7 @@ pub fn move_guest(from: usize, to: usize) {
 
 /// A byte of a guest's output.
 #[inline]
-pub fn put(guest: usize, byte: u8) {
+pub fn put(guest: usize, byte: u8, _: &Cleared) {
     let mut line = LINE.lock();
     if line.mux.has_free_line(guest) && line.try_send(byte) {
         line.mux.note_sent(guest, byte);
@@ -161,14 +164,46 @@ pub fn put(guest: usize, byte: u8) {
     }
 }
 
+/// A byte of a guest's output that waits for a checkpoint.
+pub fn withhold(guest: usize, byte: u8) {
+    let mut line = LINE.lock();
+    line.mux.withhold(guest, byte);
+    line.publish(guest);
+}
+
+/// What a guest has said before byte `end` of its life's waits no longer.
+pub fn show(guest: usize, end: u64, _: &Cleared) {
+    reveal(guest, end);
+}
+
+/// A guest has ended by itself, so that no checkpoint comes for its last words.
+pub fn show_last_words(guest: usize) {
+    reveal(guest, u64::MAX);
+}
+
+fn reveal(guest: usize, end: u64) {
+    let mut line = LINE.lock();
+    line.mux.reveal(guest, end);
+    line.drain();
+    line.publish(guest);
+}
+
 /// What a guest said from byte `from` of its life's on, into `to`: the position of the first byte, and how many there are. None if it has no place.
 pub fn read(guest: usize, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-    LINE.lock().mux.read(guest, from, to)
+    Some(LINE.lock().mux.record(guest)?.read(from, false, to))
+}
+
+/// As [`read`], with what is withheld: for the guest's record.
+pub fn read_all(guest: usize, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
+    Some(LINE.lock().mux.record(guest)?.read(from, true, to))
 }
 
 /// How many bytes a guest has said in its life.
 pub fn said(guest: usize) -> u64 {
-    LINE.lock().mux.said(guest)
+    LINE.lock()
+        .mux
+        .record(guest)
+        .map_or(0, record::Record::said)
 }
 
 /// A guest that has come said this elsewhere, from byte `from` of its life's on: all of it, or as much as is kept.

@@ -12,6 +12,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use heapless::Deque;
 
+use super::command::Command;
 use super::record::{RECORD, Record};
 
 /// Guests that have a place, at most.
@@ -40,56 +41,6 @@ pub enum Mode {
     All,
 }
 
-/// What input asks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// A byte for the guest in focus.
-    Input {
-        /// Which guest.
-        guest: usize,
-        /// The byte.
-        byte: u8,
-    },
-    /// Freeze the guest in focus, or let it go on.
-    Freeze {
-        /// Which guest.
-        guest: usize,
-    },
-    /// Destroy the guest in focus, and make it anew.
-    Restart {
-        /// Which guest.
-        guest: usize,
-    },
-    /// Move the guest in focus to another place of this board.
-    Move {
-        /// Which guest.
-        guest: usize,
-    },
-    /// Measure how much the guest in focus writes.
-    Watch {
-        /// Which guest.
-        guest: usize,
-    },
-    /// Measure what packing the pages of the guest in focus would bring.
-    Pack {
-        /// Which guest.
-        guest: usize,
-    },
-    /// Have the next move wait at the step of that key.
-    Hold {
-        /// The key.
-        step: u8,
-    },
-    /// Tell how the newest move went over time.
-    Course,
-    /// Tell how the board is.
-    Status,
-    /// Turn the board off.
-    PowerOff,
-    /// Start the board anew.
-    Reboot,
-}
-
 struct Guest {
     name: String,
     record: Record,
@@ -110,8 +61,9 @@ impl Guest {
 
     /// Where it is gone on with when it is looked at.
     fn resumes_at(&self) -> u64 {
-        let fits = (self.record.said() + MARGIN).saturating_sub(RECORD as u64);
-        self.shown.max(fits)
+        let fits =
+            (self.record.said() + self.record.withheld() + MARGIN).saturating_sub(RECORD as u64);
+        self.shown.max(fits).min(self.record.said())
     }
 }
 
@@ -305,6 +257,28 @@ impl Mux {
         }
     }
 
+    /// As [`put`](Self::put), of a byte that nobody sees before it is [revealed](Self::reveal).
+    pub fn withhold(&mut self, index: usize, byte: u8) {
+        let fits = AHEAD + self.waiting(index) < RECORD as u64;
+        if let Some(guest) = self.guests[index].as_mut().filter(|_| fits) {
+            guest.record.withhold(byte);
+        }
+    }
+
+    /// What a guest has said before position `end` is withheld no longer.
+    pub fn reveal(&mut self, index: usize, end: u64) {
+        let Some(guest) = &mut self.guests[index] else {
+            return;
+        };
+        let mut revealed = guest.record.reveal(end);
+        if let Some(last) = revealed.rfind(|at| guest.record.byte(*at) == b'\n') {
+            guest.ended = last + 1;
+        }
+        if self.mode == Mode::All && guest.has_line() {
+            self.lines |= 1 << index;
+        }
+    }
+
     /// How much of what a guest said waits for the line; nothing if it is not shown.
     #[inline]
     fn unshown(&self, index: usize) -> u64 {
@@ -318,7 +292,8 @@ impl Mux {
     /// How many bytes of a guest wait beyond what it may be ahead of the line.
     #[inline]
     pub fn waiting(&self, guest: usize) -> u64 {
-        self.unshown(guest).saturating_sub(AHEAD)
+        let withheld = self.record(guest).map_or(0, Record::withheld);
+        (self.unshown(guest) + withheld).saturating_sub(AHEAD)
     }
 
     /// Puts the next line of a guest into the queue, or what there is of it.
@@ -357,21 +332,9 @@ impl Mux {
         self.guests[index] = Some(guest);
     }
 
-    /// What a guest said from byte `from` on, into `to`: the position of the first byte, and how many there are.
-    pub fn read(&self, guest: usize, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-        let record = &self.guests.get(guest)?.as_ref()?.record;
-        let first = record.kept_from(from);
-        let count = (record.said() - first).min(to.len() as u64);
-        for (position, byte) in (first..first + count).zip(to) {
-            *byte = record.byte(position);
-        }
-        Some((first, count as usize))
-    }
-
-    /// How many bytes a guest has said.
-    pub fn said(&self, guest: usize) -> u64 {
-        let guest = self.guests[guest].as_ref();
-        guest.map_or(0, |guest| guest.record.said())
+    /// What a guest has said.
+    pub fn record(&self, guest: usize) -> Option<&Record> {
+        Some(&self.guests.get(guest)?.as_ref()?.record)
     }
 
     /// A guest that has come said this elsewhere, from byte `from` on; it was shown there.
@@ -410,6 +373,7 @@ impl Mux {
             b'f' => return Some(Command::Freeze { guest: self.focus }),
             b'r' => return Some(Command::Restart { guest: self.focus }),
             b'm' => return Some(Command::Move { guest: self.focus }),
+            b'c' => return Some(Command::Protect { guest: self.focus }),
             b'w' => return Some(Command::Watch { guest: self.focus }),
             b'h' => self.names_step = true,
             b'p' => return Some(Command::Pack { guest: self.focus }),
@@ -473,7 +437,7 @@ impl Mux {
 }
 
 /// What the escape key offers.
-const HELP: &[u8] = b" 1..9: that guest's console, n: the next one's, a: all at once, f: freeze it or let it go on, r: make it anew, m: move it to another place of this board, w: measure how much it writes, p: measure what packing its pages would bring, t: the course of the newest move, h and a step: hold the next move there, s: status, b: restart the board, q: turn it off]\n";
+const HELP: &[u8] = b" 1..9: that guest's console, n: the next one's, a: all at once, f: freeze it or let it go on, r: make it anew, m: move it to another place of this board, c: send checkpoints there or end that, w: measure how much it writes, p: measure what packing its pages would bring, t: the course of the newest move, h and a step: hold the next move there, s: status, b: restart the board, q: turn it off]\n";
 
 /// A queue that drops its oldest when full.
 #[inline]

@@ -58,7 +58,11 @@ pub fn announce(host: &impl Host, slot: &Slot) {
             let bytes = frame::announcement(station.mac);
             if let Ok(frame) = Frame::finished(&bytes) {
                 let tag = (station.vlan != Vlan::NONE).then_some(station.vlan);
-                network.forward(port, Ok(&frame.retagged(tag, &mut Room::new())));
+                network.forward(
+                    slot.guest.id,
+                    port,
+                    Ok(&frame.retagged(tag, &mut Room::new())),
+                );
             }
         }
     }

@@ -69,6 +69,8 @@ pub(super) struct Life {
     /// It is frozen by order; it is stopped for its move. While either is so the queue holds its vCPUs.
     pub frozen: bool,
     pub still: bool,
+    /// The queue holds them for a checkpoint, too. That is so short and so frequent that the guest counts as running.
+    paused: bool,
     /// The core that places it is to give up.
     abandoned: bool,
     /// It is to be destroyed once it has stopped.
@@ -106,6 +108,7 @@ impl Life {
             stage: Stage::Free,
             frozen: false,
             still: false,
+            paused: false,
             abandoned: false,
             doomed: false,
             copied: false,
@@ -132,6 +135,18 @@ impl Life {
 
     fn is_held(&self) -> bool {
         self.frozen || self.still
+    }
+
+    /// Keeps its vCPUs off the cores and its devices quiet, or no longer, as is wanted now.
+    fn enforce(&self, slot: &Slot) {
+        let rests = self.is_held() || self.paused;
+        if rests != slot.guest.is_frozen() {
+            slot.guest.set_frozen(rests);
+            match rests {
+                true => queue::hold(slot.guest.id),
+                false => queue::release(slot.guest.id),
+            }
+        }
     }
 
     /// Whether it runs, and is not frozen.
@@ -279,6 +294,7 @@ pub(super) fn placed(host: &impl Host, slot: &'static Slot, placed: &crate::plac
         return settle(slot, &mut life, Stop::Ended);
     }
     let times = slot.starts.fetch_add(1, Ordering::Relaxed);
+    gate(id).wait_no_more();
     slot.guest.reset(placed.entry, placed.argument);
     life.stage = Stage::Running;
     life.listening = Some(Listening::to(id));
@@ -303,28 +319,37 @@ pub(super) fn begin_announcing(id: usize, life: &mut Life) {
 
 /// Takes a guest's vCPUs off the cores within moments, and keeps them off until it is resumed. Its devices send nothing meanwhile.
 pub fn freeze(id: usize) {
-    hold(id, |_, life| life.frozen = true);
+    hold(id, |life| life.frozen = true);
 }
 
 /// As [`freeze`], for a guest that moves, until [`go_on_after_move`]; and its cards take no frames.
 pub fn stop_for_move(id: usize) {
-    hold(id, |slot, life| {
-        life.still = true;
-        slot.guest.set_still(true);
-    });
+    hold(id, |life| life.still = true);
 }
 
-fn hold(id: usize, note: impl FnOnce(&Slot, &mut Life)) {
+/// As [`freeze`], for a checkpoint, until [`unpause`].
+pub fn pause(id: usize) {
+    hold(id, |life| life.paused = true);
+}
+
+/// Ends a [`pause`].
+pub fn unpause(slot: &Slot) {
+    let mut life = LIVES[slot.guest.id].lock();
+    life.paused = false;
+    life.enforce(slot);
+}
+
+fn hold(id: usize, note: impl FnOnce(&mut Life)) {
     let mut life = LIVES[id].lock();
     let Some(slot) = find(id) else { return };
     if life.doomed || slot.guest.is_stopping() && matches!(life.stage, Stage::Running) {
         return;
     }
-    if !life.is_held() {
-        slot.guest.set_frozen(true);
-        queue::hold(id);
+    note(&mut life);
+    life.enforce(slot);
+    if life.still {
+        slot.guest.set_still(true);
     }
-    note(slot, &mut life);
 }
 
 /// Lets a frozen guest go on, unless it is stopped for its move.
@@ -353,8 +378,7 @@ fn release(id: usize, note: impl FnOnce(&Slot, &mut Life)) {
         if let Some(listening) = &mut life.listening {
             listening.begin_anew();
         }
-        slot.guest.set_frozen(false);
-        queue::release(id);
+        life.enforce(slot);
     }
     if matches!(life.stage, Stage::Running) {
         begin_announcing(id, &mut life);
@@ -362,12 +386,11 @@ fn release(id: usize, note: impl FnOnce(&Slot, &mut Life)) {
 }
 
 fn let_go(slot: &Slot, life: &mut Life) {
-    if life.is_held() {
-        (life.frozen, life.still) = (false, false);
-        slot.guest.set_frozen(false);
+    if life.still {
         slot.guest.set_still(false);
-        queue::release(slot.guest.id);
     }
+    (life.frozen, life.still, life.paused) = (false, false, false);
+    life.enforce(slot);
 }
 
 /// Whether a guest was frozen and not resumed.
@@ -375,9 +398,15 @@ pub fn is_frozen(id: usize) -> bool {
     LIVES[id].lock().frozen
 }
 
-/// Whether a guest is frozen, or stopped for its move, and no core runs a vCPU of it any more.
+/// Whether a guest is frozen, paused, or stopped for its move, and no core runs a vCPU of it any more.
 pub fn is_at_rest(id: usize) -> bool {
-    LIVES[id].lock().is_held() && queue::is_at_rest(id)
+    let life = LIVES[id].lock();
+    (life.is_held() || life.paused) && queue::is_at_rest(id)
+}
+
+/// Whether some guest is being taken apart: what it has of the board is free soon.
+pub fn is_leaving() -> bool {
+    LIVES.iter().any(|life| life.lock().doomed)
 }
 
 /// Whether a guest has begun, and has not stopped.

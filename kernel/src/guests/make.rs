@@ -52,6 +52,11 @@ pub enum MakeError {
 }
 
 impl MakeError {
+    /// Whether others may have what it needs: a place, memory, a port or a volume.
+    pub fn lacks_room(&self) -> bool {
+        !self.lacks_volume() && !matches!(self, Self::Controller(_))
+    }
+
     /// Whether the board's disk does not have a volume for it.
     pub fn lacks_volume(&self) -> bool {
         matches!(self, Self::Devices(Unmade::Volume(_, why)) if why.is_absent())

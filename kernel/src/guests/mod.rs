@@ -23,8 +23,9 @@ pub use calls::{call as watch, next_due};
 pub use copies::{Stays, arrival_failed, arrive, begin_copy, depart, end_copy, is_copied};
 pub use leave::tend;
 pub use life::{
-    News, destroy, finish, freeze, go_on_after_move, has_news, is_at_rest, is_frozen, is_running,
-    is_work_waiting, resume, silent_for, start, stop_for_move, take_news,
+    News, destroy, finish, freeze, go_on_after_move, has_news, is_at_rest, is_frozen, is_leaving,
+    is_running, is_work_waiting, pause, resume, silent_for, start, stop_for_move, take_news,
+    unpause,
 };
 pub use make::{MakeError, create, create_for_arrival, initialise};
 pub use places::{Slot, all, find, gate, permit};

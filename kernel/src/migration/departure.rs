@@ -9,15 +9,14 @@ use alloc::boxed::Box;
 use core::fmt;
 use core::ops::Range;
 
-use cluster_proto::agent::book::Endpoint;
-use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name};
-use cluster_proto::bulk::{Chunk, MAX_RING, Outgoing, Refusal, Saved, Verdict};
+use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::{Refusal, Saved, Verdict};
 use cluster_proto::ids::{BoardId, Micros, Span};
 use cluster_proto::ledger::types::Reason;
 use cluster_proto::node::Local;
 use cluster_proto::service::progress::Step as Told;
 use el2_hyp::arch::timer::{self, microseconds};
-use el2_hyp::host::{Host, Network as _};
+use el2_hyp::host::Host;
 use el2_hyp::migration::sender::Stopped;
 use el2_hyp::record::MAX_SECTION;
 use el2_hyp::record::precopy::Limits;
@@ -25,22 +24,17 @@ use el2_hyp::record::precopy::Limits;
 use super::hold::{self, Step};
 use super::lanes::{self, Pause};
 use super::sender::{Sender, Step as Sent};
+use super::stream::{Outlet, Way};
 use super::{news, progress, report, room};
 use crate::clock::now;
 use crate::guests::{self, Slot};
 use crate::net;
-use crate::net::datagram::Room;
-use crate::net::ports::View;
 use crate::{info, warn};
 
-/// How long the other board may be silent.
-const PATIENCE: Span = Span::millis(3_000);
-/// How often it is asked how it stands, when all has come and it has not said.
+/// How often the other board is asked how it stands, when all has come and it has not said.
 const ASK_EVERY: Span = Span::millis(20);
 /// Round trips of a hand-over, at the least: the cluster is asked, agrees, and says so to the other board.
 const HAND_OVER_TRIPS: u64 = 3;
-/// Chunks that a turn makes, with their tags, some 2,700 instructions each: heartbeats wait for a turn.
-pub(super) const BATCH: usize = 16;
 
 /// Why a guest stays.
 enum Failed {
@@ -105,15 +99,9 @@ pub enum To {
 pub struct Departure {
     place: usize,
     to: To,
-    peer: Endpoint,
-    key: Key,
     sender: Sender,
-    out: Outgoing<Box<[Chunk]>>,
+    outlet: Outlet,
     buffer: Box<[u8; MAX_SECTION]>,
-    /// What was heard last.
-    frame: Box<[u8; MAX_FRAME]>,
-    /// Where the frame is made that is sent next.
-    to_send: Box<Room>,
     /// What of the buffer is still to be sent.
     section: Range<usize>,
     phase: Phase,
@@ -127,19 +115,14 @@ pub struct Departure {
 }
 
 impl Departure {
-    /// The guest of a place is to go there, within `limits`; the other end is at `peer`.
-    pub fn new(place: usize, key: Key, (to, peer): (To, Endpoint), limits: Limits) -> Box<Self> {
-        let ring = alloc::vec![Chunk::EMPTY; MAX_RING].into_boxed_slice();
+    /// The guest of the way's place is to go there, within `limits`.
+    pub fn new(way: Way, to: To, limits: Limits) -> Box<Self> {
         Box::new(Self {
-            place,
+            place: way.place,
             to,
-            peer,
-            key,
             sender: Sender::new(limits),
-            out: Outgoing::new(ring, now()),
+            outlet: Outlet::new(way),
             buffer: room(),
-            frame: Box::new([0; MAX_FRAME]),
-            to_send: Box::new(Room::EMPTY),
             section: 0..0,
             phase: Phase::Sending,
             has_gone_on: false,
@@ -149,12 +132,12 @@ impl Departure {
         })
     }
 
-    pub fn place(&self) -> usize {
-        self.place
+    pub fn way(&self) -> &Way {
+        &self.outlet.way
     }
 
-    pub fn name(&self) -> Name {
-        self.key.name()
+    fn name(&self) -> Name {
+        self.way().key.name()
     }
 
     /// Hears what has come, and goes on by a step.
@@ -198,7 +181,7 @@ impl Departure {
     fn held(&self) -> Option<u64> {
         let step = match self.phase {
             Phase::Asking | Phase::Ending => return None,
-            Phase::Sent if self.out.verdict() == Verdict::Whole => Step::Complete,
+            Phase::Sent if self.outlet.out.verdict() == Verdict::Whole => Step::Complete,
             Phase::Sent => Step::Sent,
             Phase::Sending if !self.is_let_in => match self.sender.report().sent {
                 0 => Step::Knock,
@@ -210,15 +193,10 @@ impl Departure {
     }
 
     fn hear(&mut self) {
-        while let Some(length) = lanes::next_frame(self.place, &mut self.frame) {
-            if let Some(Body::Seen(seen)) = self.key.read(&self.frame[..length]) {
-                let is_let_in = !self.is_let_in && seen.next > 0;
-                self.out.hear(now(), &seen);
-                if is_let_in {
-                    self.is_let_in = true;
-                    self.sender.is_taken();
-                }
-            }
+        self.outlet.hear();
+        if !self.is_let_in && self.outlet.out.first_missing() > 0 {
+            self.is_let_in = true;
+            self.sender.is_taken();
         }
     }
 
@@ -229,9 +207,11 @@ impl Departure {
             self.phase = Phase::Sent;
             return Ok(Pause::Busy);
         }
-        if self.section.is_empty() && (!self.sender.is_round_over() || self.out.is_all_seen()) {
+        if self.section.is_empty()
+            && (!self.sender.is_round_over() || self.outlet.out.is_all_seen())
+        {
             let slot = self.slot();
-            if let Some(trip) = self.out.shortest().filter(|_| self.is_bound) {
+            if let Some(trip) = self.outlet.out.shortest().filter(|_| self.is_bound) {
                 self.sender.hands_over_in(HAND_OVER_TRIPS * trip.0);
             }
             let step = self.sender.step(slot, &mut self.buffer[..]);
@@ -248,22 +228,17 @@ impl Departure {
                 }
             }
         }
-        let network = net::network().ok_or(Failed::Silent)?;
-        let view = network.view(host);
-        let mut sent = self.send_again(&view);
-        while sent < BATCH && !self.section.is_empty() && self.out.has_room() {
-            let end = self.section.end.min(self.section.start + self.out.length());
-            let chunk = self.section.start..end;
-            let number = self.out.push(now(), &self.buffer[chunk]);
-            self.section.start = end;
-            self.send_chunk(number, &view);
-            sent += 1;
+        Ok(self.send_section(host))
+    }
+
+    /// Sends a batch. If there is none it waits until something comes, a chunk is taken for lost, or the other board is to be asked.
+    fn send_section(&mut self, host: &impl Host) -> Pause {
+        let (chunks, bytes) = self.outlet.send(host, &self.buffer[self.section.clone()]);
+        self.section.start += bytes;
+        match chunks {
+            0 => Pause::Until(self.outlet.due(ASK_EVERY)),
+            _ => Pause::Busy,
         }
-        view.finish();
-        if sent > 0 || !self.section.is_empty() && self.out.has_room() {
-            return Ok(Pause::Busy);
-        }
-        Ok(self.wait())
     }
 
     /// All of the guest was read. One that is saved goes on; how that went is told behind it.
@@ -293,7 +268,7 @@ impl Departure {
     /// All was sent: has it come?
     fn ask(&mut self, host: &impl Host) -> Result<Pause, Failed> {
         self.look_at_peer()?;
-        if self.out.verdict() == Verdict::Whole
+        if self.outlet.out.verdict() == Verdict::Whole
             && let To::Board(to) = self.to
         {
             lanes::put_report(self.place, self.name(), *self.sender.report());
@@ -305,7 +280,7 @@ impl Departure {
                 told.rest_us = progress::shortened(self.sender.rests());
                 told.step = Told::Asks;
             });
-            let (round_trip, repeats) = self.out.report();
+            let (round_trip, repeats) = self.outlet.out.report();
             info!(
                 "guest {} is at board {}: {}; a round trip takes {} us, {repeats} datagrams went twice",
                 self.slot().guest.name,
@@ -315,25 +290,15 @@ impl Departure {
             );
             return Ok(Pause::Busy);
         }
-        if self.out.verdict() == Verdict::Whole {
+        if self.outlet.out.verdict() == Verdict::Whole {
             self.end();
             return Ok(Pause::Busy);
         }
-        let network = net::network().ok_or(Failed::Silent)?;
-        let view = network.view(host);
-        let sent = self.send_again(&view);
-        if self.out.is_all_seen()
-            && now().since(self.asked) >= ASK_EVERY
-            && let Some(last) = self.out.last()
-        {
+        if self.outlet.out.is_all_seen() && now().since(self.asked) >= ASK_EVERY {
             self.asked = now();
-            self.send_chunk(last, &view);
+            self.outlet.ask(host);
         }
-        view.finish();
-        if sent > 0 {
-            return Ok(Pause::Busy);
-        }
-        Ok(self.wait())
+        Ok(self.send_section(host))
     }
 
     /// Tells how it goes.
@@ -344,50 +309,17 @@ impl Departure {
     }
 
     fn look_at_peer(&self) -> Result<(), Failed> {
-        if let Verdict::Refused(why) = self.out.verdict() {
+        if let Verdict::Refused(why) = self.outlet.out.verdict() {
             return Err(Failed::Refused(why));
         }
         let may_leave = || guests::gate(self.place).permit().covers(net::now());
         if self.to == To::File && !may_leave() {
             return Err(Failed::Leaseless);
         }
-        if now().since(self.out.heard()) >= PATIENCE {
+        if self.outlet.is_silent() {
             return Err(Failed::Silent);
         }
         Ok(())
-    }
-
-    /// Sends chunks that were lost; how many.
-    fn send_again(&mut self, view: &View<'_, impl Host>) -> usize {
-        let mut sent = 0;
-        if let Some(network) = net::network()
-            && network.has_link()
-            && self.out.has_lost(now())
-        {
-            network.doubt_link(self.peer.address);
-        }
-        while sent < BATCH
-            && let Some(number) = self.out.next_lost(now())
-        {
-            self.send_chunk(number, view);
-            sent += 1;
-        }
-        sent
-    }
-
-    fn send_chunk(&mut self, number: u32, view: &View<'_, impl Host>) {
-        let Some(network) = net::network() else {
-            return;
-        };
-        for body in self.out.frames(number) {
-            network.send_bulk(self.peer, (&self.key, &body), &mut self.to_send, view);
-        }
-    }
-
-    /// Until something comes, a chunk is taken for lost, or the other board is to be asked.
-    fn wait(&self) -> Pause {
-        let due = self.out.deadline().min(now().after(ASK_EVERY));
-        Pause::Until(timer::now() + timer::ticks(due.since(now()).0))
     }
 
     /// The move is over here. The guest goes on unless it is frozen, or gone.

@@ -6,22 +6,28 @@
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use cluster_proto::bulk::frame::{Key, Name};
+use cluster_proto::bulk::frame::Name;
 use el2_hyp::arch::timer;
 use el2_hyp::host::Host;
 use el2_hyp::lock::Mutex;
 
 use super::lanes::{self, Pause};
+use super::stream::Way;
 use super::{Arrival, Departure};
 use crate::percore;
+use crate::protection::{Backup, Protector};
 use crate::queue::MAX_BOARD_GUESTS;
 
-/// An end of a move.
+/// An end of a move, or of a guest's checkpoints.
 pub enum End {
     /// Of a guest that leaves.
     Departure(Box<Departure>),
     /// Of one that comes.
     Arrival(Box<Arrival>),
+    /// Of one that is protected.
+    Protector(Box<Protector>),
+    /// Of its copy.
+    Backup(Box<Backup>),
 }
 
 /// An end that waits.
@@ -39,8 +45,11 @@ static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
 static TURN: AtomicU32 = AtomicU32::new(0);
 
 /// Opens the lane of a guest's place, with its end, which has something to do at once.
-pub fn open(place: usize, key: Key, end: End) {
-    lanes::open(place, key, matches!(end, End::Departure(_)));
+pub fn open(end: End) {
+    let place = end.way().place;
+    let departs = matches!(end, End::Departure(_) | End::Protector(_));
+    let protects = matches!(end, End::Protector(_) | End::Backup(_));
+    lanes::open(place, end.way().key.clone(), departs, protects);
     let due = u64::MAX;
     let former = PARKED[place].lock().replace(Parked { end, due });
     // What it has goes back to the heap without the lock.
@@ -115,12 +124,24 @@ fn park(place: usize, name: Name, end: End, due: u64) {
 }
 
 impl End {
+    fn way(&self) -> &Way {
+        match self {
+            Self::Departure(it) => it.way(),
+            Self::Arrival(it) => it.way(),
+            Self::Protector(it) => it.way(),
+            Self::Backup(it) => it.way(),
+        }
+    }
+
     /// Goes on by a step. None when there is no more to do for now.
     pub fn go_on(mut self, host: &impl Host) -> Option<Self> {
-        let (place, name, pause) = match &mut self {
-            Self::Departure(it) => (it.place(), it.name(), it.turn(host)),
-            Self::Arrival(it) => (it.place(), it.name(), it.turn(host)),
+        let pause = match &mut self {
+            Self::Departure(it) => it.turn(host),
+            Self::Arrival(it) => it.turn(host),
+            Self::Protector(it) => it.turn(host),
+            Self::Backup(it) => it.turn(host),
         };
+        let (place, name) = (self.way().place, self.way().key.name());
         match pause {
             Pause::Busy => return Some(self),
             Pause::Until(due) => park(place, name, self, due),

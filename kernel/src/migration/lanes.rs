@@ -80,11 +80,17 @@ impl Inbox {
 struct Lane {
     key: Key,
     departs: bool,
+    /// It is for checkpoints, and not for a move.
+    protects: bool,
     inbox: Inbox,
     /// No core has the end in hand.
     is_parked: bool,
     /// The agent has called the move off, or ended it.
     is_abandoned: bool,
+    /// Its end has something to look at that is no frame.
+    is_stirred: bool,
+    /// The copy that checkpoints have kept is to become the guest.
+    is_wanted: bool,
     /// The guest, when all of it has come.
     whole: Option<Box<Parts>>,
     /// What comes is not taken.
@@ -160,7 +166,13 @@ pub fn is_open(place: usize, name: Name) -> bool {
 
 /// How many guests leave, and how many come.
 pub fn count() -> (usize, usize) {
-    let departs = |place: &Mutex<Option<Box<Lane>>>| place.lock().as_ref().map(|lane| lane.departs);
+    let departs = |place: &Mutex<Option<Box<Lane>>>| {
+        place
+            .lock()
+            .as_ref()
+            .filter(|lane| !lane.protects)
+            .map(|lane| lane.departs)
+    };
     let all = LANES.iter().filter_map(departs);
     all.fold((0, 0), |(leave, come), departs| match departs {
         true => (leave + 1, come),
@@ -169,14 +181,17 @@ pub fn count() -> (usize, usize) {
 }
 
 /// Opens the lane of a guest's place, for an end that is parked.
-pub(super) fn open(place: usize, key: Key, departs: bool) {
+pub(super) fn open(place: usize, key: Key, departs: bool, protects: bool) {
     let number = u32::from(key.name().guest.0) + 1;
     let lane = Box::new(Lane {
         key,
         departs,
+        protects,
         inbox: Inbox::new(if departs { WAITING_WORDS } else { WAITING }),
         is_parked: true,
         is_abandoned: false,
+        is_stirred: false,
+        is_wanted: false,
         whole: None,
         is_refused: false,
         report: None,
@@ -204,7 +219,7 @@ pub(super) fn park(place: usize, name: Name) -> Option<bool> {
     let mut lane = LANES[place].lock();
     let lane = lane.as_mut().filter(|lane| lane.key.name() == name)?;
     lane.is_parked = true;
-    Some(lane.inbox.count > 0 || lane.is_abandoned)
+    Some(core::mem::take(&mut lane.is_stirred) || lane.inbox.count > 0 || lane.is_abandoned)
 }
 
 /// A core has the end of a place in hand.
@@ -220,8 +235,7 @@ pub fn next_frame(place: usize, room: &mut Box<[u8; MAX_FRAME]>) -> Option<usize
 }
 
 /// All of a guest has come.
-pub fn put_whole(place: usize, name: Name, parts: Parts) {
-    let parts = Box::new(parts);
+pub fn put_whole(place: usize, name: Name, parts: Box<Parts>) {
     let mut lane = LANES[place].lock();
     if let Some(lane) = lane.as_mut().filter(|lane| lane.key.name() == name) {
         lane.whole = Some(parts);
@@ -292,7 +306,7 @@ pub fn abandon_all(place: usize) {
 pub fn departs(place: usize) -> bool {
     let lane = LANES[place].lock();
     lane.as_ref()
-        .is_some_and(|lane| lane.departs && !lane.key.name().id.is_of_file())
+        .is_some_and(|lane| lane.departs && !lane.protects && !lane.key.name().id.is_of_file())
 }
 
 /// The name under which the guest of a place is saved, if it is.
@@ -300,6 +314,50 @@ pub fn saves(place: usize) -> Option<Name> {
     let lane = LANES[place].lock();
     let name = lane.as_ref().filter(|lane| lane.departs)?.key.name();
     name.id.is_of_file().then_some(name)
+}
+
+/// The name under which the guest of a place is protected, if it is.
+pub fn protects(place: usize) -> Option<Name> {
+    let lane = LANES[place].lock();
+    Some(
+        lane.as_ref()
+            .filter(|it| it.departs && it.protects)?
+            .key
+            .name(),
+    )
+}
+
+/// Whether checkpoints keep a copy in a place.
+pub fn keeps_copy(place: usize) -> bool {
+    let lane = LANES[place].lock();
+    lane.as_ref().is_some_and(|it| !it.departs && it.protects)
+}
+
+/// The end of a place has something to look at.
+pub fn stir(place: usize) {
+    let is_parked = LANES[place].lock().as_mut().is_some_and(|lane| {
+        // A core that has the end in hand looks again before it parks it.
+        lane.is_stirred |= !lane.is_parked;
+        lane.is_parked
+    });
+    if is_parked {
+        call(place);
+    }
+}
+
+/// If checkpoints of that name keep a copy here, it is to become the guest. Whether its end still has to see to that.
+pub fn want(name: Name) -> bool {
+    let want = |lane: &mut Lane| {
+        lane.is_wanted = true;
+        lane.protects && lane.whole.is_none() && !lane.is_refused
+    };
+    let found = at_lane(name, false, want).filter(|(_, is_due)| *is_due);
+    found.inspect(|(place, _)| stir(*place)).is_some()
+}
+
+/// Whether the copy in a place [is to become the guest](want).
+pub fn is_wanted(place: usize) -> bool {
+    LANES[place].lock().as_ref().is_some_and(|it| it.is_wanted)
 }
 
 /// Whether a move was abandoned.

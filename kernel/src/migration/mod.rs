@@ -4,7 +4,7 @@
 //!
 //! - [`place`]: what that needs of the board. - [`sender`], [`receiver`]: what is told of it. - [`watch`]: how much a guest writes, measured. - [`course`]: how a move went over time.
 //! - [`packing`]: what it would bring to pack pages. - [`hold`]: moves that wait for who tests them.
-//! - [`departure`], [`arrival`]: the ends of a move, to another board or to another place of this one, or to or from a tool's file, each on its own. - [`ends`]: who takes them up, and when. - [`lanes`]: what comes for them.
+//! - [`departure`], [`arrival`]: the ends of a move, to another board or to another place of this one, or to or from a tool's file, each on its own. - [`ends`]: who takes them up, and when. - [`lanes`]: what comes for them. - [`stream`]: how they speak.
 //! - [`knocks`]: who asks to be let in. - [`news`], [`progress`], [`report`]: what is told of moves.
 //!
 //! **Who works.** Any core that is free for it ([`crate::work`]), in steps of at most a section, between which it runs vCPUs and serves the board.
@@ -20,9 +20,10 @@ pub mod news;
 pub mod packing;
 mod place;
 pub mod progress;
-mod receiver;
+pub mod receiver;
 pub mod report;
 mod sender;
+pub mod stream;
 pub mod watch;
 
 use alloc::boxed::Box;

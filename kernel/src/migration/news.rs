@@ -2,6 +2,8 @@
 
 use core::sync::atomic::{AtomicBool, Ordering};
 
+use cluster_proto::bulk::frame::Name;
+use cluster_proto::ledger::types::Reason;
 use cluster_proto::node::Local;
 use el2_hyp::lock::Mutex;
 use heapless::Deque;
@@ -24,6 +26,16 @@ pub fn tell(news: Local) {
     assert!(told.is_ok(), "a move has few ends");
     HAS_NEWS.store(true, Ordering::Release);
     percore::reschedule(0);
+}
+
+/// Tells that a guest's backup is to be given up.
+pub fn unbacked(Name { guest, epoch, id }: Name, reason: Reason) {
+    tell(Local::Unbacked {
+        guest,
+        epoch,
+        id,
+        reason,
+    });
 }
 
 /// The next of what [`tell`] was told.

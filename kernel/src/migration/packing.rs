@@ -19,8 +19,8 @@ use el2_hyp::record::content::write_pages;
 use el2_hyp::record::units::{Packer, Tally};
 use el2_hyp::record::{MAX_SECTION, Writer};
 
-use super::departure::BATCH;
 use super::room;
+use super::stream::BATCH;
 use crate::guests::{self, Slot, Stays};
 use crate::net::datagram::Room;
 use crate::{info, net, percore};

@@ -69,7 +69,7 @@ impl Place for Slot {
     }
 
     fn said(&self, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-        console::read(self.guest.id, from, to)
+        console::read_all(self.guest.id, from, to)
     }
 
     fn has_said(&self, from: u64, said: &[u8]) {

@@ -587,7 +587,7 @@ impl Network {
         receive.suppress();
         let taken = match path {
             Path::Network => receive.receive(BATCH, |bytes| match Frame::finished(bytes) {
-                Ok(frame) => drop(self.switch.forward(PortId::UPLINK, &frame, now(), &view)),
+                Ok(frame) => drop(self.switch.receive(&frame, now(), &view)),
                 Err(malformed) => drop(self.switch.refuse(PortId::UPLINK, malformed)),
             }),
             Path::Link => receive.receive(BATCH, |bytes| self.take_linked(bytes)),

@@ -7,12 +7,14 @@ use core::sync::atomic::{AtomicU16, Ordering};
 
 use cluster_proto::node::Path;
 use el2_hyp::frame::{Frame, MAX_WIRE, Malformed};
+use el2_hyp::gate::Cleared;
 use el2_hyp::host::{self, Host};
 use el2_hyp::switch::{Delivery, Forwarded, Loss, MAX_GUEST_CARDS, OwnFrame, PortId, Ports};
 
 use super::{Network, datagram, now, station};
-use crate::guests;
+use crate::guests::{self, Slot};
 use crate::migration::lanes;
+use crate::protection::traffic;
 
 /// Whose card each guest's port is.
 pub struct GuestCards([AtomicU16; MAX_GUEST_CARDS]);
@@ -106,6 +108,43 @@ impl<'a, H: Host> View<'a, H> {
         }
     }
 
+    /// Forwards a guest's frame that has waited.
+    #[inline(never)]
+    pub fn forward_late(&self, from: PortId, frame: &Frame, cleared: &Cleared) -> Forwarded {
+        self.network
+            .switch
+            .forward(from, frame, cleared, now(), self)
+    }
+
+    /// Gives a guest a frame that has waited for it.
+    #[inline(never)]
+    pub fn deliver_late(&self, to: PortId, frame: &Frame) -> Delivery {
+        match self.touch(to) {
+            Some((found, slot)) => found.guest.receive_frame(self.host, slot, frame),
+            None => Delivery::Lost(Loss::Down),
+        }
+    }
+
+    /// The port on this board for which a frame is.
+    pub fn port_of(&self, frame: &Frame) -> Option<PortId> {
+        self.network.switch.port_of(frame.destination())
+    }
+
+    /// Whether that is a guest's port whose card has no buffer now.
+    pub fn is_full(&self, port: PortId) -> bool {
+        let card = self.touch(port);
+        card.is_some_and(|(found, slot)| found.guest.is_card_full(slot))
+    }
+
+    /// The guest and the slot of a port's card, which is looked at when the batch is over.
+    #[inline(always)]
+    fn touch(&self, port: PortId) -> Option<(&'static Slot, usize)> {
+        let (guest, slot) = self.network.cards.find(port)?;
+        self.touched
+            .set(self.touched.get() | 1 << port.card_index()?);
+        Some((guests::find(guest)?, slot))
+    }
+
     /// Something was sent by the cluster's own link.
     pub(super) fn note_linked(&self) {
         self.sent.set(self.sent.get() | LINKED);
@@ -150,9 +189,20 @@ impl<'a, H: Host> View<'a, H> {
 
 impl<H: Host> host::Network for View<'_, H> {
     #[inline]
-    fn forward(&self, from: PortId, frame: Result<&Frame<'_>, Malformed>) -> Forwarded {
+    fn forward(
+        &self,
+        guest: usize,
+        from: PortId,
+        frame: Result<&Frame<'_>, Malformed>,
+    ) -> Forwarded {
         match frame {
-            Ok(frame) => self.network.switch.forward(from, frame, now(), self),
+            Ok(frame) => match guests::gate(guest).clear() {
+                Some(cleared) => self
+                    .network
+                    .switch
+                    .forward(from, frame, &cleared, now(), self),
+                None => traffic::send(guest, from, frame, self),
+            },
             Err(malformed) => self.network.switch.refuse(from, malformed),
         }
     }
@@ -171,14 +221,17 @@ impl<H: Host> host::Network for View<'_, H> {
 impl<H: Host> Ports for View<'_, H> {
     #[inline]
     fn guest(&self, to: PortId, frame: &Frame) -> Delivery {
-        let card = to.card_index().unwrap_or_default();
-        let found = self.network.cards.find(to);
-        let found = found.and_then(|(guest, slot)| Some((guests::find(guest)?, slot)));
-        let Some((found, slot)) = found else {
+        let Some((found, slot)) = self.touch(to) else {
             return Delivery::Lost(Loss::Down);
         };
-        self.touched.set(self.touched.get() | 1 << card);
-        found.guest.receive_frame(self.host, slot, frame)
+        if !traffic::diverts(found.guest.id) {
+            match found.guest.receive_frame(self.host, slot, frame) {
+                // It may have been stopped for a checkpoint just now.
+                Delivery::Lost(Loss::Down) => {}
+                delivery => return delivery,
+            }
+        }
+        traffic::receive(found.guest.id, to, frame, self)
     }
 
     #[inline]

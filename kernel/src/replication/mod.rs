@@ -75,6 +75,8 @@ pub fn next_due() -> u64 {
 #[derive(Clone, Copy)]
 pub struct Device {
     set: usize,
+    /// Where its guest is among the board's.
+    guest: usize,
     slot: usize,
     volume: u8,
 }
@@ -85,6 +87,7 @@ pub fn device(guest: usize, slot: usize) -> Option<Device> {
     let number = DEVICES.get(guest)?.get(slot)?.load(Ordering::Relaxed);
     (number != 0).then(|| Device {
         set: usize::from(number >> 4) - 1,
+        guest,
         slot,
         volume: number & 15,
     })

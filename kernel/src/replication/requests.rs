@@ -9,10 +9,13 @@ use cluster_proto::replication::owner::Owner;
 use cluster_proto::replication::{Board, PIECE, SECTOR};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::{MAX_PIECES, Operation, Piece, Refused, Tag};
+use el2_hyp::gate::Cleared;
 use el2_hyp::volume::Sector;
 
 use super::Device;
 use crate::disk::{self, Purpose};
+use crate::guests;
+use crate::protection::traffic;
 
 /// Requests of one guest at once, at most.
 const MAX_REQUESTS: usize = MAX_DISKS * IN_FLIGHT;
@@ -40,6 +43,8 @@ struct Request {
     /// Parts that have not been answered. Of a read that is one, while the disk has it.
     parts: u32,
     has_failed: bool,
+    /// The checkpoint for which a write waits. That has it as in flight, so the volumes are never ahead of the memory from which the guest may go on.
+    checkpoint: u64,
 }
 
 /// The requests, the oldest first.
@@ -84,6 +89,10 @@ impl Requests {
         run: Run,
         pieces: &[Piece],
     ) -> Result<(), Refused> {
+        let checkpoint = guests::gate(device.guest).awaited();
+        if checkpoint != 0 && operation == Operation::Write {
+            traffic::note_waiting(device.guest);
+        }
         self.put(Request {
             device,
             tag,
@@ -97,6 +106,7 @@ impl Requests {
             taken: 0,
             parts: 0,
             has_failed: false,
+            checkpoint,
         })
     }
 
@@ -112,10 +122,11 @@ impl Requests {
             taken: 0,
             parts: 0,
             has_failed: false,
+            checkpoint: 0,
         })
     }
 
-    /// Gives the owner what it takes now. Writes and flushes keep their order. Reads go to the disk when nobody writes there, and writes wait for reads: what the guest finds is what the
+    /// Gives the owner what it takes now. Writes and flushes keep their order, but that a flush, which is for writes that were answered, waits for no checkpoint. Reads go to the disk when nobody writes there, and writes wait for reads: what the guest finds is what the
     /// other replica has, too.
     pub fn go_on<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
         &mut self,
@@ -137,11 +148,15 @@ impl Requests {
                     request.parts = u32::from(may && request.read(set, place));
                 }
                 Kind::Write => {
+                    let gate = guests::gate(request.device.guest);
+                    let Some(cleared) = gate.clear_before(request.checkpoint) else {
+                        continue;
+                    };
                     is_held |= is_read;
                     while !is_held && request.taken < request.run.sectors {
                         is_held = !owner.has_room();
                         if !is_held {
-                            request.write(u32::from(place), owner, board);
+                            request.write(u32::from(place), owner, board, &cleared);
                         }
                     }
                 }
@@ -240,6 +255,7 @@ impl Request {
         token: u32,
         owner: &mut Owner<R>,
         board: &mut impl Board,
+        _: &Cleared,
     ) {
         let sectors = (self.run.sectors - self.taken).min((PIECE / SECTOR) as u32);
         let run = Run {

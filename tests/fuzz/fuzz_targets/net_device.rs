@@ -14,7 +14,7 @@ use el2_hyp::device::virtio::signals::Signals;
 use el2_hyp::device::virtio::testing::{Driver, Ram};
 use el2_hyp::device::virtio::transport::Written;
 use el2_hyp::frame::{Frame, MAX_WIRE, Mac, VirtioNetHeader};
-use el2_hyp::gate::{Authority, Ticks};
+use el2_hyp::gate::{Authority, Gate, Ticks};
 use el2_hyp::switch::{
     Delivery, Forwarded, Loss, OwnFrame, PortId, Ports, Rules, Switch, Uplink, Wire,
 };
@@ -288,12 +288,13 @@ impl Scene<'_> {
             neighbour,
             now: *now,
         };
+        let cleared = Gate::shut().clear().expect("nobody waits");
         let mut handled = 0;
         let mut waiting = false;
         let served = self.transmit.serve(ram, budget, |frame| {
             assert!(!waiting, "one that waits stays first");
             let forwarded = match frame {
-                Ok(frame) => switch.forward(*port, frame, *now, &ends),
+                Ok(frame) => switch.forward(*port, frame, &cleared, *now, &ends),
                 Err(malformed) => switch.refuse(*port, malformed),
             };
             waiting = forwarded == Forwarded::Wait;

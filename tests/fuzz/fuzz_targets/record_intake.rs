@@ -48,7 +48,7 @@ fn sections(text: &str) -> Sections {
     sections
 }
 
-const KINDS: u16 = 12;
+const KINDS: u16 = Kind::Changes as u16;
 
 /// A golden record, changed as the input says: four bytes a change.
 fn changed(golden: &Sections, input: &[u8]) -> Vec<u8> {
@@ -164,6 +164,9 @@ fuzz_target!(|input: &[u8]| {
         };
         match event {
             Event::Pages(units) | Event::Blocks(_, units) => unpack(units),
+            Event::Changes(changes) => changes.flat_map(|it| it.runs()).for_each(|(at, bytes)| {
+                assert!(at + bytes.len() <= 4096);
+            }),
             _ => {}
         }
         let section = Section::read(&record[at..], payloads.len() as u32)

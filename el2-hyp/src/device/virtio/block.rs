@@ -151,6 +151,8 @@ pub struct Block<'a> {
     is_replicated: bool,
     /// The status before a reset that is not over.
     draining: Option<u64>,
+    /// While it is paused: the requests that have come back, and those of them that failed, a bit for each tag.
+    kept: Option<(u32, u32)>,
     fault: Option<QueueError>,
     counters: Counters,
 }
@@ -186,6 +188,7 @@ impl<'a> Block<'a> {
             shape,
             is_replicated: false,
             draining: None,
+            kept: None,
             fault: None,
             counters: Counters::default(),
         }
@@ -369,7 +372,10 @@ impl<'a> Block<'a> {
         queue.disable_notifications(memory)?;
         loop {
             loop {
-                let begun = matches!(&self.backend, Backend::Ephemeral(it) if it.is_busy());
+                let begun = match &self.backend {
+                    Backend::Ephemeral(it) => it.is_busy(),
+                    Backend::Local(it) => !it.again.is_empty(),
+                };
                 if !begun && !queue.has_available(memory)? {
                     break;
                 }
@@ -411,6 +417,12 @@ impl<'a> Block<'a> {
         let Backend::Local(local) = &mut self.backend else {
             return;
         };
+        if let Some((done, failed)) = &mut self.kept {
+            let bit = 1_u32.checked_shl(tag.0).unwrap_or(0);
+            *done |= bit;
+            *failed |= if ok { 0 } else { bit };
+            return;
+        }
         let (queue, counters) = (&mut self.queue, &mut self.counters);
         if let Err(error) = local.complete(queue, memory, counters, (tag, ok), disk) {
             self.break_down(error, signals);
@@ -418,6 +430,18 @@ impl<'a> Block<'a> {
         if self.draining.is_some() && self.in_flight() == 0 {
             self.draining = None;
         }
+    }
+
+    /// What [completes](Self::complete) from now on stays in flight: the guest's memory and this device are written one after the other.
+    pub fn pause(&mut self) {
+        self.kept.get_or_insert_default();
+    }
+
+    /// Ends that. The caller [completes](Self::complete) what has come back meanwhile.
+    pub fn unpause(&mut self) -> impl Iterator<Item = (Tag, bool)> + use<> {
+        let (done, failed) = self.kept.take().unwrap_or_default();
+        let tags = (0..IN_FLIGHT as u32).filter(move |tag| done >> tag & 1 != 0);
+        tags.map(move |tag| (Tag(tag), failed >> tag & 1 == 0))
     }
 
     /// The board's disk is broken, and will complete nothing any more: what was in flight has failed.

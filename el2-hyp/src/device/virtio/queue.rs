@@ -175,6 +175,24 @@ impl Queue {
         self.checked(popped)
     }
 
+    /// Takes the chain at `head` once more, which was popped where the guest comes from, and not answered.
+    ///
+    /// # Errors
+    /// When the driver broke a rule. The queue is stopped.
+    #[cold]
+    pub fn pop_again(
+        &mut self,
+        memory: &GuestMemory,
+        head: u16,
+        chain: &mut Chain,
+    ) -> Result<bool, QueueError> {
+        if !self.running {
+            return Ok(false);
+        }
+        let walked = self.walk(memory, head, chain);
+        self.checked(walked.map(|()| true))
+    }
+
     /// Gives back the last `count` chains that were popped, for which nothing was put: they will be popped again.
     ///
     /// # Panics

@@ -83,7 +83,7 @@ impl Sink for Console<'_> {
 pub struct Alone;
 
 impl Network for Alone {
-    fn forward(&self, _: PortId, _: Result<&Frame<'_>, Malformed>) -> Forwarded {
+    fn forward(&self, _: usize, _: PortId, _: Result<&Frame<'_>, Malformed>) -> Forwarded {
         Forwarded::Done
     }
     fn forget(&self, _: PortId) {}

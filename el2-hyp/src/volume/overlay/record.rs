@@ -50,7 +50,6 @@ impl Summary {
     }
 
     /// Whether no block was changed.
-    #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
         self.parts == [0; WORDS]
     }
@@ -86,6 +85,11 @@ impl Overlay<'_> {
     /// Bytes of the image.
     pub fn image_bytes(&self) -> u64 {
         self.image.len() as u64
+    }
+
+    /// Whether a block may have been changed since it was last taken.
+    pub fn has_changed(&self) -> bool {
+        !self.changed.is_empty()
     }
 
     /// The first block in `range` that was changed since it was last taken; its bit is cleared. The work is bounded by the range.

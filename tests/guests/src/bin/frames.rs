@@ -21,7 +21,7 @@ use el2_hyp::device::virtio::net::{
 use el2_hyp::device::virtio::signals::Signals;
 use el2_hyp::device::virtio::testing::{Buffer, Driver, Ram, Register, bring_up};
 use el2_hyp::frame::{Frame, MAX_WIRE, Mac, VirtioNetHeader, Vlan};
-use el2_hyp::gate::{Authority, Permit, Ticks};
+use el2_hyp::gate::{Authority, Gate, Permit, Ticks};
 use el2_hyp::switch::{
     CardRules, Delivery, Forwarded, Loss, OwnFrame, PortId, Ports, Rules, Switch, Uplink, Vlans,
     Wire,
@@ -301,12 +301,13 @@ impl Scene {
                 guest: &self.neighbour,
                 permit: self.authority.always(),
             };
+            let cleared = Gate::shut().clear().expect("no backup");
             let (switch, port) = (&self.switch, self.port);
             let Guest { transmit, ram, .. } = &mut self.sender;
             let start = timer::now();
             let progress = transmit.serve(ram, 2 * BATCH as usize, |frame| {
                 let forwarded = match frame {
-                    Ok(frame) => switch.forward(port, frame, Ticks(timer::now()), &ends),
+                    Ok(frame) => switch.forward(port, frame, &cleared, Ticks(timer::now()), &ends),
                     Err(malformed) => switch.refuse(port, malformed),
                 };
                 match forwarded {
@@ -346,7 +347,7 @@ impl Scene {
             for _ in 0..BATCH {
                 if let Ok(frame) = Frame::finished(black_box(bytes)) {
                     let now = Ticks(timer::now());
-                    self.switch.forward(PortId::UPLINK, &frame, now, &ends);
+                    self.switch.receive(&frame, now, &ends);
                 }
             }
             let sender = &self.sender;

@@ -22,6 +22,9 @@ pub const IN_FLIGHT: usize = 16;
 /// The pieces of one request.
 type Pieces = heapless::Vec<Piece, MAX_PIECES>;
 
+/// The first descriptors of requests that were taken from the queue and are not answered.
+pub type Begun = heapless::Vec<u16, IN_FLIGHT>;
+
 /// A request's place while it is being served.
 struct Slot {
     chain: Chain,
@@ -43,6 +46,8 @@ pub struct Local {
     pieces: Box<Pieces>,
     /// Whether the driver flushes by itself; else each write is made safe before it is said to be done (section 5.2.5.1).
     driver_flushes: bool,
+    /// Requests that were in flight where the guest comes from, and begin anew before any other.
+    pub again: Begun,
 }
 
 const ALL_FREE: u32 = (1 << IN_FLIGHT) - 1;
@@ -80,6 +85,7 @@ impl Local {
             free: ALL_FREE,
             pieces: Box::new(Pieces::new()),
             driver_flushes: false,
+            again: Begun::new(),
         }
     }
 
@@ -100,6 +106,7 @@ impl Local {
 
     /// What is in flight is nobody's any more.
     pub fn stop(&mut self) {
+        self.again.clear();
         for slot in &mut self.slots {
             slot.orphan = true;
         }
@@ -111,6 +118,13 @@ impl Local {
         (0..IN_FLIGHT as u32)
             .filter(move |index| busy & 1 << index != 0)
             .map(Tag)
+    }
+
+    /// The requests for whose answers the driver waits.
+    pub fn begun(&self) -> impl Iterator<Item = u16> {
+        let slots = self.tags().map(|tag| &self.slots[tag.0 as usize]);
+        let heads = slots.filter(|it| !it.orphan).map(|it| it.chain.head().0);
+        heads.chain(self.again.iter().copied())
     }
 
     /// Whether a request can be taken: the device has a place for it, and the board's disk too.
@@ -132,7 +146,11 @@ impl Local {
         }
         let index = self.free.trailing_zeros();
         let slot = &mut self.slots[index as usize];
-        if !queue.pop(memory, &mut slot.chain)? {
+        let is_there = match self.again.pop() {
+            Some(head) => queue.pop_again(memory, head, &mut slot.chain)?,
+            None => queue.pop(memory, &mut slot.chain)?,
+        };
+        if !is_there {
             return Ok(true);
         }
         let Ok(request) = Request::parse(&slot.chain, memory, shape) else {

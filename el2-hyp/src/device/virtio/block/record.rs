@@ -4,6 +4,7 @@
 //! buffers and the same blocks, which are the device's until it answers.
 
 use super::config::Shape;
+use super::local::Begun;
 use super::{Backend, Block, Serial, transport};
 use crate::device::virtio::queue::Queue;
 use crate::device::virtio::transport::Transport;
@@ -36,6 +37,7 @@ pub struct Parts {
     blocks: Blocks,
     transport: Transport<1>,
     queue: Queue,
+    begun: Begun,
 }
 
 impl Parts {
@@ -65,11 +67,17 @@ impl Parts {
         };
         let transport = Transport::from_record(from, transport(&shape))?;
         let queue = Queue::from_record(from, &transport, 0)?;
+        let mut begun = Begun::new();
+        while blocks == Blocks::Here && !from.is_empty() {
+            let fits = begun.push(from.u16()?).is_ok();
+            require(fits, "the number of requests in flight")?;
+        }
         Ok(Self {
             shape,
             blocks,
             transport,
             queue,
+            begun,
         })
     }
 }
@@ -103,10 +111,11 @@ impl Block<'_> {
     /// If the disk is pinned. Nothing is written then.
     ///
     /// # Panics
-    /// If the board's disk has requests of it.
+    /// If the board's disk has requests of it, and it is not [paused](Self::pause).
     pub fn to_record(&self, to: &mut Encoder<'_>) -> Result<(), Pinned> {
         let blocks = self.blocks().ok_or(Pinned)?;
-        assert_eq!(self.in_flight(), 0, "the board's disk still has requests");
+        let rests = self.in_flight() == 0 || self.kept.is_some();
+        assert!(rests, "the board's disk still has requests");
         to.u64(self.shape.sectors());
         to.bool(self.shape.has(super::feature::READ_ONLY));
         to.bytes(self.shape.serial().bytes());
@@ -120,6 +129,9 @@ impl Block<'_> {
         let is_busy = matches!(&self.backend, Backend::Ephemeral(it) if it.is_busy());
         self.transport.to_record(to);
         self.queue.to_record(is_busy.into(), to);
+        if let Backend::Local(local) = &self.backend {
+            local.begun().for_each(|head| to.u16(head));
+        }
         Ok(())
     }
 
@@ -154,6 +166,7 @@ impl Block<'_> {
         let driver_flushes = self.transport.features() & super::feature::FLUSH != 0;
         if let Backend::Local(local) = &mut self.backend {
             local.start(driver_flushes);
+            local.again = parts.begun;
         }
         self.fault = None;
     }

@@ -108,6 +108,14 @@ impl Receive {
         self.queue.is_running()
     }
 
+    /// Whether it takes frames, and has no buffer for one now.
+    ///
+    /// # Errors
+    /// As [`deliver`](Self::deliver).
+    pub fn is_full(&mut self, memory: &GuestMemory) -> Result<bool, QueueError> {
+        Ok(self.rests == 0 && self.queue.is_running() && !self.queue.has_available(memory)?)
+    }
+
     /// Says whether the guest sleeps: then nothing is delivered either, whatever its driver has left behind.
     pub fn set_asleep(&mut self, is_asleep: bool) {
         self.rest(ASLEEP, is_asleep);

@@ -283,3 +283,34 @@ fn a_disk_of_two_boards_goes_from_one_to_the_other() {
     scene.complete(0, true);
     assert_eq!(scene.block.in_flight(), 0);
 }
+
+#[test]
+fn requests_in_flight_at_a_checkpoint_begin_anew_in_its_copy() {
+    let extent = Extent::new(Sector(0), SECTORS).unwrap();
+    let disk = || Block::replicated(extent, LIMITS, Serial::new("a-disk"));
+    let mut scene = Scene::new(disk(), None);
+    let data = [(scene.at(DATA), 512)];
+    let statuses = [0, 1, 2].map(|sector| scene.ask(OUT, sector, &data));
+    let told = |scene: &Scene| statuses.map(|status| scene.bytes(status, 1)[0]);
+    scene.serve_all();
+    scene.complete(1, true);
+    scene.block.pause();
+    scene.complete(1, false);
+    assert_eq!(told(&scene), [UNTOLD, OK, UNTOLD]);
+    let mut bytes = [0; 256];
+    let mut to = Encoder::new(&mut bytes);
+    scene.block.to_record(&mut to).unwrap();
+    let length = to.finish().unwrap();
+    assert!(scene.block.unpause().eq([(Tag(2), false)]));
+
+    scene.disk.pending.clear();
+    scene.block = disk();
+    let parts = Parts::from_record(&mut Decoder::new(&bytes[..length]));
+    scene.block.adopt(parts.unwrap());
+    scene.serve_all();
+    assert!(scene.disk.pending.iter().map(|it| it.first.0).eq([2, 0]));
+    scene.complete_all();
+    assert_eq!(told(&scene), [OK; 3]);
+    let answers = core::iter::from_fn(|| scene.driver.take(&scene.ram));
+    assert_eq!(answers.count(), 3);
+}

@@ -1,0 +1,160 @@
+//! The pages that a guest wrote lately, as its backup has them or is about to.
+//!
+//! They serve twice. A stop copies pages aside into them, so that the guest goes on before anything is sent. And of a page that was here before, only the lines that differ are sent.
+//! A page that was not written for long makes room, by the clock algorithm.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::iter;
+
+use super::Buffer;
+use crate::memory::GuestMemory;
+use crate::record::Encoder;
+use crate::record::changes::{self, MAX_CHANGE};
+use crate::record::units::UNIT_BYTES;
+
+/// Pages of a cache, at most: 32 MiB.
+pub const MAX_PAGES: usize = 8192;
+/// The number of no slot.
+const NONE: u16 = u16::MAX;
+/// The number of no page.
+const VACANT: u32 = u32::MAX;
+/// One of so many slots never waits to be sent, so that the clock's hand finds room soon.
+const SLACK: usize = 8;
+
+#[derive(Clone, Copy)]
+struct Slot {
+    /// The lines that are still to be sent, a bit each.
+    unsent: u64,
+    page: u32,
+    /// The next slot of the same bucket.
+    next: u16,
+    /// It was written again since the hand passed.
+    is_hot: bool,
+}
+
+/// Pages in buffers `B`.
+pub struct Cache<B> {
+    buffers: Vec<B>,
+    slots: Box<[Slot]>,
+    /// The first slot of the pages whose numbers leave the same remainder.
+    buckets: Box<[u16]>,
+    hand: usize,
+    /// Slots with lines to be sent.
+    queue: VecDeque<u16>,
+}
+
+impl<B: Buffer> Cache<B> {
+    const PER_BUFFER: usize = B::BYTES / UNIT_BYTES;
+
+    /// One of about so many pages, or as many as there is memory for; none without any.
+    pub fn new(pages: usize) -> Option<Self> {
+        let wanted = pages.clamp(1, MAX_PAGES).div_ceil(Self::PER_BUFFER);
+        let buffers: Vec<B> = iter::from_fn(B::take).take(wanted).collect();
+        let count = buffers.len() * Self::PER_BUFFER;
+        let vacant = Slot {
+            unsent: 0,
+            page: VACANT,
+            next: NONE,
+            is_hot: false,
+        };
+        (count > 0).then(|| Self {
+            buffers,
+            slots: vec![vacant; count].into(),
+            buckets: vec![NONE; count].into(),
+            hand: 0,
+            queue: VecDeque::with_capacity(count),
+        })
+    }
+
+    /// How many pages can wait to be sent.
+    pub fn capacity(&self) -> usize {
+        self.slots.len() - self.slots.len() / SLACK
+    }
+
+    /// How many do.
+    pub fn waiting(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Copies a page aside.
+    ///
+    /// # Panics
+    /// If as many wait as can, or `memory` has no such page.
+    pub fn put(&mut self, memory: &GuestMemory, page: u32) {
+        assert!(self.waiting() < self.capacity());
+        let known = self.find(page);
+        let at = known.unwrap_or_else(|| self.evict_for(page));
+        let (ipa, bytes) = (memory.page(page), self.bytes(at));
+        let lines = match known {
+            Some(_) => memory.read_changes(page, bytes),
+            None => memory.read(ipa, bytes).map(|()| u64::MAX),
+        };
+        let lines = lines.expect("a page of the guest");
+        let slot = &mut self.slots[at];
+        if slot.unsent == 0 && lines != 0 {
+            self.queue.push_back(at as u16);
+        }
+        slot.unsent |= lines;
+        slot.is_hot = known.is_some();
+    }
+
+    /// Writes what has changed of up to `most` pages that wait, as long as there is room.
+    pub fn drain(&mut self, most: usize, to: &mut Encoder<'_>) {
+        for _ in 0..most {
+            let Some(at) = self.queue.pop_front_if(|_| to.left() >= MAX_CHANGE) else {
+                return;
+            };
+            let slot = &mut self.slots[usize::from(at)];
+            let (page, lines) = (slot.page, core::mem::take(&mut slot.unsent));
+            changes::to_record(page, lines, self.bytes(at.into()), to);
+        }
+    }
+
+    fn bytes(&mut self, at: usize) -> &mut [u8; UNIT_BYTES] {
+        let buffer = self.buffers[at / Self::PER_BUFFER].as_mut();
+        &mut buffer.as_chunks_mut().0[at % Self::PER_BUFFER]
+    }
+
+    fn bucket(&self, page: u32) -> usize {
+        page as usize % self.buckets.len()
+    }
+
+    /// The first slot in the bucket of `page` that is wanted.
+    fn search(&self, page: u32, is_wanted: impl Fn(&Slot) -> bool) -> Option<usize> {
+        let mut at = usize::from(self.buckets[self.bucket(page)]);
+        while !is_wanted(self.slots.get(at)?) {
+            at = self.slots[at].next.into();
+        }
+        Some(at)
+    }
+
+    fn find(&self, page: u32) -> Option<usize> {
+        self.search(page, |slot| slot.page == page)
+    }
+
+    /// Gives a slot to a page that has none.
+    fn evict_for(&mut self, page: u32) -> usize {
+        let at = loop {
+            self.hand = (self.hand + 1) % self.slots.len();
+            let slot = &mut self.slots[self.hand];
+            if slot.unsent == 0 && !core::mem::take(&mut slot.is_hot) {
+                break self.hand;
+            }
+        };
+        let old = self.slots[at];
+        if old.page != VACANT {
+            match self.search(old.page, |slot| usize::from(slot.next) == at) {
+                Some(before) => self.slots[before].next = old.next,
+                None => self.buckets[self.bucket(old.page)] = old.next,
+            }
+        }
+        let next = core::mem::replace(&mut self.buckets[self.bucket(page)], at as u16);
+        self.slots[at] = Slot { page, next, ..old };
+        at
+    }
+}
+
+const _: () = assert!(MAX_PAGES < NONE as usize);

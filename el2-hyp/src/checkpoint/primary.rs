@@ -1,0 +1,247 @@
+//! The end at which the guest runs.
+//!
+//! The first record begins as a move's does, with all of the guest while it runs. From there on each is what the guest has written since the last stop, and its state.
+//! The caller stops the guest, lets it go on, and takes the bytes from the [spool](Primary::spool).
+
+use super::Buffer;
+use super::cache::Cache;
+use super::spool::Spool;
+use crate::migration::sender::{self, BLOCKS_AT_ONCE, PAGES_AT_ONCE, Sender, Stopped};
+use crate::migration::{Place, clean_page, sections, tlb};
+use crate::record::precopy::Limits;
+use crate::record::{Kind, MAX_SECTION, NoRoom, Writer};
+
+/// Rounds of the first copy, at most.
+const FIRST_ROUNDS: u32 = 4;
+/// With so few pages left the first copy needs no further round.
+const FEW_PAGES: u64 = 256;
+/// Bytes that a stop may leave in the spool: what the guest wrote to its ephemeral disks.
+const MAX_SPOOLED: usize = 8 << 20;
+/// The cache is one of so many parts of the guest's memory.
+const CACHE_SHARE: usize = 8;
+
+/// What a step has led to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// There is more to do.
+    More,
+    /// Nothing, until some of the spool was sent.
+    Full,
+    /// The guest was copied aside, with so many pages, and may go on.
+    Taken(u32),
+    /// All is in the spool. The next checkpoint may [begin](Primary::begin).
+    Idle,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// All of the guest goes, while it runs.
+    First,
+    Idle,
+    /// It is to come to rest.
+    Stopping,
+    /// It rests, and its pages go aside: those of this word of the log that are left, and the words behind.
+    Pages(usize, u64),
+    /// It rests, and the blocks of the disk in this slot go, from this one on.
+    Blocks(usize, u32),
+    /// It rests, and this section of its state goes.
+    State(usize),
+    /// It runs, and what was copied aside goes.
+    Changes,
+    /// The next record begins ahead of its stop, which is the shorter for it.
+    Header,
+    Images,
+}
+
+/// A guest whose copy elsewhere is kept up to date.
+pub struct Primary<P: Place, B> {
+    /// What is to be sent.
+    pub spool: Spool<B>,
+    /// It has the log of what the guest writes to the end.
+    first: Sender<P>,
+    cache: Cache<B>,
+    writer: Writer,
+    phase: Phase,
+    /// Pages that this stop has copied aside.
+    pages: u32,
+    /// How much the guest had said on its console at the last stop.
+    said: u64,
+}
+
+impl<P: Place, B: Buffer> Primary<P, B> {
+    /// For the guest of a place; none if the board has no memory for it.
+    pub fn new(place: &P) -> Option<Self> {
+        Some(Self {
+            spool: Spool::new()?,
+            first: Sender::new(Limits::NONE),
+            cache: Cache::new(place.guest().header().pages() as usize / CACHE_SHARE)?,
+            writer: Writer::new(),
+            phase: Phase::First,
+            pages: 0,
+            said: 0,
+        })
+    }
+
+    /// Bytes that the round of the first copy has left, at most; none when that copy is over.
+    pub fn first_left(&self) -> Option<u64> {
+        (self.phase == Phase::First).then(|| self.first.under_way().left)
+    }
+
+    /// Whether the guest has written so much that it is to stop: the backup must have room for a whole checkpoint.
+    pub fn is_overdue(&self, place: &P) -> bool {
+        self.phase != Phase::First && written(place) >= self.cache.capacity() as u64
+    }
+
+    /// How many bytes the guest had said on its console at the last stop.
+    pub fn said(&self) -> u64 {
+        self.said
+    }
+
+    /// A checkpoint begins. The guest was ordered to stop, and its devices are [paused](crate::guest::Guest::pause).
+    ///
+    /// # Panics
+    /// Unless the last step was [`Step::Idle`].
+    pub fn begin(&mut self) {
+        assert!(self.phase == Phase::Idle, "one checkpoint at a time");
+        self.phase = Phase::Stopping;
+    }
+
+    /// Goes on by a step of bounded length.
+    ///
+    /// # Errors
+    /// [`Stopped`]: the caller [ends](Self::end) it.
+    pub fn step(&mut self, place: &P) -> Result<Step, Stopped> {
+        let most = match self.phase {
+            Phase::Idle => return Ok(Step::Idle),
+            Phase::Stopping => {
+                if place.is_at_rest() {
+                    self.phase = harvest(place, 0);
+                }
+                return Ok(Step::More);
+            }
+            Phase::Pages(..) if self.cache.waiting() < self.cache.capacity() => {
+                self.copy_aside(place);
+                return Ok(Step::More);
+            }
+            Phase::First | Phase::Changes => MAX_SECTION,
+            _ => MAX_SPOOLED,
+        };
+        if self.spool.waiting() >= most {
+            return Ok(Step::Full);
+        }
+        self.write(place)
+    }
+
+    /// Goes on with ending the log of what the guest writes; whether it has ended.
+    pub fn end(&mut self, place: &P) -> bool {
+        self.first.give_up(place);
+        self.first.step(place, &mut []) != Ok(sender::Step::More)
+    }
+
+    fn copy_aside(&mut self, place: &P) {
+        let memory = &place.guest().memory;
+        for _ in 0..PAGES_AT_ONCE.min(self.cache.capacity() - self.cache.waiting()) {
+            let Phase::Pages(word, left) = self.phase else {
+                return;
+            };
+            let page = word as u32 * u64::BITS + left.trailing_zeros();
+            clean_page(memory, page);
+            self.cache.put(memory, page);
+            self.pages += 1;
+            self.phase = match left & (left - 1) {
+                0 => harvest(place, word + 1),
+                left => Phase::Pages(word, left),
+            };
+        }
+    }
+
+    /// A step that may write a section.
+    fn write(&mut self, place: &P) -> Result<Step, Stopped> {
+        let Some(room) = self.spool.room() else {
+            return Ok(Step::Full);
+        };
+        let (guest, writer) = (place.guest(), &mut self.writer);
+        let mut step = Step::More;
+        let length = match self.phase {
+            Phase::Idle | Phase::Stopping => Ok(0),
+            Phase::First if self.first.is_round_over() => {
+                let left = written(place);
+                if self.first.another_round(left) >= FIRST_ROUNDS || left <= FEW_PAGES {
+                    (*writer, self.phase) = (self.first.take_writer(), Phase::Idle);
+                }
+                Ok(0)
+            }
+            Phase::First => match self.first.step(place, room)? {
+                sender::Step::Section(length) => Ok(length),
+                sender::Step::More | sender::Step::End => Ok(0),
+            },
+            Phase::Blocks(slot, from) => match guest.next_changed_disk(slot) {
+                Some((disk, blocks)) => {
+                    let from = if disk == slot { from } else { 0 };
+                    let end = blocks.min(from + BLOCKS_AT_ONCE);
+                    let written = guest.write_blocks(disk, from..end, (writer, room), None);
+                    written.map(|(written, rest)| {
+                        self.phase = match rest.unwrap_or(end) {
+                            next if next < blocks => Phase::Blocks(disk, next),
+                            _ => Phase::Blocks(disk + 1, 0),
+                        };
+                        written.bytes
+                    })
+                }
+                None => {
+                    self.phase = Phase::State(0);
+                    Ok(0)
+                }
+            },
+            Phase::State(at) if at < guest.state_sections() => {
+                self.phase = Phase::State(at + 1);
+                let written = guest.write_state(at, |port| place.behind(port), writer, room);
+                written.map_err(|_| NoRoom)
+            }
+            Phase::State(_) => {
+                self.phase = Phase::Changes;
+                step = Step::Taken(core::mem::take(&mut self.pages));
+                let said = place.said(u64::MAX, &mut []).map_or(0, |(end, _)| end);
+                match core::mem::replace(&mut self.said, said) == said {
+                    true => Ok(0),
+                    false => sections::backlog(place, writer, room),
+                }
+            }
+            Phase::Changes if self.cache.waiting() == 0 => {
+                self.phase = Phase::Header;
+                core::mem::take(writer).end(room)
+            }
+            Phase::Changes | Phase::Pages(..) => writer.section(room, Kind::Changes, 0, |to| {
+                self.cache.drain(PAGES_AT_ONCE, to);
+            }),
+            Phase::Header => {
+                self.phase = Phase::Images;
+                sections::header(place, writer, room)
+            }
+            Phase::Images => {
+                self.phase = Phase::Idle;
+                sections::images(place, writer, room)
+            }
+        };
+        self.spool.fill(length.map_err(|NoRoom| Stopped::NoRoom)?);
+        Ok(step)
+    }
+}
+
+/// How many pages the guest has written since they were last taken.
+fn written(place: &impl Place) -> u64 {
+    let log = place.guest().memory.dirty();
+    log.count(0..log.words())
+}
+
+/// Takes the first word of the log from `from` on that has pages; what is to be done next.
+fn harvest(place: &impl Place, from: usize) -> Phase {
+    let log = place.guest().memory.dirty();
+    let Some(word) = log.next_word(from) else {
+        return Phase::Blocks(0, 0);
+    };
+    let (mut taken, tlb) = ([0], &mut tlb(place.guest()));
+    let pages = place.stage2().lock().harvest(log, word, &mut taken, tlb);
+    assert!(pages > 0, "the log is on, and nobody else takes from it");
+    Phase::Pages(word, taken[0])
+}

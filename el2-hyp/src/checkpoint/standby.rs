@@ -1,0 +1,118 @@
+//! The end at which the copy is.
+//!
+//! What comes is staged, and changes the copy only when its record is whole: half a checkpoint never touches the last good one. The first record has none to spoil, and goes in as it comes.
+
+use alloc::boxed::Box;
+
+use super::Buffer;
+use super::spool::Spool;
+use crate::arch::timer;
+use crate::guest::Guest;
+use crate::migration::Place;
+use crate::migration::receiver::{Receiver, Refused};
+use crate::record::intake::Parts;
+use crate::record::section::{HEAD_BYTES, claim};
+use crate::record::{Kind, MAX_SECTION};
+
+/// Why no more is taken. What was whole before is as good as it was.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unstaged {
+    /// The board has no memory for it.
+    NoMemory,
+    /// It is no section.
+    Malformed,
+}
+
+/// The copy of a guest that runs elsewhere.
+pub struct Standby<B> {
+    staged: Spool<B>,
+    /// Bytes of the section that is coming.
+    have: usize,
+    /// Records that are staged whole.
+    whole: u32,
+    /// When the guest's time came, by the counter: of the record that is coming, and of the last whole one.
+    time_came: (u64, u64),
+    receiver: Receiver,
+    /// The guest's state that goes with its memory, when no whole record is staged.
+    parts: Option<Box<Parts>>,
+}
+
+impl<B: Buffer> Standby<B> {
+    /// Nothing has come for `guest`, which was made for it; none if the board has no memory.
+    pub fn new(guest: &Guest) -> Option<Self> {
+        Some(Self {
+            staged: Spool::new()?,
+            have: 0,
+            whole: 0,
+            time_came: (0, 0),
+            receiver: Receiver::new(guest),
+            parts: None,
+        })
+    }
+
+    /// Takes the next bytes of the stream. A checkpoint is safe when its last byte was taken.
+    ///
+    /// # Errors
+    /// [`Unstaged`].
+    pub fn stage(&mut self, mut bytes: &[u8]) -> Result<(), Unstaged> {
+        while !bytes.is_empty() {
+            let room = self.staged.room().ok_or(Unstaged::NoMemory)?;
+            let wanted = claim(&room[..self.have]).map_or(HEAD_BYTES, |(_, length)| length);
+            if wanted > MAX_SECTION {
+                return Err(Unstaged::Malformed);
+            }
+            let (part, rest) = bytes.split_at(bytes.len().min(wanted - self.have));
+            room[self.have..][..part.len()].copy_from_slice(part);
+            (self.have, bytes) = (self.have + part.len(), rest);
+            let Some((kind, _)) = claim(&room[..self.have]).filter(|it| it.1 == self.have) else {
+                continue;
+            };
+            self.staged.fill(core::mem::take(&mut self.have));
+            match kind {
+                Some(Kind::Time) => self.time_came.0 = timer::now(),
+                Some(Kind::End) => {
+                    self.time_came.1 = self.time_came.0;
+                    self.whole += 1;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a first record has gone into the copy.
+    pub fn has_copy(&self) -> bool {
+        self.parts.is_some()
+    }
+
+    /// Whether there is something to [apply](Self::apply).
+    pub fn is_behind(&self) -> bool {
+        self.whole > 0 || !self.has_copy() && self.staged.waiting() > 0
+    }
+
+    /// Puts a section into the copy, if that [is behind](Self::is_behind).
+    ///
+    /// # Errors
+    /// [`Refused`]: the copy is of no use any more, and this value neither.
+    pub fn apply(&mut self, place: &impl Place) -> Result<(), Refused> {
+        let first = self.staged.first();
+        let Some((_, length)) = claim(first).filter(|_| self.is_behind()) else {
+            return Ok(());
+        };
+        let is_last = self.receiver.take_if_whole(place, &first[..length])?;
+        self.staged.consume(length);
+        if is_last.ok_or(Refused::Cut)? {
+            self.parts = Some(Box::new(self.receiver.finish(place)?));
+            self.receiver = Receiver::new(place.guest());
+            self.whole -= 1;
+        }
+        Ok(())
+    }
+
+    /// The guest as of the last whole checkpoint; none if there was none, or the copy [is behind](Self::is_behind) it.
+    pub fn finish(self) -> Option<Box<Parts>> {
+        let mut parts = self.parts.filter(|_| self.whole == 0)?;
+        parts.since = self.time_came.1;
+        Some(parts)
+    }
+}

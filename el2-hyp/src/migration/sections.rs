@@ -1,0 +1,31 @@
+//! The sections of a record that tell of a guest's place. Each function writes one to `buffer`, and gives its length.
+
+use super::Place;
+use crate::record::{self, Kind, NoRoom, Writer};
+
+/// What guest it is.
+pub fn header(place: &impl Place, writer: &mut Writer, buffer: &mut [u8]) -> Result<usize, NoRoom> {
+    let header = place.guest().header();
+    writer.section(buffer, Kind::Header, 0, |to| header.to_record(to))
+}
+
+/// What it was started from.
+pub fn images(place: &impl Place, writer: &mut Writer, buffer: &mut [u8]) -> Result<usize, NoRoom> {
+    writer.section(buffer, Kind::Images, 0, |to| {
+        record::images::to_record(&place.images(), to);
+    })
+}
+
+/// What it has said on its console. It is at rest.
+pub fn backlog(
+    place: &impl Place,
+    writer: &mut Writer,
+    buffer: &mut [u8],
+) -> Result<usize, NoRoom> {
+    writer.section(buffer, Kind::Backlog, 0, |to| {
+        let (from, _) = place.said(0, &mut []).unwrap_or_default();
+        to.u64(from);
+        let (_, length) = place.said(from, to.tail()).unwrap_or_default();
+        to.advance(length);
+    })
+}

@@ -1,0 +1,80 @@
+//! Backups of this board's guests: ordered, begun when the guest is free for it, and ended.
+
+use cluster_proto::agent::book::{Destination, Endpoint};
+use cluster_proto::bulk::frame::Name;
+use cluster_proto::ids::Era;
+use cluster_proto::ledger::types::Reason;
+use el2_hyp::host::Host;
+
+use super::copy::OrderedBackup;
+use super::state::Hands;
+use crate::clock::now;
+use crate::guests::{self, Stays};
+use crate::migration::ends::{self, End};
+use crate::migration::stream::Way;
+use crate::migration::{lanes, news};
+use crate::net::datagram::BULK_PORT;
+use crate::protection::Protector;
+use crate::queue::MAX_BOARD_GUESTS;
+use crate::{info, warn};
+
+impl<H: Host> Hands<'_, H> {
+    /// Begins to protect guests for which that was ordered, unless they are copied otherwise, or about to be.
+    pub fn begin_backups(&mut self, era: Era) {
+        for place in 0..MAX_BOARD_GUESTS {
+            let Some(copy) = &mut self.state.copies[place] else {
+                continue;
+            };
+            let Some(order) = copy.backup.filter(|_| now() >= copy.kept_for_save) else {
+                continue;
+            };
+            let marked = match guests::begin_copy(place) {
+                Err(Stays::Copied | Stays::Frozen | Stays::NotRunning) => continue,
+                marked => marked.map_err(|_| Reason::CannotMove),
+            };
+            copy.backup = None;
+            let (guest, epoch, id) = (copy.guest, copy.epoch, order.id);
+            let name = Name { guest, epoch, id };
+            if let Err(reason) = marked.and_then(|()| self.begin_backup(place, (era, name), order))
+            {
+                guests::end_copy(place);
+                news::unbacked(name, reason);
+            }
+        }
+    }
+
+    fn begin_backup(
+        &self,
+        place: usize,
+        (era, name): (Era, Name),
+        order: OrderedBackup,
+    ) -> Result<(), Reason> {
+        let (Some(secret), Some(slot), Destination::One(peer)) =
+            (&self.state.secret, guests::find(place), order.at)
+        else {
+            return Err(Reason::DestinationLost);
+        };
+        let port = BULK_PORT;
+        let way = Way::new(place, secret.stream(era, name), Endpoint { port, ..peer });
+        let Some(end) = Protector::new(slot, way, order.kind) else {
+            warn!(
+                "guest {} gets no backup: no memory is left for its checkpoints",
+                slot.guest.name
+            );
+            return Err(Reason::CannotMove);
+        };
+        info!(
+            "guest {} gets a backup on board {}",
+            slot.guest.name, order.to
+        );
+        ends::open(End::Protector(end));
+        Ok(())
+    }
+}
+
+/// Has the cluster give up the backup of the guest of a place, if it has one, and name another.
+pub(super) fn renew(place: usize) {
+    if let Some(name) = lanes::protects(place) {
+        news::unbacked(name, Reason::Busy);
+    }
+}

@@ -1,0 +1,82 @@
+//! Guests that move to other boards: each when it is its turn.
+
+use cluster_proto::agent::book::{Destination, Endpoint};
+use cluster_proto::bulk::frame::Name;
+use cluster_proto::ids::Era;
+use cluster_proto::ledger::types::Reason;
+use cluster_proto::node::Local;
+use cluster_proto::service::progress::Step;
+use el2_hyp::host::Host;
+
+use super::copy::Ordered;
+use super::state::Hands;
+use crate::guests::{self, Stays};
+use crate::migration::ends::{self, End};
+use crate::migration::stream::Way;
+use crate::migration::{Departure, To, hold, lanes, limits, news, progress};
+use crate::net::datagram::BULK_PORT;
+use crate::queue::MAX_BOARD_GUESTS;
+use crate::{info, warn};
+
+impl<H: Host> Hands<'_, H> {
+    /// Begins moves that were ordered and wait for their turn.
+    pub fn begin_moves(&mut self, era: Era) {
+        for place in 0..MAX_BOARD_GUESTS {
+            let Some(copy) = &mut self.state.copies[place] else {
+                continue;
+            };
+            let Some(ordered) = copy.ordered else {
+                continue;
+            };
+            // It goes when it is saved, and its checkpoints have ended.
+            if lanes::saves(place).or(lanes::protects(place)).is_some() {
+                continue;
+            }
+            let (leave, _) = lanes::count();
+            if leave >= lanes::MAX_DEPARTURES {
+                return;
+            }
+            if hold::waits(hold::Step::Ordered, place).is_some() {
+                continue;
+            }
+            copy.ordered = None;
+            let (guest, epoch, id) = (copy.guest, copy.epoch, ordered.id);
+            if let Err(reason) = self.begin_move(place, (era, Name { guest, epoch, id }), ordered) {
+                news::tell(Local::Stays {
+                    guest,
+                    epoch,
+                    id,
+                    reason,
+                });
+            }
+        }
+    }
+
+    fn begin_move(
+        &mut self,
+        place: usize,
+        (era, name): (Era, Name),
+        order: Ordered,
+    ) -> Result<(), Reason> {
+        let secret = self.state.secret.as_ref().ok_or(Reason::CannotMove)?;
+        let Destination::One(peer) = order.at else {
+            return Err(Reason::DestinationLost);
+        };
+        let slot = guests::find(place).ok_or(Reason::Busy)?;
+        if let Err(why) = guests::begin_copy(place) {
+            warn!("guest {} does not move: {why}", slot.guest.name);
+            // For what cannot change, a drain has the guest stopped and started elsewhere.
+            return Err(match why {
+                Stays::Pinned => Reason::CannotMove,
+                Stays::NotRunning | Stays::Frozen | Stays::Copied => Reason::Busy,
+            });
+        }
+        info!("guest {} moves to board {}", slot.guest.name, order.to);
+        progress::begin(name, Step::Knocks);
+        let port = BULK_PORT;
+        let way = Way::new(place, secret.stream(era, name), Endpoint { port, ..peer });
+        let end = Departure::new(way, To::Board(order.to), limits(order.downtime));
+        ends::open(End::Departure(end));
+        Ok(())
+    }
+}

@@ -1,0 +1,194 @@
+//! Both ends of a [bulk stream](cluster_proto::bulk) on this board: frames come from a place's [lane](super::lanes), and leave by the network.
+
+use alloc::boxed::Box;
+
+use cluster_proto::agent::book::Endpoint;
+use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME};
+use cluster_proto::bulk::{Chunk, Incoming, MAX_RING, Outgoing, Verdict};
+use cluster_proto::ids::Span;
+use el2_hyp::arch::timer;
+use el2_hyp::host::{Host, Network as _};
+
+use super::lanes;
+use crate::clock::now;
+use crate::net;
+use crate::net::datagram::Room;
+use crate::net::ports::View;
+
+/// Chunks that a turn makes or looks at, with their tags, some 2,700 instructions each: heartbeats wait for a turn.
+pub const BATCH: usize = 16;
+/// How long the receiving end may be silent.
+const PATIENCE: Span = Span::millis(3_000);
+/// How often it says that it is there while nothing comes, microseconds.
+const TELL_EVERY_US: u64 = 200_000;
+
+/// What either end has.
+pub struct Way {
+    /// Whose lane it uses.
+    pub place: usize,
+    pub key: Key,
+    peer: Endpoint,
+    /// The frame that has come last.
+    frame: Box<[u8; MAX_FRAME]>,
+    /// Where the frame is made that is sent next.
+    to_send: Box<Room>,
+}
+
+impl Way {
+    /// From the lane of a place to `peer`.
+    pub fn new(place: usize, key: Key, peer: Endpoint) -> Self {
+        Self {
+            place,
+            key,
+            peer,
+            frame: Box::new([0; MAX_FRAME]),
+            to_send: Box::new(Room::EMPTY),
+        }
+    }
+
+    fn send(&mut self, body: &Body<'_>, view: &View<'_, impl Host>) {
+        if let Some(network) = net::network() {
+            network.send_bulk(self.peer, (&self.key, body), &mut self.to_send, view);
+        }
+    }
+}
+
+fn ring() -> Box<[Chunk]> {
+    alloc::vec![Chunk::EMPTY; MAX_RING].into_boxed_slice()
+}
+
+/// The sending end.
+pub struct Outlet {
+    pub way: Way,
+    pub out: Outgoing<Box<[Chunk]>>,
+}
+
+impl Outlet {
+    pub fn new(way: Way) -> Self {
+        let out = Outgoing::new(ring(), now());
+        Self { way, out }
+    }
+
+    /// Takes in what the other end has said.
+    pub fn hear(&mut self) {
+        let way = &mut self.way;
+        while let Some(length) = lanes::next_frame(way.place, &mut way.frame) {
+            if let Some(Body::Seen(seen)) = way.key.read(&way.frame[..length]) {
+                self.out.hear(now(), &seen);
+            }
+        }
+    }
+
+    /// Whether the other end has not answered for too long.
+    pub fn is_silent(&self) -> bool {
+        now().since(self.out.heard()) >= PATIENCE
+    }
+
+    /// Sends a batch: chunks that were lost, then what there is room for of `bytes`. How many chunks went, and how many of the bytes.
+    pub fn send(&mut self, host: &impl Host, bytes: &[u8]) -> (usize, usize) {
+        let Some(network) = net::network() else {
+            return (0, 0);
+        };
+        let (view, now) = (network.view(host), now());
+        if network.has_link() && self.out.has_lost(now) {
+            network.doubt_link(self.way.peer.address);
+        }
+        let (mut chunks, mut done) = (0, 0);
+        while chunks < BATCH
+            && let Some(number) = self.out.next_lost(now)
+        {
+            self.send_chunk(number, &view);
+            chunks += 1;
+        }
+        while chunks < BATCH && done < bytes.len() && self.out.has_room() {
+            let end = bytes.len().min(done + self.out.length());
+            let number = self.out.push(crate::clock::now(), &bytes[done..end]);
+            self.send_chunk(number, &view);
+            (chunks, done) = (chunks + 1, end);
+        }
+        view.finish();
+        (chunks, done)
+    }
+
+    /// Asks the other end how it stands.
+    pub fn ask(&mut self, host: &impl Host) {
+        if let Some((network, last)) = net::network().zip(self.out.last()) {
+            let view = network.view(host);
+            self.send_chunk(last, &view);
+            view.finish();
+        }
+    }
+
+    fn send_chunk(&mut self, number: u32, view: &View<'_, impl Host>) {
+        for body in self.out.frames(number) {
+            self.way.send(&body, view);
+        }
+    }
+
+    /// When a chunk is taken for lost, by the counter, and after `most` at the latest.
+    pub fn due(&self, most: Span) -> u64 {
+        timer::now() + timer::ticks(self.out.deadline().since(now()).min(most).0)
+    }
+}
+
+/// The receiving end.
+pub struct Inlet {
+    pub way: Way,
+    pub verdict: Verdict,
+    /// When the other end was told last, and when it was heard, by the counter.
+    pub told: u64,
+    pub heard: u64,
+    /// Frames have come since it was told.
+    is_untold: bool,
+    into: Incoming<Box<[Chunk]>>,
+}
+
+impl Inlet {
+    pub fn new(way: Way) -> Self {
+        Self {
+            way,
+            verdict: Verdict::Going,
+            told: 0,
+            heard: timer::now(),
+            is_untold: false,
+            into: Incoming::new(ring()),
+        }
+    }
+
+    /// Looks at a batch of frames. While more is wanted, `deliver` gets their bytes in order.
+    ///
+    /// # Errors
+    /// What `deliver` says: the caller refuses the stream.
+    pub fn take<E>(&mut self, mut deliver: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        let way = &mut self.way;
+        for _ in 0..BATCH {
+            let Some(length) = lanes::next_frame(way.place, &mut way.frame) else {
+                break;
+            };
+            self.is_untold = true;
+            if let Some(body) = way.key.read(&way.frame[..length]) {
+                self.heard = timer::now();
+                if self.verdict == Verdict::Going {
+                    self.into.take_frame(&body, &mut deliver)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells the other end what has come, if that is news, or it has not been told for long.
+    pub fn tell(&mut self, host: &impl Host) -> lanes::Pause {
+        let due = self.told + timer::ticks(TELL_EVERY_US);
+        if !self.is_untold && timer::now() < due {
+            return lanes::Pause::Until(due);
+        }
+        (self.told, self.is_untold) = (timer::now(), false);
+        if let Some(network) = net::network() {
+            let view = network.view(host);
+            self.way
+                .send(&Body::Seen(self.into.seen(self.verdict)), &view);
+            view.finish();
+        }
+        lanes::Pause::Busy
+    }
+}

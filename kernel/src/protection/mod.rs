@@ -1,0 +1,25 @@
+//! Guests of which another board keeps a copy, so that they outlive their own (`docs/protection.md`).
+//!
+//! How a copy is kept up to date is [`el2_hyp::checkpoint`]'s. Both ends work as those of a [move](crate::migration) do, by its lanes.
+//!
+//! - [`protector`]: where the guest runs. - [`traffic`]: what it sends and gets meanwhile. - [`tally`]: what that costs.
+//! - [`backup`]: where the copy is.
+
+mod backup;
+mod protector;
+pub mod tally;
+pub mod traffic;
+
+pub use backup::Backup;
+pub use protector::Protector;
+
+/// What checkpoints are kept in.
+type Buffer = crate::memory::Owned<512>;
+
+impl el2_hyp::checkpoint::Buffer for Buffer {
+    const BYTES: usize = Self::LENGTH;
+
+    fn take() -> Option<Self> {
+        Self::new()
+    }
+}

@@ -1,0 +1,303 @@
+//! The end at which a protected guest runs: it stops the guest for checkpoints, sends them, and lets output go when they are safe.
+//!
+//! One checkpoint is under way at a time. If the backup fails, output goes on waiting: the cluster could still give it the guest. Only when the lane is [abandoned](lanes::abandon),
+//! which is when the ledger shows no backup, all of it leaves.
+
+use alloc::boxed::Box;
+use core::fmt::Display;
+
+use cluster_proto::bulk::Verdict;
+use cluster_proto::bulk::frame::Name;
+use cluster_proto::ids::Span;
+use cluster_proto::ledger::types::{Protection, Reason};
+use cluster_proto::node::Local;
+use el2_hyp::arch::timer::{self, microseconds, ticks};
+use el2_hyp::checkpoint::cadence::Demand;
+use el2_hyp::checkpoint::primary::{Primary, Step};
+use el2_hyp::host::Host;
+
+use super::tally::{self, Sums};
+use super::{Buffer, traffic};
+use crate::guests::{self, Slot};
+use crate::migration::lanes::{self, Pause};
+use crate::migration::news;
+use crate::migration::stream::{Outlet, Way};
+use crate::{info, load, memory, warn};
+
+/// How often it is looked how much the guest has written.
+const LOOK_EVERY: Span = Span::millis(20);
+/// How often it is looked whether a guest whose output waits has more to do, microseconds.
+const IDLE_LOOK_US: u64 = 1_000;
+/// A guest that wants cores for less than one of so many parts of the time is idle.
+const IDLE_SHARE: u64 = 4;
+/// Chunks after which a stream is replaced, well before their numbers end: some 6 TB.
+const WORN: u32 = u32::MAX - (1 << 16);
+/// A stream within the board takes as long as on a gigabit line: nanoseconds for a byte, and the bytes that a chunk takes there beside its own.
+const GIGABIT: (u64, u64) = (8, 114);
+
+/// A checkpoint from its stop until it is safe. Times are by the counter.
+#[derive(Clone, Copy)]
+struct Underway {
+    stopped_at: u64,
+    /// Its number at the guest's gate, if output waits for it, and since when some does.
+    number: Option<u64>,
+    wanted_at: Option<u64>,
+}
+
+/// A guest that is protected.
+pub struct Protector {
+    outlet: Outlet,
+    primary: Primary<Slot, Buffer>,
+    holds_output: bool,
+    underway: Option<Underway>,
+    /// Since when the guest stands still, and since when it does for the line's sake, by the counter.
+    paused_at: Option<u64>,
+    throttled_at: Option<u64>,
+    /// When the last stop began, and how long it took to copy the guest aside, by the counter. None before the first.
+    last: Option<(u64, u64)>,
+    /// When it is looked next how much the guest has written, by the counter.
+    look_at: u64,
+    /// When it was looked last whether the guest is idle, by the counter, and for how many microseconds it had wanted cores by then.
+    load: (u64, u64),
+    /// When what was sent within the board would have passed a line, by the counter.
+    passed_at: u64,
+    is_backed: bool,
+    /// No more checkpoints are taken.
+    has_ended: bool,
+    /// What was not added to the tally yet.
+    sums: Sums,
+}
+
+impl Protector {
+    /// For the guest in `slot`, which is marked as copied; none if the board has no memory for it.
+    pub fn new(slot: &Slot, way: Way, kind: Protection) -> Option<Box<Self>> {
+        memory::double_heap()?;
+        let traffic = traffic::Memory::new()?;
+        let primary = Primary::new(slot)?;
+        traffic::begin(way.place, traffic);
+        tally::begin(way.place, way.key.name().guest);
+        Some(Box::new(Self {
+            outlet: Outlet::new(way),
+            primary,
+            holds_output: kind == Protection::Memory,
+            underway: None,
+            paused_at: None,
+            throttled_at: None,
+            last: None,
+            look_at: 0,
+            load: (0, 0),
+            passed_at: 0,
+            is_backed: false,
+            has_ended: false,
+            sums: Sums::default(),
+        }))
+    }
+
+    pub fn way(&self) -> &Way {
+        &self.outlet.way
+    }
+
+    /// Goes on by a step.
+    pub fn turn(&mut self, host: &impl Host) -> Pause {
+        let (began, place) = (timer::now(), self.way().place);
+        let slot = guests::find(place).expect("a guest that is copied stays");
+        self.outlet.hear();
+        let is_released = lanes::is_abandoned(place);
+        // Also keeps a checkpoint from being finished during which the guest was taken apart.
+        let is_gone = guests::is_copied(place).is_none();
+        if is_gone || is_released {
+            return self.end(host, slot, is_gone);
+        }
+        if let Some(since) = self.throttled_at.take() {
+            self.sums.throttled += began - since;
+        }
+        let due = match self.has_ended {
+            true => began + ticks(LOOK_EVERY.0),
+            false => self.keep_up(host, slot),
+        };
+        let due = due.min(traffic::flow(host, slot));
+        let now = timer::now();
+        self.sums.work += now - began;
+        match due <= now {
+            true => Pause::Busy,
+            false => Pause::Until(due),
+        }
+    }
+
+    /// A step of the checkpoints; when the next is due, by the counter.
+    fn keep_up(&mut self, host: &impl Host, slot: &Slot) -> u64 {
+        let step = match self.primary.step(slot) {
+            Err(why) => return self.give_up(host, slot, Reason::CannotMove, &why),
+            Ok(Step::More) => return 0,
+            Ok(Step::Taken(pages)) => return self.taken(host, slot, pages),
+            Ok(step @ (Step::Full | Step::Idle)) => step,
+        };
+        if let Verdict::Refused(why) = self.outlet.out.verdict() {
+            return self.give_up(host, slot, Reason::DestinationRefused, &why);
+        }
+        if self.outlet.is_silent() {
+            return self.give_up(host, slot, Reason::DestinationLost, &"it does not answer");
+        }
+        if self.outlet.out.next() >= WORN {
+            return self.give_up(host, slot, Reason::Busy, &"its stream is to be renewed");
+        }
+        let now = timer::now();
+        if self.paused_at.is_none() && self.last.is_some() && now >= self.look_at {
+            self.look_at = now + ticks(LOOK_EVERY.0);
+            if self.primary.is_overdue(slot) {
+                self.pause(slot);
+            }
+        }
+        self.throttled_at = self.paused_at.map(|_| now);
+        if self.send(host) {
+            return 0;
+        }
+        let look = self.outlet.due(LOOK_EVERY);
+        if step == Step::Full || self.primary.spool.waiting() > 0 || !self.outlet.out.is_all_seen()
+        {
+            return look;
+        }
+        if now < self.passed_at {
+            return self.passed_at.min(look);
+        }
+        if let Some(checkpoint) = self.underway.take() {
+            self.note_safe(host, slot, checkpoint);
+            return 0;
+        }
+        let due = self.next_stop(slot, now);
+        if due <= now {
+            self.pause(slot);
+            self.primary.begin();
+        }
+        due.min(look)
+    }
+
+    /// Sends a batch; whether there was something to send, and room for it.
+    fn send(&mut self, host: &impl Host) -> bool {
+        let began = timer::now();
+        let (chunks, bytes) = self.outlet.send(host, self.primary.spool.first());
+        self.primary.spool.consume(bytes);
+        self.sums.bytes += bytes as u64;
+        if chunks > 0 && self.way().key.is_within() {
+            let nanoseconds = GIGABIT.0 * (bytes as u64 + GIGABIT.1 * chunks as u64);
+            self.passed_at = self.passed_at.max(began) + ticks(nanoseconds.div_ceil(1000));
+        }
+        if let Some(left) = self.primary.first_left() {
+            tally::note_first(self.way().place, left);
+        }
+        chunks > 0
+    }
+
+    /// When the guest is to stop next, or that is to be looked at again, by the counter.
+    fn next_stop(&mut self, slot: &Slot, now: u64) -> u64 {
+        let Some((at, still)) = self.last.filter(|_| self.paused_at.is_none()) else {
+            return 0;
+        };
+        let due = |demand: Demand| at + ticks(demand.gap(microseconds(still)));
+        if !self.holds_output {
+            return due(Demand::Snapshot);
+        }
+        if !traffic::is_waiting(slot.guest.id) {
+            return due(Demand::Quiet);
+        }
+        if now < due(Demand::Idle) || self.is_idle(slot, now) {
+            return due(Demand::Idle);
+        }
+        due(Demand::Busy).min(now + ticks(IDLE_LOOK_US))
+    }
+
+    /// Whether the guest has hardly wanted cores since this was asked last.
+    fn is_idle(&mut self, slot: &Slot, now: u64) -> bool {
+        let passed = microseconds(now - self.load.0);
+        if passed < IDLE_LOOK_US {
+            return false;
+        }
+        let (used, waited) = load::times(slot, now);
+        let (_, before) = core::mem::replace(&mut self.load, (now, used + waited));
+        (used + waited).saturating_sub(before) * IDLE_SHARE < passed
+    }
+
+    fn pause(&mut self, slot: &Slot) {
+        if self.paused_at.is_none() {
+            self.paused_at = Some(timer::now());
+            traffic::divert(slot.guest.id);
+            guests::pause(slot.guest.id);
+            slot.guest.pause();
+        }
+    }
+
+    /// Lets the guest go on; since when it stood still, if it did.
+    fn unpause(&mut self, host: &impl Host, slot: &Slot) -> Option<u64> {
+        let since = self.paused_at.take()?;
+        slot.guest.unpause(host);
+        traffic::deliver(slot.guest.id);
+        guests::unpause(slot);
+        Some(since)
+    }
+
+    /// The guest was copied aside, and goes on.
+    fn taken(&mut self, host: &impl Host, slot: &Slot, pages: u32) -> u64 {
+        let place = slot.guest.id;
+        let wanted_at = traffic::take_waiting(place);
+        let number = self.holds_output.then(|| guests::gate(place).checkpoint());
+        let stopped_at = self.unpause(host, slot).expect("it was paused for that");
+        let now = timer::now();
+        self.underway = Some(Underway {
+            stopped_at,
+            number,
+            wanted_at,
+        });
+        self.last = Some((stopped_at, now - stopped_at));
+        self.look_at = now + ticks(LOOK_EVERY.0);
+        self.sums.still += now - stopped_at;
+        self.sums.pages += u64::from(pages);
+        0
+    }
+
+    fn note_safe(&mut self, host: &impl Host, slot: &Slot, checkpoint: Underway) {
+        if let Some(number) = checkpoint.number {
+            traffic::clear(host, slot, number, self.primary.said());
+        }
+        if let Some(since) = checkpoint.wanted_at {
+            (self.sums.delayed, self.sums.delay) = (1, timer::now().saturating_sub(since));
+        }
+        tally::count(
+            slot.guest.id,
+            &core::mem::take(&mut self.sums),
+            checkpoint.stopped_at,
+        );
+        if !core::mem::replace(&mut self.is_backed, true) {
+            info!("guest {} has a backup", slot.guest.name);
+            let Name { guest, epoch, id } = self.way().key.name();
+            news::tell(Local::Backed { guest, epoch, id });
+        }
+    }
+
+    #[cold]
+    fn give_up(&mut self, host: &impl Host, slot: &Slot, reason: Reason, why: &dyn Display) -> u64 {
+        warn!("guest {} gives its backup up: {why}", slot.guest.name);
+        news::unbacked(self.way().key.name(), reason);
+        self.unpause(host, slot);
+        self.has_ended = true;
+        0
+    }
+
+    /// The guest has no backup any more, or `is_gone`.
+    #[cold]
+    fn end(&mut self, host: &impl Host, slot: &Slot, is_gone: bool) -> Pause {
+        self.unpause(host, slot);
+        self.has_ended = true;
+        if is_gone {
+            traffic::discard(slot);
+        } else if !traffic::release(host, slot) {
+            // Not `Busy`: other work is to have its turn.
+            return Pause::Until(0);
+        }
+        if !self.primary.end(slot) {
+            return Pause::Busy;
+        }
+        tally::end(slot.guest.id);
+        guests::end_copy(slot.guest.id);
+        Pause::Over
+    }
+}
