@@ -8,7 +8,7 @@ use crate::ledger::images::Image;
 use crate::ledger::records::{Board, Denied, Name, VolumeKind};
 use crate::ledger::{Images, Ledger};
 use crate::limits::SEATS;
-use crate::manifest::{self, ImageNumber, ManifestView};
+use crate::manifest::{self, ImageNumber, ManifestView, Protection};
 use crate::wire::frame::NEWEST;
 
 /// Why a manifest makes no ledger. Whoever packs it asks too, so that a board never has to say so.
@@ -155,10 +155,11 @@ fn first_guest<const B: usize, const G: usize, const D: usize>(
         }
         ledger.outfits[id.at()].gear = Some(gear);
     }
-    if guest.stay {
+    if guest.stay || guest.protect != Protection::None {
         // Boards that do not know it would pass on a ledger without.
         ledger.terms.version = ledger.terms.version.max(NEWEST);
-        ledger.outfits[id.at()].stay = true;
+        ledger.outfits[id.at()].stay = guest.stay;
+        ledger.outfits[id.at()].shelter.wanted = guest.protect;
     }
     Ok(())
 }

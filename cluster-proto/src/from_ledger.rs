@@ -114,6 +114,7 @@ pub fn describe<const B: usize, const G: usize, const D: usize>(
         virtio_console: gear.is_some_and(|gear| gear.virtio_console),
         entropy: gear.is_none_or(|gear| gear.entropy),
         stay: ledger.is_to_stay(id),
+        protect: ledger.shelter(id).wanted,
     };
     Ok(Described {
         guest,
@@ -296,6 +297,7 @@ mod tests {
             virtio_console: true,
             entropy: true,
             stay: false,
+            protect: crate::manifest::Protection::None,
         };
         let is_packed = |spec: &GuestSpec, volumes: &[Volume]| {
             super::is_packed(&packed, &digest, &ledger(spec, volumes), GuestId(0))

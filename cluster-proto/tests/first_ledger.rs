@@ -63,6 +63,7 @@ fn guest(text: &str, disks: &[Disk]) -> Guest {
         virtio_console: false,
         entropy: true,
         stay: false,
+        protect: cluster_proto::manifest::Protection::None,
     }
 }
 

@@ -5,11 +5,13 @@ use std::fmt;
 use std::path::PathBuf;
 
 use cluster_proto::ids::BoardId;
+use cluster_proto::manifest::Protection;
 use cluster_proto::manifest::{Board, ConsoleMode, Digest};
 use cluster_proto::pace::PATIENCE_MS_MIN;
 use cluster_proto::package::{Fault, GuestView, ImageView, Package};
 use cluster_proto::wire::auth::cluster_tag;
 use hearth_common::report::{EXIT_CODES, Failure};
+use hearth_pack::protect;
 use hearth_pack::{Devices, Size, crc32c, digest};
 use serde::Serialize;
 
@@ -68,6 +70,8 @@ struct ShownGuest {
     board: String,
     /// Whether the cluster leaves it on a board that is short of cores.
     stay: bool,
+    /// What is left of its memory when its board is lost.
+    protect: &'static str,
     #[serde(flatten)]
     devices: Devices,
 }
@@ -212,6 +216,7 @@ fn show(
             .map(|board| board.name.to_string())
             .unwrap_or_default(),
         stay: guest.stay,
+        protect: protect::name(guest.protect),
         devices: Devices::of(guest, disk_image),
     })
 }
@@ -283,6 +288,9 @@ impl fmt::Display for Contents {
                     ""
                 }
             )?;
+            if guest.protect != protect::name(Protection::None) {
+                writeln!(f, "  protect: {}", guest.protect)?;
+            }
             writeln!(f, "  command line: {}", guest.command_line)?;
             let image = |f: &mut fmt::Formatter<'_>, what, image: &ShownImage| {
                 let ShownImage {

@@ -8,7 +8,7 @@ use crate::service::cards::MAX_CARDS;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::load::{MAX_COUNTS, MAX_COURSES, MAX_LOAD};
 use crate::service::volumes::VolumeOrder;
-use crate::service::{CONSOLE_BYTES, Parcel, WINDOW, overlays, silent, volumes};
+use crate::service::{CONSOLE_BYTES, Parcel, WINDOW, checkpoints, overlays, silent, volumes};
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::{Wire, Writer, whole};
 use crate::wire::frame::{MAX_BODY, Party, Recipient};
@@ -80,6 +80,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 let mut room = [0; silent::MAX_BYTES];
                 let guests = written(Some(&hands.silent()), &mut room);
                 self.post(from, &Parcel::Silent { guests }, hands);
+            }
+            Ok(Parcel::AskCheckpoints {}) => {
+                let mut room = [0; checkpoints::MAX_BYTES];
+                let guests = written(Some(&hands.checkpoints()), &mut room);
+                self.post(from, &Parcel::Checkpoints { guests }, hands);
             }
             Ok(Parcel::AskFull {}) => {
                 let mut room = [0; overlays::MAX_BYTES];
@@ -193,6 +198,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | Parcel::Compared { .. }
                 | Parcel::Unstarted { .. }
                 | Parcel::Full { .. }
+                | Parcel::Checkpoints { .. }
                 | Parcel::Health { .. }
                 | Parcel::NotSaved { .. },
             )

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use super::nic::Ruled;
 use super::{
     Board, CommandLine, Guest, Image, MAX_BOARDS, MAX_DISKS, MAX_GUESTS, MAX_IMAGES, MAX_NIC_RULES,
-    MAX_NICS, Name, Serial, Summary,
+    MAX_NICS, Name, Protection, Serial, Summary,
 };
 use crate::package::crc32c;
 
@@ -22,6 +22,8 @@ const WITH_UNUSED: u32 = 4;
 const WITH_RULES: u32 = 5;
 /// The version of one in which guests are to stay on their boards. Which ones stands behind the guests and before the rules, bit *n* for guest *n*.
 const WITH_STAYS: u32 = 6;
+/// The version of one in which guests are protected. Two more such sets follow: those with snapshots, and those whose memory is kept.
+const WITH_PROTECTION: u32 = 7;
 /// Bytes before the records: magic, then version, length and CRC-32C of the records as little-endian words.
 pub const HEAD_BYTES: usize = 20;
 /// The longest manifest, head included.
@@ -33,12 +35,12 @@ const RECORD_BYTES: usize = 64;
 const DISKS_BYTES: usize = MAX_DISKS * (16 + Name::MAX_BYTES + Serial::MAX_BYTES);
 /// Most that its cards' rules take up.
 const RULES_BYTES: usize = MAX_NICS * (2 + MAX_NIC_RULES);
-/// Most that the guests take up that are to stay.
-const STAYS_BYTES: usize = 10;
+/// Most that [`Sets`] take up.
+const SETS_BYTES: usize = 3 * 10;
 const _: () = assert!(MAX_GUESTS <= u64::BITS as usize);
 const _: () = assert!(
     HEAD_BYTES
-        + STAYS_BYTES
+        + SETS_BYTES
         + RECORD_BYTES
         + Name::MAX_BYTES
         + MAX_BOARDS * (RECORD_BYTES + Name::MAX_BYTES)
@@ -47,6 +49,9 @@ const _: () = assert!(
             * (RECORD_BYTES + Name::MAX_BYTES + CommandLine::MAX_BYTES + DISKS_BYTES + RULES_BYTES)
         <= MAX_MANIFEST_BYTES
 );
+
+/// The guests that are to stay, those with snapshots, and those whose memory is kept: bit *n* for guest *n*.
+type Sets = [u64; 3];
 
 /// Why bytes are not a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,9 +176,17 @@ pub fn encode<'b>(
     guests
         .iter()
         .try_for_each(|guest| put(guest, buffer, &mut end))?;
-    let numbered = (0..u64::BITS).zip(guests);
-    let stays = numbered.fold(0, |stays, it| stays | u64::from(it.1.stay) << it.0);
-    if stays != 0 {
+    let set = |has: fn(&Guest) -> bool| {
+        let numbered = (0..u64::BITS).zip(guests);
+        numbered.fold(0, |set, it| set | u64::from(has(it.1)) << it.0)
+    };
+    let stays = set(|it| it.stay);
+    let snapshot = set(|it| it.protect == Protection::Snapshot);
+    let memory = set(|it| it.protect == Protection::Memory);
+    let protects = snapshot | memory != 0;
+    if protects {
+        put(&[stays, snapshot, memory], buffer, &mut end)?;
+    } else if stays != 0 {
         put(&stays, buffer, &mut end)?;
     }
     let plain = end;
@@ -189,6 +202,7 @@ pub fn encode<'b>(
     head[..8].copy_from_slice(&MAGIC);
     let gaps = boards.iter().any(Board::is_unused);
     let version = match end > plain {
+        _ if protects => WITH_PROTECTION,
         _ if stays != 0 => WITH_STAYS,
         true => WITH_RULES,
         false if gaps => WITH_UNUSED,
@@ -221,8 +235,7 @@ pub struct ManifestView<'a> {
     boards: &'a [u8],
     images: &'a [u8],
     guests: &'a [u8],
-    /// The guests that are to stay, bit *n* for guest *n*.
-    stays: u64,
+    sets: Sets,
     rules: &'a [u8],
 }
 
@@ -247,9 +260,9 @@ impl<'a> ManifestView<'a> {
         let images = skip::<Board>(boards, boards_said, 0)?;
         let guests = skip::<Image>(images, images_said, boards_said)?;
         let behind = skip::<Guest>(guests, guests_said, boards_said + images_said)?;
-        let (stays, rules) = match version {
-            WITH_STAYS => take_stays(behind, summary.guests)?,
-            _ => (0, behind),
+        let (sets, rules) = match version {
+            WITH_STAYS.. => take_sets(behind, version, summary.guests)?,
+            _ => ([0; 3], behind),
         };
         if !rules.is_empty() && version < WITH_RULES {
             return Err(ManifestError::Trailing);
@@ -260,7 +273,7 @@ impl<'a> ManifestView<'a> {
             boards,
             images,
             guests,
-            stays,
+            sets,
             rules,
         };
         view.check_rules(boards_said + images_said)?;
@@ -311,10 +324,16 @@ impl<'a> ManifestView<'a> {
     /// The guests, in the operator's order.
     pub fn guests(&self) -> impl Iterator<Item = Guest> + use<'a> {
         let mut rules = self.rules().peekable();
-        let stays = self.stays;
+        let sets = self.sets;
         let guests = Records::<Guest>::new(self.guests, self.summary.guests.into());
         (0..).zip(guests).map(move |(number, mut guest)| {
-            guest.stay = stays >> number & 1 != 0;
+            let [stays, snapshot, memory] = sets.map(|set| set >> number & 1 != 0);
+            guest.stay = stays;
+            if memory {
+                guest.protect = Protection::Memory;
+            } else if snapshot {
+                guest.protect = Protection::Snapshot;
+            }
             while let Some(it) = rules.next_if(|it| it.guest == number) {
                 if let Some(nic) = guest.nics.get_mut(usize::from(it.nic)) {
                     nic.rules = it.rules;
@@ -380,7 +399,7 @@ fn check_head(bytes: &[u8]) -> Result<(u32, &[u8]), ManifestError> {
             .ok_or(ManifestError::NotAManifest)
     };
     let (version, said, checksum) = (word(0)?, word(1)?, word(2)?);
-    if !(VERSION..=WITH_STAYS).contains(&version) {
+    if !(VERSION..=WITH_PROTECTION).contains(&version) {
         return Err(ManifestError::Version { found: version });
     }
     let found = saturated(records.len());
@@ -393,13 +412,19 @@ fn check_head(bytes: &[u8]) -> Result<(u32, &[u8]), ManifestError> {
     Ok((version, records))
 }
 
-/// Which of so many guests are to stay, and what stands behind that. Where none is, nothing would be written.
-fn take_stays(bytes: &[u8], guests: u8) -> Result<(u64, &[u8]), ManifestError> {
-    let taken = postcard::take_from_bytes::<u64>(bytes);
-    let (stays, rest) = taken.map_err(|_| ManifestError::Trailing)?;
-    let beyond = stays.checked_shr(guests.into()).unwrap_or(0);
-    match stays != 0 && beyond == 0 {
-        true => Ok((stays, rest)),
+/// The sets of so many guests, and what stands behind them. If an older version could say the same, that would be written.
+fn take_sets(mut bytes: &[u8], version: u32, guests: u8) -> Result<(Sets, &[u8]), ManifestError> {
+    let mut sets: Sets = [0; 3];
+    let protects = version == WITH_PROTECTION;
+    let written = if protects { sets.len() } else { 1 };
+    for set in &mut sets[..written] {
+        (*set, bytes) = postcard::take_from_bytes(bytes).map_err(|_| ManifestError::Trailing)?;
+    }
+    let [stays, snapshot, memory] = sets;
+    let newest = if protects { snapshot | memory } else { stays };
+    let beyond = (stays | snapshot | memory).checked_shr(guests.into());
+    match newest != 0 && beyond.unwrap_or(0) == 0 && snapshot & memory == 0 {
+        true => Ok((sets, bytes)),
         false => Err(ManifestError::Trailing),
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! Its bytes ([`encode`], [`ManifestView`]): a head of [`HEAD_BYTES`] with magic, version, length and
 //! CRC-32C of the rest; then, in postcard's encoding one behind the other, a [`Summary`] and as many
-//! [`Board`]s, [`Image`]s and [`Guest`]s as that says. Where a network card may do more than the usual ([`NicRules`]), or a guest is to stay on its board, that follows, and the version is another. Records are decoded one at a time, so that a
+//! [`Board`]s, [`Image`]s and [`Guest`]s as that says. Where a network card may do more than the usual ([`NicRules`]), or a guest is to stay on its board or is protected, that follows, and the version is another. Records are decoded one at a time, so that a
 //! board needs no room for all of them at once.
 
 mod codec;
@@ -20,6 +20,7 @@ mod values;
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
+pub use crate::ledger::types::Protection;
 pub use codec::{EncodeError, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, encode};
 pub use devices::{
     Backing, Disk, DiskSize, Ipv4Place, MAX_DISKS, MAX_NICS, Mac, Serial, is_stations, octets_of,
@@ -166,6 +167,13 @@ pub struct Guest {
     /// Whether the cluster leaves it on a board that is short of cores. A manifest has that behind all guests.
     #[serde(skip)]
     pub stay: bool,
+    /// What is left of its memory when its board is lost. A manifest has that behind all guests, too.
+    #[serde(skip, default = "unprotected")]
+    pub protect: Protection,
+}
+
+fn unprotected() -> Protection {
+    Protection::None
 }
 
 impl Guest {

@@ -145,6 +145,7 @@ mod tests {
             virtio_console: false,
             entropy: true,
             stay: false,
+            protect: crate::manifest::Protection::None,
         };
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
         let bytes = encode(summary, &[board], &[], &[guest], &mut buffer);

@@ -1,5 +1,7 @@
 //! A manifest survives its encoding, and nothing else passes for one.
 
+mod versions;
+
 use std::vec;
 use std::vec::Vec;
 
@@ -52,6 +54,7 @@ fn plain_guest(name: &str) -> Guest {
         virtio_console: false,
         entropy: true,
         stay: false,
+        protect: Protection::None,
     }
 }
 
@@ -115,6 +118,7 @@ prop_compose! {
         line in "[ -~é]{0,512}",
         disks in prop::collection::vec(any_disk(), 0..=MAX_DISKS),
         nics in prop::collection::vec(any_nic(), 0..=MAX_NICS),
+        protect in prop::sample::select(&[Protection::None, Protection::Snapshot, Protection::Memory][..]),
         first: bool, allowed: bool, apart: u8, starts: bool, virtio_console: bool, entropy: bool, stay: bool,
     ) -> Guest {
         Guest {
@@ -134,6 +138,7 @@ prop_compose! {
             virtio_console,
             entropy,
             stay,
+            protect,
         }
     }
 }
@@ -230,6 +235,7 @@ fn the_largest_cluster_fits() {
         virtio_console: true,
         entropy: true,
         stay: true,
+        protect: Protection::Memory,
     };
     let image = Image {
         digest: Digest([255; 32]),
@@ -449,47 +455,5 @@ fn disks_keep_their_rules() {
     assert!(Serial::new("web-root").is_ok() && Serial::new(&"s".repeat(20)).is_ok());
     for bad in ["", "a b", "é", "a\n", &"s".repeat(21)] {
         assert_eq!(Serial::new(bad), Err(OutOfRange::Serial), "{bad:?}");
-    }
-}
-
-#[test]
-fn guests_that_stay_are_another_version_for_older_boards() {
-    let written = |stays: &[bool], rules: bool| {
-        let guest = |(at, stay): (usize, &bool)| {
-            let mac = Mac::new([2, 0, 0, 0, 0, at as u8]).unwrap();
-            let mut nic = Nic::from(mac);
-            nic.rules.any = rules;
-            Guest {
-                stay: *stay,
-                nics: [nic].into_iter().collect(),
-                ..plain_guest(&format!("guest{at}"))
-            }
-        };
-        let guests: Vec<_> = stays.iter().enumerate().map(guest).collect();
-        let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-        let bytes = encode(summary(0), &[board("a")], &[], &guests, &mut buffer).unwrap();
-        let read: Vec<_> = ManifestView::parse(bytes).unwrap().guests().collect();
-        assert_eq!(read, guests);
-        bytes.to_vec()
-    };
-    let plain = written(&[false, false], false);
-    assert_eq!(plain[8], 3);
-    assert_eq!(written(&[false, false], true)[8], 5);
-    assert_eq!(written(&[true, false], true)[8], 6);
-    let staying = written(&[false, true], false);
-    assert_eq!((staying[8], staying.last()), (6, Some(&0b10)));
-    assert_eq!(staying[HEAD_BYTES..staying.len() - 1], plain[HEAD_BYTES..]);
-
-    // A third guest's, nobody's, none said, and as if boards of old could read it.
-    let forged = |version: u8, last: &[u8]| {
-        let records = [&plain[HEAD_BYTES..], last].concat();
-        let mut bytes = seal(&records);
-        bytes[8] = version;
-        ManifestView::parse(&bytes).map(|_| ())
-    };
-    assert_eq!(forged(6, &[0b11]), Ok(()));
-    for (version, last) in [(6, &[0b100][..]), (6, &[0]), (6, &[]), (3, &[1]), (5, &[1])] {
-        let found = forged(version, last);
-        assert_eq!(found, Err(ManifestError::Trailing), "{version}, {last:?}");
     }
 }

@@ -63,6 +63,7 @@ fn guest(name: &str, kernel: u16, initrd: Option<u16>) -> Guest {
         virtio_console: false,
         entropy: true,
         stay: false,
+        protect: crate::manifest::Protection::None,
     }
 }
 

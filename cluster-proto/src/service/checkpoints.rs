@@ -38,3 +38,6 @@ impl Copy for Checkpoints {}
 
 /// Those of a board's guests.
 pub type BoardCheckpoints = Vec<Checkpoints, BOARD_BACKUPS>;
+
+/// The most that they take up, encoded, bytes.
+pub const MAX_BYTES: usize = 2 + BOARD_BACKUPS * (2 + 2 * 8 + 8 * 4);

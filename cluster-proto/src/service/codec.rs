@@ -247,6 +247,11 @@ impl<'a> Parcel<'a> {
                 51u8.put(to)?;
                 health.put(to)
             }
+            Self::AskCheckpoints {} => 52u8.put(to),
+            Self::Checkpoints { guests } => {
+                53u8.put(to)?;
+                to.put(guests)
+            }
         }
     }
 
@@ -425,6 +430,10 @@ impl<'a> Parcel<'a> {
             50 => Self::AskHealth {},
             51 => Self::Health {
                 health: Wire::get(from)?,
+            },
+            52 => Self::AskCheckpoints {},
+            53 => Self::Checkpoints {
+                guests: from.rest(),
             },
             _ => return Err(Malformed::Range),
         };

@@ -1,4 +1,4 @@
-//! What boards and tools tell one another beside the protocol: images, piece by piece, guests' consoles, how moves go ([`progress`]), what passes guests' network cards ([`cards`]), how busy boards and guests are ([`load`]), how warm boards are ([`health`]), which guests sleep or are [`silent`], whose disks are full ([`overlays`]), which [`volumes`] there are, which image a board runs and which one its [`card`] is to have, and how late it is ([`time`]).
+//! What boards and tools tell one another beside the protocol: images, piece by piece, guests' consoles, how moves go ([`progress`]), and [`checkpoints`], what passes guests' network cards ([`cards`]), how busy boards and guests are ([`load`]), how warm boards are ([`health`]), which guests sleep or are [`silent`], whose disks are full ([`overlays`]), which [`volumes`] there are, which image a board runs and which one its [`card`] is to have, and how late it is ([`time`]).
 //!
 //! None of it decides anything about the cluster. It travels as parcels ([`crate::node::Effect::Parcel`]) in the protocol's own frames, so whoever sends
 //! is authenticated, and nothing here is believed of a stranger. Nothing here is relied on to arrive: who wants something asks again.
@@ -412,6 +412,13 @@ pub enum Parcel<'a> {
     Health {
         /// How it is; none if its firmware does not tell.
         health: Option<BoardHealth>,
+    },
+    /// From a tool: how are the backups of the board's guests kept up to date? Known since version 6, as the answer.
+    AskCheckpoints {},
+    /// Answers [`AskCheckpoints`](Self::AskCheckpoints).
+    Checkpoints {
+        /// [`BoardCheckpoints`](checkpoints::BoardCheckpoints), encoded.
+        guests: &'a [u8],
     },
 }
 

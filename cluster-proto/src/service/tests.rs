@@ -82,6 +82,8 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
         Parcel::Awake { guest },
         Parcel::AskSilent {},
         Parcel::Silent { guests: &[0, 0] },
+        Parcel::AskCheckpoints {},
+        Parcel::Checkpoints { guests: &[0, 0] },
         Parcel::AskFull {},
         Parcel::Full { disks: &[0, 0] },
         Parcel::AskVolumes { from: 12 },
@@ -328,6 +330,10 @@ fn what_a_full_board_tells_of_its_load_has_room() {
         .collect(),
     };
     fills(&counts, MAX_COUNTS);
+    let one: checkpoints::Checkpoints = Wire::get(&mut Reader::new(&[1; MAX_BODY])).unwrap();
+    let all: checkpoints::BoardCheckpoints =
+        [one; crate::limits::BOARD_BACKUPS].into_iter().collect();
+    fills(&all, checkpoints::MAX_BYTES);
 }
 
 #[test]
@@ -344,6 +350,7 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | Parcel::Type { .. }
                 | Parcel::Silent { .. }
                 | Parcel::Full { .. }
+                | Parcel::Checkpoints { .. }
                 | Parcel::Volumes { .. }
                 | Parcel::Volume { .. }
                 | Parcel::Renewals { .. }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use cluster_proto::limits::{BOARDS, REPLICAS};
 use cluster_proto::manifest::{
     Backing, BoardNumber, CommandLine, DEFAULT_PRIORITY, Guest, Image, ImageNumber, MemoryMib,
-    Name, Priority, VcpuCount,
+    Name, Priority, Protection, VcpuCount,
 };
 use el2_hyp::image::{ImageError, Kernel, KernelKind, MAX_MEMORY, Pages};
 use hearth_common::source::Problem;
@@ -21,6 +21,7 @@ use super::keys::{Keys, Placed};
 use super::lock::Lock;
 use super::network::{Macs, Seed, nic_tables, read_nics};
 use super::planned::NewVolume;
+use super::protect;
 use super::values::{note_twice, read_memory, read_name};
 
 const EXAMPLE_KERNEL: &str = "kernel = \"Image\"";
@@ -153,6 +154,7 @@ pub fn read_guest(
     let virtio_console = keys.truth("virtio_console", false);
     let entropy = keys.truth("entropy", true);
     let stay = keys.truth("stay", false);
+    let protection = protect::read(&mut keys);
     let (disk_tables, nic_tables) = (disk_tables(&mut keys), nic_tables(&mut keys));
     keys.finish();
 
@@ -202,6 +204,7 @@ pub fn read_guest(
             virtio_console: virtio_console?.value,
             entropy: entropy?.value,
             stay: stay?.value,
+            protect: protection.as_ref().map_or(Protection::None, |it| it.value),
         };
         Some(PlannedGuest {
             guest,
@@ -214,6 +217,9 @@ pub fn read_guest(
         })
     };
     let planned = planned();
+    if let (Some(key), Some(planned)) = (protection, &planned) {
+        problems.extend(protect::check(key, &planned.guest, shared.boards.len()));
+    }
     let bound = planned.as_ref().is_some_and(|planned| {
         let local = |backing: &Backing| matches!(backing, Backing::Local { .. });
         let guest = &planned.guest;

@@ -1,6 +1,6 @@
 //! `hearth pack`: from `cluster.toml` to a board's boot package.
 //!
-//! [`plan`] reads and checks the text with [`keys`]: [`boards`], each [`guest`] with its [`disks`] and [`network`] cards,
+//! [`plan`] reads and checks the text with [`keys`]: [`boards`], each [`guest`] with its [`disks`] and [`network`] cards and how to [`protect`] it,
 //! what its [`lock`] keeps, their [`images`] with the [`content`] of files, and whether there is [`room`] for them, in memory and in the cluster's [`ledger`]. The cluster's key is [`secret`]'s. [`archive`] writes it out, and reads it back the way a board does.
 //! What is then said of a guest's [`devices`] is what `hearth show` says, too. [`disk`] is a board's disk on this machine.
 
@@ -21,6 +21,7 @@ mod nic;
 mod plan;
 mod planned;
 mod progress;
+pub mod protect;
 mod room;
 pub mod secret;
 #[cfg(test)]
@@ -106,6 +107,7 @@ const FORMAT: &str = r#"The description, cluster.toml:
   apart = 1                  # 1 to 255: guests with the same number never share a board; default 0: no matter
   wanted = "running"         # or "stopped"; default "running"
   stay = true                # the cluster leaves it on a board that is short of cores; default false
+  protect = "memory"         # it goes on elsewhere when its board is lost; or "snapshot"; default "none"
   virtio_console = true      # besides its PL011; default false
   entropy = false            # a source of random numbers; default true
 

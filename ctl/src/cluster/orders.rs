@@ -17,7 +17,7 @@ use super::session::{Look, Session};
 use super::words;
 
 /// Between two looks at what was ordered.
-const AGAIN: Duration = Duration::from_millis(300);
+pub const AGAIN: Duration = Duration::from_millis(300);
 
 /// What an order has come to.
 #[derive(Debug, Serialize)]

@@ -44,7 +44,8 @@ impl fmt::Display for View {
         self.write_boards(f)?;
         self.links.write_matrix(f)?;
         writeln!(f)?;
-        self.write_guests(f)
+        self.write_guests(f)?;
+        self.write_protected(f)
     }
 }
 
@@ -97,6 +98,35 @@ impl View {
                 board.guests.join(" "),
             ]);
         }
+        table::write(f, &rows)
+    }
+
+    fn write_protected(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.guests.iter().any(|it| it.protection.is_wanted()) {
+            return Ok(());
+        }
+        let mut rows = vec![row![
+            "PROTECTED",
+            "KIND",
+            "BACKUP",
+            "STATE",
+            "LAG",
+            "CHECKPOINTS",
+            "DELAY",
+            "COST"
+        ]];
+        for guest in self.guests.iter().filter(|it| it.protection.is_wanted()) {
+            let it = &guest.protection;
+            let backup = it.backup.as_deref().unwrap_or("-");
+            let mut row = row![guest.name, it.kind, backup, it.progress()];
+            if let Some(rates) = &it.measured.checkpoints {
+                row.extend(rates.cells());
+                let hint = || format!("writes too fast: `hearth why {}`", guest.name);
+                row.extend(rates.is_too_fast().then(hint));
+            }
+            rows.push(row);
+        }
+        writeln!(f)?;
         table::write(f, &rows)
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
+use super::protect::checkpoints;
 use super::reach::Reach;
 use super::session::{Look, Session};
 use super::troubles::clock_note;
@@ -94,6 +95,11 @@ pub fn view_and_look(session: &mut Session) -> Result<(View, Look), Failure> {
     for (guest, renewing) in replicas::renewing(session, &look, None)? {
         if let Some(row) = view.guest_mut(guest) {
             row.volumes_renewing = Some(renewing);
+        }
+    }
+    for (guest, measured) in checkpoints::ask(session, &look, None)? {
+        if let Some(row) = view.guest_mut(guest) {
+            row.protection.measured = measured;
         }
     }
     Ok((view, look))

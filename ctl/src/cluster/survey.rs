@@ -7,6 +7,7 @@ use cluster_proto::placement::{left, missing_spare};
 use super::links::Links;
 use super::migrate::progress::MoveProgress;
 use super::migrate::stage;
+use super::protect::standing::Standing;
 use super::replicas::Replicas;
 use super::session::Look;
 use super::troubles::{guest_trouble, notes, troubles};
@@ -158,6 +159,7 @@ fn guest_view(look: &Look, id: GuestId, epoch: u64, guest: &Guest) -> GuestView 
         silent_s: None,
         replicas: Replicas::of(look, id),
         volumes_renewing: None,
+        protection: Standing::of(look, id),
         full_disks: Vec::new(),
     }
 }

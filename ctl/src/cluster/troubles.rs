@@ -5,6 +5,7 @@ use cluster_proto::ledger::types::{Guest, Origin, Phase, Wanted};
 use cluster_proto::placement::{Choice, Verdict, choose, verdict};
 
 use super::clock::{ClusterTime, SPOKEN_SINCE, own_ms};
+use super::protect::lack;
 use super::session::Look;
 use super::view::{BoardView, Quorum, View};
 use super::{replicas, words};
@@ -226,7 +227,9 @@ pub fn guest_trouble(look: &Look, id: GuestId, guest: &Guest) -> Option<String> 
         (Wanted::Running, Phase::Running) => {
             let silent = look.leader.is_some() && !look.is_heard(guest.owner);
             let silent = silent.then(|| format!("nobody hears its board, {}", owner()));
-            silent.or_else(|| replicas::alone(look, id))
+            silent
+                .or_else(|| replicas::alone(look, id))
+                .or_else(|| lack::trouble(look, id))
         }
         (Wanted::Stopped, Phase::Unowned) => None,
         (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {

@@ -8,6 +8,7 @@ use super::clock::ClusterTime;
 use super::links::Links;
 use super::migrate::progress::{self, MoveProgress};
 use super::overlays::Overlay;
+use super::protect::standing::Standing;
 use super::replicas::{Renewing, Replicas};
 use super::words;
 
@@ -162,6 +163,8 @@ pub struct GuestView {
     pub replicas: Option<Replicas>,
     /// How far the other copy of them is brought up to date, while it is.
     pub volumes_renewing: Option<Renewing>,
+    /// Whether it goes on when its board is lost, and what that costs.
+    pub protection: Standing,
     /// Disks that are full or nearly so.
     pub full_disks: Vec<Overlay>,
 }

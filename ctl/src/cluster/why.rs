@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::cards::Card;
 use super::events::happened_at;
 use super::migrate::stage;
+use super::protect::standing::Standing;
 use super::reach::Reach;
 use super::replicas::{self, Replicas};
 use super::session::Look;
@@ -60,6 +61,8 @@ pub struct Explained {
     cards: Vec<Card>,
     /// Which boards have its replicated volumes, if it has any.
     replicas: Option<Replicas>,
+    /// Whether it goes on when its board is lost, and what that costs.
+    protection: Standing,
 }
 
 /// A board, and what keeps the guest from it.
@@ -102,6 +105,13 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let renewing = replicas::renewing(&mut session, &look, owner)?;
     let renewing = renewing.iter().filter(|it| it.0 == id);
     (explained.notes).extend(renewing.map(|it| format!("the other copy of its volumes: {}", it.1)));
+    let protection = Standing::ask(&mut session, &look, id)?;
+    let lacks = protection.lacks.iter();
+    explained
+        .notes
+        .extend(lacks.map(|why| format!("it is not protected yet: {why}")));
+    explained.notes.extend(protection.notes(&look, id));
+    explained.protection = protection;
     Ok(explained.into())
 }
 
@@ -174,6 +184,7 @@ pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
         notes: Vec::new(),
         cards: Vec::new(),
         replicas: Replicas::of(look, id),
+        protection: Standing::of(look, id),
     };
     explained.notes = notes(&explained, look, id, why.owner);
     let unreached = why.owner.and_then(|owner| links::out_of_reach(look, owner));
@@ -193,7 +204,10 @@ pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
 fn came(look: &Look, id: GuestId, owner: BoardId) -> Option<u64> {
     let events = look.ledger.events.iter();
     let came = events.filter(|event| {
-        let came = matches!(event.what, Happening::Owned | Happening::Handed);
+        let came = matches!(
+            event.what,
+            Happening::Owned | Happening::Handed | Happening::Continued
+        );
         came && (event.guest, event.board) == (Some(id), Some(owner))
     });
     happened_at(look, came.last()?.index)
@@ -253,7 +267,9 @@ fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>
     if let (Some(owner), true) = (owner, explained.phase == "running") {
         let elsewhere = placement::fits_elsewhere(&look.ledger, id, owner);
         let name = look.board_name(owner);
-        notes.push(if elsewhere && !look.ledger.is_copied(id, owner) {
+        notes.push(if let Some(outlook) = explained.protection.outlook() {
+            format!("if {name} is lost, {outlook}")
+        } else if elsewhere && !look.ledger.is_copied(id, owner) {
             format!(
                 "if {name} is lost, it cannot be started elsewhere yet: an image of it is there only, and another board is to fetch a copy"
             )

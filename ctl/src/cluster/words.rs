@@ -75,6 +75,19 @@ pub fn stay(why: Reason) -> &'static str {
     }
 }
 
+/// Why a backup was given up.
+pub fn lapse(why: Reason) -> &'static str {
+    match why {
+        Reason::DestinationLost => "the backup's board left the cluster or no longer answered",
+        Reason::DestinationRefused => "the backup's board had no memory for the copy",
+        Reason::Busy => "the guest was being saved, or the stream to its backup was renewed",
+        Reason::CannotMove => "the guest's own board had no memory for its checkpoints",
+        Reason::Drained => "the backup's board is being drained",
+        Reason::Displaced => "a guest needed the room on the backup's board",
+        other => stay(other),
+    }
+}
+
 /// Who has told a cluster the time of day.
 pub fn time_source(source: Source) -> &'static str {
     match source {
@@ -120,11 +133,11 @@ pub fn happening(what: Happening) -> &'static str {
         Happening::OutOfStep => "goes on without the copy of its volumes on",
         Happening::Forced => "is to go on from the copy of its volumes on",
         Happening::Relocated => "is to have a copy of its volumes on",
-        Happening::Protected => "is to outlive its board",
-        Happening::Unprotected => "starts anew from now on if its board is lost",
-        Happening::Backed => "can go on, if its board is lost, on",
-        Happening::Unbacked => "has no backup any more on",
-        Happening::Continued => "goes on, though its board was lost, on",
+        Happening::Protected => "is to be protected",
+        Happening::Unprotected => "is no longer protected",
+        Happening::Backed => "is protected by a backup on",
+        Happening::Unbacked => "has lost its backup on",
+        Happening::Continued => "has survived its board, and goes on from its backup on",
     }
 }
 

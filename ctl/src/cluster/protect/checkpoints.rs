@@ -1,0 +1,108 @@
+//! What boards measure of their guests' checkpoints.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::service::Parcel;
+use cluster_proto::service::checkpoints::{BoardCheckpoints, Checkpoints};
+use cluster_proto::wire::codec::whole;
+use hearth_common::report::Failure;
+use serde::Serialize;
+
+use crate::cluster::session::{Look, Session};
+use crate::cluster::silent::ask_owners;
+
+/// A guest writes too fast if it waits for the line so much of the time.
+const THROTTLED_PERCENT: f64 = 10.0;
+/// Or if its answers wait so long.
+const LONG_DELAY_MS: f64 = 100.0;
+
+/// What a guest's board tells.
+#[derive(Debug, Default, Serialize)]
+pub struct Measured {
+    /// What is left to send of the first copy, at most, while that is made.
+    pub first_copy_left_bytes: Option<u64>,
+    /// The checkpoints that follow it, once some time was counted.
+    pub checkpoints: Option<Rates>,
+}
+
+/// A guest's checkpoints of late.
+#[derive(Debug, Serialize)]
+pub struct Rates {
+    /// The age of the newest one that is safe.
+    pub lag_ms: f64,
+    /// How many become safe.
+    pub per_second: f64,
+    /// How long output waits for one.
+    pub delay_ms: f64,
+    /// What they take of one core of the guest's board.
+    pub cpu_percent: f64,
+    /// What goes to the backup.
+    pub bytes_per_second: f64,
+    /// Pages that the guest writes, each once for a checkpoint.
+    pub pages_per_second: f64,
+    /// How much of the time the guest stands still.
+    pub still_percent: f64,
+    /// How much of the time it waits for the line.
+    pub throttled_percent: f64,
+}
+
+/// What is measured of guests that have a backup: by the boards that answer, or by `only` one.
+///
+/// # Errors
+/// The way there is broken.
+pub fn ask(
+    session: &mut Session,
+    look: &Look,
+    only: Option<BoardId>,
+) -> Result<Vec<(GuestId, Measured)>, Failure> {
+    let has_backup = |id| look.ledger.shelter(id).backup.is_some();
+    if !look.ledger.guests().any(|it| has_backup(it.0)) {
+        return Ok(Vec::new());
+    }
+    ask_owners(session, look, only, &Parcel::AskCheckpoints {}, |parcel| {
+        let Parcel::Checkpoints { guests } = parcel else {
+            return None;
+        };
+        let guests: BoardCheckpoints = whole(guests).ok()?;
+        let backed = guests.iter().filter(|it| has_backup(it.guest));
+        Some(backed.map(|it| (it.guest, Measured::of(it))).collect())
+    })
+}
+
+impl Measured {
+    fn of(told: &Checkpoints) -> Self {
+        let window_ms = f64::from(told.window_ms);
+        let per_second = |sum: f64| sum * 1e3 / window_ms;
+        let percent = |us: u32| f64::from(us) / 10.0 / window_ms;
+        Self {
+            first_copy_left_bytes: Some(told.first_left).filter(|left| *left > 0),
+            checkpoints: (told.first_left == 0 && told.window_ms > 0).then(|| Rates {
+                lag_ms: f64::from(told.lag_us) / 1e3,
+                per_second: per_second(told.count.into()),
+                delay_ms: f64::from(told.delay_us) / 1e3,
+                cpu_percent: percent(told.work_us),
+                bytes_per_second: per_second(told.bytes as f64),
+                pages_per_second: per_second(told.pages.into()),
+                still_percent: percent(told.still_us),
+                throttled_percent: percent(told.throttled_us),
+            }),
+        }
+    }
+}
+
+impl Rates {
+    /// Whether the guest writes more than the line to its backup carries in good time.
+    pub fn is_too_fast(&self) -> bool {
+        self.throttled_percent >= THROTTLED_PERCENT || self.delay_ms >= LONG_DELAY_MS
+    }
+
+    /// Lag, rate, delay and cost, with their units.
+    pub fn cells(&self) -> [String; 4] {
+        let megabytes = self.bytes_per_second / 1e6;
+        [
+            format!("{:.0} ms", self.lag_ms),
+            format!("{:.1}/s", self.per_second),
+            format!("{:.1} ms", self.delay_ms),
+            format!("{:.1} % of a core, {megabytes:.1} MB/s", self.cpu_percent),
+        ]
+    }
+}

@@ -1,0 +1,139 @@
+//! Why a guest that is to be protected has no backup that is ready, and what to do.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ledger::types::{Phase, Protection};
+use cluster_proto::limits::BOARD_BACKUPS;
+use cluster_proto::placement::{Choice, Verdict, choose, choose_backup, verdict_live};
+
+use crate::cluster::session::Look;
+use crate::cluster::words;
+
+/// What a guest's backup waits for.
+enum Lack {
+    FirstCopy(BoardId),
+    /// Why the guest's volumes allow none, and what to do.
+    Volumes((&'static str, &'static str)),
+    NotRunning(Phase),
+    Moving,
+    /// Its own board protects as many as it can.
+    Limit(BoardId),
+    /// None beside its own.
+    NoBoard(BoardId),
+    /// The leader's word for this board.
+    Named(BoardId),
+}
+
+fn lack(look: &Look, id: GuestId) -> Option<Lack> {
+    let ledger = &look.ledger;
+    let (guest, shelter) = (ledger.guest(id)?, ledger.shelter(id));
+    let neighbours = ledger.owned_by(guest.owner);
+    let backed = neighbours
+        .filter(|it| ledger.shelter(it.0).backup.is_some())
+        .count();
+    Some(match shelter.backup {
+        _ if shelter.wanted == Protection::None => return None,
+        Some(backup) if backup.ready => return None,
+        Some(backup) => Lack::FirstCopy(backup.board),
+        None if let Some(why) = super::against(ledger, id, shelter.wanted) => Lack::Volumes(why),
+        None if guest.phase != Phase::Running => Lack::NotRunning(guest.phase),
+        None if guest.moving.is_some() => Lack::Moving,
+        None if backed >= BOARD_BACKUPS => Lack::Limit(guest.owner),
+        None => {
+            choose_backup(ledger, id, BoardSet(0)).map_or(Lack::NoBoard(guest.owner), Lack::Named)
+        }
+    })
+}
+
+/// Why the guest is not protected as it is to be, in a few words.
+pub fn why(look: &Look, id: GuestId) -> Option<String> {
+    let name = |board| look.board_name(board);
+    Some(match lack(look, id)? {
+        Lack::FirstCopy(to) => format!("its first copy is on its way to {}", name(to)),
+        Lack::Volumes((why, _)) => why.into(),
+        Lack::NotRunning(_) => "it gets a backup when it runs".into(),
+        Lack::Moving => "it gets a backup when it has moved".into(),
+        Lack::Limit(own) => format!(
+            "{} protects {BOARD_BACKUPS} guests, as many as a board can",
+            name(own)
+        ),
+        Lack::NoBoard(_) => "no board can be its backup".into(),
+        Lack::Named(_) if look.leader.is_none() => "no leader is there to name a backup".into(),
+        Lack::Named(to) => format!("{} is about to be tried as its backup", name(to)),
+    })
+}
+
+/// The same, as what is wrong with a guest that runs.
+pub fn trouble(look: &Look, id: GuestId) -> Option<String> {
+    let (why, name) = (why(look, id)?, look.guest_name(id));
+    Some(format!("not protected: {why} (`hearth why {name}`)"))
+}
+
+/// Whether there will be no backup as things are.
+pub fn lasts(look: &Look, id: GuestId) -> bool {
+    let is_renewed = |board| {
+        let verdict = verdict_live(&look.ledger, id, board);
+        matches!(verdict, Verdict::NoReplica(_)) && has_replica(look, id, board)
+    };
+    match lack(look, id) {
+        Some(Lack::Volumes(_) | Lack::Limit(_)) => true,
+        Some(Lack::NoBoard(own)) => !others(look, own).any(is_renewed),
+        Some(Lack::NotRunning(Phase::Unowned)) => {
+            let fails = look.ledger.guest(id).is_some_and(|it| it.failures > 0);
+            fails || matches!(choose(&look.ledger, id), Choice::Nowhere)
+        }
+        _ => false,
+    }
+}
+
+/// What keeps each board from being the backup, what became of the last one, and what to do.
+pub fn notes(look: &Look, id: GuestId) -> Vec<String> {
+    let name = look.guest_name(id);
+    let mut notes = match lack(look, id) {
+        None => return Vec::new(),
+        Some(Lack::Volumes((_, help))) => vec![help.into()],
+        Some(Lack::Limit(_)) => vec![format!(
+            "move it (`hearth migrate {name}`), or protect another guest of its board no longer"
+        )],
+        Some(Lack::NoBoard(own)) => {
+            let help = "a backup needs a second board of the same class that may run the guest and has room for it: bring one in, or stop or move guests there";
+            let boards = others(look, own).map(|board| obstacle(look, id, board));
+            boards.chain([help.into()]).collect()
+        }
+        Some(_) => Vec::new(),
+    };
+    let shelter = look.ledger.shelter(id);
+    if shelter.lapses > 0 {
+        let why = words::lapse(shelter.lapse);
+        notes.push(format!("its last backup was given up: {why}"));
+    }
+    notes
+}
+
+/// The boards that run guests, beside `own`.
+fn others(look: &Look, own: BoardId) -> impl Iterator<Item = BoardId> {
+    let boards = look.ledger.boards();
+    boards.filter_map(move |(id, board)| (id != own && !board.witness).then_some(id))
+}
+
+fn has_replica(look: &Look, id: GuestId, board: BoardId) -> bool {
+    look.ledger
+        .replicas(id)
+        .is_some_and(|it| it.boards.has(board))
+}
+
+/// Why a board cannot be the guest's backup.
+fn obstacle(look: &Look, id: GuestId, board: BoardId) -> String {
+    let name = look.board_name(board);
+    match verdict_live(&look.ledger, id, board) {
+        Verdict::NoReplica(_) if has_replica(look, id, board) => {
+            format!("{name} can be the backup when its copy of the guest's volumes is in step")
+        }
+        Verdict::Fits { .. } if look.ledger.backed_by(board).count() >= BOARD_BACKUPS => {
+            format!("{name} is the backup of {BOARD_BACKUPS} guests, as many as a board can be")
+        }
+        Verdict::Fits { .. } => {
+            format!("{name} has no room for a copy beside its guests and the copies that it keeps")
+        }
+        other => look.judgement(board, &other),
+    }
+}

@@ -1,0 +1,106 @@
+//! How a guest's protection is: what is agreed, and what its board measures.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::ledger::types::Protection;
+use hearth_common::report::Failure;
+use hearth_pack::{Size, protect};
+use serde::Serialize;
+
+use super::checkpoints::{self, Measured};
+use super::lack;
+use crate::cluster::session::{Look, Session};
+
+/// A guest's protection.
+#[derive(Debug, Serialize)]
+pub struct Standing {
+    /// What its operator wants.
+    #[serde(skip)]
+    wanted: Protection,
+    /// The same, as a description says it.
+    pub kind: &'static str,
+    /// The board that keeps a copy of it.
+    pub backup: Option<String>,
+    /// Whether it could go on there.
+    pub ready: bool,
+    /// Why it could not, if it is to be protected.
+    pub lacks: Option<String>,
+    /// What its board tells.
+    #[serde(flatten)]
+    pub measured: Measured,
+}
+
+impl Standing {
+    /// As far as the ledger knows.
+    pub fn of(look: &Look, id: GuestId) -> Self {
+        let shelter = look.ledger.shelter(id);
+        Self {
+            wanted: shelter.wanted,
+            kind: protect::name(shelter.wanted),
+            backup: shelter.backup.map(|it| look.board_name(it.board)),
+            ready: shelter.backup.is_some_and(|it| it.ready),
+            lacks: lack::why(look, id),
+            measured: Measured::default(),
+        }
+    }
+
+    /// With what the guest's board tells.
+    ///
+    /// # Errors
+    /// The way there is broken.
+    pub fn ask(session: &mut Session, look: &Look, id: GuestId) -> Result<Self, Failure> {
+        let owner = look.ledger.guest(id).map(|guest| guest.owner);
+        let told = checkpoints::ask(session, look, owner)?;
+        let own = told.into_iter().find(|it| it.0 == id);
+        Ok(Self {
+            measured: own.map(|it| it.1).unwrap_or_default(),
+            ..Self::of(look, id)
+        })
+    }
+
+    /// Whether the guest is to be protected.
+    pub fn is_wanted(&self) -> bool {
+        self.wanted != Protection::None
+    }
+
+    /// What becomes of the guest if its board is lost, where its backup is ready.
+    pub fn outlook(&self) -> Option<String> {
+        let backup = self.backup.as_ref().filter(|_| self.ready)?;
+        Some(match self.wanted {
+            Protection::Snapshot => format!("it goes on at {backup} as it was some seconds before"),
+            _ => format!("it goes on at {backup} with its memory and its connections"),
+        })
+    }
+
+    /// How far its backup is, in a few words.
+    pub fn progress(&self) -> String {
+        match (&self.backup, self.measured.first_copy_left_bytes) {
+            _ if self.ready => "ready".into(),
+            (Some(_), Some(left)) => format!("first copy, {} left", Size(left)),
+            (Some(_), None) => "first copy".into(),
+            (None, _) => "no backup yet".into(),
+        }
+    }
+
+    /// What it costs, what is in the way, and what would help.
+    pub fn notes(&self, look: &Look, id: GuestId) -> Vec<String> {
+        let mut notes = lack::notes(look, id);
+        notes.extend(self.measured.first_copy_left_bytes.map(|_| self.progress()));
+        let Some(rates) = &self.measured.checkpoints else {
+            return notes;
+        };
+        let [lag, rate, delay, cost] = rates.cells();
+        notes.push(format!(
+            "checkpoints: {rate}, lag {lag}; answers wait {delay}; that costs {cost}"
+        ));
+        if rates.is_too_fast() {
+            let (name, waits) = (look.guest_name(id), rates.throttled_percent);
+            notes.push(format!("it writes to its memory too fast for the line to its backup, and waits for that {waits:.0} % of the time"));
+            notes.push(format!("a link of the cluster's own would help ([[board.link]] in cluster.toml), or a cap (`hearth scale {name} --cpu-cap PERCENT`)"));
+            let allows = super::against(&look.ledger, id, Protection::Snapshot).is_none();
+            if self.wanted == Protection::Memory && allows {
+                notes.push(format!("if it may lose some seconds, `hearth protect {name} --snapshot` sends less and delays no answer"));
+            }
+        }
+        notes
+    }
+}
