@@ -5,7 +5,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId};
-use cluster_proto::ledger::types::{Origin, Phase};
+use cluster_proto::ledger::types::{Origin, Phase, Protection};
 use cluster_proto::service::{CONSOLE_BYTES, Parcel};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
@@ -22,10 +22,12 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// The same just after something was typed or said.
 const SOON: Duration = Duration::from_millis(10);
 /// How long an answer is waited for before the cluster is asked where the guest is now.
+const SILENCE: Duration = Duration::from_millis(400);
+/// How long it is waited for by who only prints what is kept.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 const ABOUT: &str = "\
-Every key goes to the guest, Ctrl-C and Tab, too; Ctrl-\\ x leaves (--escape chooses another key). When the guest moves to another board, the console goes with it, and begins with what was said there.
+Every key goes to the guest, Ctrl-C and Tab, too; Ctrl-\\ x leaves (--escape chooses another key). When the guest moves to another board, or goes on at its backup, the console goes with it, and begins with what was said there.
 With --json, or --once, what the board has kept of the guest's output is printed, and nothing is typed.";
 
 /// Show what a guest says, and type at it.
@@ -66,6 +68,8 @@ struct Listening {
     board: BoardId,
     epoch: Epoch,
     position: u64,
+    /// What was typed, until the board has answered once more: a board that is lost would swallow it.
+    keys: Vec<u8>,
 }
 
 /// What a board answered.
@@ -134,6 +138,7 @@ impl Listening {
             board,
             epoch: look.ledger.epoch(guest),
             position: 0,
+            keys: Vec::new(),
         })
     }
 
@@ -151,26 +156,28 @@ impl Listening {
         while !interrupt.wait(Duration::ZERO) {
             match typed.recv_timeout(pause) {
                 Ok(Typed::Keys(keys)) => {
-                    self.type_in(&keys)?;
+                    self.keys.extend(keys);
                     pause = Duration::ZERO;
                 }
-                Ok(Typed::Left) => break,
+                Ok(Typed::Left) => return self.type_in(),
                 Err(_) => {}
             }
             match self.more()? {
                 Answered::Said(bytes) => {
                     heard_at = Instant::now();
+                    let has_typed = !self.keys.is_empty();
+                    self.type_in()?;
                     let mut out = stdout();
                     if out.write_all(&bytes).and_then(|()| out.flush()).is_err() {
                         break;
                     }
-                    pause = if bytes.is_empty() {
+                    pause = if bytes.is_empty() && !has_typed {
                         (2 * pause).clamp(SOON, AGAIN)
                     } else {
                         Duration::ZERO
                     };
                 }
-                Answered::Nothing if heard_at.elapsed() < PATIENCE => {}
+                Answered::Nothing if heard_at.elapsed() < SILENCE => {}
                 Answered::Elsewhere | Answered::Nothing => {
                     self.find_again(name);
                     (heard_at, pause) = (Instant::now(), AGAIN);
@@ -194,14 +201,18 @@ impl Listening {
             return;
         }
         let goes_on = matches!(guest.origin, Origin::Arrived { .. } | Origin::Kept {});
-        if !(goes_on && epoch.0 == self.epoch.0 + 1) {
+        // A snapshot has said less than was read here.
+        let went_back =
+            look.has_survived(id) && look.ledger.shelter(id).wanted == Protection::Snapshot;
+        if went_back || !(goes_on && epoch.0 == self.epoch.0 + 1) {
             self.position = 0;
+            self.keys.clear();
         }
         (self.board, self.epoch) = (guest.owner, epoch);
     }
 
-    fn type_in(&mut self, keys: &[u8]) -> Result<(), Failure> {
-        for bytes in keys.chunks(CONSOLE_BYTES) {
+    fn type_in(&mut self) -> Result<(), Failure> {
+        for bytes in std::mem::take(&mut self.keys).chunks(CONSOLE_BYTES) {
             let guest = self.guest;
             self.session
                 .post(self.board, &Parcel::Type { guest, bytes })?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_proto::from_manifest::{gear_of, guest_spec, guest_volume, usual_gear};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{self, GuestSpec, Operation, Phase, Volume, Wanted};
+use cluster_proto::ledger::types::{self, GuestSpec, Operation, Phase, Protection, Volume, Wanted};
 use cluster_proto::manifest::{Image, ImageNumber};
 use cluster_proto::placement::left;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
@@ -68,6 +68,10 @@ pub struct Arguments {
     /// A network card, with an address made from the cluster's and the guest's name.
     #[arg(long)]
     nic: bool,
+    /// What is left of its memory when its board is lost (`hearth protect --help`).
+    #[arg(long, value_name = "KIND", conflicts_with = "file", num_args = 0..=1, default_missing_value = "memory")]
+    #[arg(value_parser = pack::protect::KINDS.map(pack::protect::name))]
+    protect: Option<String>,
     /// Do not start it yet.
     #[arg(long)]
     stopped: bool,
@@ -95,6 +99,9 @@ impl Arguments {
         line("command_line", quoted(&self.command_line));
         if let Some(initrd) = &self.initrd {
             line("initrd", quoted(initrd));
+        }
+        if let Some(kind) = &self.protect {
+            line("protect", quoted(kind));
         }
         if self.nic {
             line("nic", "[{}]".into());
@@ -272,6 +279,8 @@ fn make(
 ) -> Result<GuestId, Failure> {
     // Volumes are given to a guest that has no owner yet.
     spec.wanted = Wanted::Stopped;
+    // It takes over the protection of the guest whose place it takes.
+    let is_successor = spec.name != files.guest.name.as_str();
     let stays = files.guest.stay.then(|| spec.clone());
     let guest = GuestId(order(session, Operation::CreateGuest { spec })?);
     let disks = files.guest.disks.iter();
@@ -288,6 +297,10 @@ fn make(
             // Boards of an older release know no order for that, nor for the next, and need none for other guests.
             if special {
                 order(session, Operation::Equip { guest, gear })?;
+            }
+            let wanted = files.guest.protect;
+            if wanted != Protection::None && !is_successor {
+                order(session, Operation::Protect { guest, wanted })?;
             }
             match stays {
                 Some(spec) => order(session, Operation::revise(guest, spec, true)).map(|_| ()),

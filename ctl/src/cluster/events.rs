@@ -119,8 +119,17 @@ impl Told {
 fn reason(event: &Event) -> &'static str {
     match event.what {
         Happening::Stayed => words::stay(event.reason),
+        Happening::Unbacked => words::lapse(event.reason),
         _ => words::reason(event.reason),
     }
+}
+
+/// Whether the guest's own board was lost: only then the reason is that of a fence.
+fn is_own_loss(event: &Event) -> bool {
+    matches!(
+        event.reason,
+        Reason::Silent | Reason::Leaseless | Reason::Rebooted | Reason::Reformed
+    )
 }
 
 /// An event in words.
@@ -140,6 +149,18 @@ fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> String {
             format!("{what} anew around {board}, as an operator ordered")
         }
         (Happening::Founded, _, Some(board)) => format!("{what} by {board}{because}"),
+        (Happening::Unbacked, Some(guest), Some(board)) if event.reason == Reason::StartFailed => {
+            format!(
+                "{guest} has lost its memory, and boots anew: it could not go on from its backup on {board} (epoch {})",
+                event.epoch
+            )
+        }
+        (Happening::Unbacked, Some(guest), Some(board)) if is_own_loss(event) => {
+            format!(
+                "{guest} has lost its memory with {board}, and boots anew, since no backup could take over (epoch {}){because}",
+                event.epoch
+            )
+        }
         (_, Some(guest), Some(board)) => {
             format!("{guest} {what} {board} (epoch {}){because}", event.epoch)
         }
@@ -331,194 +352,4 @@ fn stamped(mut events: Vec<Told>, now: Option<u64>) -> Vec<Told> {
 }
 
 #[cfg(test)]
-mod tests {
-    use cluster_proto::ledger::types::{Decree, Limits, Operation, Wanted};
-
-    use super::super::scene::{BETA, GAMMA, Scene, WEB};
-    use super::*;
-
-    fn event(index: u64, text: &str) -> Told {
-        Told {
-            index,
-            what: "ran".into(),
-            reason: "",
-            board: Some("alpha".into()),
-            guest: None,
-            epoch: 0,
-            cap_percent: None,
-            text: text.into(),
-            time: None,
-            seen: None,
-            at: None,
-            when: String::new(),
-        }
-    }
-
-    /// Events with these times, of decrees from 1 on.
-    fn at(times: &[Option<u64>]) -> Vec<Told> {
-        let told = |(index, at): (u64, &Option<u64>)| Told {
-            at: *at,
-            ..event(index, "it happened")
-        };
-        (1..).zip(times).map(told).collect()
-    }
-
-    #[test]
-    fn a_period_has_what_happened_in_it() {
-        let events = at(&[None, None, Some(10), Some(20), Some(30), None]);
-        let chosen = |since, until| {
-            let chosen = Period { since, until }.choose(events.clone());
-            chosen.iter().map(|it| it.index).collect::<Vec<_>>()
-        };
-        assert_eq!(chosen(None, None), [1, 2, 3, 4, 5, 6]);
-        assert_eq!(chosen(Some(5), None), [3, 4, 5, 6]);
-        assert_eq!(chosen(Some(20), None), [4, 5, 6]);
-        assert_eq!(chosen(Some(31), None), [6]);
-        assert_eq!(chosen(None, Some(20)), [1, 2, 3, 4]);
-        assert_eq!(chosen(None, Some(99)), [1, 2, 3, 4, 5]);
-        assert_eq!(chosen(Some(11), Some(29)), [4]);
-        let nobody = at(&[None, None]);
-        let since = Some(5);
-        assert!(Period { since, until: None }.choose(nobody).is_empty());
-    }
-
-    #[test]
-    fn what_has_just_happened_is_shown_when_it_has_a_time_or_at_the_next_look() {
-        let mut follower = Follower::default();
-        let shown =
-            |follower: &mut Follower, times: &[Option<u64>]| follower.dated(at(times)).len();
-        assert_eq!(shown(&mut follower, &[None, Some(1), None]), 2);
-        assert_eq!(shown(&mut follower, &[None, Some(1), Some(2)]), 3);
-        assert_eq!(shown(&mut follower, &[None, Some(1), Some(2), None]), 3);
-        assert_eq!(
-            shown(&mut follower, &[None, Some(1), Some(2), None, None]),
-            4
-        );
-        assert_eq!(
-            shown(&mut follower, &[None, Some(1), Some(2), None, None]),
-            5
-        );
-    }
-
-    #[test]
-    fn only_what_is_new_is_shown_and_has_a_time() {
-        let mut follower = Follower::default();
-        let era = |generation| Era {
-            generation,
-            nonce: 1,
-        };
-        let (a, b, c) = (event(1, "a"), event(1, "b"), event(2, "c"));
-        let first = follower.take(era(1), vec![a.clone()], None);
-        assert_eq!((first.len(), &first[0]), (1, &a));
-        // Another one of the same decree.
-        let next = follower.take(era(1), vec![a.clone(), b.clone()], Some(7));
-        assert_eq!(
-            (next.len(), next[0].seen, &next[0].text),
-            (1, Some(7), &b.text)
-        );
-        assert!(follower.take(era(1), vec![a, b], Some(8)).is_empty());
-        // The one that was shown last has fallen out of the ring.
-        let next = follower.take(era(1), vec![c.clone()], Some(9));
-        assert_eq!(next.len(), 1);
-        // A new history counts anew.
-        let next = follower.take(era(2), vec![event(1, "d")], Some(9));
-        assert_eq!(next.len(), 1);
-        assert!(c.to_string().ends_with("     2  c"));
-    }
-
-    #[test]
-    fn a_move_and_its_end_have_a_line_each() {
-        let mut scene = Scene::new();
-        let before = told(&scene.0).len();
-        scene.migrate(BETA);
-        scene.give_up(Reason::DestinationRefused);
-        scene.migrate(BETA);
-        scene.order(Operation::CancelMove { guest: WEB });
-        scene.migrate(GAMMA);
-        scene.hand(true, Reason::None);
-        let events = told(&scene.0);
-        let lines: Vec<_> = events[before..].iter().map(|it| it.text.as_str()).collect();
-        assert_eq!(
-            lines,
-            [
-                "web is to move, while it runs, to beta (epoch 1): an operator ordered it",
-                "web was not moved and stays on alpha (epoch 1): the other board would not take it",
-                "web is to move, while it runs, to beta (epoch 1): an operator ordered it",
-                "web was not moved and stays on alpha (epoch 1): an operator called it off",
-                "web is to move, while it runs, to gamma (epoch 1): an operator ordered it",
-                "web was handed over, while it ran, to gamma (epoch 2): an operator ordered it",
-            ]
-        );
-        assert_eq!(events[before + 3].reason, "an operator called it off");
-    }
-
-    #[test]
-    fn each_step_of_scaling_names_the_cap() {
-        let mut scene = Scene::new();
-        let before = told(&scene.0).len();
-        let scale = |cap| Operation::Scale {
-            guest: WEB,
-            weight: None,
-            cap: Some(cap),
-        };
-        scene.order(scale(60));
-        let (least, most) = (50, 100);
-        let limits = Some(Limits { least, most });
-        scene.order(Operation::Limit { guest: WEB, limits });
-        let (guest, epoch, cap) = (WEB, scene.0.ledger.epoch(WEB), 90);
-        scene.decree(Decree::Cap { guest, epoch, cap });
-        scene.order(scale(0));
-        let events = told(&scene.0);
-        let lines: Vec<_> = events[before..].iter().map(|it| it.text.as_str()).collect();
-        assert_eq!(
-            lines,
-            [
-                // Boards of the release before may be there still, and remember no cap.
-                "web was given another share of its board: an operator ordered it",
-                "web may use up to 60 % of a core: an operator ordered it",
-                "web may use up to 90 % of a core on alpha: its need of cores has changed",
-                "web was given another share of its board: an operator ordered it",
-            ]
-        );
-        assert_eq!(events[before + 2].cap_percent, Some(90));
-    }
-
-    #[test]
-    fn each_order_has_a_line_that_names_what_it_was_and_for_whom() {
-        let mut scene = Scene::new();
-        let before = told(&scene.0).len();
-        let guest = scene.create("old", 10);
-        scene.order(Operation::DeleteGuest { guest });
-        // It takes the other's place.
-        assert_eq!(scene.create("new", 10), guest);
-        let (wanted, board) = (Wanted::Running, GAMMA);
-        scene.order(Operation::Want { guest, wanted });
-        scene.order(Operation::Restart { guest: WEB });
-        for on in [true, false] {
-            scene.order(Operation::Drain {
-                board,
-                on,
-                downtime: None,
-            });
-            scene.order(Operation::Disarm { board, on });
-            scene.order(Operation::DisarmAll { on });
-        }
-        let events = told(&scene.0);
-        let lines: Vec<_> = events[before..].iter().map(|it| it.text.as_str()).collect();
-        assert_eq!(
-            lines,
-            [
-                "old was deleted: an operator ordered it",
-                "new is to run: an operator ordered it",
-                "web is to start afresh: an operator ordered it",
-                "web is to leave alpha (epoch 1): an operator ordered it",
-                "gamma is being drained: an operator ordered it",
-                "gamma was disarmed: an operator ordered it",
-                "the cluster was disarmed: an operator ordered it",
-                "gamma is no longer drained: an operator ordered it",
-                "gamma was armed: an operator ordered it",
-                "the cluster was armed: an operator ordered it",
-            ]
-        );
-    }
-}
+mod tests;

@@ -23,7 +23,7 @@ use super::saved::{Checker, Draft};
 use super::session::Session;
 use super::{replicas, words};
 
-/// A board is asked again after this silence.
+/// A board is asked again after this silence. One that has given up a guest's backup for the save has to be asked every 500 ms.
 const AGAIN: Duration = Duration::from_millis(250);
 /// It is told what has come at least so often.
 const TELL_EVERY: Duration = Duration::from_millis(200);

@@ -235,6 +235,9 @@ pub fn guest_trouble(look: &Look, id: GuestId, guest: &Guest) -> Option<String> 
         (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {
             Some(format!("comes from a file to {}", owner()))
         }
+        (_, Phase::Starting) if look.has_survived(id) => {
+            Some(format!("goes on from its backup on {}", owner()))
+        }
         (_, Phase::Starting) => Some(format!("starting on {}{failed}", owner())),
         (_, Phase::Leaving) => Some(format!(
             "leaving {}: {}",

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cluster_proto::ids::GuestId;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_lab as lab;
@@ -13,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::orders::{Done, Waited, wait_until};
+use super::protect::lack;
 use super::quick::{self, Choice};
 use super::reach::Reach;
 use super::session::Look;
-use super::view::View;
+use super::view::{GuestView, View};
 use super::volumes::{from_images, waits_for_one};
 
 const ABOUT: &str = "\
@@ -123,6 +125,7 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
                 Some(Runs {
                     name: guest.name,
                     board: guest.board?,
+                    protected: guest.protection.ready,
                 })
             });
             Ok(begun(done, guests.collect()).into())
@@ -177,6 +180,8 @@ struct Forwarded {
 struct Runs {
     name: String,
     board: String,
+    /// Whether its backup is ready.
+    protected: bool,
 }
 
 /// What has been started, and what one can do with it.
@@ -205,16 +210,22 @@ impl fmt::Display for Begun {
                 _ => writeln!(f, "  {listen} leads to {to}")?,
             }
         }
-        let Some(Runs { name: guest, board }) = self.guests.first() else {
+        let Some(Runs {
+            name: guest,
+            board,
+            protected,
+        }) = self.guests.first()
+        else {
             return Ok(());
         };
         let lab = match self.alone {
             true => String::new(),
             false => format!(" --name {}", self.lab),
         };
+        let then = if *protected { "goes on" } else { "starts anew" };
         writeln!(
             f,
-            "\n{guest} runs on board {board}. Pull its plug, and {guest} starts anew on another one:\n"
+            "\n{guest} runs on board {board}. Pull its plug, and {guest} {then} on another one:\n"
         )?;
         writeln!(f, "  hearth lab kill{lab} {board}")?;
         writeln!(f, "  hearth lab restart{lab} {board}")
@@ -244,7 +255,15 @@ pub fn still_to_come(cluster: &str, look: &Look) -> Vec<String> {
     }
     let boards = view.boards.iter().filter(|board| board.state == "out");
     let boards = boards.map(|board| format!("{} is not let in yet", board.name));
-    let guests = view.guests.iter().filter(|guest| !guest.settled());
+    let is_backed_soon = |guest: &GuestView| {
+        guest.board.is_some()
+            && guest.protection.lacks.is_some()
+            && !lack::lasts(look, GuestId(guest.number))
+    };
+    let guests = view
+        .guests
+        .iter()
+        .filter(|guest| !guest.settled() || is_backed_soon(guest));
     let guests = guests.map(|guest| {
         let trouble = guest.trouble.as_deref().unwrap_or(guest.phase);
         format!("guest {}: {trouble}", guest.name)

@@ -83,7 +83,11 @@ pub fn lapse(why: Reason) -> &'static str {
         Reason::Busy => "the guest was being saved, or the stream to its backup was renewed",
         Reason::CannotMove => "the guest's own board had no memory for its checkpoints",
         Reason::Drained => "the backup's board is being drained",
-        Reason::Displaced => "a guest needed the room on the backup's board",
+        Reason::Displaced => {
+            "another guest needed the room on the backup's board, or is kept apart from it"
+        }
+        Reason::OldVolumes => "the copy of its volumes on the backup's board fell out of step",
+        Reason::Operator => "the guest is no longer allowed on the backup's board",
         other => stay(other),
     }
 }

@@ -15,10 +15,13 @@ use cluster_proto::agent::{Agent, Brought, Guests, Hands};
 use cluster_proto::first_ledger::first_ledger;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MoveId};
 use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::{Capacity, Digest, InSync, Reason, Replica, SetChange};
+use cluster_proto::ledger::types::{
+    Capacity, Digest, InSync, Protection, Reason, Replica, SetChange,
+};
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{FrameKey, Journal, Local, Setup};
 use cluster_proto::package::Package;
+use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::overlays::{FullDisk, FullDisks};
@@ -27,6 +30,8 @@ use cluster_proto::service::volumes::{DiskVolume, DiskVolumes};
 use cluster_proto::service::{Unsaved, Unstarted};
 use cluster_proto::wire::auth::ClusterKey;
 use serde_json::Value;
+
+use super::protect::Backups;
 
 type Board = Agent<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>;
 
@@ -51,6 +56,7 @@ pub enum Moves {
 #[derive(Default)]
 struct Weather {
     moves: Moves,
+    backups: Backups,
     off: BTreeSet<usize>,
     /// From whom to whom nothing arrives.
     cut: BTreeSet<(usize, usize)>,
@@ -171,6 +177,21 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
             Moves::Endless => return,
         };
         self.events.push_back(end);
+    }
+
+    fn protect(
+        &mut self,
+        order: (GuestId, Epoch, MoveId),
+        _: (BoardId, Destination),
+        _: Protection,
+    ) {
+        self.events
+            .extend(self.weather.lock().unwrap().backups.outcome(order));
+    }
+
+    fn checkpoints(&self) -> BoardCheckpoints {
+        let backups = self.weather.lock().unwrap().backups;
+        self.copies.keys().map(|it| backups.measured(*it)).collect()
     }
 
     fn unstarted(&self, _: GuestId) -> Unstarted {
@@ -415,6 +436,11 @@ impl Boards {
     /// A guest puts itself to sleep.
     pub fn sleeps(&self, guest: GuestId) {
         self.weather.lock().unwrap().asleep.insert(guest);
+    }
+
+    /// What becomes of backups from now on.
+    pub fn backups(&self, backups: Backups) {
+        self.weather.lock().unwrap().backups = backups;
     }
 
     /// What becomes of moves from now on.

@@ -1,6 +1,6 @@
 //! The console of a guest, on a terminal.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::process::{Child, Stdio};
@@ -11,7 +11,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::termios::{LocalFlags, Termios, tcgetattr};
 use nix::unistd::Pid;
 
-use super::boards::{Boards, PATIENCE};
+use super::boards::{Boards, PATIENCE, SAID};
+use super::protect::described;
+use super::{NAMES, named};
 
 const ONE: &str = "\
 cluster.name = 'home'
@@ -78,4 +80,28 @@ fn a_console_has_every_key_and_gives_the_terminal_back() {
         assert!(console.wait().unwrap().success());
         assert_eq!(terminal.state(), before, "{signal}");
     }
+}
+
+#[test]
+fn a_console_follows_a_guest_to_its_backup_with_what_was_typed_meanwhile() {
+    let boards = Boards::start(&described("memory"), &NAMES, &[]);
+    let status = boards.well();
+    let shown = boards.path("shown");
+    let mut command = boards.command(&["guest", "console", "web"]);
+    command
+        .stdin(Stdio::piped())
+        .stdout(File::create(&shown).unwrap());
+    let mut console = command.spawn().unwrap();
+    until(|| fs::read(&shown).unwrap() == SAID);
+    let home = named(&status, "guests", "web")["board"].as_str().unwrap();
+    boards.off(home);
+    boards.eventually(&["status"], |it| {
+        named(it, "boards", home)["answers"] == false
+    });
+    console.stdin.as_ref().unwrap().write_all(b"ls").unwrap();
+    until(|| boards.typed() == b"ls");
+    kill(Pid::from_raw(console.id() as i32), Signal::SIGTERM).unwrap();
+    assert!(console.wait().unwrap().success());
+    let shown = fs::read_to_string(shown).unwrap();
+    assert_eq!(shown.matches("Welcome").count(), 1, "{shown}");
 }

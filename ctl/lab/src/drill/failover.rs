@@ -312,6 +312,11 @@ pub fn kill_often(
     let (mut lost, mut is_leaders_turn) = (0, false);
     while lost < losses {
         let (owner, leader) = viewer.look_for(guest, LIMIT, whole)?;
+        if viewer.is_protected(guest) {
+            return Err(format!(
+                "{guest} is protected, and this measures how a guest boots anew: `hearth protect {guest} --off` first"
+            ));
+        }
         std::thread::sleep(REST + REST.mul_f64(chance(&mut dice)));
         let victim = if is_leaders_turn { &leader } else { &owner };
         is_leaders_turn = !is_leaders_turn;

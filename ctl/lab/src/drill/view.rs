@@ -11,7 +11,7 @@ use std::time::Duration;
 use cluster_proto::client::{Client, Question, Reply, gather};
 use cluster_proto::ids::{BoardId, BoardSet, Era, Micros, Term};
 use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::Phase;
+use cluster_proto::ledger::types::{Phase, Protection};
 use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
 use cluster_proto::wire::auth::ClusterKey;
@@ -159,6 +159,12 @@ impl Viewer {
         let view = self.view(&heard, guest);
         self.is_current = view.leader.is_some() && self.era == era && self.ledger.index >= commit;
         Ok(Some(view))
+    }
+
+    /// Whether the guest was to be protected at the last look.
+    pub fn is_protected(&self, guest: &str) -> bool {
+        let found = self.ledger.guests().find(|it| it.2.spec.name == guest);
+        found.is_some_and(|it| self.ledger.shelter(it.0).wanted != Protection::None)
     }
 
     /// A board that was replaced has the name and address of the former one, and a number of its own.

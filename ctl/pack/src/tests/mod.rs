@@ -340,3 +340,32 @@ fn trouble_with_files_is_told() {
             .contains("no guests")
     );
 }
+
+#[test]
+fn protection_that_cannot_be_is_refused_at_its_line() {
+    let two = "[[board]]\nname = 'a'\naddress = '10.7.0.1/24'\n[[board]]\nname = 'b'\naddress = '10.7.0.2/24'";
+    for (kind, more, boards, says) in [
+        ("all", "", two, "no protection called"),
+        ("memory", "", "", "only one board"),
+        ("memory", "allowed = ['b']", two, "only one board"),
+        (
+            "memory",
+            "disk = [{ volume = 'data' }]",
+            two,
+            "a local volume",
+        ),
+        (
+            "snapshot",
+            "disk = [{ volume = 'data', copies = 2 }]",
+            two,
+            "older than its volumes",
+        ),
+    ] {
+        let lines = format!("protect = '{kind}'\nmemory = 64\nkernel = 'Image'\n{more}\n{boards}");
+        let found = mistakes(&format!(
+            "cluster.name = 'home'\n[[guest]]\nname = 'web'\n{lines}"
+        ));
+        let at_key = found.iter().find(|it| it.0 == Some(4));
+        assert!(at_key.is_some_and(|it| it.1.contains(says)), "{found:?}");
+    }
+}

@@ -1,8 +1,12 @@
 //! What a description wants otherwise than the cluster is: worked out from two ledgers, the one that runs and the one with which a cluster of that description would begin.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Gear, Guest, GuestSpec, Volume, VolumeKind, Wanted};
-use hearth_pack::FullLedger;
+use cluster_proto::ledger::types::{
+    Gear, Guest, GuestSpec, Protection, Volume, VolumeKind, Wanted,
+};
+use hearth_pack::{FullLedger, protect};
+
+use crate::cluster::protect::against;
 
 /// One thing to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +19,8 @@ pub enum Step {
     Create,
     /// What can be otherwise while the guest runs.
     Revise { guest: GuestId },
+    /// Another protection, while the guest runs.
+    Protect { guest: GuestId, wanted: Protection },
     /// What the guest has to start anew for.
     Replace {
         guest: GuestId,
@@ -93,8 +99,16 @@ pub fn changes(
         all.extend(at_once(now, (guest, has), (wanted, stay)));
         let gear_now = now.gear(guest).cloned().or_else(|| geared(guest));
         let gear_now = gear_now.unwrap_or_else(|| gear.clone());
+        let kind = goal.ledger.shelter(id).wanted;
+        let mut protection = protection(now, (guest, &wanted.spec.name), kind);
+        // It follows the guest's new volumes if its present ones do not allow it.
+        let allows = |id| against(now, id, kind).is_none();
+        all.extend(
+            protection.take_if(|_| allows(guest) && now.successor(guest).is_none_or(allows)),
+        );
         let goal = (goal.ledger, id, wanted, gear);
         all.extend(at_next_start(now, (guest, has, &gear_now), goal));
+        all.extend(protection);
     }
     let gone = now
         .guests()
@@ -157,6 +171,20 @@ pub fn find<'a>(ledger: &'a FullLedger, name: &str) -> Option<(GuestId, &'a Gues
 /// `what: before -> after`, where they differ.
 fn differ<T: PartialEq + std::fmt::Display>(what: &str, (now, wanted): (T, T)) -> Option<String> {
     (now != wanted).then(|| format!("{what} {now} -> {wanted}"))
+}
+
+fn protection(
+    now: &FullLedger,
+    (guest, name): (GuestId, &str),
+    wanted: Protection,
+) -> Option<Change> {
+    let has = now.shelter(guest).wanted;
+    let says = differ("protect", (protect::name(has), protect::name(wanted)))?;
+    Some(Change {
+        step: Step::Protect { guest, wanted },
+        name: name.into(),
+        text: format!("guest {name}: {says}"),
+    })
 }
 
 fn at_once(

@@ -22,10 +22,10 @@ use serde::Serialize;
 
 use super::agreed::{Question, agreed};
 use super::reach::Reach;
-use super::replicas;
 use super::session::{Look, Session};
 use super::volumes::from_images::{self, Absent};
 use super::words::listed;
+use super::{protect, replicas};
 use changes::{Change, Goal, Step, changes, find};
 use fits::all_fit;
 
@@ -206,6 +206,8 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
     data_for_all(&look, &wanted, &found)?;
     if arguments.restart {
         volumes_for_all(&plan, &found, &volumes.absent)?;
+    } else {
+        protection_for_all(&look, &found)?;
     }
     if arguments.dry_run {
         answer.done = "nothing was changed".into();
@@ -336,6 +338,24 @@ fn data_for_all(look: &Look, wanted: &FullLedger, found: &[Change]) -> Result<()
             let holder = look.board_name(holder);
             return Err(Failure::Trouble(format!(
                 "guest {name} is to have its volumes on {holder} only, which does not have all of its data: `hearth why {name}` names a `board` that has. Nothing was changed"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether each guest can be protected as it is described without starting anew.
+fn protection_for_all(look: &Look, found: &[Change]) -> Result<(), Failure> {
+    for Change { step, name, .. } in found {
+        if let Step::Protect { guest, wanted } = *step
+            && look
+                .ledger
+                .guest(guest)
+                .is_some_and(|it| it.phase != Phase::Unowned)
+            && let Some((why, _)) = protect::against(&look.ledger, guest, wanted)
+        {
+            return Err(Failure::Trouble(format!(
+                "guest {name} cannot be protected before it has its new disks: {why}. --restart does both. Nothing was changed"
             )));
         }
     }

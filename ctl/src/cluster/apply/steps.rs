@@ -69,6 +69,9 @@ impl Carrying<'_> {
                 self.revise(guest, name)
             }
             Step::Revise { guest } => self.revise(guest, name),
+            Step::Protect { guest, wanted } => {
+                order(self.session, Operation::Protect { guest, wanted }).map(|_| ())
+            }
             Step::Replace { guest, by } => self.replace(guest, by, name),
             Step::Forget { by, .. } => {
                 order(self.session, Operation::DeleteGuest { guest: by }).map(|_| ())

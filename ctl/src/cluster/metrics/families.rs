@@ -76,6 +76,7 @@ pub fn page(view: &View, counted: &[Counted]) -> Page {
     cluster(&mut page, view);
     boards(&mut page, view);
     guests(&mut page, view);
+    super::protection::add(&mut page, view);
     counts(&mut page, counted);
     page
 }

@@ -104,6 +104,8 @@ impl Watched {
         }
         if epoch == self.next() {
             match (&guest.origin, guest.phase) {
+                // The move was given up, and a backup has taken over since.
+                (Origin::Arrived { id: by }, _) if *by != id => {}
                 (Origin::Arrived { .. }, Phase::Starting) => return Stage::Handed,
                 (Origin::Arrived { .. }, Phase::Running) => return Stage::Moved,
                 (Origin::Kept {}, Phase::Running) => return Stage::Stays(guest.stay),

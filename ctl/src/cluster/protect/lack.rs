@@ -1,12 +1,15 @@
 //! Why a guest that is to be protected has no backup that is ready, and what to do.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{Phase, Protection};
+use cluster_proto::ledger::types::{Phase, Protection, Reason};
 use cluster_proto::limits::BOARD_BACKUPS;
 use cluster_proto::placement::{Choice, Verdict, choose, choose_backup, verdict_live};
 
 use crate::cluster::session::Look;
 use crate::cluster::words;
+
+/// Nobody waits for another one when so many backups were given up.
+const MAX_LAPSES: u8 = 3;
 
 /// What a guest's backup waits for.
 enum Lack {
@@ -68,6 +71,15 @@ pub fn trouble(look: &Look, id: GuestId) -> Option<String> {
     Some(format!("not protected: {why} (`hearth why {name}`)"))
 }
 
+/// Those troubles as `hearth status` lists them: of guests whose lack [`lasts`], or of the others.
+pub fn troubles(look: &Look, lasting: bool) -> impl Iterator<Item = String> {
+    let guests = look
+        .ledger
+        .guests()
+        .filter(move |it| lasts(look, it.0) == lasting);
+    guests.filter_map(|(id, _, it)| Some(format!("guest {}: {}", it.spec.name, trouble(look, id)?)))
+}
+
 /// Whether there will be no backup as things are.
 pub fn lasts(look: &Look, id: GuestId) -> bool {
     let is_renewed = |board| {
@@ -76,6 +88,7 @@ pub fn lasts(look: &Look, id: GuestId) -> bool {
     };
     match lack(look, id) {
         Some(Lack::Volumes(_) | Lack::Limit(_)) => true,
+        Some(_) if look.ledger.shelter(id).lapses >= MAX_LAPSES => true,
         Some(Lack::NoBoard(own)) => !others(look, own).any(is_renewed),
         Some(Lack::NotRunning(Phase::Unowned)) => {
             let fails = look.ledger.guest(id).is_some_and(|it| it.failures > 0);
@@ -102,7 +115,7 @@ pub fn notes(look: &Look, id: GuestId) -> Vec<String> {
         Some(_) => Vec::new(),
     };
     let shelter = look.ledger.shelter(id);
-    if shelter.lapses > 0 {
+    if shelter.lapse != Reason::None {
         let why = words::lapse(shelter.lapse);
         notes.push(format!("its last backup was given up: {why}"));
     }
@@ -135,5 +148,71 @@ fn obstacle(look: &Look, id: GuestId, board: BoardId) -> String {
             format!("{name} has no room for a copy beside its guests and the copies that it keeps")
         }
         other => look.judgement(board, &other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::ledger::types::Decree;
+
+    use super::*;
+    use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
+    use crate::cluster::view::View;
+
+    fn protected() -> Scene {
+        let mut scene = Scene::new();
+        scene.0.ledger.outfits[WEB.at()].shelter.wanted = Protection::Memory;
+        scene
+    }
+
+    #[test]
+    fn each_board_has_its_reason() {
+        let mut scene = protected();
+        assert!(!lasts(&scene.0, WEB));
+        scene.board(BETA).capacity.memory_mib = 100;
+        scene.board(GAMMA).capacity.class.features = 2;
+        let lasting: Vec<_> = troubles(&scene.0, true).collect();
+        assert!(View::of("home", &scene.0).troubles.contains(&lasting[0]));
+        let said = notes(&scene.0, WEB);
+        assert!(
+            said[0].starts_with("beta has 100 MiB of memory left"),
+            "{said:?}"
+        );
+        assert!(said[1].starts_with("gamma is of another class"), "{said:?}");
+        assert!(lasts(&scene.0, WEB));
+    }
+
+    #[test]
+    fn a_replica_is_waited_for_while_its_board_is_in() {
+        let mut scene = protected();
+        scene.replicate();
+        scene.in_step(&[ALPHA]);
+        assert!(notes(&scene.0, WEB)[0].starts_with("beta can be the backup when"));
+        assert!(!lasts(&scene.0, WEB));
+        scene.fence(BETA);
+        assert!(lasts(&scene.0, WEB));
+    }
+
+    #[test]
+    fn both_limits_are_named() {
+        let mut scene = protected();
+        for at in 0..BOARD_BACKUPS {
+            let guest = scene.create(&format!("small{at}"), 16);
+            scene.place(guest, ALPHA);
+            scene.0.ledger.outfits[guest.at()].shelter.wanted = Protection::Memory;
+            let (epoch, tenure) = (scene.0.ledger.epoch(guest), scene.0.ledger.tenure(BETA));
+            scene.decree(Decree::Back {
+                guest,
+                epoch,
+                to: BETA,
+                tenure,
+            });
+        }
+        assert!(
+            why(&scene.0, WEB)
+                .unwrap()
+                .starts_with("alpha protects 4 guests")
+        );
+        assert!(obstacle(&scene.0, WEB, BETA).starts_with("beta is the backup of 4 guests"));
     }
 }

@@ -24,9 +24,6 @@ use super::reach::Reach;
 use super::session::{Look, Session};
 use standing::Standing;
 
-/// The wait ends when so many backups were given up before they were ready.
-const MAX_LAPSES: u8 = 3;
-
 const ABOUT: &str = "\
 Another board, the guest's backup, keeps a copy of it. If the guest's board is lost, the guest goes on there instead of booting anew. Without an option this tells how the guest stands.
 
@@ -125,6 +122,12 @@ fn change(
             "{name} cannot be protected: {why}; {help}"
         )));
     }
+    let next = look.ledger.successor(guest);
+    if let Some((why, help)) = next.and_then(|it| against(&look.ledger, it, wanted)) {
+        return Err(Failure::Trouble(format!(
+            "{name} cannot be protected as it is described for its next start: {why}; {help}"
+        )));
+    }
     // An order that changes nothing would still shut boards of the last release out.
     if [wanted, look.ledger.shelter(guest).wanted] != [Protection::None; 2] {
         order(session, Operation::Protect { guest, wanted })?;
@@ -151,7 +154,7 @@ fn change(
         line.show(|| format!("{name}: {}", told.protection.progress()));
         // Only the leader is sure to know of this order, and so of a later one.
         let is_overruled = shelter.wanted != wanted && look.leader == Some(look.source);
-        let is_stuck = is_overruled || shelter.lapses >= MAX_LAPSES || lack::lasts(&look, guest);
+        let is_stuck = is_overruled || lack::lasts(&look, guest);
         if is_stuck || begun.elapsed() > patience || interrupt.wait(AGAIN) {
             told.notes.extend(
                 (!is_overruled).then(|| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use cluster_proto::client::{Question, gather};
 use cluster_proto::ids::{BoardId, Era, GuestId};
 use cluster_proto::ledger::page::Cursor;
+use cluster_proto::ledger::types::Happening;
 use cluster_proto::service::progress::Progress;
 use cluster_proto::wire::message::{Echo, Role, Status};
 use hearth_common::report::Failure;
@@ -65,6 +66,13 @@ impl Look {
     pub fn speaks(&self, board: BoardId, version: u8) -> bool {
         self.report(board)
             .is_some_and(|it| it.status.speaks >= version)
+    }
+
+    /// Whether a guest came to its board by going on from its backup there, as far as the ledger remembers.
+    pub fn has_survived(&self, guest: GuestId) -> bool {
+        let survived = (Happening::Continued, Some(guest), self.ledger.epoch(guest));
+        let mut events = self.ledger.events.iter();
+        events.any(|it| (it.what, it.guest, it.epoch) == survived)
     }
 
     /// Whether a guest sleeps.

@@ -8,6 +8,7 @@ use cluster_proto::service::Parcel;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
+use super::super::protect::lack;
 use super::super::session::{Look, Session};
 use super::super::troubles::packed_differently;
 use super::super::view::View;
@@ -135,9 +136,11 @@ pub fn check(session: &mut Session, mut look: Look, boards: &[Due]) -> Result<()
     stuck.map_or(Ok(()), |why| Err(refused(why)))
 }
 
-/// What is wrong with the cluster, but for what an upgrade mends.
+/// What is wrong with the cluster, but for what an upgrade mends, and for backups that cannot be had.
 pub fn troubles(cluster: &str, look: &Look) -> Vec<String> {
-    let mended = packed_differently(look);
+    let mut mended = packed_differently(look);
+    // A board that an interrupted upgrade has left drained may be the only one that could be a backup.
+    mended.extend(lack::troubles(look, true));
     let mut troubles = View::of(cluster, look).troubles;
     troubles.retain(|trouble| !mended.contains(trouble));
     troubles

@@ -12,6 +12,7 @@ use lab_clock::Instant;
 
 use super::super::maintain::{empty, occupied, refill};
 use super::super::orders::{Waited, wait_for};
+use super::super::protect::lack;
 use super::super::reach::Reach;
 use super::super::replicas::catching_up;
 use super::super::session::{Look, Session};
@@ -26,7 +27,7 @@ const LONG_CLAIM: u8 = 250;
 const CLAIM_AGAIN: Duration = Duration::from_secs(8);
 /// How long the cluster may take to be well again after a board has come back.
 const SETTLE: Duration = Duration::from_secs(120);
-/// How long boards may take to bring their copies of volumes up to date, if that is all that is left.
+/// How long boards may take to bring their copies of volumes and of protected guests up to date, if that is all that is left.
 const CATCH_UP: Duration = Duration::from_secs(6 * 3600);
 /// How long a board may take to come back with its old image: one that nobody reaches waits for some minutes before it restarts by itself.
 const BACK: Duration = Duration::from_secs(420);
@@ -122,7 +123,9 @@ impl Upgrade<'_> {
             let Waited::TooLong(troubles) = &waited else {
                 break waited;
             };
-            let copies = catching_up(&self.session.look()?);
+            let look = self.session.look()?;
+            let mut copies = catching_up(&look);
+            copies.extend(lack::troubles(&look, false));
             let is_all = troubles.iter().all(|trouble| copies.contains(trouble));
             if !is_all || begun.elapsed() >= CATCH_UP {
                 break waited;
