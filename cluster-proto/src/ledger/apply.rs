@@ -1,6 +1,7 @@
 //! How a decree changes the ledger. Every decree is checked against the state that it meets, since between its proposal and
 //! its turn others may have come; one that no longer fits changes nothing.
 
+use super::Ledger;
 use super::changes::Revision;
 use super::decree::{Decree, Entry, Observation};
 use super::events::Happening;
@@ -9,7 +10,6 @@ use super::records::{
     Answered, Denied, Guest, GuestSpec, NO_NUMBER, Origin, Outcome, Phase, Reason, RequestId,
     Share, Wanted,
 };
-use super::{Ledger, Place};
 use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, Tenure};
 use crate::limits;
 
@@ -25,7 +25,10 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         self.term = entry.term;
         let answer = self.carry_out(index, entry);
         self.succeed();
-        self.tend_backups();
+        // These come often, and change nothing that a backup needs.
+        if !matches!(entry.decree, Decree::Clock { .. } | Decree::Cap { .. }) {
+            self.tend_backups();
+        }
         answer
     }
 
@@ -158,44 +161,6 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         })
     }
 
-    fn fence(&mut self, board: BoardId, tenure: Tenure, reason: Reason) {
-        let index = self.index;
-        let Some(Some(entry)) = self.boards.get_mut(board.at()) else {
-            return;
-        };
-        if tenure.0 == 0 || entry.tenure != tenure {
-            return;
-        }
-        entry.tenure = Tenure(0);
-        entry.fenced_at = index;
-        self.note(Happening::Fenced, reason, board, None);
-        for at in 0..G {
-            // at is below G, a small capacity.
-            let id = GuestId(at as u16);
-            if let Some(backup) = self.shelter(id).backup.filter(|it| it.board == board) {
-                self.unback(id, backup.id, Reason::DestinationLost);
-            }
-            let is_lost = |guest: &Guest| guest.owner == board && guest.tenure == tenure;
-            if self.guest(id).is_some_and(is_lost) && self.go_on_at_backup(id, reason) {
-                continue;
-            }
-            let Some(Place {
-                guest: Some(guest), ..
-            }) = self.guests.get_mut(at)
-            else {
-                continue;
-            };
-            if guest.phase != Phase::Unowned && guest.owner == board && guest.tenure == tenure {
-                guest.phase = Phase::Unowned;
-                guest.reason = reason;
-                guest.moving = None;
-                self.note(Happening::Left, reason, board, Some(id));
-            } else if guest.moving.as_ref().is_some_and(|order| order.to == board) {
-                self.stay(id, Reason::DestinationLost);
-            }
-        }
-    }
-
     /// Names the owner of a guest that has none, under the next epoch.
     fn own(&mut self, id: GuestId, epoch: Epoch, board: BoardId, tenure: Tenure, reason: Reason) {
         if tenure.0 == 0 || self.tenure(board) != tenure || !self.has_data_on(id, board) {
@@ -255,6 +220,14 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
                     }
                     self.note(Happening::Ran, Reason::None, owner, Some(id));
                 }
+            }
+            // The backup has failed, and not the guest: it starts anew at once, as after any loss of its board.
+            Observation::Gone { reason }
+                if guest.is_taken_over() && !matches!(reason, Reason::Crashed | Reason::Hung) =>
+            {
+                guest.phase = Phase::Unowned;
+                self.note(Happening::Unbacked, Reason::StartFailed, owner, Some(id));
+                self.note(Happening::Left, *reason, owner, Some(id));
             }
             Observation::Gone { reason } => {
                 let asked = guest.phase == Phase::Leaving;
@@ -494,18 +467,5 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         let epoch = self.epoch(id);
         self.retire(id, epoch, Reason::Operator);
         Ok(id.0)
-    }
-
-    /// Makes this the first ledger of a reformed cluster around `keeper`: every other board is out, and what it owned has no owner.
-    pub fn reform(&mut self, keeper: BoardId) {
-        for at in 0..B {
-            // B is at most 64.
-            let board = BoardId(at as u8);
-            let tenure = self.tenure(board);
-            if board != keeper && tenure.0 != 0 {
-                self.fence(board, tenure, Reason::Reformed);
-            }
-        }
-        self.forget_sets();
     }
 }

@@ -73,6 +73,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if id == by || is_anothers || self.is_successor(id) || self.successor(by).is_some() {
             return Err(Denied::Invalid);
         }
+        if !self.volumes_allow(by, self.shelter(id).wanted) {
+            return Err(Denied::LocalVolume);
+        }
         if let Some(former) = self.successor(id).filter(|former| *former != by) {
             self.remove_guest(former);
         }

@@ -82,7 +82,7 @@ choice! {
         Unprotected = 34,
         /// A guest can go on at a board, its backup, if its own is lost.
         Backed = 35,
-        /// A guest's backup was given up.
+        /// A guest's backup was given up. Directly before `Left` it says that the guest's memory is lost: with a fence's reason there was no backup to go on, with `StartFailed` the backup could not.
         Unbacked = 36,
         /// A guest whose board was lost goes on at its backup.
         Continued = 37,

@@ -11,6 +11,7 @@ pub mod class;
 pub mod clock;
 pub mod decree;
 pub mod events;
+mod fence;
 pub(crate) mod images;
 mod moves;
 pub(crate) mod operation;

@@ -2,9 +2,10 @@
 
 use super::Ledger;
 use super::events::Happening;
-use super::records::{Denied, Origin, Phase, Reason, Wanted};
-use crate::ids::{BoardId, Epoch, GuestId, MoveId, Tenure};
-use crate::placement::{has_room_as_backup, is_overfull, is_tied};
+use super::records::{Denied, Guest, Origin, Phase, Reason, VolumeKind, Wanted};
+use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MoveId, Tenure};
+use crate::placement::{has_room_as_backup, is_overfull, kept_apart};
+use crate::replication::fault::Mutation;
 use crate::wire::codec::{choice, record};
 use crate::wire::frame::NEWEST;
 
@@ -17,6 +18,18 @@ choice! {
         Snapshot = 1,
         /// All that led to anything that was heard of it.
         Memory = 2,
+    }
+}
+
+impl Protection {
+    /// Whether a guest that goes on at its backup finds a volume of that kind as its memory expects it.
+    #[must_use]
+    pub fn allows(self, kind: VolumeKind) -> bool {
+        match kind {
+            VolumeKind::Ephemeral => true,
+            VolumeKind::Replicated => self != Self::Snapshot,
+            VolumeKind::Local => self == Self::None,
+        }
     }
 }
 
@@ -43,10 +56,12 @@ record! {
         wanted: Protection,
         /// Its backup; only while it runs and does not move.
         backup: Option<Backup>,
-        /// How many backups were given up since the guest last changed its place, or since an operator touched this.
+        /// How many backups were given up in a row. The count ends when one is ready or its board is fenced, when the guest stops or moves, and when an operator touches this.
         lapses: u8,
-        /// Why the last of them was.
+        /// Why the last one was given up.
         lapse: Reason,
+        /// On which board it was: the others have their turn before that one is asked again.
+        lapsed_on: Option<BoardId>,
     }
 }
 
@@ -57,7 +72,34 @@ impl Shelter {
         backup: None,
         lapses: 0,
         lapse: Reason::None,
+        lapsed_on: None,
     };
+
+    /// Has that backup from here on, and forgets those that were given up.
+    pub(super) fn reset(&mut self, backup: Option<Backup>) {
+        *self = Self {
+            wanted: self.wanted,
+            backup,
+            ..Self::NONE
+        };
+    }
+}
+
+impl Guest {
+    /// Whether it runs and does not move: only such a guest has a backup.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.phase == Phase::Running && self.moving.is_none()
+    }
+
+    /// Whether a fence has given it to its backup, which has not started it yet.
+    pub(super) fn is_taken_over(&self) -> bool {
+        self.phase == Phase::Starting
+            && matches!(self.origin, Origin::Arrived { .. })
+            && matches!(
+                self.reason,
+                Reason::Silent | Reason::Leaseless | Reason::Rebooted
+            )
+    }
 }
 
 impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
@@ -79,13 +121,33 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         (0..G).map(|at| GuestId(at as u16)).filter(is_there)
     }
 
+    /// Whether a guest is to outlive its board.
+    #[must_use]
+    pub fn is_protected(&self, id: GuestId) -> bool {
+        self.shelter(id).wanted != Protection::None
+    }
+
+    /// Whether a guest's volumes allow it to be protected in that way.
+    #[must_use]
+    pub fn volumes_allow(&self, id: GuestId, wanted: Protection) -> bool {
+        let mut volumes = self.volumes.iter().flatten();
+        volumes.all(|it| it.guest != id || wanted.allows(it.kind))
+    }
+
+    /// Whether a guest's protection allows it a volume of that kind, and the protection that it inherits as a successor.
+    pub(super) fn protection_allows(&self, id: GuestId, kind: VolumeKind) -> bool {
+        let mut former = self.outfits.iter().filter(|it| it.successor == Some(id));
+        self.shelter(id).wanted.allows(kind) && former.all(|it| it.shelter.wanted.allows(kind))
+    }
+
     /// Says what is to be left of a guest's memory when its board is lost.
     ///
     /// # Errors
-    /// `LocalVolume` for a guest with volumes on boards' disks: its memory and they would not be of one moment.
+    /// `LocalVolume` if its volumes, or its successor's, and its memory would not be of one moment ([`Protection::allows`]).
     pub(super) fn protect(&mut self, id: GuestId, wanted: Protection) -> Result<u16, Denied> {
         self.guest(id).ok_or(Denied::Unknown)?;
-        if wanted != Protection::None && is_tied(self, id) {
+        let allows = |guest| self.volumes_allow(guest, wanted);
+        if !allows(id) || !self.successor(id).is_none_or(allows) {
             return Err(Denied::LocalVolume);
         }
         let shelter = &mut self.outfits[id.at()].shelter;
@@ -108,9 +170,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         self.terms.version = self.terms.version.max(NEWEST);
         let shelter = self.shelter(id);
         let is_wanted = shelter.wanted != Protection::None && shelter.backup.is_none();
-        let runs = self
-            .guest(id)
-            .is_some_and(|it| it.phase == Phase::Running && it.moving.is_none());
+        let runs = self.guest(id).is_some_and(Guest::is_settled);
         let is_there = tenure.0 != 0 && self.tenure(board) == tenure;
         if !is_wanted || !runs || self.epoch(id) != epoch || !is_there {
             return;
@@ -128,12 +188,13 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
 
     /// The guest can go on at its backup from here on.
     pub(super) fn note_backed(&mut self, id: GuestId, order: MoveId) {
-        let backup = &mut self.outfits[id.at()].shelter.backup;
-        let found = backup.as_mut().filter(|it| it.id == order && !it.ready);
-        if let Some(backup) = found {
-            backup.ready = true;
-            let board = backup.board;
-            self.note(Happening::Backed, Reason::None, board, Some(id));
+        let shelter = &mut self.outfits[id.at()].shelter;
+        if let Some(backup) = shelter.backup.filter(|it| it.id == order && !it.ready) {
+            shelter.reset(Some(Backup {
+                ready: true,
+                ..backup
+            }));
+            self.note(Happening::Backed, Reason::None, backup.board, Some(id));
         }
     }
 
@@ -147,14 +208,26 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             return;
         };
         shelter.lapses = shelter.lapses.saturating_add(1);
-        shelter.lapse = reason;
+        (shelter.lapse, shelter.lapsed_on) = (reason, Some(backup.board));
         self.note(Happening::Unbacked, reason, backup.board, Some(id));
+    }
+
+    /// A board is fenced. If it was the guest's backup, the next is named without a pause, also where the owner noticed the loss first.
+    pub(super) fn lose_backup(&mut self, id: GuestId, board: BoardId) {
+        if let Some(backup) = self.shelter(id).backup.filter(|it| it.board == board) {
+            self.unback(id, backup.id, Reason::DestinationLost);
+        }
+        let shelter = &mut self.outfits[id.at()].shelter;
+        if shelter.lapsed_on.take_if(|it| *it == board).is_some() {
+            shelter.lapses = 0;
+        }
     }
 
     /// Gives a guest whose owner is lost to its backup; whether it has one that can go on.
     pub(super) fn go_on_at_backup(&mut self, id: GuestId, reason: Reason) -> bool {
         let backup = self.shelter(id).backup.filter(|it| it.ready);
         let backup = backup.filter(|it| self.tenure(it.board) == it.tenure);
+        // The ledger of a reform may lack the decree by which the owner went on without that backup.
         let Some(backup) = backup.filter(|_| reason != Reason::Reformed) else {
             return false;
         };
@@ -174,26 +247,57 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         true
     }
 
-    /// Takes from guests what is no backup any more: of one that does not run, or moves; and what takes the memory of guests.
+    /// Takes away each backup at which its guest could not go on, in the decree that made it so.
     pub(super) fn tend_backups(&mut self) {
+        let mut keepers = BoardSet(0);
         for at in 0..G {
-            let Some(backup) = self.outfits[at].shelter.backup else {
-                continue;
-            };
-            let guest = self.guests[at].guest.as_ref();
-            let stays = guest.is_some_and(|it| {
-                it.phase == Phase::Running && it.moving.is_none() && it.owner != backup.board
-            });
             // G is a small capacity, far below 65,536.
             let id = GuestId(at as u16);
-            if !stays {
-                self.outfits[at].shelter = Shelter {
-                    wanted: self.outfits[at].shelter.wanted,
-                    ..Shelter::NONE
-                };
-            } else if is_overfull(self, backup.board) {
-                self.unback(id, backup.id, Reason::Displaced);
+            if !self.is_protected(id) {
+                continue;
             }
+            let Some(guest) = self.guest(id).filter(|it| it.is_settled()) else {
+                self.outfits[at].shelter.reset(None);
+                continue;
+            };
+            let Some(backup) = self.shelter(id).backup else {
+                continue;
+            };
+            match self.unfit(id, guest, backup) {
+                Some(reason) => self.unback(id, backup.id, reason),
+                None => keepers.set(backup.board, true),
+            }
+        }
+        for board in keepers.iter() {
+            self.make_room(board);
+        }
+    }
+
+    /// Why a guest could not go on at its backup, memory aside.
+    fn unfit(&self, id: GuestId, guest: &Guest, backup: Backup) -> Option<Reason> {
+        let (board, allowed) = (backup.board, guest.spec.allowed);
+        if self.tenure(board) != backup.tenure {
+            // A board that is dismissed leaves without a fence.
+            Some(Reason::DestinationLost)
+        } else if !self.in_step(id).has(board) && !self.fault.is(Mutation::BackupOutOfStep) {
+            Some(Reason::OldVolumes)
+        } else if !allowed.is_empty() && !allowed.has(board) {
+            Some(Reason::Operator)
+        } else {
+            kept_apart(self, id, board).map(|_| Reason::Displaced)
+        }
+    }
+
+    /// Gives up backups on a board until its guests have room, those of the lowest priority first.
+    fn make_room(&mut self, board: BoardId) {
+        while is_overfull(self, board) {
+            let priority = |id: &GuestId| self.guest(*id).map(|it| it.spec.priority);
+            let least = self.backed_by(board).min_by_key(priority);
+            let Some((id, backup)) = least.and_then(|id| Some((id, self.shelter(id).backup?)))
+            else {
+                return;
+            };
+            self.unback(id, backup.id, Reason::Displaced);
         }
     }
 }

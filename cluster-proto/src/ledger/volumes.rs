@@ -11,7 +11,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     /// Adds a volume; also how a manifest's volumes come into the first ledger.
     ///
     /// # Errors
-    /// `Unknown` for a guest or board that is not there, `Running` for a guest with an owner, `Invalid` for a size out of range, `Taken`, `Capacity`, and for a replicated one `NoBoard`.
+    /// `Unknown` for a guest or board that is not there, `Running` for a guest with an owner, `Invalid` for a size out of range, `LocalVolume` for one that the guest's protection does not allow, `Taken`, `Capacity`, and for a replicated one `NoBoard`.
     pub fn create_volume(&mut self, volume: &Volume) -> Result<u16, Denied> {
         if volume.size_mib > VOLUME_MIB_MAX {
             return Err(Denied::Invalid);
@@ -22,6 +22,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         }
         if volume.kind != VolumeKind::Ephemeral && self.board(volume.board).is_none() {
             return Err(Denied::Unknown);
+        }
+        if !self.protection_allows(volume.guest, volume.kind) {
+            return Err(Denied::LocalVolume);
         }
         if self
             .volumes

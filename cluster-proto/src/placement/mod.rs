@@ -9,12 +9,15 @@ use crate::ledger::records::{Board, Guest, Move, Phase, Reason, VolumeKind, Want
 use crate::limits::BOARD_GUESTS;
 use crate::shares::keeps_caps;
 
+mod backups;
 mod displace;
 mod room;
 mod spare;
+pub use backups::{choose_backup, displaces_backup, has_room_as_backup, is_overfull};
 use displace::displace;
+pub(crate) use room::kept_apart;
+pub use room::left;
 use room::{Counts, guests_on, taken};
-pub use room::{choose_backup, has_room_as_backup, is_overfull, left};
 pub use spare::{absorbs, missing_spare};
 
 /// Guests go on on fewer cores than they have vCPUs where nobody is in who is older than this version.
@@ -238,11 +241,8 @@ fn judge<const B: usize, const G: usize, const D: usize>(
         Ok(entry) => entry,
         Err(verdict) => return verdict,
     };
-    let company = |other: &(GuestId, crate::ids::Epoch, &Guest)| {
-        other.0 != id && guest.spec.apart != 0 && other.2.spec.apart == guest.spec.apart
-    };
-    if let Some(other) = ledger.bound_to(board).find(company) {
-        return Verdict::Apart(other.0);
+    if let Some(other) = kept_apart(ledger, id, board) {
+        return Verdict::Apart(other);
     }
     if others_on(ledger, id, board) >= BOARD_GUESTS {
         return Verdict::Full;
@@ -342,7 +342,7 @@ fn begins_elsewhere<const B: usize, const G: usize, const D: usize>(
     replicas.is_some_and(|it| it.in_sync.is_empty() && it.first != board)
 }
 
-/// Of the boards that fit and are not `away`, one that has a core for each vCPU, if there is one, then one on which all caps can be kept, then one where guests do not wait for cores, or the least, then one that has the guest's images, then
+/// Of the boards that fit and are not `away`, one on which no backup has to give way, then one that has a core for each vCPU, if there is one, then one on which all caps can be kept, then one where guests do not wait for cores, or the least, then one that has the guest's images, then
 /// the one that would have the most memory left, then the lowest number: a guest with too little of the cores is better off than one that does not run. If one has just `failed`, the next by number instead: so each
 /// has its turn before that one is tried again.
 fn best<const B: usize, const G: usize, const D: usize>(
@@ -357,14 +357,15 @@ fn best<const B: usize, const G: usize, const D: usize>(
         _ => None,
     });
     let rank = |&(board, left): &(BoardId, u32)| match failed {
-        Some(failed) => ((board <= failed, false, false, 0, false), 0, board),
+        Some(failed) => ((board <= failed, false, false, false, 0, false), 0, board),
         None => {
             let is_slow = shares_cores(ledger, id, board).is_some();
             let is_short = !keeps_caps(ledger, id, board);
             let waits = avoid.waits(ledger, id, board);
             let is_second = begins_elsewhere(ledger, id, board);
             let fetches = counts == Counts::All && !ledger.has_images(id, board);
-            let is_worse = (is_second, is_slow, is_short, waits, fetches);
+            let displaces = displaces_backup(ledger, id, board);
+            let is_worse = (is_second, displaces, is_slow, is_short, waits, fetches);
             (is_worse, u32::MAX - left, board)
         }
     };

@@ -3,11 +3,9 @@
 //! Images of a board's package lie beside the memory that it has for guests; others are fetched into that, and stay while a guest there needs them. A copy that a
 //! board keeps for others makes room when that is needed, and is not counted, unless it is the only one.
 
-use super::{Verdict, is_tied, verdict_live};
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::ledger::Ledger;
 use crate::ledger::records::Digest;
-use crate::limits::{BOARD_BACKUPS, BOARD_GUESTS};
 
 /// Guests by their place.
 pub(super) type Guests<const G: usize> = [bool; G];
@@ -22,6 +20,18 @@ pub(super) fn guests_on<const B: usize, const G: usize, const D: usize>(
         guests[id.at()] = true;
     }
     guests
+}
+
+/// The one of them with which guest `id` is not to share a board, if there is one.
+pub(crate) fn kept_apart<const B: usize, const G: usize, const D: usize>(
+    ledger: &Ledger<B, G, D>,
+    id: GuestId,
+    board: BoardId,
+) -> Option<GuestId> {
+    let group = Some(ledger.guest(id)?.spec.apart).filter(|it| *it != 0)?;
+    let mut there = ledger.bound_to(board);
+    let other = there.find(|other| other.0 != id && other.2.spec.apart == group);
+    other.map(|other| other.0)
 }
 
 /// What is counted of a board's memory.
@@ -81,60 +91,4 @@ pub fn left<const B: usize, const G: usize, const D: usize>(
 ) -> u32 {
     let all = ledger.board(board).map_or(0, |it| it.capacity.memory_mib);
     all.saturating_sub(taken(ledger, board, &guests_on(ledger, board), Counts::All))
-}
-
-/// Memory that a board takes for its own guests and for copies of others' ([`Backup`](crate::ledger::types::Backup)), in MiB, and how many there are.
-fn taken_with_copies<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
-    board: BoardId,
-) -> (u32, usize) {
-    let mut guests = guests_on(ledger, board);
-    for id in ledger.backed_by(board) {
-        guests[id.at()] = true;
-    }
-    let count = guests.iter().filter(|is_there| **is_there).count();
-    (taken(ledger, board, &guests, Counts::All), count)
-}
-
-/// Whether a board has too little room for its guests beside the copies that it keeps of others'.
-#[must_use]
-pub fn is_overfull<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
-    board: BoardId,
-) -> bool {
-    let has = ledger.board(board).map_or(0, |it| it.capacity.memory_mib);
-    let (taken, count) = taken_with_copies(ledger, board);
-    taken > has || count > BOARD_GUESTS
-}
-
-/// What a board would have left, in MiB, if it kept a copy of guest `id`; none if it cannot. The guest must be able to go on there as it is.
-#[must_use]
-pub fn has_room_as_backup<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
-    id: GuestId,
-    board: BoardId,
-) -> Option<u32> {
-    let guest = ledger.guest(id)?;
-    let kept = ledger.backed_by(board).filter(|other| *other != id).count();
-    let fits = matches!(verdict_live(ledger, id, board), Verdict::Fits { .. });
-    if guest.owner == board || is_tied(ledger, id) || kept >= BOARD_BACKUPS || !fits {
-        return None;
-    }
-    let has = ledger.board(board)?.capacity.memory_mib;
-    let (taken, count) = taken_with_copies(ledger, board);
-    let left = has.checked_sub(taken.saturating_add(guest.spec.memory_mib))?;
-    (count < BOARD_GUESTS).then_some(left)
-}
-
-/// The board that is to be the backup of guest `id`: of those that can, the one with the most memory left.
-#[must_use]
-pub fn choose_backup<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
-    id: GuestId,
-    away: BoardSet,
-) -> Option<BoardId> {
-    let boards = ledger.boards().map(|it| it.0).filter(|it| !away.has(*it));
-    let fit = boards.filter_map(|board| Some((has_room_as_backup(ledger, id, board)?, board)));
-    let best = fit.max_by_key(|&(left, board)| (left, core::cmp::Reverse(board)));
-    best.map(|(_, board)| board)
 }

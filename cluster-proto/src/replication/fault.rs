@@ -33,6 +33,8 @@ pub enum Mutation {
     LastGivenUp,
     /// A guest that moves is handed over to a board whose replica is not in step.
     HandedToAny,
+    /// A board stays a guest's backup when its replica has left the set.
+    BackupOutOfStep,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is compiled away.

@@ -1,0 +1,144 @@
+//! A ledger with a running guest, and short ways to apply decrees to it.
+
+use cluster_proto::ids::*;
+use cluster_proto::ledger::Ledger;
+use cluster_proto::ledger::types::*;
+
+pub const GUEST: GuestId = GuestId(0);
+pub const SOURCE: BoardId = BoardId(0);
+pub const DESTINATION: BoardId = BoardId(1);
+
+/// A ledger of boards of 1,024 MiB, each in the tenure of its number plus one.
+pub struct Scene(pub Ledger<4, 4, 2>);
+
+impl Scene {
+    /// Three boards, and a guest of 400 MiB that runs on the first.
+    pub fn new() -> Self {
+        let mut ledger = Ledger::new();
+        for at in 0..3 {
+            ledger.boards[at] = Some(Board {
+                incarnation: Incarnation(1),
+                tenure: Tenure(at as u64 + 1),
+                capacity: Capacity::new(1_024, 4),
+                ..Board::new(Default::default(), true, false)
+            });
+        }
+        let mut scene = Self(ledger);
+        assert_eq!(scene.add("web"), GUEST);
+        scene.run(GUEST, SOURCE);
+        scene
+    }
+
+    pub fn add(&mut self, name: &str) -> GuestId {
+        let spec = GuestSpec::new(name.try_into().expect("short"), 400);
+        GuestId(self.0.create_guest(&spec).expect("room"))
+    }
+
+    /// Gives the guest a volume, and runs it anew on the first board.
+    pub fn run_with_volume(&mut self, kind: VolumeKind) {
+        let volume = Volume {
+            name: "data".try_into().expect("short"),
+            guest: GUEST,
+            kind,
+            board: SOURCE,
+            size_mib: 1,
+            image: [0; 32],
+        };
+        self.0.create_volume(&volume).expect("room");
+        let board = self.0.boards[usize::from(SOURCE.0)].as_mut();
+        board.expect("a member").tenure = Tenure(99);
+        self.run(GUEST, SOURCE);
+    }
+
+    pub fn apply(&mut self, decree: Decree) -> Option<Outcome> {
+        let index = self.0.index.next();
+        let term = Term(1);
+        let outcome = self.0.apply(index, &Entry { term, decree });
+        outcome.map(|outcome| outcome.1)
+    }
+
+    pub fn order(&mut self, operation: Operation) -> Outcome {
+        let id = RequestId {
+            operator: 1,
+            request: self.0.index.0,
+        };
+        self.apply(Decree::Operate { id, operation })
+            .expect("an order has an outcome")
+    }
+
+    pub fn migrate(&mut self, to: Option<BoardId>) -> Outcome {
+        self.order(Operation::Migrate {
+            guest: GUEST,
+            to,
+            downtime: None,
+        })
+    }
+
+    pub fn run(&mut self, guest: GuestId, board: BoardId) {
+        let (epoch, tenure) = (self.0.epoch(guest), self.0.tenure(board));
+        let reason = Reason::Placed;
+        self.apply(Decree::Place {
+            guest,
+            epoch,
+            board,
+            tenure,
+            reason,
+        });
+        self.observe(guest, Observation::Running {});
+    }
+
+    pub fn observe(&mut self, guest: GuestId, seen: Observation) {
+        let epoch = self.0.epoch(guest);
+        self.apply(Decree::Observe { guest, epoch, seen });
+    }
+
+    pub fn fence(&mut self, board: BoardId) {
+        let tenure = self.0.tenure(board);
+        let reason = Reason::Silent;
+        self.apply(Decree::Fence {
+            board,
+            tenure,
+            reason,
+        });
+    }
+
+    pub fn send(&mut self, to: BoardId) {
+        let (epoch, tenure) = (self.0.epoch(GUEST), self.0.tenure(to));
+        let reason = Reason::Drained;
+        self.apply(Decree::Send {
+            guest: GUEST,
+            epoch,
+            to,
+            tenure,
+            reason,
+        });
+    }
+
+    pub fn hand(&mut self, epoch: Epoch, complete: Option<MoveId>) {
+        let reason = Reason::None;
+        self.apply(Decree::Hand {
+            guest: GUEST,
+            epoch,
+            complete,
+            reason,
+        });
+    }
+
+    pub fn guest(&self) -> &Guest {
+        self.0.guest(GUEST).expect("nobody deletes it")
+    }
+
+    pub fn epoch(&self) -> Epoch {
+        self.0.epoch(GUEST)
+    }
+
+    pub fn moving(&self) -> Option<MoveId> {
+        self.guest().moving.as_ref().map(|order| order.id)
+    }
+
+    pub fn last(&self) -> (Happening, Reason, BoardId) {
+        let event = self.0.events.iter().last().expect("something happened");
+        let board = event.board.expect("moves have a board");
+        (event.what, event.reason, board)
+    }
+}
