@@ -1,7 +1,8 @@
-//! What only real cores would notice is looked up in the image itself.
+//! What only real cores would notice, or only bad luck, is looked up in the image itself.
 
 use std::fs;
 
+use object::{Object as _, ObjectSection as _};
 use system::paths;
 
 /// `msr vttbr_el2, x0`, and the bits of the register that it takes.
@@ -30,4 +31,23 @@ fn a_guests_walks_are_over_before_the_stage_2_changes() {
         let waits = before.iter().any(|word| word & !KIND == BARRIER);
         assert!(waits, "{:#x} bytes from the image's start", 4 * at);
     }
+}
+
+/// Large values that are nearly all zeros are put together at boot (`kernel/image.ld`).
+#[test]
+fn the_image_has_every_byte_of_its_sparse_data() {
+    let [image, elf] =
+        [paths::image(), paths::image_elf()].map(|it| fs::read(it).expect("it is built"));
+    let elf = object::File::parse(&*elf).expect("an ELF file");
+    let [wanted, list] = [".sparse", ".sparse_bytes"].map(|it| elf.section_by_name(it).expect(it));
+    let mut made = vec![0; wanted.size() as usize];
+    let (words, _) = image[list.address() as usize..].as_chunks();
+    for word in words
+        .iter()
+        .map(|it| u32::from_le_bytes(*it))
+        .take_while(|it| *it != 0)
+    {
+        made[word as usize >> 8] = word as u8;
+    }
+    assert!(made == wanted.data().expect("its bytes"));
 }
