@@ -26,8 +26,8 @@ use crate::{info, load, memory, warn};
 
 /// How often it is looked how much the guest has written.
 const LOOK_EVERY: Span = Span::millis(20);
-/// How often it is looked whether a guest whose output waits has more to do, microseconds.
-const IDLE_LOOK_US: u64 = 1_000;
+/// For how long a guest has had nothing to do that counts as idle, at least, microseconds.
+const IDLE_US: u64 = 1_000;
 /// A guest that wants cores for less than one of so many parts of the time is idle.
 const IDLE_SHARE: u64 = 4;
 /// Chunks after which a stream is replaced, well before their numbers end: some 6 TB.
@@ -200,18 +200,17 @@ impl Protector {
         if !traffic::is_waiting(slot.guest.id) {
             return due(Demand::Quiet);
         }
-        if now < due(Demand::Idle) || self.is_idle(slot, now) {
+        // To wait in vain is to cost no more than to stop too early.
+        let window = ticks(IDLE_US).max(still);
+        if now < due(Demand::Idle) || now >= self.load.0 + window && self.is_idle(slot, now) {
             return due(Demand::Idle);
         }
-        due(Demand::Busy).min(now + ticks(IDLE_LOOK_US))
+        due(Demand::Busy).min(self.load.0 + window)
     }
 
     /// Whether the guest has hardly wanted cores since this was asked last.
     fn is_idle(&mut self, slot: &Slot, now: u64) -> bool {
         let passed = microseconds(now - self.load.0);
-        if passed < IDLE_LOOK_US {
-            return false;
-        }
         let (used, waited) = load::times(slot, now);
         let (_, before) = core::mem::replace(&mut self.load, (now, used + waited));
         (used + waited).saturating_sub(before) * IDLE_SHARE < passed
@@ -247,6 +246,8 @@ impl Protector {
             number,
             wanted_at,
         });
+        // The stop is no time in which it had nothing to do.
+        self.is_idle(slot, now);
         self.last = Some((stopped_at, now - stopped_at));
         self.look_at = now + ticks(LOOK_EVERY.0);
         self.sums.still += now - stopped_at;

@@ -25,8 +25,8 @@ use crate::{console, net, replication};
 const BATCH: usize = 64;
 /// When a frame is tried again that found no room, microseconds.
 const RETRY_US: u64 = 200;
-/// How long a burst of frames waits for the buffers of a guest's card, in all, microseconds. Then it is lost as any frame would be.
-const BUFFERS_US: u64 = 20_000;
+/// How long a burst of frames waits for the buffers of a guest's card, and how much longer for each frame that has gone, microseconds. Then it is lost as any frame would be.
+const BUFFERS_US: (u64, u64) = (10_000, 50);
 
 /// What frames of one direction wait in: 1 MiB.
 type Room = Owned<256>;
@@ -187,18 +187,24 @@ impl Queue {
         pass: &mut dyn FnMut(PortId, u64, &Frame, bool) -> Option<Forwarded>,
     ) -> u64 {
         for _ in 0..BATCH {
-            let passed = self.frames.first().and_then(|it| {
-                let is_patient = self.patient_until.is_none_or(|until| timer::now() < until);
-                match Frame::read_finished(it.bytes) {
+            let is_patient = self.patient_until.is_none_or(|until| timer::now() < until);
+            let passed = self
+                .frames
+                .first()
+                .and_then(|it| match Frame::read_finished(it.bytes) {
                     Ok(frame) => pass(it.port, it.number, &frame, is_patient),
                     Err(_) => Some(Forwarded::Done),
-                }
-            });
+                });
             match passed {
-                Some(Forwarded::Done) => self.frames.drop_first(),
+                Some(Forwarded::Done) => {
+                    self.frames.drop_first();
+                    if let Some(until) = self.patient_until.as_mut().filter(|_| is_patient) {
+                        *until += ticks(BUFFERS_US.1);
+                    }
+                }
                 Some(Forwarded::Wait) => {
                     self.patient_until
-                        .get_or_insert(timer::now() + ticks(BUFFERS_US));
+                        .get_or_insert(timer::now() + ticks(BUFFERS_US.0));
                     return timer::now() + ticks(RETRY_US);
                 }
                 None => {
