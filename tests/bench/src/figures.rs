@@ -148,6 +148,22 @@ pub const MIGRATE: [Figure; 10] = [
     figure("pack_ratio", 0.6, 3),
 ];
 
+/// The figures of a guest that is protected.
+pub const PROTECT: [Figure; 9] = [
+    figure("stop_quiet_us", 400.0, 0),
+    figure("stop_busy_us", 1000.0, 0),
+    figure("page_instructions", 10_500.0, 0),
+    figure("backup_page_instructions", 10_500.0, 0),
+    figure("quiet_cpu", 0.03, 4),
+    figure("answer_delay_us", 2000.0, 0),
+    at_least("redis_ratio", 0.8),
+    figure("kill_pause_ms", 500.0, 0),
+    figure("kill_pause_worst_ms", 1000.0, 0),
+];
+
+/// Those of [`PROTECT`] that one board counts.
+pub const CHECKPOINTS: &[Figure] = PROTECT.split_at(7).0;
+
 /// Those of [`IO`] that are ratios.
 pub const RATIOS: &[Figure] = IO.split_at(8).1;
 

@@ -13,9 +13,9 @@ use crate::measure::{Measured, Value, number};
 use crate::plot::{self, Course};
 
 /// No line takes longer than this to come; a quiet machine needs a tenth of it.
-const LIMIT: Duration = Duration::from_secs(400);
+pub const LIMIT: Duration = Duration::from_secs(400);
 /// A board's whole life.
-const LIFE: Duration = Duration::from_secs(900);
+pub const LIFE: Duration = Duration::from_secs(900);
 /// The guest of the peers' figures, MiB: its data, and its memory.
 const DATA_MIB: u32 = 160;
 const MEMORY_MIB: u32 = 256;
@@ -86,7 +86,8 @@ fn noticed() -> (&'static str, String) {
     ("client_stall_ms", value)
 }
 
-fn boot(name: &str, memory: u32, words: &str) -> Board {
+/// A board with the guest `dirty`, of so many MiB and with these parameters, which is at work.
+pub fn boot(name: &str, memory: u32, words: &str) -> Board {
     let guest = Guest::bare_metal("dirty", 1).memory(memory).with(words);
     let machine = Machine::virt(1).memory(2048).counted();
     let mut board =

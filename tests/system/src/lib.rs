@@ -31,6 +31,7 @@ pub mod package;
 pub mod paths;
 pub mod postgres;
 pub mod programs;
+pub mod protect;
 pub mod replicas;
 pub mod slots;
 pub mod status;

@@ -138,6 +138,11 @@ impl Guest {
         self.key("virtio_console = true")
     }
 
+    /// With a backup of that kind.
+    pub fn protected(self, kind: &str) -> Self {
+        self.key(&format!("protect = {kind:?}"))
+    }
+
     /// On this board and no other.
     pub fn only_on(self, board: &str) -> Self {
         self.key(&format!("allowed = [{board:?}]"))

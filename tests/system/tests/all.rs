@@ -32,6 +32,7 @@ mod moves;
 mod operate;
 mod package;
 mod postgres;
+mod protect;
 mod quick;
 mod readme;
 mod released;

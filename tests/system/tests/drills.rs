@@ -6,8 +6,8 @@ use system::campaign::some;
 use system::{paths, saw, seed, slots};
 
 /// Losses that are over within half a minute: of the owner, with multicast and without, of the leader, of a link, of one of two boards with a witness, of most memories at once; a copied card; and what an operator does while a guest runs on: moves
-/// it, drains its board, gives each board in turn another image, upgrades them from the release before, gives it a larger share; describes the cluster anew, with other boards, another key, or more patience. A guest that hangs, and guests that leave a busy board by themselves, or would if another had cores to spare.
-const DRILLS: [&str; 22] = [
+/// it, drains its board, gives each board in turn another image, upgrades them from the release before, gives it a larger share; describes the cluster anew, with other boards, another key, or more patience. A guest that hangs, one that is protected, and guests that leave a busy board by themselves, or would if another had cores to spare.
+const DRILLS: [&str; 23] = [
     "kill-owner",
     "no-multicast",
     "kill-leader",
@@ -30,6 +30,7 @@ const DRILLS: [&str; 22] = [
     "boards-change",
     "key-change",
     "hang",
+    "protect",
 ];
 
 /// So many of them are a sample.

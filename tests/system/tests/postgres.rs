@@ -18,6 +18,8 @@ use system::{Board, Cluster, Guest, Machine, Package, campaign, paths, saw, seed
 const OWNERS: (u64, u64) = (1, 50);
 const BOTH: (u64, u64) = (0, 10);
 const POWER_CUTS: (u64, u64) = (0, 5);
+/// The same for the owner of a guest that is protected.
+const PROTECTED: (usize, usize) = (1, 10);
 /// The client has been told of so many commits before the next failure, and up to so many more.
 const COMMITS: [u64; 2] = [50, 50];
 
@@ -68,17 +70,21 @@ struct Told {
 }
 
 impl Told {
+    /// Commits a row; false if the connection breaks.
+    fn commit(&mut self, session: &mut Session) -> bool {
+        self.sent += 1;
+        let n = self.sent;
+        let row = format!("insert into kept select n, {WORDS} from (values ({n})) as it (n)");
+        match session.ask(&row) {
+            Ok(_) => self.acknowledged.insert(n),
+            Err(error) if error.kind() == std::io::ErrorKind::Other => panic!("{n}: {error}"),
+            Err(_) => false,
+        }
+    }
+
     /// Commits row after row until the connection breaks, and counts them.
     fn commits(&mut self, session: &mut Session, count: &AtomicU64) {
-        loop {
-            self.sent += 1;
-            let n = self.sent;
-            let row = format!("insert into kept select n, {WORDS} from (values ({n})) as it (n)");
-            match session.ask(&row) {
-                Ok(_) => self.acknowledged.insert(n),
-                Err(error) if error.kind() == std::io::ErrorKind::Other => panic!("{n}: {error}"),
-                Err(_) => return,
-            };
+        while self.commit(session) {
             count.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -127,6 +133,9 @@ impl Told {
 fn database() -> PathBuf {
     let file = |kind| paths::results().join("database").with_extension(kind);
     let [image, disk, stamp] = ["img", "disk", "stamp"].map(file);
+    // Another test may be making it.
+    let turn = fs::File::create(file("lock")).expect("a file");
+    turn.lock().expect("its lock");
     let programs = fs::read(paths::material("disks-stamp")).expect("what they are");
     if image.exists() && fs::read(&stamp).is_ok_and(|it| it == programs) {
         return image;
@@ -272,6 +281,20 @@ impl Scene {
         self.cluster.is_in_step();
     }
 
+    /// Ends the cluster: indexes, file system and both copies are as they should be. How many indexes there are.
+    fn ends_sound(&self) -> usize {
+        let checked = Session::new(self.connects()).and_then(|mut session| session.ask(INDEXES));
+        let indexes = checked.expect("sound indexes").len();
+        let copy = self.cluster.ends_with_equal_copies();
+        // What the file system's journal holds is put in its place, as a mount does; then nothing at all may be wrong.
+        let (code, said) = fsck(&["-f", "-p"], &copy);
+        assert!(code <= 1, "{code}: {said}");
+        let (code, said) = fsck(&["-f", "-n"], &copy);
+        assert_eq!(code, 0, "{said}");
+        fs::remove_file(copy).expect("it was made");
+        indexes
+    }
+
     /// The client commits until `boards` lose their power; one may have lost it `first`, and is back by then.
     #[track_caller]
     fn loses_power(&mut self, first: Option<&str>, boards: &[&str]) {
@@ -320,15 +343,7 @@ fn what_postgresql_has_committed_outlives_its_boards() {
         boards.rotate_left((scene.seed + n) as usize % BOARDS.len());
         scene.outlives(Loss::All(boards));
     }
-    let checked = Session::new(scene.connects()).and_then(|mut session| session.ask(INDEXES));
-    let indexes = checked.expect("sound indexes").len();
-    let copy = scene.cluster.ends_with_equal_copies();
-    // What the file system's journal holds is put in its place, as a mount does; then nothing at all may be wrong.
-    let (code, said) = fsck(&["-f", "-p"], &copy);
-    assert!(code <= 1, "{code}: {said}");
-    let (code, said) = fsck(&["-f", "-n"], &copy);
-    assert_eq!(code, 0, "{said}");
-    fs::remove_file(copy).expect("it was made");
+    let indexes = scene.ends_sound();
     let Told {
         sent,
         acknowledged,
@@ -340,5 +355,34 @@ fn what_postgresql_has_committed_outlives_its_boards() {
         "power lost by {kills} owners, {both} times by both boards with a copy, and {power_cuts} times by all: {} of {sent} commits were acknowledged, and all are there, with {transactions} of pgbench and {indexes} sound indexes; {} sectors that were not flushed were lost, and both copies are the same",
         acknowledged.len(),
         scene.lost
+    );
+}
+
+/// One session lasts through all kills. Then the backup is lost with the owner, and the guest boots from what its lives have written.
+#[test]
+fn the_clients_of_a_protected_postgresql_notice_a_pause_and_no_more() {
+    let name = "postgres_protected";
+    let kills = campaign(PROTECTED.0, PROTECTED.1);
+    let mut scene = Scene::new(name);
+    let mut session = Session::new(scene.connects()).expect("a session");
+    let (cluster, client, seed) = (&scene.cluster, &mut scene.client, scene.seed);
+    cluster.good(&["protect", GUEST, "--on", "--no-wait"]);
+    let round = |_| assert!(client.commit(&mut session), "the connection broke");
+    cluster.under(round, kills, |time| {
+        cluster.fails_over_by(GUEST, |owner| {
+            _ = cluster.loses_power(&[owner], seed + time as u64)
+        });
+    });
+    client.finds_all(&mut session);
+    cluster.has_booted(GUEST, 1);
+    cluster.backup(GUEST);
+    scene.outlives(Loss::All(BOARDS));
+    let events = scene.cluster.good(&["events"]);
+    assert!(events.contains("has lost its memory"), "{events}");
+    scene.ends_sound();
+    let commits = scene.client.acknowledged.len();
+    saw!(
+        name,
+        "{kills} kills under one session, then a power cut: all {commits} commits are there"
     );
 }

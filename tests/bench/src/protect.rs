@@ -1,0 +1,190 @@
+//! What it costs a guest to be protected.
+//!
+//! A board of one core keeps the backup in another of its places, and has the stream take as long as on a gigabit line. So that one core does the work of both ends, and
+//! of the client, which is a neighbour. The board tells what checkpoints took, and what of that was the backup's. Pauses after kills are by the clock of a lab.
+
+use std::time::Duration;
+
+use system::protect::kills_under_redis;
+use system::{Board, Guest, Machine, Package};
+
+use crate::measure::{Measured, number};
+use crate::migrate::{LIFE, LIMIT, boot};
+
+/// Kills under one client's connection.
+const KILLS: usize = 50;
+/// Seconds of a guest's over which its stops are counted.
+const SECONDS: usize = 3;
+/// Values that are set, and got.
+const REQUESTS: u32 = 10_000;
+
+/// Counts everything once.
+///
+/// # Panics
+/// If a board does not do what it should; the message has its console.
+pub fn all() -> Measured {
+    let mut measured = counted();
+    let millis = |it: Vec<Duration>| [KILLS / 2, KILLS - 1].map(|at| it[at].as_secs_f64() * 1e3);
+    let [pause, [median, worst]] = kills_under_redis("bench-kills", "3", KILLS).map(millis);
+    eprintln!("kills: the client's own pause, ms: {median:.0} (median), {worst:.0} (worst)");
+    measured.values.extend([
+        ("kill_pause_ms", pause[0]),
+        ("kill_pause_worst_ms", pause[1]),
+    ]);
+    let client = format!("{{\"median\": {median:.1}, \"worst\": {worst:.1}}}");
+    measured.extra.push(("client_pause_ms", client));
+    measured
+}
+
+/// The part that needs no lab.
+///
+/// # Panics
+/// As [`all`].
+pub fn counted() -> Measured {
+    let [quiet, busy] = [24, 320].map(stops);
+    // Stops for the guest's console lie between the others, and have fewer pages.
+    let stop = |it: &Spent, pages: f64| it.still_us / it.checkpoints.min(it.pages / pages);
+    let mut board = debian();
+    let [plain, protected] = [false, true].map(|is_protected| served(&mut board, is_protected));
+    board.power_off();
+    let ratio = |at: usize| {
+        let (with, without) = (protected.rates[at], plain.rates[at]);
+        (with[0] / without[0]).min(with[1] / without[1])
+    };
+    eprintln!("redis: with 200 clients the ratio is {:.3}", ratio(1));
+    let extra_us = protected.pinged.owner_us() - plain.pinged.owner_us();
+    Measured {
+        values: vec![
+            ("stop_quiet_us", stop(&quiet, 24.0)),
+            ("stop_busy_us", stop(&busy, 320.0)),
+            ("page_instructions", busy.owner_us() * 1e3 / busy.pages),
+            (
+                "backup_page_instructions",
+                busy.backup_us * 1e3 / busy.pages,
+            ),
+            (
+                "quiet_cpu",
+                extra_us / protected.pinged.checkpoints * 40.0 / 1e6,
+            ),
+            (
+                "answer_delay_us",
+                protected.round_trip_us - plain.round_trip_us,
+            ),
+            ("redis_ratio", ratio(0)),
+        ],
+        extra: vec![("redis_ratio_200", format!("{:.3}", ratio(1)))],
+    }
+}
+
+/// What a board has spent over some time. A microsecond is a thousand instructions.
+#[derive(Debug)]
+struct Spent {
+    checkpoints: f64,
+    pages: f64,
+    still_us: f64,
+    backup_us: f64,
+    el2_us: f64,
+}
+
+impl Spent {
+    /// While `body` runs.
+    fn during(board: &mut Board, name: &str, body: impl FnOnce(&mut Board)) -> Self {
+        let before = Self::so_far(board);
+        body(board);
+        let after = Self::so_far(board);
+        let [checkpoints, pages, bytes, still_us, backup_us, el2_us] =
+            std::array::from_fn(|at| after[at] - before[at]);
+        let it = Self {
+            checkpoints,
+            pages,
+            still_us,
+            backup_us,
+            el2_us,
+        };
+        eprintln!("{name}: {it:.0?}, {bytes} bytes");
+        it
+    }
+
+    fn so_far(board: &mut Board) -> [f64; 6] {
+        let el2_us = board.status().counts[0].instructions as f64 / 1e3;
+        let Some((_, told)) = board.text().rsplit_once("status: checkpoints of ") else {
+            return [0.0, 0.0, 0.0, 0.0, 0.0, el2_us];
+        };
+        let [a, b, c, d, e] =
+            [": ", " with ", " in ", "still for ", "have taken "].map(|it| number(told, it));
+        [a, b, c, d, e, el2_us]
+    }
+
+    /// All that EL2 has done but for the backup's end.
+    fn owner_us(&self) -> f64 {
+        self.el2_us - self.backup_us
+    }
+}
+
+/// Protects the first guest.
+fn protect(board: &mut Board) {
+    board.send(b"\x1d1\x1dc");
+    board.expect(" has a backup", LIMIT);
+}
+
+/// Of a guest that changes every word of so many pages between two stops. All of them went before, so they are compared in vain.
+fn stops(pages: u32) -> Spent {
+    let name = format!("protect-{pages}");
+    let mut board = boot(&name, 256, &format!("mib=5 every_ms=25 busy_kib={pages}"));
+    protect(&mut board);
+    let seconds =
+        |board: &mut Board| (0..SECONDS).for_each(|_| drop(board.expect("DIRTY pages=", LIMIT)));
+    seconds(&mut board);
+    seconds(&mut board);
+    let spent = Spent::during(&mut board, &name, seconds);
+    board.power_off();
+    spent
+}
+
+/// A Debian with a Redis, and its client.
+fn debian() -> Board {
+    let web = Guest::debian_on("root.ext4", "web", "redis").with("hearth.ip=10.7.0.11/24");
+    let client = Guest::debian_on("root.ext4", "client", "orders").with(&format!(
+        "hearth.ip=10.7.0.12/24 hearth.peer=10.7.0.11 hearth.seconds=2 hearth.requests={REQUESTS}"
+    ));
+    let machine = Machine::virt(1).memory(2048).counted();
+    let package = Package::of([web.card(), client.card()]);
+    let mut board = Board::boot("bench-protect-debian", machine, &package).allow(LIFE);
+    board.expect_all(&["redis answers", "takes orders"], LIMIT);
+    board
+}
+
+/// What the client gets.
+struct Served {
+    /// Of pings, 40 a second.
+    round_trip_us: f64,
+    pinged: Spent,
+    /// Values that are set and got in a second, with 1,000 clients and with 200.
+    rates: [[f64; 2]; 2],
+}
+
+fn served(board: &mut Board, is_protected: bool) -> Served {
+    if is_protected {
+        protect(board);
+    }
+    let order = |board: &mut Board, what: &str| {
+        let from = board.text().len();
+        let spent = Spent::during(board, what, |board| {
+            board.send(format!("\x1d2{what}\n").as_bytes());
+            board.expect(&format!("{what} ended"), LIMIT);
+        });
+        (board.text()[from..].to_owned(), spent)
+    };
+    let (said, pinged) = order(board, "ping-40");
+    let (_, times) = said.split_once("min/avg/max").expect("round trips");
+    let rates = ["redis-1000", "redis-200"].map(|what| {
+        let (said, _) = order(board, what);
+        ["SET", "GET"].map(|way| number(&said, &format!("redis-benchmark {way} ")))
+    });
+    eprintln!("redis: {rates:?} a second");
+    Served {
+        round_trip_us: number(times, "/") * 1e3,
+        pinged,
+        rates,
+    }
+}
