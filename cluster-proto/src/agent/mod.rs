@@ -7,6 +7,8 @@
 //! A driver calls [`Agent::receive`] for each datagram, [`Agent::tick`] at [`Agent::deadline`] at the latest and when its disk has written something of the journal,
 //! and [`Agent::local`] when one of its guests started or is gone.
 
+#[cfg(test)]
+mod backup_tests;
 pub mod book;
 mod claim;
 pub mod clock;
@@ -48,6 +50,8 @@ use steering::Helm;
 
 /// How long a guest waits for an image that it lacks, or for the tool that is to bring it, while nothing comes.
 const PATIENCE: Span = Span::millis(5_000);
+/// How soon a board that was too busy to start a guest is asked again.
+const BUSY_GAP: Span = Span::millis(1);
 
 /// A copy that is to start and waits for images, or for what a tool brings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +79,8 @@ pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usi
     loads: Loads<B>,
     helm: Helm<B, G>,
     pending: [Option<Pending>; G],
+    /// When a start for which the board was too busy is tried again.
+    retry_at: Option<Micros>,
     /// The newest move to here of each guest that lacked an image, and since when it waits for that.
     lacking: [(MoveId, Micros); G],
     permits: [(Epoch, Micros); G],
@@ -139,21 +145,37 @@ impl<H: Hands<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
                 id,
                 to,
                 wanted,
-            } => {
-                if let Some(at) = self.book.find(Recipient::One(Party::Board(to))) {
-                    self.hands.protect((guest, epoch, id), (to, at), wanted);
+            } => match self.book.find(Recipient::One(Party::Board(to))) {
+                Some(at @ Destination::One(_)) => {
+                    self.hands.protect((guest, epoch, id), (to, at), wanted)
                 }
-            }
+                // A guest's memory is not for everybody. The next board has its turn.
+                _ => {
+                    let reason = Reason::DestinationLost;
+                    let unbacked = Local::Unbacked {
+                        guest,
+                        epoch,
+                        id,
+                        reason,
+                    };
+                    let room = self.later.push_back(unbacked).is_ok();
+                    assert!(room, "more backups are given up than there are guests");
+                }
+            },
             Effect::Unprotect { guest, epoch, id } => self.hands.unprotect(guest, epoch, id),
             Effect::Renew { guest, from, to } => self.hands.renew(guest, from, to),
             Effect::Freeze { guest, epoch } => match self.waiting(guest, epoch) {
                 Some(pending) => pending.frozen = true,
                 None => self.hands.freeze(guest, epoch),
             },
-            Effect::Resume { guest, epoch } => match self.waiting(guest, epoch) {
-                Some(pending) => pending.frozen = false,
-                None => self.hands.resume(guest, epoch),
-            },
+            Effect::Resume { guest, epoch } => {
+                let now = self.now;
+                match self.waiting(guest, epoch) {
+                    // Nothing was tried while it was frozen, so that time does not count.
+                    Some(pending) => (pending.frozen, pending.since) = (false, now),
+                    None => self.hands.resume(guest, epoch),
+                }
+            }
             Effect::Destroy { guest, epoch } => {
                 if self.waiting(guest, epoch).is_none() {
                     return self.hands.destroy(guest, epoch);
@@ -218,6 +240,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             loads: Loads::new(),
             helm: Helm::NEW,
             pending: [const { None }; G],
+            retry_at: None,
             lacking: [(MoveId(0), Micros(0)); G],
             permits: [(Epoch(0), Micros(0)); G],
             inbox: Inbox {
@@ -240,6 +263,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.loads = Loads::new();
         self.helm = Helm::NEW;
         self.pending.fill(None);
+        self.retry_at = None;
         self.lacking.fill((MoveId(0), Micros(0)));
         self.permits.fill((Epoch(0), Micros(0)));
         self.later.clear();
@@ -396,12 +420,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// When [`Agent::tick`] is due.
     #[must_use]
     pub fn deadline(&self) -> Micros {
-        self.node.deadline().min(self.images.deadline())
+        let due = self.node.deadline().min(self.images.deadline());
+        self.retry_at.map_or(due, |at| at.min(due))
     }
 
     /// Does what follows from the input that was just taken in.
     fn settle<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
         self.tend_images(hands);
+        self.retry_at = None;
         for at in 0..G {
             if let Some(pending) = self.pending[at].filter(|pending| !pending.frozen) {
                 // G is a small capacity, far below 65,536.
@@ -438,7 +464,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             },
             None => match hands.start(guest, epoch, arrived, ledger) {
                 // The board is still making room for it, or its copy ready.
-                Err(Reason::Busy) if !is_late => return,
+                Err(Reason::Busy) if !is_late => {
+                    self.retry_at = Some(self.now.after(BUSY_GAP));
+                    return;
+                }
                 outcome => outcome,
             },
             Some(digest) => match self.await_image(&digest, pending.since, hands) {

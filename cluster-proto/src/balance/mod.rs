@@ -21,7 +21,7 @@ use crate::ids::{BoardId, GuestId, Micros, Span};
 use crate::ledger::Ledger;
 use crate::ledger::types::{Board, Guest, Phase, Strain, Wanted};
 use crate::limits::MOVES_A_DAY;
-use crate::placement::{Verdict, shares_cores, verdict_live};
+use crate::placement::{Verdict, displaces_backup, shares_cores, verdict_live};
 use crate::service::load::{BoardLoad, GuestLoad};
 use crate::shares::{keeps_promises, share_of};
 
@@ -286,7 +286,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         lasted >= PATIENCE || !self.keeps(Rule::Patience)
     }
 
-    /// Whether the cluster may move a guest by itself: not one that is to stay, or was moved lately or too often today.
+    /// Whether the cluster may move a guest by itself: not one that is to stay, or was moved lately or too often today, or is protected: it has no backup while it moves.
     fn may_go<const D: usize>(
         &self,
         now: Micros,
@@ -300,7 +300,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         let is_tired = habit.moved[0].is_some_and(|moved| now.since(moved) < REST);
         let rests = is_tired && self.keeps(Rule::Rest);
         let often = habit.moves_today(now) == MOVES_A_DAY && self.keeps(Rule::MovesADay);
-        !stays && !rests && !often
+        !stays && !rests && !often && !ledger.is_protected(guest)
     }
 
     /// Whether the cluster has nothing more important to do.
@@ -350,6 +350,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
     ) -> Option<i64> {
         let fits = self.hears(now, to)
             && matches!(verdict_live(ledger, guest, to), Verdict::Fits { .. })
+            && !displaces_backup(ledger, guest, to)
             && shares_cores(ledger, guest, to).is_none()
             && (keeps_promises(ledger, guest, share_of(ledger, guest), to)
                 || !self.keeps(Rule::Caps));

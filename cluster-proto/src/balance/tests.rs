@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::contention::CORE;
-use crate::ids::{BoardSet, Incarnation, Tenure};
-use crate::ledger::types::{Capacity, Decree, GuestSpec, Limits, Reason};
+use crate::ids::{BoardSet, Incarnation, MoveId, Tenure};
+use crate::ledger::types::{Backup, Capacity, Decree, GuestSpec, Limits, Protection, Reason};
 use crate::service::time::FIRST_MS;
 use crate::wire::frame::NEWEST;
 
@@ -170,6 +170,27 @@ fn who_is_to_stay_is_left_alone_and_others_go() {
         .iter_mut()
         .for_each(|it| it.stay = true);
     assert_eq!(scene.run(24 * 3_600), None);
+}
+
+#[test]
+fn a_protected_guest_is_left_alone_and_keeps_its_backup() {
+    let mut scene = Scene::new(&[1_500, 1_500]);
+    let shelter = &mut scene.ledger.outfits[0].shelter;
+    shelter.wanted = Protection::Memory;
+    shelter.backup = Some(Backup {
+        id: MoveId(1),
+        board: BETA,
+        tenure: Tenure(1),
+        ready: true,
+    });
+    let one = scene.guest(GuestId(0)).spec.memory_mib;
+    scene.ledger.boards[BETA.at()]
+        .as_mut()
+        .unwrap()
+        .capacity
+        .memory_mib = one;
+    let (_, relief) = scene.run(600).unwrap();
+    assert_eq!((relief.guest, relief.to), (GuestId(1), BOARDS[2]));
 }
 
 /// What boards have said, of guests that want so much; `web` has a cap of 50 %, and may have 100.

@@ -1,6 +1,6 @@
 //! This board's copies of guests: brought in line with the ledger, frozen by the clock alone, and only then let go on when the ledger confirms.
 
-use super::copy::GuestCopy;
+use super::copy::{GuestCopy, Seen};
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardId, Epoch, GuestId, MoveId, Tenure};
 use crate::ledger::types::{Guest, Move, Observation, Origin, Phase, Reason, Shelter};
@@ -45,6 +45,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let holds = self.lease.holds(self.now);
         let confirmed = holds && self.confirmed > self.froze_at;
         let tenure = self.own_tenure();
+        let is_due = self.backups_at.take_if(|at| *at <= self.now).is_some();
         for at in 0..G {
             let place = &self.ledger.guests[at];
             if place.guest.is_none() && self.copies[at].state == CopyState::None {
@@ -67,7 +68,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.tend_copy(id, &charge, out);
             self.note_steady(id);
             self.report_copy(id, out);
-            self.report_backup(id, out);
+            self.report_backup(id, is_due, out);
             self.ask_for_hand_over(id, out);
         }
         self.repeat_questions(out);
@@ -125,8 +126,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                         epoch: copy.epoch,
                     });
                 }
-                self.tend_backup(id, &charge.shelter, out);
+                // The driver copies a guest for one purpose at a time: what ends comes first.
+                self.end_backup(id, &charge.shelter, out);
                 self.tend_move(id, charge.order.as_ref(), out);
+                self.begin_backup(id, &charge.shelter, out);
             }
             CopyState::Going => {}
         }
@@ -142,7 +145,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             _ => None,
         };
         if let Some(reason) = gone {
-            copy.seen = Some(Observation::Gone { reason });
+            copy.seen = Some(Seen::Gone { reason });
             copy.report_at = self.now;
         } else if charge.holds {
             copy.state = CopyState::Starting;
@@ -163,7 +166,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let copy = &mut self.copies[id.at()];
         let steady = copy.state == CopyState::Running && self.now.since(copy.since) >= STEADY;
         if failed && steady && copy.seen.is_none() {
-            copy.seen = Some(Observation::Steady {});
+            copy.seen = Some(Seen::Steady);
             copy.report_at = self.now;
         }
     }
@@ -171,7 +174,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Tells the leader what it does not know yet, until the ledger shows it.
     fn report_copy(&mut self, id: GuestId, out: &mut dyn Sink) {
         let copy = &self.copies[id.at()];
-        let Some(seen) = copy.seen.clone() else {
+        let Some(seen) = copy.seen else {
             return;
         };
         let (epoch, due) = (copy.epoch, copy.report_at <= self.now);
@@ -179,21 +182,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.ledger.epoch(id) != epoch
                 || guest.phase == Phase::Unowned
                 || match &seen {
-                    Observation::Running {} => guest.phase != Phase::Starting,
-                    Observation::Gone { .. } => false,
-                    Observation::Stays { id, .. } => {
+                    Seen::Running => guest.phase != Phase::Starting,
+                    Seen::Gone { .. } => false,
+                    Seen::Stays { id, .. } => {
                         guest.moving.as_ref().is_none_or(|order| order.id != *id)
                     }
-                    Observation::Steady {} => guest.failures == 0,
-                    // They are told apart.
-                    Observation::Replicated { .. }
-                    | Observation::Backed { .. }
-                    | Observation::Unbacked { .. } => true,
+                    Seen::Steady => guest.failures == 0,
                 }
         });
         if known {
             // That a copy is gone stays remembered: it is not to be begun again in this epoch.
-            if !matches!(seen, Observation::Gone { .. }) {
+            if !matches!(seen, Seen::Gone { .. }) {
                 self.copies[id.at()].seen = None;
             }
             return;
@@ -202,9 +201,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         self.copies[id.at()].report_at = self.now.after(REPORT_GAP);
+        self.report(id, epoch, seen.into(), out);
+    }
+
+    /// Tells the leader once, if there is one.
+    pub(super) fn report(
+        &mut self,
+        guest: GuestId,
+        epoch: Epoch,
+        seen: Observation,
+        out: &mut dyn Sink,
+    ) {
         let report = Report {
             era: self.era,
-            guest: id,
+            guest,
             epoch,
             seen,
         };
@@ -221,7 +231,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         if copy.epoch == epoch && copy.state == CopyState::Starting {
             (copy.state, copy.since) = (CopyState::Running, self.now);
-            self.observe(guest, epoch, Observation::Running {});
+            self.observe(guest, epoch, Seen::Running);
         }
     }
 
@@ -245,7 +255,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.stirred = true;
             return;
         }
-        self.observe(guest, epoch, Observation::Gone { reason });
+        self.observe(guest, epoch, Seen::Gone { reason });
     }
 
     /// Whatever runs here belongs to a history that is over.

@@ -1,33 +1,38 @@
 //! Copies that other boards keep up to date with guests here: the driver is told, what it reports is passed on, and the leader names who keeps them.
 
 use super::{CopyState, Effect, Node, Sink};
-use crate::ids::{BoardSet, Epoch, GuestId, MoveId};
-use crate::ledger::types::{Decree, Observation, Phase, Protection, Reason, Shelter};
-use crate::limits::{BOARD_BACKUPS, REPORT_GAP};
-use crate::placement::choose_backup;
+use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MoveId};
+use crate::ledger::types::{Backup, Decree, Observation, Reason, Shelter};
+use crate::limits::REPORT_GAP;
+use crate::placement::{choose_backup, displaces_backup};
 use crate::wire::auth::Authenticator;
-use crate::wire::message::{Message, Report, Role};
+
+/// The version of the protocol from which on boards know of backups.
+const KNOWN_SINCE: u8 = 6;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Tells the driver which backup a copy has, and which no longer.
-    pub(super) fn tend_backup(&mut self, id: GuestId, shelter: &Shelter, out: &mut dyn Sink) {
+    /// Tells the driver that a copy's backup is over, once the ledger says so.
+    pub(super) fn end_backup(&mut self, id: GuestId, shelter: &Shelter, out: &mut dyn Sink) {
+        let agreed = shelter.backup.map(|it| it.id);
         let copy = &mut self.copies[id.at()];
-        let backup = shelter.backup;
-        if copy.state != CopyState::Running || copy.backup == backup.map(|it| it.id) {
-            return;
-        }
-        let epoch = copy.epoch;
-        if let Some(over) = copy.backup.take() {
+        if let Some(over) = copy.backup.take_if(|it| Some(*it) != agreed) {
             copy.backup_seen = None;
             out.emit(Effect::Unprotect {
                 guest: id,
-                epoch,
+                epoch: copy.epoch,
                 id: over,
             });
         }
-        if let Some(backup) = backup.filter(|_| !copy.frozen) {
+    }
+
+    /// Tells the driver of a new backup, once the copy runs.
+    pub(super) fn begin_backup(&mut self, id: GuestId, shelter: &Shelter, out: &mut dyn Sink) {
+        let copy = &mut self.copies[id.at()];
+        let is_free = copy.state == CopyState::Running && copy.runs() && copy.backup.is_none();
+        if let Some(backup) = shelter.backup.filter(|_| is_free) {
+            let epoch = copy.epoch;
             copy.backup = Some(backup.id);
             out.emit(Effect::Protect {
                 guest: id,
@@ -36,89 +41,93 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 to: backup.board,
                 wanted: shelter.wanted,
             });
+            #[cfg(feature = "mutations")]
+            if self.mutated(super::Mutation::BackedAtOnce) {
+                self.note_backup((id, epoch, backup.id), Ok(()));
+            }
         }
     }
 
-    /// The driver has news of a copy's backup.
+    /// The driver has news of a copy's backup. One that it has given up stays so.
     pub(super) fn note_backup(
         &mut self,
         (guest, epoch, id): (GuestId, Epoch, MoveId),
-        seen: Observation,
+        seen: Result<(), Reason>,
     ) {
         if let Some(copy) = self.copies.get_mut(guest.at())
             && copy.epoch == epoch
             && copy.backup == Some(id)
+            && !matches!(copy.backup_seen, Some(Err(_)))
         {
             copy.backup_seen = Some(seen);
-            copy.backup_report_at = self.now;
+            self.backups_at = Some(self.now);
             self.stirred = true;
         }
     }
 
     /// Tells the leader what it does not know yet of a copy's backup, until the ledger shows it.
-    pub(super) fn report_backup(&mut self, id: GuestId, out: &mut dyn Sink) {
-        let copy = &self.copies[id.at()];
-        let Some(seen) = copy.backup_seen.clone() else {
+    pub(super) fn report_backup(&mut self, guest: GuestId, is_due: bool, out: &mut dyn Sink) {
+        let copy = &self.copies[guest.at()];
+        let backup = self.ledger.shelter(guest).backup;
+        let Some(Backup { id, ready, .. }) = backup.filter(|it| Some(it.id) == copy.backup) else {
             return;
         };
-        let (epoch, due) = (copy.epoch, copy.backup_report_at <= self.now);
-        let known = match (self.ledger.shelter(id).backup, &seen) {
-            (Some(backup), Observation::Backed { id }) => backup.id != *id || backup.ready,
-            (Some(backup), Observation::Unbacked { id, .. }) => backup.id != *id,
-            _ => true,
+        let seen = match copy.backup_seen {
+            Some(Ok(())) if !ready => Observation::Backed { id },
+            // An owner without a lease may be the one that is cut off. Then the backup is about to be needed.
+            Some(Err(reason)) if !copy.frozen => Observation::Unbacked { id, reason },
+            _ => return,
         };
-        if known {
-            self.copies[id.at()].backup_seen = None;
-            return;
-        }
-        if !due {
-            return;
-        }
-        self.copies[id.at()].backup_report_at = self.now.after(REPORT_GAP);
-        let report = Report {
-            era: self.era,
-            guest: id,
-            epoch,
-            seen,
-        };
-        match self.report_to() {
-            Some(leader) => self.send_board(leader, &Message::Report(report), out),
-            None if self.role == Role::Leader => self.on_report(&report, out),
-            None => {}
+        self.backups_at.get_or_insert(self.now.after(REPORT_GAP));
+        if is_due {
+            self.report(guest, copy.epoch, seen, out);
         }
     }
 
-    /// The next backup that is to be named, or given up because its board is drained.
+    /// Whether a guest is about to go on at its backup, since this leader wants its board fenced. Nothing is to take that backup away.
+    pub(super) fn needs_backup(&self, id: GuestId) -> bool {
+        let is_ready = self.ledger.shelter(id).backup.is_some_and(|it| it.ready);
+        let guest = self.ledger.guest(id);
+        is_ready && guest.is_some_and(|it| self.unwanted.has(it.owner))
+    }
+
+    /// Whether guest `id` would take the room of such a backup on `board`.
+    pub(super) fn endangers_backup(&self, id: GuestId, board: BoardId) -> bool {
+        self.ledger.backed_by(board).any(|it| self.needs_backup(it))
+            && displaces_backup(&self.ledger, id, board)
+    }
+
+    /// The next backup that is to be named, or given up because its board is drained and another can take its place.
     pub(super) fn next_backup(&mut self, away: BoardSet) -> Option<Decree> {
+        let away = BoardSet(away.0 | self.unwanted.0);
         // G is a small capacity, far below 65,536.
         (0..G).find_map(|at| self.backup(GuestId(at as u16), away))
     }
 
     fn backup(&mut self, id: GuestId, away: BoardSet) -> Option<Decree> {
-        let shelter = self.ledger.shelter(id);
-        if shelter.wanted == Protection::None {
+        if !self.ledger.is_protected(id) {
             return None;
         }
-        if let Some(backup) = shelter.backup {
-            let entry = self.ledger.board(backup.board);
-            return entry
-                .is_some_and(|it| it.drained)
-                .then_some(Decree::Unback {
-                    guest: id,
-                    id: backup.id,
-                    reason: Reason::Drained,
-                });
-        }
-        let lapses = shelter.lapses;
-        let guest = self.ledger.guest(id)?;
-        let owner = guest.owner;
-        let runs = guest.phase == Phase::Running && guest.moving.is_none();
-        let is_backed = |other: &GuestId| self.ledger.shelter(*other).backup.is_some();
-        let backed = self.ledger.owned_by(owner).filter(|it| is_backed(&it.0));
-        if !runs || backed.count() >= BOARD_BACKUPS {
+        let (guest, shelter) = (self.ledger.guest(id)?, self.ledger.shelter(id));
+        let is_drained = |board| self.ledger.board(board).is_some_and(|it| it.drained);
+        let wants_one = shelter.backup.is_none_or(|it| is_drained(it.board));
+        let runs = guest.is_settled() && !self.unwanted.has(guest.owner);
+        if !wants_one || !runs || self.level() < KNOWN_SINCE {
             return None;
         }
         let to = choose_backup(&self.ledger, id, away)?;
+        if let Some(backup) = shelter.backup {
+            return Some(Decree::Unback {
+                guest: id,
+                id: backup.id,
+                reason: Reason::Drained,
+            });
+        }
+        let lapses = match shelter.lapse {
+            // That one has not failed.
+            Reason::Drained => 0,
+            _ => shelter.lapses,
+        };
         let until = self.backup_backoff[id.at()].until(lapses, self.now);
         self.is_time(until).then(|| Decree::Back {
             guest: id,

@@ -26,6 +26,26 @@ pub(super) struct Asked {
     pub reason: Reason,
 }
 
+/// Those [`Observation`]s that tell of a copy itself. A node has one for each guest, and the others are large.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Seen {
+    Running,
+    Gone { reason: Reason },
+    Stays { id: MoveId, reason: Reason },
+    Steady,
+}
+
+impl From<Seen> for Observation {
+    fn from(seen: Seen) -> Self {
+        match seen {
+            Seen::Running => Self::Running {},
+            Seen::Gone { reason } => Self::Gone { reason },
+            Seen::Stays { id, reason } => Self::Stays { id, reason },
+            Seen::Steady => Self::Steady {},
+        }
+    }
+}
+
 /// This board's copy of a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct GuestCopy {
@@ -36,7 +56,7 @@ pub(super) struct GuestCopy {
     /// Since when it has run.
     pub since: Micros,
     /// What the leader is to be told.
-    pub seen: Option<Observation>,
+    pub seen: Option<Seen>,
     pub report_at: Micros,
     /// The move that the driver was told of last, until it is told that it is over.
     pub moving: Option<MoveId>,
@@ -44,9 +64,8 @@ pub(super) struct GuestCopy {
     pub asked: Option<Asked>,
     /// The backup that the driver was told of last, until it is told that it is over.
     pub backup: Option<MoveId>,
-    /// What the leader is to be told of that backup.
-    pub backup_seen: Option<Observation>,
-    pub backup_report_at: Micros,
+    /// What the leader is to be told of that backup: that it is ready, or why it is given up.
+    pub backup_seen: Option<Result<(), Reason>>,
 }
 
 impl GuestCopy {
@@ -62,7 +81,6 @@ impl GuestCopy {
         asked: None,
         backup: None,
         backup_seen: None,
-        backup_report_at: Micros(0),
     };
 
     /// Whether it has effects while the lease holds.
@@ -74,8 +92,7 @@ impl GuestCopy {
 
     /// Whether the driver still has something to do for the move that it was told of.
     pub fn is_moved(&self, id: MoveId) -> bool {
-        let given_up =
-            matches!(&self.seen, Some(Observation::Stays { id: over, .. }) if *over == id);
+        let given_up = matches!(&self.seen, Some(Seen::Stays { id: over, .. }) if *over == id);
         self.state == CopyState::Running && self.moving == Some(id) && !given_up
     }
 

@@ -107,6 +107,10 @@ pub enum Mutation {
     OlderState,
     /// A journal's last record that was completed and is damaged counts as one that was not written to its end.
     DamageForgiven,
+    /// A backup is said to be ready before it has a checkpoint.
+    BackedAtOnce,
+    /// An owner that gives a backup up lets output go at once, and not when the ledger says so.
+    UnbackedAtOnce,
 }
 
 /// What a driver is to do, in this order.

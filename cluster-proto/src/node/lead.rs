@@ -3,7 +3,7 @@
 use super::copy::is_of_board;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Memory, Micros, Span};
-use crate::ledger::types::{Decree, Guest, Phase, Reason, Wanted};
+use crate::ledger::types::{Decree, Guest, Observation, Phase, Reason, Wanted};
 use crate::limits::{DETECT_MIN, LEASELESS_PATIENCE, REPORT_GAP};
 use crate::placement::{Avoid, Choice, choose_except, choose_live_except, fits_except};
 use crate::wire::auth::Authenticator;
@@ -199,6 +199,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.ledger.epoch(report.guest) != report.epoch || guest.phase == Phase::Unowned {
             return;
         }
+        if matches!(report.seen, Observation::Unbacked { .. }) && self.needs_backup(report.guest) {
+            return;
+        }
         let decree = Decree::Observe {
             guest: report.guest,
             epoch: report.epoch,
@@ -284,6 +287,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 continue;
             }
             match choose_except(&self.ledger, id, avoid) {
+                Choice::Board(board) if self.endangers_backup(id, board) => {}
                 Choice::Board(board) if !self.unwanted.has(board) && !cleared.has(board) => {
                     let (epoch, tenure) = (self.ledger.epoch(id), self.ledger.tenure(board));
                     return Some(Decree::Place {
@@ -370,12 +374,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let guest = self.ledger.guest(id)?;
         let board = self.ledger.board(guest.owner)?;
         let drained = board.drained && board.tenure.0 != 0 && !away.has(guest.owner);
-        if guest.phase != Phase::Running || guest.moving.is_some() || !drained {
+        if !guest.is_settled() || !drained || self.needs_backup(id) {
             return None;
         }
         let (owner, movable) = (guest.owner, guest.stay != Reason::CannotMove);
         let (epoch, reason) = (self.ledger.epoch(id), Reason::Drained);
         match choose_live_except(&self.ledger, id, avoid).filter(|_| movable) {
+            Some(to) if self.endangers_backup(id, to) => None,
             Some(to) => self.may_move(id).then(|| Decree::Send {
                 guest: id,
                 epoch,

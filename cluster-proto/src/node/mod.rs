@@ -50,13 +50,13 @@ use crate::ids::{
 use crate::lease::{Grant, Lease, Promises, promise_span};
 use crate::ledger::Ledger;
 use crate::ledger::terms::Terms;
-use crate::ledger::types::{Capacity, Name, Observation, Operation, RequestId, Seats};
+use crate::ledger::types::{Capacity, Name, Operation, RequestId, Seats};
 use crate::log::Log;
 use crate::pace::Pace;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
 use crate::wire::message::{Message, Role};
-use copy::{Backoff, GuestCopy};
+use copy::{Backoff, GuestCopy, Seen};
 use keys::Keys;
 use stable::Stable;
 use state::{Forwarding, Founding, Intake, OperatorSession, Peer, Tally};
@@ -181,6 +181,8 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     lead_at: Micros,
     /// Whether something changed that the agent or the leader should look at.
     stirred: bool,
+    /// When the leader is next told of backups. Guests' output may wait for that, so it does not wait for a heartbeat.
+    backups_at: Option<Micros>,
     counters: Counters,
 }
 
@@ -276,6 +278,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             beat_at: Micros(0),
             lead_at: Micros(0),
             stirred: false,
+            backups_at: None,
             counters: Counters::NEW,
         }
     }
@@ -331,6 +334,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.wants.fill(None);
         self.sets.clear();
+        self.backups_at = None;
         self.promises = Promises::NEW;
         let former = setup.former_pace.max(setup.pace).lease();
         self.free_at = now.after(promise_span(former, setup.drift_ppm));
@@ -437,6 +441,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.keep_founding(out);
         self.leave_memory(out);
         self.keep_term(out);
+        self.stirred |= self.backups_at.is_some_and(|at| at <= self.now);
         if self.now >= self.beat_at {
             self.beat(out);
         }
@@ -508,14 +513,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.copy_stays(guest, epoch, id, reason);
             }
             Local::Backed { guest, epoch, id } => {
-                self.note_backup((guest, epoch, id), Observation::Backed { id });
+                self.note_backup((guest, epoch, id), Ok(()));
             }
             Local::Unbacked {
                 guest,
                 epoch,
                 id,
                 reason,
-            } => self.note_backup((guest, epoch, id), Observation::Unbacked { id, reason }),
+            } => {
+                #[cfg(feature = "mutations")]
+                if self.mutated(Mutation::UnbackedAtOnce) {
+                    out.emit(Effect::Unprotect { guest, epoch, id });
+                }
+                self.note_backup((guest, epoch, id), Err(reason));
+            }
         }
         self.settle(out);
     }
@@ -575,7 +586,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// When [`Node::tick`] is due.
     #[must_use]
     pub fn deadline(&self) -> Micros {
-        let mut due = self.beat_at;
+        let mut due = self
+            .backups_at
+            .map_or(self.beat_at, |at| at.min(self.beat_at));
         if self.may_vote() && self.role != Role::Leader {
             due = due.min(self.election_at);
         }
@@ -603,7 +616,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    fn observe(&mut self, guest: GuestId, epoch: Epoch, seen: Observation) {
+    fn observe(&mut self, guest: GuestId, epoch: Epoch, seen: Seen) {
         if let Some(copy) = self.copies.get_mut(guest.at())
             && copy.epoch == epoch
         {

@@ -1,10 +1,10 @@
 //! Copies that move while they run: the driver is told, what it reports is passed on, and a copy for which the hand-over was asked waits for the ledger.
 
 use super::agent::Charge;
-use super::copy::{Asked, GuestCopy};
+use super::copy::{Asked, GuestCopy, Seen};
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{Epoch, GuestId, MoveId, Tenure};
-use crate::ledger::types::{Move, Observation, Origin, Phase, Reason};
+use crate::ledger::types::{Move, Origin, Phase, Reason};
 use crate::limits::REPORT_GAP;
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{HandOver, Message, Role};
@@ -154,7 +154,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     reason,
                 };
             }
-            None => copy.seen = Some(Observation::Stays { id, reason }),
+            None => copy.seen = Some(Seen::Stays { id, reason }),
         }
         copy.report_at = now;
         self.stirred = true;

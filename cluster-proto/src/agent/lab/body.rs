@@ -33,6 +33,8 @@ pub struct Body {
     pub events: VecDeque<Local>,
     pub started: Vec<(GuestId, Epoch)>,
     pub refuses: bool,
+    /// Whether it cannot start a guest just now.
+    pub is_busy: bool,
     pub typed: Vec<u8>,
     /// Moves that are under way from here, and what moves have brought.
     pub moves: BTreeMap<GuestId, (Epoch, MoveId, BoardId)>,
@@ -79,6 +81,9 @@ impl Guests<B, G, D> for Body {
             arrived.is_some() || self.has_image(&spec.kernel),
             "a guest starts from images that are here"
         );
+        if self.is_busy {
+            return Err(Reason::Busy);
+        }
         if self.refuses || self.arrived.remove(&guest) != arrived {
             return Err(Reason::StartFailed);
         }

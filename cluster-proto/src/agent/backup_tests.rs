@@ -1,0 +1,47 @@
+//! What an agent does for backups beyond passing words on.
+
+use super::lab::Lab;
+use super::*;
+use crate::ledger::types::Protection;
+
+#[test]
+fn a_busy_board_is_asked_again_soon_and_the_guest_has_not_failed() {
+    let mut lab = Lab::new(&[0, 1, 2]);
+    lab.bodies.iter_mut().for_each(|it| it.is_busy = true);
+    let waits = |lab: &Lab| lab.agents.iter().position(|it| it.pending[0].is_some());
+    lab.until("a start", Span::millis(3_000), |lab| waits(lab).is_some());
+    let board = waits(&lab).expect("just seen");
+    for _ in 0..10 {
+        lab.run(Span::millis(7));
+        let agent = &lab.agents[board];
+        assert!(agent.deadline() <= agent.now.after(BUSY_GAP));
+    }
+    lab.bodies[board].is_busy = false;
+    lab.run(Span::millis(5));
+    assert_eq!(lab.bodies[board].started.len(), 1);
+    let agent = &lab.agents[board];
+    assert_eq!(agent.retry_at, None);
+    assert_eq!(
+        agent.node.ledger().guest(GuestId(0)).map(|it| it.failures),
+        Some(0)
+    );
+}
+
+#[test]
+fn a_backup_without_an_address_is_given_up() {
+    let mut lab = Lab::new(&[0, 1, 2]);
+    let agent = &mut lab.agents[0];
+    agent.book.forget();
+    let (guest, epoch, id) = (GuestId(0), Epoch(1), MoveId(9));
+    let (to, wanted) = (BoardId(1), Protection::Memory);
+    let (_, out) = node_and_out!(agent, &mut lab.bodies[0]);
+    out.emit(Effect::Protect {
+        guest,
+        epoch,
+        id,
+        to,
+        wanted,
+    });
+    let told = agent.later.pop_front();
+    assert!(matches!(told, Some(Local::Unbacked { id: MoveId(9), .. })));
+}
