@@ -9,8 +9,10 @@ use crate::dice::Dice;
 use crate::machine::{BOARDS, Machine, Running};
 use crate::oracle::Violation;
 use crate::plan::{
-    Act, Plan, cast, leader, multicast, pace, packages, perform, plan, removals, restores,
+    Act, Plan, cast, leader, multicast, pace, packages, perform, plan, protections, removals,
+    restores,
 };
+use crate::protection::unprotected;
 use crate::stats::Stats;
 use crate::world::{Cast, FAIR, World};
 
@@ -149,7 +151,7 @@ fn whole(world: &mut World) -> Result<Option<String>, Violation> {
             return Ok(Some(format!("board {board} is out")));
         }
     }
-    Ok(guests_whole(world, at))
+    Ok(guests_whole(world, at).or_else(|| unprotected(&world.machines, at)))
 }
 
 fn guests_whole(world: &World, at: usize) -> Option<String> {
@@ -203,6 +205,10 @@ pub fn run_seed(seed: u64) -> (Stats, Option<Failure>) {
     let (mut cast, mut plan) = design(seed);
     cast.pace = pace(&mut Dice::new(seed ^ 0x9ace));
     packages(&mut Dice::new(seed ^ 0x9ac4), &cast, &mut plan);
+    // The seeds that tests keep for what they once met are among the others.
+    if matches!(seed % 5, 1 | 2) {
+        protections(&mut Dice::new(seed ^ 0xbac4), &cast, &mut plan);
+    }
     let (stats, result) = run(seed, &cast, &plan);
     let failure = result
         .err()

@@ -4,10 +4,12 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MoveId};
-use cluster_proto::ledger::types::{Outcome, RequestId};
+use cluster_proto::ledger::types::{Outcome, Protection, RequestId};
 use cluster_proto::node::{Effect, Journal, Node, Sink};
 use cluster_proto::wire::auth::{Authenticator, LifeKey, TAG};
 use cluster_proto::wire::frame::Recipient;
+
+use crate::protection::{Gate, Standby};
 
 /// Boards of a simulated cluster at most.
 pub const BOARDS: usize = 8;
@@ -80,6 +82,10 @@ pub enum Work {
     Start(GuestId, Epoch, Option<MoveId>),
     /// Move a copy to a board.
     Move(GuestId, Epoch, MoveId, BoardId),
+    /// Keep a copy up to date on a board.
+    Protect(GuestId, MoveId, BoardId, Protection),
+    /// Nothing waits for that any more.
+    Unprotect(GuestId, MoveId),
     /// A move is off.
     Abandon(GuestId, MoveId),
     /// A copy that was stopped for its hand-over stays, in another epoch.
@@ -116,6 +122,14 @@ impl Sink for Tray {
                 ..
             } => Work::Move(guest, epoch, id, to),
             Effect::Abandon { guest, id, .. } => Work::Abandon(guest, id),
+            Effect::Protect {
+                guest,
+                id,
+                to,
+                wanted,
+                ..
+            } => Work::Protect(guest, id, to, wanted),
+            Effect::Unprotect { guest, id, .. } => Work::Unprotect(guest, id),
             Effect::Renew { guest, from, to } => Work::Renew(guest, from, to),
             Effect::Freeze { guest, epoch } => Work::Freeze(guest, epoch),
             Effect::Resume { guest, epoch } => Work::Resume(guest, epoch),
@@ -234,6 +248,8 @@ pub struct Running {
     pub stopped: bool,
     /// The guest's state: how often it has had effects since it was started from its images.
     pub count: u64,
+    /// Where its output waits, while it has a backup.
+    pub gate: Option<Gate>,
 }
 
 impl Running {
@@ -246,6 +262,7 @@ impl Running {
             moved: None,
             stopped: false,
             count,
+            gate: None,
         }
     }
 }
@@ -287,6 +304,8 @@ pub struct Machine {
     pub copies: [Option<Running>; GUESTS],
     /// Copies that moves have brought.
     pub arrived: [Option<Arrived>; GUESTS],
+    /// Copies that it keeps as the backup of others' guests.
+    pub standbys: [Option<Standby>; GUESTS],
     /// Guests that a tool is to bring from a file, and in which epoch.
     pub awaited: [Option<Epoch>; GUESTS],
     /// Whether it is a witness.
@@ -309,6 +328,7 @@ impl Machine {
             written: 0,
             copies: [None; GUESTS],
             arrived: [None; GUESTS],
+            standbys: [None; GUESTS],
             awaited: [None; GUESTS],
             witness,
         }

@@ -11,6 +11,7 @@ use cluster_proto::wire::message::Role;
 use crate::handover::HandOvers;
 use crate::known::Known;
 use crate::machine::{BOARDS, GUESTS, Machine, SimNode};
+use crate::protection::Outputs;
 use crate::stats::Stats;
 
 /// A property that does not hold.
@@ -64,6 +65,8 @@ pub struct Oracle {
     known: [Known; BOARDS],
     /// What it knows of guests that move.
     pub moves: HandOvers,
+    /// What it knows of guests with a backup.
+    pub outputs: Outputs,
 }
 
 fn hash(value: &impl Hash) -> u64 {
@@ -260,7 +263,8 @@ impl Oracle {
             );
         }
         self.moves.look(board, machine, now)?;
-        self.one_copy(board, now, machines)
+        self.one_copy(board, now, machines)?;
+        self.outputs.look(board, now, machines, self.newest_era)
     }
 
     fn one_leader(&mut self, board: usize, machine: &Machine) -> Result<(), Violation> {

@@ -1,7 +1,7 @@
 //! What goes wrong in a run, decided before it begins, so that a failing run can be shrunk by leaving things out.
 
 use cluster_proto::ids::{BoardId, GuestId, MoveId};
-use cluster_proto::ledger::types::{Operation, Wanted};
+use cluster_proto::ledger::types::{Operation, Protection, Wanted};
 use cluster_proto::pace::{PATIENCE_MS_MAX, Pace};
 
 use crate::dice::Dice;
@@ -262,6 +262,20 @@ pub fn restores(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
                 to: dice.chance(300_000).then_some(to),
             };
             plan.push((at, Act::Order(dice.pick(boards), restore)));
+        }
+    }
+    plan.sort_by_key(|(at, _)| *at);
+}
+
+/// Guests are protected before anything goes wrong, and the operator changes that now and then.
+pub fn protections(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
+    use Protection::{Memory, Snapshot};
+    let end = plan.last().map_or(0, |(at, _)| *at).max(1_500_000);
+    for guest in (0..cast.guests.into()).map(GuestId) {
+        for at in [1_200_000, dice.between(1_500_000, end)] {
+            let wanted = [Memory, Memory, Memory, Memory, Snapshot, Protection::None][dice.pick(6)];
+            let by = dice.pick(cast.boards.into());
+            plan.push((at, Act::Order(by, Operation::Protect { guest, wanted })));
         }
     }
     plan.sort_by_key(|(at, _)| *at);

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 /// Everything that a long run must have seen; one that stays at zero means that the simulator does not test what it says.
 pub const RARE: &[&str] = &[
+    "backup_given_up",
+    "backup_ready",
     "board_joined",
     "drained_live",
     "entries_replaced",
@@ -14,12 +16,14 @@ pub const RARE: &[&str] = &[
     "forged",
     "founded",
     "frozen",
+    "guest_continued",
     "guest_crashed",
     "guest_displaced",
     "guest_drained",
     "guest_kept",
     "guest_moved",
     "guest_restored",
+    "half_checkpoint_dropped",
     "hand_over",
     "leader_killed",
     "leader_stepped_down",

@@ -15,6 +15,8 @@ mod multicast;
 mod mutations;
 mod pace;
 mod placement;
+mod protection;
+mod protection_races;
 mod reform;
 mod restores;
 mod returns;

@@ -237,6 +237,9 @@ impl Situation {
                 events.push(Local::Ready { guest, epoch, id });
             }
             Effect::Renew { guest, to, .. } => copies[guest.at()] = Some((to, true)),
+            Effect::Protect { .. } | Effect::Unprotect { .. } => {
+                unreachable!("nobody orders protection in this model")
+            }
             Effect::Abandon { .. } | Effect::Answer { .. } | Effect::Parcel { .. } => {}
         };
         let node = Arc::make_mut(&mut station.node);

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::node::Local;
 
-use super::moves;
+use super::{checkpoints, moves};
 
 /// Something that happens.
 pub(super) enum Happening {
@@ -29,6 +29,8 @@ pub(super) enum Happening {
     },
     /// The next step of a move.
     Transfer(moves::Transfer),
+    /// The next step of a checkpoint.
+    Checkpoint(checkpoints::Stream),
     /// A tool has brought a guest from a file.
     Brought {
         board: usize,

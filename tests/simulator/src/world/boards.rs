@@ -91,6 +91,7 @@ impl World {
         machine.wake_at = self.now;
         machine.copies = [None; GUESTS];
         machine.arrived = [None; GUESTS];
+        machine.standbys = [None; GUESTS];
         machine.awaited = [None; GUESTS];
         if machine.life > 1 {
             // A counter starts anew at every boot.
@@ -107,9 +108,11 @@ impl World {
             ..self.cast.clone()
         };
         let memory = machine.node.memory();
-        machine
-            .node
-            .boot(&setup, local, |ledger| Self::first_ledger(&cast, ledger));
+        let first = |ledger: &mut Ledger<BOARDS, GUESTS, VOLUMES>| {
+            Self::first_ledger(&cast, ledger);
+            ledger.fault = self.ledger_fault;
+        };
+        machine.node.boot(&setup, local, first);
         if let Some(disk) = &mut machine.disk {
             let records = disk.find();
             match machine.node.recall(records.iter().map(Vec::as_slice)) {
@@ -117,17 +120,13 @@ impl World {
                 // It may have been let in, and died before its disk had anything of it.
                 Ok(Recall::Nothing) => {
                     self.oracle.forgot(memory);
-                    machine
-                        .node
-                        .boot(&setup, local, |ledger| Self::first_ledger(&cast, ledger));
+                    machine.node.boot(&setup, local, first);
                 }
                 Err(_) => {
                     self.stats.see("journal_refused");
                     disk.records.clear();
                     self.oracle.forgot(memory);
-                    machine
-                        .node
-                        .boot(&setup, local, |ledger| Self::first_ledger(&cast, ledger));
+                    machine.node.boot(&setup, local, first);
                 }
             }
         }
@@ -176,6 +175,7 @@ impl World {
         machine.on = false;
         machine.copies = [None; GUESTS];
         machine.arrived = [None; GUESTS];
+        machine.standbys = [None; GUESTS];
         machine.awaited = [None; GUESTS];
         self.cut_disk(board);
         let remembered = self.remembered(board);

@@ -6,6 +6,7 @@ use cluster_proto::ids::{Epoch, GuestId, Micros, MoveId};
 use cluster_proto::ledger::types::{Class, Outcome, Reason};
 use cluster_proto::node::Local;
 use cluster_proto::pace::Pace;
+use cluster_proto::replication::fault::Fault;
 
 use crate::dice::Dice;
 use crate::machine::{BOARDS, Clock, GUESTS, Machine, Running, Tray, Work};
@@ -14,6 +15,7 @@ use crate::stats::Stats;
 
 mod agenda;
 mod boards;
+mod checkpoints;
 mod disks;
 mod moves;
 mod network;
@@ -21,6 +23,7 @@ mod operator;
 mod restores;
 
 use agenda::{Agenda, Happening};
+pub use checkpoints::Slip;
 
 /// What a cluster is made of.
 #[derive(Clone, Debug)]
@@ -141,10 +144,14 @@ pub struct World {
     pub disk_fails: u32,
     /// How likely a start fails, per million.
     pub start_fails: u32,
-    /// How likely a move is given up, per million.
+    /// How likely a move or a new backup is given up, per million.
     pub move_fails: u32,
     /// How likely a tool does not bring all of a guest, per million.
     pub restore_fails: u32,
+    /// The deliberate fault that boards make with checkpoints.
+    pub slip: Option<Slip>,
+    /// That of their ledgers, from their next boot on.
+    pub ledger_fault: Fault,
     /// Who looks.
     pub oracle: Oracle,
     /// What was counted.
@@ -198,6 +205,8 @@ impl World {
             start_fails: 0,
             move_fails: 0,
             restore_fails: 0,
+            slip: None,
+            ledger_fault: Fault::NONE,
             oracle: Oracle::default(),
             stats: Stats::default(),
             dice,
@@ -280,6 +289,7 @@ impl World {
                 self.enter(board, |node, now, tray| node.local(now, event, tray))
             }
             Happening::Transfer(transfer) => self.transfer(transfer),
+            Happening::Checkpoint(stream) => self.checkpoint(stream),
             Happening::Brought {
                 board,
                 life,
@@ -366,6 +376,7 @@ impl World {
         }
         self.tray = tray;
         self.drop_arrived(board);
+        self.drop_standbys(board);
         self.oracle
             .look(board, self.now, &self.machines, &mut self.stats)?;
         self.plan_wake(board);
@@ -393,6 +404,8 @@ impl World {
             Work::Start(guest, epoch, arrived) => self.start(board, guest, epoch, arrived)?,
             Work::Move(guest, epoch, id, to) => self.begin_move(board, guest, epoch, (id, to)),
             Work::Abandon(guest, id) => self.abandon(board, guest, id),
+            Work::Protect(guest, id, to, wanted) => self.protect(board, guest, (id, to), wanted)?,
+            Work::Unprotect(guest, id) => self.unprotect(board, guest, id),
             Work::Renew(guest, from, to) => self.renew(board, guest, from, to),
             Work::Freeze(guest, _) => {
                 if let Some(copy) = &mut self.machines[board].copies[guest.at()] {
@@ -445,7 +458,10 @@ impl World {
                 self.await_tool(board, guest, epoch);
                 return Ok(());
             }
-            Some(id) => self.take_over(board, guest, (epoch, id))?,
+            Some(id) => match self.wake_standby(board, guest, id)? {
+                Some(count) => count,
+                None => self.take_over(board, guest, (epoch, id))?,
+            },
             None => self.oracle.moves.begin(),
         };
         self.start_copy(board, guest, epoch, count);

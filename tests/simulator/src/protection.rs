@@ -1,0 +1,199 @@
+//! What must hold of guests with a backup: no output that left is undone, a checkpoint is whole or not there, and a ready backup is used.
+//!
+//! A guest's state is a count ([`crate::handover`]), and its output tells how far that has come.
+
+use std::collections::BTreeMap;
+
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Index, MoveId, Tenure};
+use cluster_proto::ledger::types::{Backup, Decree, Origin, Phase, Protection};
+use cluster_proto::placement::choose_backup;
+
+use crate::handover::EFFECTS;
+use crate::machine::{GUESTS, Machine, SimNode};
+use crate::oracle::{Violation, effective, violation};
+
+/// Where a guest's output waits for its backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gate {
+    /// By which order.
+    pub id: MoveId,
+    /// Up to which state output may leave; none: all may.
+    pub cleared: Option<u64>,
+    /// How many checkpoints were acknowledged.
+    pub safe: u32,
+    /// Whether the backup was given up.
+    pub is_given_up: bool,
+}
+
+/// A backup's copy of a guest. Memory has two halves, each of which shows the state in which it was copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standby {
+    /// In which history.
+    pub era: Era,
+    /// In which epoch.
+    pub epoch: Epoch,
+    /// By which order.
+    pub id: MoveId,
+    /// What the operator was promised.
+    pub wanted: Protection,
+    /// What has come and is not applied.
+    pub staged: [Option<u64>; 2],
+    /// The copy.
+    pub memory: [Option<u64>; 2],
+}
+
+impl Standby {
+    /// Applies what is staged, if that is a whole checkpoint.
+    pub fn apply(&mut self) {
+        if self.staged.iter().all(Option::is_some) {
+            self.memory = std::mem::take(&mut self.staged);
+        }
+    }
+}
+
+/// A backup that is agreed to be ready, and the owner whose fence it waits for.
+#[derive(Clone, Copy, Debug)]
+struct Ready {
+    backup: Backup,
+    owner: (BoardId, Tenure),
+}
+
+/// What the oracle knows of guests' output and their backups.
+#[derive(Debug, Default)]
+pub struct Outputs {
+    /// For each beginning of a guest, the newest state of which output has left.
+    heard: BTreeMap<u64, u64>,
+    /// The newest ledger that any board has had, and its ready backups.
+    newest: (Era, Index),
+    ready: [Option<Ready>; GUESTS],
+}
+
+impl Outputs {
+    /// Looks at `board`, which has just done something; `era` is the newest.
+    pub(crate) fn look(
+        &mut self,
+        board: usize,
+        now: u64,
+        machines: &[Machine],
+        era: Era,
+    ) -> Result<(), Violation> {
+        let machine = &machines[board];
+        let node = &*machine.node;
+        if node.era() == era && (self.newest.0 != era || node.ledger().index > self.newest.1) {
+            self.follow(node)?;
+        }
+        for guest in 0..GUESTS {
+            let Some(copy) = &machine.copies[guest] else {
+                continue;
+            };
+            if copy.gate.is_some() && copy.moved.is_some() {
+                return violation(
+                    "one purpose",
+                    format!("guest {guest} moves, and has a backup"),
+                );
+            }
+            if effective(machine, guest, now).is_some() {
+                let left = copy.gate.and_then(|it| it.cleared).unwrap_or(copy.count);
+                let heard = self.heard.entry(copy.count >> EFFECTS).or_default();
+                *heard = left.max(*heard);
+            }
+            // A fence may come at any moment.
+            if let Some(Ready { backup, .. }) = self.ready[guest]
+                && let Some(mut standby) = machines[backup.board.at()].standbys[guest]
+                && (standby.era, standby.id) == (era, backup.id)
+            {
+                standby.apply();
+                self.may_go_on(guest, &standby)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A guest may go on only from one whole checkpoint, which has all that was heard of it.
+    pub(crate) fn may_go_on(&self, guest: usize, standby: &Standby) -> Result<(), Violation> {
+        let [first, second] = standby.memory;
+        let Some(state) = first.filter(|_| first == second) else {
+            return violation(
+                "whole checkpoint",
+                format!("guest {guest} is to go on from {standby:?}"),
+            );
+        };
+        let heard = self.heard.get(&(state >> EFFECTS)).copied().unwrap_or(0);
+        if standby.wanted == Protection::Memory && state < heard {
+            return violation(
+                "output",
+                format!("guest {guest} is to go on at {state}; {heard} was heard"),
+            );
+        }
+        Ok(())
+    }
+
+    /// A node has a newer ledger than any had. Where the owner's fence is the only news, a ready backup has the guest now.
+    fn follow(&mut self, node: &SimNode) -> Result<(), Violation> {
+        let ledger = node.ledger();
+        let (era, before) = std::mem::replace(&mut self.newest, (node.era(), ledger.index));
+        let is_only_fenced = |ready: &Ready| {
+            let mut news = (before.0 + 1..=ledger.index.0).map(|at| node.entry(Index(at)));
+            era == node.era()
+                && ledger.tenure(ready.owner.0) != ready.owner.1
+                && news.all(|entry| match entry.map(|it| &it.decree) {
+                    Some(Decree::Fence { board, .. }) => *board == ready.owner.0,
+                    Some(Decree::Begin {} | Decree::Configure { .. }) => true,
+                    _ => false,
+                })
+        };
+        for (id, ready) in (0..).map(GuestId).zip(&mut self.ready) {
+            let guest = ledger.guest(id);
+            if let Some(Ready { backup, .. }) = ready.filter(is_only_fenced) {
+                let goes_on = (
+                    Phase::Starting,
+                    backup.board,
+                    &Origin::Arrived { id: backup.id },
+                );
+                if guest.map(|it| (it.phase, it.owner, &it.origin)) != Some(goes_on) {
+                    return violation(
+                        "takeover",
+                        format!("guest {id} does not go on at {backup:?}"),
+                    );
+                }
+            }
+            let backup = ledger.shelter(id).backup.filter(|it| it.ready);
+            *ready = backup.zip(guest).map(|(backup, it)| Ready {
+                backup,
+                owner: (it.owner, it.tenure),
+            });
+        }
+        Ok(())
+    }
+}
+
+/// What is amiss with backups in a cluster whose guests are all in their places, if anything is.
+pub(crate) fn unprotected(machines: &[Machine], leader: usize) -> Option<String> {
+    let ledger = machines[leader].node.ledger();
+    ledger.guests().find_map(|(id, _, guest)| {
+        let mut gates = machines.iter().filter_map(|it| it.copies[id.at()]?.gate);
+        let kept = machines
+            .iter()
+            .filter_map(|it| Some((it.node.board(), it.standbys[id.at()]?.id)));
+        let wants_one = ledger.is_protected(id) && guest.phase == Phase::Running;
+        let has_room = wants_one && choose_backup(ledger, id, BoardSet(0)).is_some();
+        let backup = ledger.shelter(id).backup;
+        let is_well = match backup {
+            None => !has_room && gates.next().is_none(),
+            Some(backup) => {
+                let is_to_leave =
+                    has_room && ledger.board(backup.board).is_some_and(|it| it.drained);
+                backup.ready
+                    && !is_to_leave
+                    && gates.any(|it| it.id == backup.id && !it.is_given_up)
+            }
+        };
+        let is_kept = kept.eq(backup.map(|it| (it.board, it.id)));
+        (!is_well || !is_kept).then(|| {
+            format!(
+                "guest {id} is not protected as it should be: {:?}",
+                ledger.shelter(id)
+            )
+        })
+    })
+}
