@@ -12,6 +12,7 @@ use cluster_proto::ids::{BoardId, Epoch, GuestId, MoveId};
 use cluster_proto::ledger::types::Protection;
 use cluster_proto::limits::BOARD_BACKUPS;
 use cluster_proto::node::Local;
+use cluster_proto::pace::Pace;
 use cluster_proto::package::Package;
 use el2_hyp::arch::timer;
 use el2_hyp::gate::{Authority, Ticks};
@@ -186,7 +187,7 @@ fn begin_backup(slot: &Slot) -> Result<(), Unmoved> {
     let Some(backup) = Backup::new(copy, to) else {
         return Err(no_memory(slot, copy));
     };
-    let protector = Protector::new(slot, from, Protection::Memory);
+    let protector = Protector::new(slot, from, Protection::Memory, Pace::USUAL);
     let protector = protector.ok_or_else(|| no_memory(slot, copy))?;
     ends::open(End::Backup(backup));
     ends::open(End::Protector(protector));

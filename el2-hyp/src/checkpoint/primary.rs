@@ -4,17 +4,20 @@
 //! The caller stops the guest, lets it go on, and takes the bytes from the [spool](Primary::spool).
 
 use super::Buffer;
-use super::cache::Cache;
+use super::cache::{Cache, MAX_PAGES};
 use super::spool::Spool;
-use crate::migration::sender::{self, BLOCKS_AT_ONCE, PAGES_AT_ONCE, Sender, Stopped};
+use crate::migration::sender::{self, BLOCKS_AT_ONCE, FULL, PAGES_AT_ONCE, Sender, Stopped};
 use crate::migration::{Place, clean_page, sections, tlb};
-use crate::record::precopy::Limits;
+use crate::record::precopy::{Limits, Why};
 use crate::record::{Kind, MAX_SECTION, NoRoom, Writer};
+use crate::volume::SECTOR_BYTES;
 
-/// Rounds of the first copy, at most.
+/// Rounds of the first copy after which the guest stops, unless very much is left.
 const FIRST_ROUNDS: u32 = 4;
 /// With so few pages left the first copy needs no further round.
 const FEW_PAGES: u64 = 256;
+/// With more the guest is slowed down instead of stopped: half a second of a gigabit line.
+const MANY_PAGES: u64 = 2 * MAX_PAGES as u64;
 /// Bytes that a stop may leave in the spool: what the guest wrote to its ephemeral disks.
 const MAX_SPOOLED: usize = 8 << 20;
 /// The cache is one of so many parts of the guest's memory.
@@ -66,19 +69,22 @@ pub struct Primary<P: Place, B> {
     pages: u32,
     /// How much the guest had said on its console at the last stop.
     said: u64,
+    /// How many sectors it had written to its disks then.
+    sectors: u64,
 }
 
 impl<P: Place, B: Buffer> Primary<P, B> {
-    /// For the guest of a place; none if the board has no memory for it.
-    pub fn new(place: &P) -> Option<Self> {
+    /// For the guest of a place, with a cache of `most` pages at most; none if the board has no memory for it.
+    pub fn new(place: &P, most: usize) -> Option<Self> {
         Some(Self {
             spool: Spool::new()?,
             first: Sender::new(Limits::NONE),
-            cache: Cache::new(place.guest().header().pages() as usize / CACHE_SHARE)?,
+            cache: Cache::new(most.min(place.guest().header().pages() as usize / CACHE_SHARE))?,
             writer: Writer::new(),
             phase: Phase::First,
             pages: 0,
             said: 0,
+            sectors: 0,
         })
     }
 
@@ -87,9 +93,11 @@ impl<P: Place, B: Buffer> Primary<P, B> {
         (self.phase == Phase::First).then(|| self.first.under_way().left)
     }
 
-    /// Whether the guest has written so much that it is to stop: the backup must have room for a whole checkpoint.
+    /// Whether the guest has written so much since its last stop that it is to stop: the backup must have room for a whole checkpoint.
     pub fn is_overdue(&self, place: &P) -> bool {
-        self.phase != Phase::First && written(place) >= self.cache.capacity() as u64
+        let sectors = place.guest().disk_counters().sectors_written - self.sectors;
+        written(place) >= self.cache.capacity() as u64
+            || sectors * SECTOR_BYTES >= MAX_SPOOLED as u64
     }
 
     /// How many bytes the guest had said on its console at the last stop.
@@ -165,8 +173,7 @@ impl<P: Place, B: Buffer> Primary<P, B> {
         let length = match self.phase {
             Phase::Idle | Phase::Stopping => Ok(0),
             Phase::First if self.first.is_round_over() => {
-                let left = written(place);
-                if self.first.another_round(left) >= FIRST_ROUNDS || left <= FEW_PAGES {
+                if ends_first_copy(&mut self.first, place)? {
                     (*writer, self.phase) = (self.first.take_writer(), Phase::Idle);
                 }
                 Ok(0)
@@ -201,6 +208,7 @@ impl<P: Place, B: Buffer> Primary<P, B> {
             Phase::State(_) => {
                 self.phase = Phase::Changes;
                 step = Step::Taken(core::mem::take(&mut self.pages));
+                self.sectors = guest.disk_counters().sectors_written;
                 let said = place.said(u64::MAX, &mut []).map_or(0, |(end, _)| end);
                 match core::mem::replace(&mut self.said, said) == said {
                     true => Ok(0),
@@ -226,6 +234,20 @@ impl<P: Place, B: Buffer> Primary<P, B> {
         self.spool.fill(length.map_err(|NoRoom| Stopped::NoRoom)?);
         Ok(step)
     }
+}
+
+/// A round of the first copy is over: whether it was the last. A guest that stays far ahead has half its speed for each further one.
+fn ends_first_copy<P: Place>(first: &mut Sender<P>, place: &P) -> Result<bool, Stopped> {
+    let left = written(place);
+    let rounds = first.another_round(left);
+    let is_last = left <= FEW_PAGES || rounds >= FIRST_ROUNDS && left <= MANY_PAGES;
+    match first.speed() / 2 {
+        _ if is_last => first.slow(place, FULL),
+        _ if rounds == 1 || left <= MANY_PAGES => {}
+        0 => return Err(Stopped::Diverges(Why::TooFast)),
+        speed => first.slow(place, speed),
+    }
+    Ok(is_last)
 }
 
 /// How many pages the guest has written since they were last taken.

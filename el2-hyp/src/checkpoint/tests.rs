@@ -66,7 +66,7 @@ impl Pair {
         let (from, to) = (source(), Home::of(Scene::beside(1, 1, devices())));
         from.store(8, 1);
         let mut it = Self {
-            primary: Primary::new(&from).unwrap(),
+            primary: Primary::new(&from, usize::MAX).unwrap(),
             standby: Standby::new(to.guest()).unwrap(),
             from,
             to,

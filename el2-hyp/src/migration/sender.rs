@@ -24,7 +24,7 @@ const STATE_BYTES: u64 = 2048;
 /// What a stop takes whatever is left, by estimate: to bring vCPUs off their cores, and to begin elsewhere.
 const STOP_US: u64 = 1000;
 /// Percent of its speed that a guest has which nobody slows.
-const FULL: u8 = 100;
+pub(crate) const FULL: u8 = 100;
 
 /// Why a guest is not sent on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -424,7 +424,7 @@ impl<P: Place> Sender<P> {
     }
 
     /// Leaves the guest so many percent of its speed.
-    fn slow(&mut self, place: &P, speed: u8) {
+    pub(crate) fn slow(&mut self, place: &P, speed: u8) {
         if core::mem::replace(&mut self.speed, speed) == speed {
             return;
         }

@@ -143,6 +143,12 @@ impl<W: Wire> Uplink<W> {
         self.free > 0 && self.put(PortId::BOARD, write)
     }
 
+    /// How many frames of its streams the board may hand to the card now: heartbeats keep their slots, and guests as many again.
+    pub fn room_for_streams(&mut self) -> usize {
+        let kept = (2 * BOARD_SLOTS).min(self.slots - 1);
+        self.look().map_or(0, |()| self.free.saturating_sub(kept))
+    }
+
     /// Rings the doorbell, if there is something to send.
     #[inline]
     pub fn flush(&mut self) {

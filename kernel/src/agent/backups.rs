@@ -56,7 +56,8 @@ impl<H: Host> Hands<'_, H> {
         };
         let port = BULK_PORT;
         let way = Way::new(place, secret.stream(era, name), Endpoint { port, ..peer });
-        let Some(end) = Protector::new(slot, way, order.kind) else {
+        let pace = self.state.package.as_ref().map(|it| it.settings().pace);
+        let Some(end) = Protector::new(slot, way, order.kind, pace.unwrap_or_default()) else {
             warn!(
                 "guest {} gets no backup: no memory is left for its checkpoints",
                 slot.guest.name

@@ -22,6 +22,9 @@ struct Gone;
 
 /// While something has to be waited for, it is looked at so often, microseconds.
 const LOOK_EVERY_US: u64 = 100;
+/// The same for the end of a stop for a checkpoint.
+const PAUSED_LOOK_US: u64 = 1_000;
+
 /// Core 0 does what is due, in short. It has no guest in hand but one that it runs or places.
 pub fn tend(host: &impl Host) {
     let mut left = calls::take();
@@ -74,6 +77,10 @@ fn tend_place(host: &impl Host, id: usize) -> Option<u64> {
 
 /// When a guest's watchdog is to be looked at again, if it is on.
 fn look_at_watchdog(host: &impl Host, slot: &'static Slot, life: &mut Life) -> Option<u64> {
+    if life.paused {
+        // If that lasts, the guest is forgiven.
+        return Some(timer::now() + timer::ticks(PAUSED_LOOK_US));
+    }
     match slot.guest.look_at_watchdog(host) {
         Watch::Off => None,
         Watch::Until(due) => Some(due),

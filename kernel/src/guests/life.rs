@@ -70,7 +70,7 @@ pub(super) struct Life {
     pub frozen: bool,
     pub still: bool,
     /// The queue holds them for a checkpoint, too. That is so short and so frequent that the guest counts as running.
-    paused: bool,
+    pub paused: bool,
     /// The core that places it is to give up.
     abandoned: bool,
     /// It is to be destroyed once it has stopped.
@@ -294,7 +294,6 @@ pub(super) fn placed(host: &impl Host, slot: &'static Slot, placed: &crate::plac
         return settle(slot, &mut life, Stop::Ended);
     }
     let times = slot.starts.fetch_add(1, Ordering::Relaxed);
-    gate(id).wait_no_more();
     slot.guest.reset(placed.entry, placed.argument);
     life.stage = Stage::Running;
     life.listening = Some(Listening::to(id));

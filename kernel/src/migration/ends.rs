@@ -18,6 +18,9 @@ use crate::percore;
 use crate::protection::{Backup, Protector};
 use crate::queue::MAX_BOARD_GUESTS;
 
+/// How long an end keeps its core while another waits for one, microseconds.
+const SHARE_US: u64 = 2_000;
+
 /// An end of a move, or of a guest's checkpoints.
 pub enum End {
     /// Of a guest that leaves.
@@ -43,6 +46,9 @@ static PARKED: [Mutex<Option<Parked>>; MAX_BOARD_GUESTS] =
 static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
 /// The place that is looked at first, in turn: two ends that call each other must not keep a third from a core.
 static TURN: AtomicU32 = AtomicU32::new(0);
+
+/// When each end that a core has in hand gives way to others, by the counter.
+static GIVES_WAY: [AtomicU64; MAX_BOARD_GUESTS] = [const { AtomicU64::new(0) }; MAX_BOARD_GUESTS];
 
 /// Opens the lane of a guest's place, with its end, which has something to do at once.
 pub fn open(end: End) {
@@ -99,6 +105,7 @@ pub fn next() -> Option<End> {
         let mut parked = PARKED[place].lock();
         if let Some(Parked { end, .. }) = parked.take() {
             lanes::take_up(place);
+            GIVES_WAY[place].store(now + timer::ticks(SHARE_US), Ordering::Relaxed);
             TURN.store(place as u32 + 1, Ordering::Relaxed);
             return Some(end);
         }
@@ -133,6 +140,12 @@ impl End {
         }
     }
 
+    /// Whether it has had its core for long enough. A guest that stands still for a checkpoint comes first.
+    fn gives_way(&self, place: usize) -> bool {
+        let is_urgent = matches!(self, Self::Protector(it) if it.is_paused());
+        !is_urgent && GIVES_WAY[place].load(Ordering::Relaxed) <= timer::now() && is_waiting()
+    }
+
     /// Goes on by a step. None when there is no more to do for now.
     pub fn go_on(mut self, host: &impl Host) -> Option<Self> {
         let pause = match &mut self {
@@ -143,6 +156,7 @@ impl End {
         };
         let (place, name) = (self.way().place, self.way().key.name());
         match pause {
+            Pause::Busy if self.gives_way(place) => park(place, name, self, 0),
             Pause::Busy => return Some(self),
             Pause::Until(due) => park(place, name, self, due),
             Pause::Over => lanes::close(place, name),

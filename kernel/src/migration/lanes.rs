@@ -219,7 +219,7 @@ pub(super) fn park(place: usize, name: Name) -> Option<bool> {
     let mut lane = LANES[place].lock();
     let lane = lane.as_mut().filter(|lane| lane.key.name() == name)?;
     lane.is_parked = true;
-    Some(core::mem::take(&mut lane.is_stirred) || lane.inbox.count > 0 || lane.is_abandoned)
+    Some(core::mem::take(&mut lane.is_stirred) || lane.inbox.count > 0)
 }
 
 /// A core has the end of a place in hand.
@@ -291,7 +291,7 @@ pub fn abandon(place: usize, name: Name) {
         lane.is_abandoned = true;
     }
     core::mem::drop(lane);
-    call(place);
+    stir(place);
 }
 
 /// As [`abandon`], whatever move it is.
@@ -299,7 +299,7 @@ pub fn abandon_all(place: usize) {
     if let Some(lane) = LANES[place].lock().as_mut() {
         lane.is_abandoned = true;
     }
-    call(place);
+    stir(place);
 }
 
 /// Whether the guest of a place leaves for another board.

@@ -18,7 +18,9 @@ use crate::net::ports::View;
 /// Chunks that a turn makes or looks at, with their tags, some 2,700 instructions each: heartbeats wait for a turn.
 pub const BATCH: usize = 16;
 /// How long the receiving end may be silent.
-const PATIENCE: Span = Span::millis(3_000);
+pub const PATIENCE: Span = Span::millis(3_000);
+/// When the board's card is looked at again that had no room.
+const CARD_FULL: Span = Span(250);
 /// How often it says that it is there while nothing comes, microseconds.
 const TELL_EVERY_US: u64 = 200_000;
 
@@ -61,12 +63,18 @@ fn ring() -> Box<[Chunk]> {
 pub struct Outlet {
     pub way: Way,
     pub out: Outgoing<Box<[Chunk]>>,
+    /// The board's card had no room for the last batch.
+    is_card_full: bool,
 }
 
 impl Outlet {
     pub fn new(way: Way) -> Self {
         let out = Outgoing::new(ring(), now());
-        Self { way, out }
+        Self {
+            way,
+            out,
+            is_card_full: false,
+        }
     }
 
     /// Takes in what the other end has said.
@@ -79,9 +87,9 @@ impl Outlet {
         }
     }
 
-    /// Whether the other end has not answered for too long.
-    pub fn is_silent(&self) -> bool {
-        now().since(self.out.heard()) >= PATIENCE
+    /// Whether the other end has not answered for so long.
+    pub fn is_silent(&self, patience: Span) -> bool {
+        now().since(self.out.heard()) >= patience
     }
 
     /// Sends a batch: chunks that were lost, then what there is room for of `bytes`. How many chunks went, and how many of the bytes.
@@ -93,14 +101,16 @@ impl Outlet {
         if network.has_link() && self.out.has_lost(now) {
             network.doubt_link(self.way.peer.address);
         }
+        let room = BATCH.min(network.room_for_stream(self.way.peer));
+        self.is_card_full = room == 0;
         let (mut chunks, mut done) = (0, 0);
-        while chunks < BATCH
+        while chunks < room
             && let Some(number) = self.out.next_lost(now)
         {
             self.send_chunk(number, &view);
             chunks += 1;
         }
-        while chunks < BATCH && done < bytes.len() && self.out.has_room() {
+        while chunks < room && done < bytes.len() && self.out.has_room() {
             let end = bytes.len().min(done + self.out.length());
             let number = self.out.push(crate::clock::now(), &bytes[done..end]);
             self.send_chunk(number, &view);
@@ -125,9 +135,13 @@ impl Outlet {
         }
     }
 
-    /// When a chunk is taken for lost, by the counter, and after `most` at the latest.
+    /// When there may be more to send, by the counter, and after `most` at the latest.
     pub fn due(&self, most: Span) -> u64 {
-        timer::now() + timer::ticks(self.out.deadline().since(now()).min(most).0)
+        let wait = match self.is_card_full {
+            true => CARD_FULL,
+            false => self.out.deadline().since(now()).min(most),
+        };
+        timer::now() + timer::ticks(wait.0)
     }
 }
 

@@ -40,7 +40,9 @@ const HEADERS: usize = ETHERNET + 20 + 8;
 pub struct Room {
     before: [u8; 8 - HEADERS % 8],
     /// The frame.
-    pub frame: [u8; FRAME_BYTES],
+    frame: [u8; FRAME_BYTES],
+    /// For what its headers were written. Those of a stream are the same for one chunk after the other.
+    headers: Option<(Destination, u16, Own, usize)>,
 }
 
 impl Room {
@@ -48,6 +50,7 @@ impl Room {
     pub const EMPTY: Self = Self {
         before: [0; _],
         frame: [0; _],
+        headers: None,
     };
 }
 
@@ -57,7 +60,7 @@ pub const MAX_BYTES: usize = FRAME_BYTES - HEADERS;
 const HOPS: u8 = 64;
 
 /// The board's own side.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Own {
     /// Its Ethernet address.
     pub station: [u8; 6],
@@ -136,17 +139,22 @@ pub fn read(frame: &[u8], own: Own, port: u16) -> Option<(Endpoint, &[u8])> {
     Some((from, frame.get(start..start.checked_add(length)?)?))
 }
 
-/// Writes a datagram's frame from this board's `port` to `to`, and gives its length. `fill` puts the datagram's bytes at the beginning of its room, and says how many they are.
+/// Writes a datagram's frame from this board's `port` to `to`, and gives it. `fill` puts the datagram's bytes at the beginning of its room, and says how many they are.
 pub fn write(
     to: Destination,
     port: u16,
     own: Own,
-    frame: &mut [u8; FRAME_BYTES],
+    room: &mut Room,
     fill: impl FnOnce(&mut [u8; MAX_BYTES]) -> usize,
-) -> usize {
+) -> &[u8] {
     let sums = sums(port);
-    let room = frame.last_chunk_mut().expect("what the headers leave");
-    let bytes = fill(room);
+    let bytes = fill(room.frame.last_chunk_mut().expect("what the headers leave"));
+    let frame = &mut room.frame[..HEADERS + bytes];
+    let headers = Some((to, port, own, bytes));
+    if room.headers == headers && !sums.udp.tx() {
+        return frame;
+    }
+    room.headers = headers;
     let (address, its_port, station, hop_limit) = match to {
         Destination::Everyone => (GROUP, PORT, GROUP_STATION, 1),
         Destination::One(one) => (one.address.into(), one.port, one.station, HOPS),
@@ -168,8 +176,6 @@ pub fn write(
         dst_addr: EthernetAddress(station),
         ethertype: EthernetProtocol::Ipv4,
     };
-    let length = HEADERS + bytes;
-    let frame = &mut frame[..length];
     ethernet.emit(&mut EthernetFrame::new_unchecked(&mut *frame));
     ip.emit(
         &mut Ipv4Packet::new_unchecked(&mut frame[ETHERNET..]),
@@ -183,5 +189,5 @@ pub fn write(
         |_| {},
         &sums,
     );
-    length
+    frame
 }

@@ -146,11 +146,11 @@ impl Link {
             ..own
         };
         // It comes from the port by which the board is reached on the network: that is what the other one keeps.
-        let length = datagram::write(Destination::One(to), port, own, &mut room.frame, fill);
+        let frame = datagram::write(Destination::One(to), port, own, room, fill);
         // What finds no room is lost, as frames are.
         self.wire.uplink.lock().send_own(|slot| {
-            slot[..length].copy_from_slice(&room.frame[..length]);
-            length
+            slot[..frame.len()].copy_from_slice(frame);
+            frame.len()
         });
         view.note_linked();
         matches!(way, Way::Only(_))

@@ -2,7 +2,7 @@
 //!
 //! - here: the parts and who serves them. - [`ports`]: the switch's ports. - [`card`]: the board's card as the uplink drives it.
 //! - [`link`]: its second card, on the cluster's own link.
-//! - [`station`]: the board's own address; [`ntp`] asks for the time by it. - [`datagram`]: what it says to other boards of its cluster. - [`neighbours`]: where those are of whom it has heard nothing yet.
+//! - [`station`]: the board's own address; [`ntp`] asks for the time by it. - [`datagram`]: what it says to other boards of its cluster, and [`send`] by which way. - [`neighbours`]: where those are of whom it has heard nothing yet.
 //!
 //! **Who does the work.** A guest's frames are forwarded by the core on which its vCPU said that there are some. What comes in from the wire
 //! is looked at by core 0, which has the card's interrupt: it takes a batch, and if there is more, it lets its guest run on for a
@@ -18,14 +18,15 @@ mod link;
 mod neighbours;
 pub mod ntp;
 pub mod ports;
+mod send;
 pub mod station;
 
 use alloc::boxed::Box;
 use core::num::NonZeroU64;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use cluster_proto::agent::book::{Destination, Endpoint, Linked};
-use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, claim};
+use cluster_proto::agent::book::{Endpoint, Linked};
+use cluster_proto::bulk::frame::claim;
 use cluster_proto::manifest::Ipv4Place;
 use cluster_proto::node::Path;
 use cluster_proto::service::is_ask;
@@ -377,91 +378,6 @@ impl Network {
                 name(path)
             );
         }
-    }
-
-    /// Sends a datagram to the cluster. One that finds no room is lost, as frames are. `view` is finished by the caller.
-    pub fn send_datagram(&self, to: Destination, bytes: &[u8], view: &View<'_, impl Host>) {
-        let Some(own) = self.own else { return };
-        let mut room = datagram::Room::EMPTY;
-        let fill = |room: &mut [u8; datagram::MAX_BYTES]| {
-            room[..bytes.len()].copy_from_slice(bytes);
-            bytes.len()
-        };
-        if let Some(link) = &self.link
-            && let Some(way) = link.way(to, bytes)
-        {
-            let from = (own, datagram::PORT);
-            if link.send(way, from, to, (&mut room, view), fill) {
-                return;
-            }
-        }
-        self.send_from((own, datagram::PORT), to, (&mut room, view), fill);
-    }
-
-    /// Sends a frame of the bulk stream with that key to its other end, as [`send_datagram`](Self::send_datagram) does. It is made in `room`.
-    pub fn send_bulk(
-        &self,
-        to: Endpoint,
-        (key, body): (&Key, &Body<'_>),
-        room: &mut datagram::Room,
-        view: &View<'_, impl Host>,
-    ) {
-        const { assert!(MAX_FRAME <= datagram::MAX_BYTES) };
-        let fill = |room: &mut [u8; datagram::MAX_BYTES]| {
-            key.write(body, room.first_chunk_mut().expect("a datagram has room"))
-        };
-        let is_short = matches!(body, Body::Seen(_) | Body::Word(_));
-        if let Some((link, own)) = self.link.as_ref().zip(self.own)
-            && let Some(way) = link.way_of_stream(to.address, is_short)
-        {
-            let from = (own, datagram::BULK_PORT);
-            if link.send(way, from, Destination::One(to), (room, view), fill) {
-                return;
-            }
-        }
-        let is_own = to.station == self.itself.station;
-        if let Some(own) = self.own.or(is_own.then_some(self.itself)) {
-            let from = (own, datagram::BULK_PORT);
-            self.send_from(from, Destination::One(to), (room, view), fill);
-        }
-    }
-
-    fn send_from(
-        &self,
-        (own, port): (datagram::Own, u16),
-        to: Destination,
-        (room, view): (&mut datagram::Room, &View<'_, impl Host>),
-        fill: impl FnOnce(&mut [u8; datagram::MAX_BYTES]) -> usize,
-    ) {
-        let to = match to {
-            Destination::One(one) => self.locate(own, one, view).map(Destination::One),
-            Destination::Everyone => Some(to),
-        };
-        let Some(to) = to else { return };
-        let frame = &mut room.frame;
-        let length = datagram::write(to, port, own, frame, fill);
-        if let Ok(frame) = OwnFrame::new(&frame[..length]) {
-            self.switch.send_own(&frame, view);
-        }
-    }
-
-    /// `to` with the station that takes its frames. One that is not known is asked for, and what was for it is lost.
-    fn locate(
-        &self,
-        own: datagram::Own,
-        to: Endpoint,
-        view: &View<'_, impl Host>,
-    ) -> Option<Endpoint> {
-        let hop = self.place.and_then(|place| neighbours::next_hop(place, to));
-        let Some(hop) = hop else { return Some(to) };
-        let now_us = timer::microseconds(timer::now());
-        let (found, asks) = self.neighbours.lock().find(hop, now_us);
-        if asks && let Ok(question) = OwnFrame::new(&neighbours::question(own, hop)) {
-            self.switch.send_own(&question, view);
-        }
-        let heard = (to.station != neighbours::UNKNOWN).then_some(to.station);
-        let station = found.or(heard)?;
-        Some(Endpoint { station, ..to })
     }
 
     /// Tells the operator what passed each port.

@@ -11,17 +11,19 @@ use cluster_proto::bulk::frame::Name;
 use cluster_proto::ids::Span;
 use cluster_proto::ledger::types::{Protection, Reason};
 use cluster_proto::node::Local;
+use cluster_proto::pace::Pace;
 use el2_hyp::arch::timer::{self, microseconds, ticks};
 use el2_hyp::checkpoint::cadence::Demand;
 use el2_hyp::checkpoint::primary::{Primary, Step};
 use el2_hyp::host::Host;
+use el2_hyp::migration::sender::Stopped;
 
 use super::tally::{self, Sums};
 use super::{Buffer, traffic};
 use crate::guests::{self, Slot};
 use crate::migration::lanes::{self, Pause};
 use crate::migration::news;
-use crate::migration::stream::{Outlet, Way};
+use crate::migration::stream::{Outlet, PATIENCE, Way};
 use crate::{info, load, memory, warn};
 
 /// How often it is looked how much the guest has written.
@@ -30,6 +32,12 @@ const LOOK_EVERY: Span = Span::millis(20);
 const IDLE_US: u64 = 1_000;
 /// A guest that wants cores for less than one of so many parts of the time is idle.
 const IDLE_SHARE: u64 = 4;
+/// A backup may be silent for so many leases at least. If it is this board that is cut off, it is fenced before it gives the backup up.
+const SILENT_LEASES: u64 = 4;
+/// A guest's cache is at most one of so many parts of the board's memory. So all take half of what the cluster does not give to guests.
+const BOARD_SHARE: usize = 16 * cluster_proto::limits::BOARD_BACKUPS;
+/// A stop that is longer does not count for the guest's watchdog, microseconds.
+const LONG_STOP_US: u64 = 100_000;
 /// Chunks after which a stream is replaced, well before their numbers end: some 6 TB.
 const WORN: u32 = u32::MAX - (1 << 16);
 /// A stream within the board takes as long as on a gigabit line: nanoseconds for a byte, and the bytes that a chunk takes there beside its own.
@@ -49,6 +57,8 @@ pub struct Protector {
     outlet: Outlet,
     primary: Primary<Slot, Buffer>,
     holds_output: bool,
+    /// How long the backup may be silent.
+    patience: Span,
     underway: Option<Underway>,
     /// Since when the guest stands still, and since when it does for the line's sake, by the counter.
     paused_at: Option<u64>,
@@ -70,16 +80,17 @@ pub struct Protector {
 
 impl Protector {
     /// For the guest in `slot`, which is marked as copied; none if the board has no memory for it.
-    pub fn new(slot: &Slot, way: Way, kind: Protection) -> Option<Box<Self>> {
+    pub fn new(slot: &Slot, way: Way, kind: Protection, pace: Pace) -> Option<Box<Self>> {
         memory::double_heap()?;
         let traffic = traffic::Memory::new()?;
-        let primary = Primary::new(slot)?;
+        let primary = Primary::new(slot, memory::frames().1 / BOARD_SHARE)?;
         traffic::begin(way.place, traffic);
         tally::begin(way.place, way.key.name().guest);
         Some(Box::new(Self {
             outlet: Outlet::new(way),
             primary,
             holds_output: kind == Protection::Memory,
+            patience: PATIENCE.max(Span(SILENT_LEASES * pace.lease().0)),
             underway: None,
             paused_at: None,
             throttled_at: None,
@@ -95,6 +106,11 @@ impl Protector {
 
     pub fn way(&self) -> &Way {
         &self.outlet.way
+    }
+
+    /// Whether the guest stands still.
+    pub fn is_paused(&self) -> bool {
+        self.paused_at.is_some()
     }
 
     /// Goes on by a step.
@@ -127,6 +143,9 @@ impl Protector {
     /// A step of the checkpoints; when the next is due, by the counter.
     fn keep_up(&mut self, host: &impl Host, slot: &Slot) -> u64 {
         let step = match self.primary.step(slot) {
+            Err(why @ Stopped::Diverges(_)) => {
+                return self.give_up(host, slot, Reason::NotConverged, &why);
+            }
             Err(why) => return self.give_up(host, slot, Reason::CannotMove, &why),
             Ok(Step::More) => return 0,
             Ok(Step::Taken(pages)) => return self.taken(host, slot, pages),
@@ -135,7 +154,7 @@ impl Protector {
         if let Verdict::Refused(why) = self.outlet.out.verdict() {
             return self.give_up(host, slot, Reason::DestinationRefused, &why);
         }
-        if self.outlet.is_silent() {
+        if self.outlet.is_silent(self.patience) {
             return self.give_up(host, slot, Reason::DestinationLost, &"it does not answer");
         }
         if self.outlet.out.next() >= WORN {
@@ -228,6 +247,9 @@ impl Protector {
     /// Lets the guest go on; since when it stood still, if it did.
     fn unpause(&mut self, host: &impl Host, slot: &Slot) -> Option<u64> {
         let since = self.paused_at.take()?;
+        if timer::now() - since >= ticks(LONG_STOP_US) {
+            slot.guest.forgive_watchdog();
+        }
         slot.guest.unpause(host);
         traffic::deliver(slot.guest.id);
         guests::unpause(slot);
@@ -288,11 +310,11 @@ impl Protector {
     fn end(&mut self, host: &impl Host, slot: &Slot, is_gone: bool) -> Pause {
         self.unpause(host, slot);
         self.has_ended = true;
-        if is_gone {
+        // A copy within the board never goes on, and the guest may start anew in the same place.
+        if is_gone && !self.way().key.is_within() {
             traffic::discard(slot);
         } else if !traffic::release(host, slot) {
-            // Not `Busy`: other work is to have its turn.
-            return Pause::Until(0);
+            return Pause::Until(timer::now() + ticks(traffic::RETRY_US));
         }
         if !self.primary.end(slot) {
             return Pause::Busy;

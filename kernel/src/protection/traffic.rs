@@ -24,7 +24,7 @@ use crate::{console, net, replication};
 /// Frames that go on in one step.
 const BATCH: usize = 64;
 /// When a frame is tried again that found no room, microseconds.
-const RETRY_US: u64 = 200;
+pub(super) const RETRY_US: u64 = 200;
 /// How long a burst of frames waits for the buffers of a guest's card, and how much longer for each frame that has gone, microseconds. Then it is lost as any frame would be.
 const BUFFERS_US: (u64, u64) = (10_000, 50);
 

@@ -212,3 +212,15 @@ proptest! {
         prop_assert_eq!(uplink.wire.ring.len(), owners.len());
     }
 }
+
+#[test]
+fn streams_leave_room_for_guests_and_heartbeats() {
+    let mut uplink = uplink(128);
+    while uplink.room_for_streams() > 0 {
+        assert!(uplink.send_own(|_| MIN_WIRE));
+    }
+    assert_eq!(fill(&mut uplink, port(0)), BOARD_SLOTS);
+    assert!((0..BOARD_SLOTS).all(|_| uplink.send_own(|_| MIN_WIRE)));
+    uplink.wire.ring.clear();
+    assert_eq!(uplink.room_for_streams(), 112);
+}
