@@ -27,17 +27,24 @@ const PAGES: [&str; 3] = ["README.md", "docs/checkout.md", "docs/raspberry-pi.md
 const PROGRAMS: [&str; 5] = ["scripts/", "target/", "hearth ", "sudo hearth ", "cargo "];
 
 const CLUSTER: &str = "run_keeps_a_guest_alive";
+const SHELL: &str = "protect::a_shell_goes_on_when_its_board_is_killed";
 const LAB: &str = "a_client_of_this_machine_reaches_redis";
 const VOLUMES: &str = "volumes_are_made_and_listed";
 const CARDS: &str = "a_cluster_of_real_boards_gets_its_cards";
 
 /// Each command, with the test that runs it.
-const COMMANDS: [(&str, &str); 32] = [
+const COMMANDS: [(&str, &str); 35] = [
     (
         "cargo install --git URL hearth",
         "install::cargo_installs_a_tool_with_the_same_image",
     ),
     ("hearth up", "quick::an_empty_folder_becomes_a_cluster"),
+    ("target/hearth up scripts/shell.toml", SHELL),
+    ("target/hearth guest console shell", SHELL),
+    (
+        "target/hearth lab kill $(target/hearth drill owner shell)",
+        SHELL,
+    ),
     ("scripts/run", CLUSTER),
     ("scripts/run --single", "run_gives_the_guests_consoles"),
     ("target/hearth lab kill beta", CLUSTER),
