@@ -3,6 +3,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 trap 'hearth lab down' EXIT
+export HEARTH_CLUSTER=three.toml
 
 hearth lab up three.toml --smp 1 --memory 512
 hearth drill watch web --service 10.7.0.11:7007
@@ -10,7 +11,8 @@ hearth drill watch web --service 10.7.0.11:7007
 # Waits until all is whole, and finds out who has what.
 whole() {
     hearth drill until web --members 3 --running --led
-    backup=$(hearth protect web --on --timeout 60 --json | sed 's/.*"backup":"\([^"]*\)".*/\1/')
+    hearth protect web --on --timeout 60
+    backup=$(hearth protect web --json | sed 's/.*"backup":"\([^"]*\)".*/\1/')
     owner=$(hearth drill owner web)
 }
 
