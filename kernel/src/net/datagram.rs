@@ -61,6 +61,8 @@ const HOPS: u8 = 64;
 
 /// The board's own side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// So it is copied and compared by words.
+#[repr(C, align(4))]
 pub struct Own {
     /// Its Ethernet address.
     pub station: [u8; 6],
