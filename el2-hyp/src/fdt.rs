@@ -16,10 +16,11 @@ use vm_fdt::{FdtWriter, FdtWriterResult as Written};
 
 use crate::image::{DEVICE_TREE_BYTES, Place};
 use crate::machine::{
-    self, CLOCK_BASE, CLOCK_BYTES, GICC_BASE, GICC_BYTES, GICD_BASE, GICD_BYTES, GICR_BASE,
-    GICR_BYTES, MAX_VCPUS, PANIC_BASE, PANIC_BYTES, RAM_BASE, TIMER_PPIS, UART_BASE, UART_BYTES,
-    UART_CLOCK_HZ, UART_SPI, VIRTIO_BYTES, VIRTIO_SLOTS, VIRTIO_SPI, WATCHDOG_BYTES,
-    WATCHDOG_CONTROL_BASE, WATCHDOG_REFRESH_BASE, WATCHDOG_SPI, virtio_base,
+    self, CLOCK_BASE, CLOCK_BYTES, GENERATION_BASE, GENERATION_BYTES, GENERATION_SPI, GICC_BASE,
+    GICC_BYTES, GICD_BASE, GICD_BYTES, GICR_BASE, GICR_BYTES, MAX_VCPUS, PANIC_BASE, PANIC_BYTES,
+    RAM_BASE, TIMER_PPIS, UART_BASE, UART_BYTES, UART_CLOCK_HZ, UART_SPI, VIRTIO_BYTES,
+    VIRTIO_SLOTS, VIRTIO_SPI, WATCHDOG_BYTES, WATCHDOG_CONTROL_BASE, WATCHDOG_REFRESH_BASE,
+    WATCHDOG_SPI, virtio_base,
 };
 
 /// Handles of nodes that others refer to; QEMU's numbers start here, too.
@@ -174,6 +175,7 @@ pub fn build(guest: &Description<'_>) -> Result<Vec<u8>, FdtError> {
     life_signs(&mut fdt)?;
     if guest.machine >= machine::Version::V3 {
         clock(&mut fdt)?;
+        generation(&mut fdt)?;
         // By this node programs know that they run in a virtual machine (systemd-detect-virt: vm-other).
         leaf(&mut fdt, "hypervisor", |fdt| {
             fdt.property_string("compatible", "hearth,hypervisor")
@@ -313,6 +315,15 @@ fn clock(fdt: &mut FdtWriter) -> Written<()> {
         fdt.property_array_u64("reg", &[CLOCK_BASE, CLOCK_BYTES])?;
         fdt.property_u32("clocks", CLOCK)?;
         fdt.property_string("clock-names", "apb_pclk")
+    })
+}
+
+/// The VM generation ID (rng/microsoft,vmgenid.yaml).
+fn generation(fdt: &mut FdtWriter) -> Written<()> {
+    leaf(fdt, &format!("vmgenid@{GENERATION_BASE:x}"), |fdt| {
+        fdt.property_string("compatible", "microsoft,vmgenid")?;
+        fdt.property_array_u64("reg", &[GENERATION_BASE, GENERATION_BYTES])?;
+        fdt.property_array_u32("interrupts", &[SHARED, GENERATION_SPI, EDGE_RISING])
     })
 }
 

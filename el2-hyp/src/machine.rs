@@ -9,7 +9,7 @@
 pub enum Version {
     /// Debug registers have nothing behind them, and there is no clock. All that boards of the release before can run.
     V2 = 2,
-    /// The core's own debug registers, and a clock.
+    /// The core's own debug registers, a clock, and a VM generation ID.
     V3 = 3,
 }
 
@@ -71,6 +71,15 @@ pub const PANIC_BASE: u64 = 0x0906_0000;
 /// Bytes of that register.
 pub const PANIC_BYTES: u64 = 2;
 
+/// The page that begins with the VM generation ID. Since [`Version::V3`].
+pub const GENERATION_BASE: u64 = 0x0907_0000;
+/// Bytes of the ID.
+pub const GENERATION_BYTES: u64 = 16;
+/// The shared interrupt which tells that the ID has changed.
+pub const GENERATION_SPI: u32 = 3;
+/// A VM generation ID: random, and another one whenever a guest goes on from a state that it may have gone on from before.
+pub type Generation = [u8; GENERATION_BYTES as usize];
+
 /// The first virtio-mmio slot.
 pub const VIRTIO_BASE: u64 = 0x0a00_0000;
 /// Bytes of a slot, and the distance to the next.
@@ -100,6 +109,7 @@ const _: () = assert!(
         && CLOCK_BASE + CLOCK_BYTES <= WATCHDOG_REFRESH_BASE
         && WATCHDOG_REFRESH_BASE + WATCHDOG_BYTES <= WATCHDOG_CONTROL_BASE
         && WATCHDOG_CONTROL_BASE + WATCHDOG_BYTES <= PANIC_BASE
-        && PANIC_BASE + PANIC_BYTES <= VIRTIO_BASE
+        && PANIC_BASE + PANIC_BYTES <= GENERATION_BASE
+        && GENERATION_BASE + crate::addr::PAGE_SIZE <= VIRTIO_BASE
         && virtio_base(VIRTIO_SLOTS) <= RAM_BASE
 );

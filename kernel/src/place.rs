@@ -16,6 +16,7 @@ use el2_hyp::vgic::Version;
 use el2_hyp::volume::pieces::PIECE_BYTES;
 use platform::tree::TIMER_ERRATA;
 
+use crate::guests::places;
 use crate::images::{Held, Source};
 use crate::{interrupts, random};
 
@@ -178,6 +179,7 @@ impl Plan {
                             maintenance::clean_to_coherency(target, length);
                         })?;
                     maintenance::invalidate_instructions();
+                    places::draw_generation(guest.id);
                     return Ok(Some(Placed {
                         entry: Ipa(base + self.layout.kernel.offset),
                         argument: to.0,

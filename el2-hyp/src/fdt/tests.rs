@@ -108,6 +108,20 @@ fn signs_of_life_have_their_places() {
 }
 
 #[test]
+fn only_machine_3_has_a_generation_id() {
+    const PATH: &str = "/vmgenid@9070000";
+    let mut guest = guest(GuestGic::V3);
+    let bytes = build(&guest).unwrap();
+    let node = Fdt::new(&bytes).unwrap().find_node(PATH).unwrap();
+    assert_eq!(text(&node, "compatible"), "microsoft,vmgenid");
+    assert_eq!(words(&node, "reg"), [0, 0x907_0000, 0, 16]);
+    assert_eq!(words(&node, "interrupts"), [0, 3, 1]);
+    guest.machine = machine::Version::V2;
+    let bytes = build(&guest).unwrap();
+    assert!(Fdt::new(&bytes).unwrap().find_node(PATH).is_none());
+}
+
+#[test]
 fn initrd_seeds_and_devices_appear_where_given() {
     let seeds = Some(Seeds {
         kaslr: 0x1122_3344_5566_7788,

@@ -182,6 +182,7 @@ pub struct Guest {
     frozen: AtomicBool,
     stopping: AtomicBool,
     stop: Mutex<Option<Stop>>,
+    generation: Mutex<machine::Generation>,
 }
 
 impl Guest {
@@ -228,6 +229,7 @@ impl Guest {
             uart: Mutex::new(Pl011::new()),
             watchdog: Mutex::new(Watchdog::new()),
             clock: Mutex::new(Pl031::new()),
+            generation: Mutex::new(machine::Generation::default()),
             devices,
             pending: AtomicU32::new(0),
             stalled: AtomicU32::new(0),
@@ -273,6 +275,16 @@ impl Guest {
     /// It is to start as a guest machine of that version, or goes on as one.
     pub fn set_machine(&self, version: machine::Version) {
         self.machine.store(version as u16, Ordering::Relaxed);
+    }
+
+    /// Its VM generation ID, if its machine has one. The board shows it at [`machine::GENERATION_BASE`].
+    pub fn generation(&self) -> Option<machine::Generation> {
+        (self.machine() >= machine::Version::V3).then(|| *self.generation.lock())
+    }
+
+    /// It is to start with that VM generation ID, or goes on with it.
+    pub fn set_generation(&self, id: machine::Generation) {
+        *self.generation.lock() = id;
     }
 
     /// What it sees of the processor.

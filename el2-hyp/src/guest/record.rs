@@ -208,6 +208,7 @@ impl Guest {
                 to.u64(self.virtual_now());
                 if self.machine() >= machine::Version::V3 {
                     self.clock.lock().to_record(to);
+                    to.bytes(&*self.generation.lock());
                 }
             }),
             1 => writer.section(buffer, Kind::Uart, 0, |to| self.uart.lock().to_record(to)),
@@ -326,6 +327,7 @@ impl Guest {
         *self.uart.lock() = *parts.uart;
         *self.watchdog.lock() = parts.watchdog;
         *self.clock.lock() = parts.clock;
+        self.set_generation(parts.generation);
         self.forgive_watchdog();
         for (own, its) in self.devices.iter().zip(parts.devices) {
             own.adopt(its);

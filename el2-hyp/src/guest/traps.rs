@@ -48,7 +48,7 @@ impl Guest {
                 context.frame.skip();
                 Next::Leave(Leave::GivesWay)
             }
-            Trap::InstructionAbort(fault) if self.is_seen_to(host, &fault) => Next::Enter,
+            Trap::InstructionAbort(fault) if self.is_seen_to(host, &mut { fault }) => Next::Enter,
             Trap::InstructionAbort(fault) => self.inject(
                 context,
                 Exception::InstructionAbort {
@@ -119,8 +119,8 @@ impl Guest {
         context: &mut Context,
         abort: DataAbort,
     ) -> Next {
-        let fault = abort.fault;
-        if self.is_seen_to(host, &fault) {
+        let mut fault = abort.fault;
+        if self.is_seen_to(host, &mut fault) {
             return Next::Enter;
         }
         if abort.maintenance && !fault.on_walk {
@@ -168,10 +168,10 @@ impl Guest {
     /// Whether a fault was one of the guest's RAM, whose pages are closed while what it writes is logged: then that is seen to, and the access is to be made
     /// again.
     ///
-    /// Of a permission fault that the access itself met HPFAR_EL2 says nothing (Arm ARM DDI 0487, HPFAR_EL2), so the address is looked up anew. If that fails, the guest
+    /// Of a permission fault that the access itself met HPFAR_EL2 says nothing (Arm ARM DDI 0487, HPFAR_EL2), so the address is looked up anew, and left in `fault`. If that fails, the guest
     /// has changed its own translation since, and the access may end otherwise.
     #[inline]
-    fn is_seen_to<H: Host>(&self, host: &H, fault: &exit::Fault) -> bool {
+    fn is_seen_to<H: Host>(&self, host: &H, fault: &mut exit::Fault) -> bool {
         let ipa = match fault.kind {
             FaultKind::Permission if !fault.on_walk => match regs::translate(fault.far) {
                 Some(ipa) => ipa,
@@ -180,6 +180,8 @@ impl Guest {
             FaultKind::Permission | FaultKind::Translation => fault.ipa,
             FaultKind::Other => return false,
         };
+        // A write to the generation ID must not go to a device that HPFAR_EL2 still names.
+        fault.ipa = ipa;
         if !self.is_ram(ipa) {
             return false;
         }

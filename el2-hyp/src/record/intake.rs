@@ -21,7 +21,7 @@ use crate::device::pl011::Pl011;
 use crate::device::pl031::Pl031;
 use crate::device::virtio::DeviceId;
 use crate::device::watchdog::Watchdog;
-use crate::machine;
+use crate::machine::{self, Generation};
 use crate::psci::{MAX_VCPUS, can_be};
 use crate::vgic::{Intid, MappedInterrupt, VcpuId, Vgic};
 
@@ -98,6 +98,8 @@ pub struct Parts {
     pub watchdog: Watchdog,
     /// Its clock; as new in a guest machine without one.
     pub clock: Pl031,
+    /// Its VM generation ID; zeros in a guest machine without one.
+    pub generation: Generation,
     /// Its virtio devices.
     pub devices: Vec<Arrived, { machine::VIRTIO_SLOTS as usize }>,
     /// Its virtual count when it stopped.
@@ -116,7 +118,7 @@ pub struct Intake {
     uart: Option<Box<Pl011>>,
     watchdog: Option<Watchdog>,
     devices: [Option<Arrived>; machine::VIRTIO_SLOTS as usize],
-    time: Option<(u64, Pl031)>,
+    time: Option<(u64, Pl031, Generation)>,
     has_images: bool,
     has_backlog: bool,
     ended: bool,
@@ -259,11 +261,11 @@ impl Intake {
             Kind::Time if index == 0 && self.time.is_none() => {
                 let it = whole(section.payload, |from| {
                     let count = from.u64()?;
-                    let clock = match machine {
-                        machine::Version::V2 => Pl031::new(),
-                        machine::Version::V3 => Pl031::from_record(from)?,
+                    let (clock, generation) = match machine {
+                        machine::Version::V2 => (Pl031::new(), Generation::default()),
+                        machine::Version::V3 => (Pl031::from_record(from)?, from.array()?),
                     };
-                    Ok((count, clock))
+                    Ok((count, clock, generation))
                 });
                 self.time = Some(it.map_err(malformed)?);
                 return Ok(Event::Time);
@@ -305,7 +307,7 @@ impl Intake {
             return Err(Error::Missing(Kind::End));
         }
         self.is_complete()?;
-        let (Some(header), Some(vgic), Some(uart), Some(watchdog), Some((time, clock))) =
+        let (Some(header), Some(vgic), Some(uart), Some(watchdog), Some((time, clock, generation))) =
             (self.header, self.vgic, self.uart, self.watchdog, self.time)
         else {
             return Err(Error::Missing(Kind::End));
@@ -317,6 +319,7 @@ impl Intake {
             uart,
             watchdog,
             clock,
+            generation,
             devices: self.devices.into_iter().flatten().collect(),
             time,
             since,
@@ -325,6 +328,16 @@ impl Intake {
 }
 
 impl Parts {
+    /// The guest may have gone on from this state before. If its machine has a VM generation ID, that becomes `id`, and its interrupt comes.
+    pub fn begin_generation(&mut self, id: Generation) {
+        if self.header.machine >= machine::Version::V3 {
+            self.generation = id;
+            let intid = Intid::shared(machine::GENERATION_SPI);
+            // All vCPUs look before they are entered.
+            let _ = self.vgic.pulse(intid, VcpuId::ANY);
+        }
+    }
+
     /// Has the interrupt controller see each device's line as the device has it. They were written one after another, and a guest that is stopped still hears of the world: a line that
     /// moved meanwhile is in the one and not in the other, and nobody is left who would tell.
     pub fn settle_lines(&mut self) {

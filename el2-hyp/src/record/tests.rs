@@ -135,6 +135,7 @@ impl Record {
                 to.u64(123_456_789);
                 if machine == machine::Version::V3 {
                     clock().to_record(to);
+                    to.bytes(b"generation ID 16");
                 }
             }),
             Kind::Images => self.add(kind, index, |to| images::to_record(&IMAGES, to)),
@@ -227,6 +228,7 @@ fn comes_back(machine: machine::Version, golden: &str) {
             to.u64(parts.time);
             if machine == machine::Version::V3 {
                 parts.clock.to_record(to);
+                to.bytes(&parts.generation);
             }
         });
         again.add(Kind::Uart, 0, |to| parts.uart.to_record(to));
@@ -337,14 +339,9 @@ fn what_is_out_of_place_is_refused() {
     for (at, part) in whole.iter().enumerate() {
         let mut twice = whole.clone();
         twice.insert(at, *part);
-        let expected = if part.0 == Kind::End {
-            Kind::End
-        } else {
-            part.0
-        };
         assert_eq!(
             take(&record(&twice).bytes(), 5000, None).err(),
-            Some(Error::Misplaced(expected)),
+            Some(Error::Misplaced(part.0)),
             "{part:?}"
         );
     }

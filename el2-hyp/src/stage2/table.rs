@@ -106,6 +106,8 @@ pub enum Attributes {
     Memory,
     /// Device-nGnRE; read and write.
     Device,
+    /// As [`Memory`](Self::Memory), but the guest may only read.
+    ReadOnly,
 }
 
 pub(super) const VALID: u64 = 1 << 0;
@@ -120,6 +122,7 @@ impl Attributes {
         // MemAttr[5:2], S2AP[7:6], SH[9:8], AF[10], XN[54:53].
         match self {
             Self::Memory => 0b1111 << 2 | 0b11 << 6 | 0b11 << 8 | ACCESSED,
+            Self::ReadOnly => 0b1111 << 2 | 0b01 << 6 | 0b11 << 8 | ACCESSED | EXECUTE_NEVER,
             Self::Device => 0b0001 << 2 | 0b11 << 6 | 0b10 << 8 | ACCESSED | EXECUTE_NEVER,
         }
     }
@@ -191,6 +194,24 @@ impl<T: Tables> Stage2<T> {
             return Err(MapError::Range);
         }
         self.map_one(ipa, pa, BLOCK_2M, Attributes::Memory.bits())
+    }
+
+    /// As [`reserve`](Self::reserve), of a read-only page outside of RAM. Its tables are made now, so that [`reveal`](Self::reveal) cannot fail.
+    pub fn reserve_read_only(&mut self, ipa: Ipa, pa: Pa) -> Result<(), MapError> {
+        check_range(ipa, PAGE_SIZE)?;
+        if !pa.is_aligned(PAGE_SIZE) {
+            return Err(MapError::Range);
+        }
+        self.map_one(ipa, pa, PAGE_SIZE, Attributes::ReadOnly.bits())
+    }
+
+    /// Maps the page that was [reserved](Self::reserve_read_only) at `ipa`, if one was.
+    pub fn reveal(&self, ipa: Ipa, tlb: &mut impl Invalidate) {
+        let (level, at, descriptor) = self.find(ipa);
+        if descriptor & !ADDRESS == Attributes::ReadOnly.bits() | TABLE_OR_PAGE {
+            self.tables.table(at).0[level.index(ipa)].store(descriptor | VALID, Ordering::Release);
+            tlb.publish();
+        }
     }
 
     fn map_one(&mut self, ipa: Ipa, pa: Pa, step: u64, bits: u64) -> Result<(), MapError> {

@@ -22,7 +22,7 @@ use crate::migration::stream::Way;
 use crate::migration::{Arrival, hold, knocks, lanes, progress};
 use crate::net::datagram::Room;
 use crate::protection::Backup;
-use crate::{info, warn};
+use crate::{info, random, warn};
 
 impl<H: Host> Hands<'_, H> {
     /// Looks at what asks to be let in, and answers.
@@ -149,7 +149,12 @@ impl<H: Host> Hands<'_, H> {
             return Err(Reason::Busy);
         }
         let whole = lanes::find_arrival(name).and_then(|place| {
-            let parts = lanes::take_whole(place, name)?;
+            // Only a move ends the guest at the very state that has come.
+            let is_fork = id.is_of_file() || lanes::keeps_copy(place);
+            let mut parts = lanes::take_whole(place, name)?;
+            if is_fork {
+                parts.begin_generation(random::draw());
+            }
             Some((place, parts))
         });
         let Some((place, parts)) = whole else {

@@ -110,6 +110,7 @@ pub fn arrive(host: &impl Host, id: usize, parts: Parts) {
     }
     slot.holdings.bring_stations(&parts);
     slot.guest.adopt(parts);
+    slot.show_generation();
     slot.starts.fetch_add(1, Ordering::Relaxed);
     life.stage = Stage::Running;
     life.listening = Some(Listening::to_one_that_came());

@@ -14,7 +14,7 @@ use el2_hyp::stage2::{Attributes, Logged, Stage2};
 use spin::Once;
 
 use super::life::{LIVES, Stage};
-use super::places::{self, Holdings, Slot};
+use super::places::{self, GenerationPage, Holdings, Slot};
 use super::tables::{Frames, Fresh};
 use crate::assemble::{self, Ports, Unmade};
 use crate::console;
@@ -114,8 +114,9 @@ fn create_as(source: Box<Source>, ports: Ports) -> Result<usize, MakeError> {
 }
 
 fn make_slot(id: usize, source: Box<Source>, ports: Ports) -> Result<Box<Slot>, MakeError> {
+    let generation = GenerationPage::new().ok_or(MakeError::Translation)?;
     let mut holdings = Holdings::default();
-    match make_guest(id, &source, ports, &mut holdings) {
+    match make_guest(id, &source, ports, generation.frame(), &mut holdings) {
         Ok((guest, stage2)) => {
             let (base, blocks) = (guest.memory.base(), guest.memory.blocks().count());
             Ok(Box::new(Slot {
@@ -124,6 +125,7 @@ fn make_slot(id: usize, source: Box<Source>, ports: Ports) -> Result<Box<Slot>, 
                 source,
                 stage2: Mutex::new(Logged::new(stage2, base, blocks)),
                 holdings,
+                generation,
             }))
         }
         Err(why) => {
@@ -138,6 +140,7 @@ fn make_guest(
     id: usize,
     source: &Source,
     ports: Ports,
+    generation: Pa,
     holdings: &mut Holdings,
 ) -> Result<(Guest, Stage2<Frames>), MakeError> {
     let board = BOARD.get().expect("guests are made after `initialise`");
@@ -145,7 +148,7 @@ fn make_guest(
     let blocks = memory::allocate_blocks(size).ok_or(MakeError::Memory(size >> 20))?;
     holdings.memory.extend(&blocks);
     let devices = assemble::devices(id, source, ports, holdings).map_err(MakeError::Devices)?;
-    let stage2 = translation(&blocks, board.gicv).ok_or(MakeError::Translation)?;
+    let stage2 = translation(&blocks, generation, board.gicv).ok_or(MakeError::Translation)?;
     // SAFETY: the blocks were just taken for this guest, and are given back when it is gone; the identity map covers them.
     let ram =
         unsafe { GuestMemory::untouched(Ipa(machine::RAM_BASE), blocks.into_boxed_slice(), clear) };
@@ -178,12 +181,13 @@ unsafe fn clear(at: *mut u8, length: usize) {
     unsafe { maintenance::zero_to_coherency(at, length) };
 }
 
-/// Reserves a guest's RAM, of which nothing is mapped before it is touched, and maps on a GICv2 the hardware's virtual CPU interface.
-fn translation(blocks: &[Pa], gicv: Option<Pa>) -> Option<Stage2<Frames>> {
+/// Reserves a guest's RAM, of which nothing is mapped before it is touched, and the page of its generation ID. Maps on a GICv2 the hardware's virtual CPU interface.
+fn translation(blocks: &[Pa], generation: Pa, gicv: Option<Pa>) -> Option<Stage2<Frames>> {
     let mut stage2 = Stage2::new(Frames)?;
     let mut reserve =
         |(block, &pa): (u64, &Pa)| stage2.reserve(Ipa(machine::RAM_BASE + block * BLOCK_2M), pa);
     let mut mapped = (0..).zip(blocks).try_for_each(&mut reserve);
+    mapped = mapped.and(stage2.reserve_read_only(Ipa(machine::GENERATION_BASE), generation));
     if let Some(gicv) = gicv {
         mapped = mapped.and(stage2.map(
             Ipa(machine::GICC_BASE),

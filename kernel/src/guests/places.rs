@@ -8,21 +8,24 @@ use alloc::vec::Vec;
 use core::sync::atomic::AtomicU32;
 
 use cluster_proto::manifest::Name;
-use el2_hyp::addr::Pa;
-use el2_hyp::arch::maintenance::GuestTlb;
+use el2_hyp::addr::{Ipa, PAGE_SIZE, Pa};
+use el2_hyp::arch::maintenance::{self, GuestTlb};
 use el2_hyp::gate::{Authority, Gate, Ticks};
 use el2_hyp::guest::Guest;
 use el2_hyp::lock::Mutex;
+use el2_hyp::machine::{GENERATION_BASE, Generation};
 use el2_hyp::memory::dirty::DirtyLog;
 use el2_hyp::published::{Published, Withdrawn};
 use el2_hyp::stage2::{Fault, Logged, dirty};
 use el2_hyp::switch::PortId;
 
 pub use super::tables::Frames;
+use super::tables::Fresh;
 use crate::images::Source;
 use crate::percore::LAPS;
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::smp::{self, MAX_CORES};
+use crate::{memory, random};
 
 /// What of the board a guest has for itself. (What is done with it: `assemble`.)
 #[derive(Default)]
@@ -37,6 +40,29 @@ pub struct Holdings {
     pub replicated: Option<usize>,
 }
 
+/// The frame in which a guest reads its VM generation ID. It is memory and no device, since Linux reads it by a pair of registers, for which a trap has no syndrome.
+pub(super) struct GenerationPage(Pa);
+
+impl GenerationPage {
+    /// One of zeros; none if no frame is left.
+    pub(super) fn new() -> Option<Self> {
+        let frame = memory::allocate(1)?;
+        // SAFETY: the frame was just given to us; the identity map covers it.
+        unsafe { maintenance::zero_to_coherency(frame.0 as *mut u8, PAGE_SIZE as usize) };
+        Some(Self(frame))
+    }
+
+    pub(super) fn frame(&self) -> Pa {
+        self.0
+    }
+}
+
+impl Drop for GenerationPage {
+    fn drop(&mut self) {
+        memory::free(self.0, 1);
+    }
+}
+
 /// A guest with what it is started from.
 pub struct Slot {
     /// The guest.
@@ -47,6 +73,8 @@ pub struct Slot {
     pub(super) source: Box<Source>,
     pub(super) holdings: Holdings,
     pub(super) stage2: Mutex<Logged<Frames>>,
+    /// Dropped when stage 2 has been destroyed.
+    pub(super) generation: GenerationPage,
 }
 
 impl Slot {
@@ -59,6 +87,21 @@ impl Slot {
     pub fn log(&self) -> (&Mutex<Logged<Frames>>, &DirtyLog, GuestTlb) {
         let tlb = GuestTlb(self.guest.vttbr());
         (&self.stage2, self.guest.memory.dirty(), tlb)
+    }
+
+    /// Lets the guest read its VM generation ID, if its machine has one. It does not run.
+    #[inline(never)]
+    pub(super) fn show_generation(&self) {
+        let Some(id) = self.guest.generation() else {
+            return;
+        };
+        let at = self.generation.frame().0 as *mut Generation;
+        // SAFETY: the frame is this slot's, and only who starts the guest writes to it.
+        unsafe { at.write(id) };
+        // The guest may read it past the caches.
+        maintenance::clean_to_coherency(at.cast(), id.len());
+        let logged = self.stage2.lock();
+        logged.stage2().reveal(Ipa(GENERATION_BASE), &mut Fresh);
     }
 
     /// What it is started from.
@@ -106,6 +149,14 @@ pub(super) fn withdraw(id: usize) -> Option<Withdrawn<Slot, MAX_CORES>> {
 #[inline]
 pub fn find(id: usize) -> Option<&'static Slot> {
     PLACES.get(id)?.slot.find()
+}
+
+/// Gives a guest that is about to boot a new VM generation ID.
+pub fn draw_generation(id: usize) {
+    if let Some(slot) = find(id) {
+        slot.guest.set_generation(random::draw());
+        slot.show_generation();
+    }
 }
 
 /// The gate before what a guest sends.

@@ -13,6 +13,7 @@ mod endurance;
 mod fault;
 mod figures;
 mod flash;
+mod generation;
 mod guests;
 mod hostile;
 mod image;

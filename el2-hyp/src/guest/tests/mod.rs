@@ -2,10 +2,11 @@
 //!
 //! - `board`: what the guest's vCPUs need of a board. - `exits`: what a guest does that brings it back to EL2.
 //! - `traps`: what each exit leads to. - `turns`: a vCPU comes to a core and goes. - `life`: a guest is frozen, ends and begins anew.
-//! - `order`: all of it in any order, on several cores at once.
+//! - `order`: all of it in any order, on several cores at once. - `generation`: its VM generation ID.
 
 pub(crate) mod board;
 mod exits;
+mod generation;
 mod life;
 mod order;
 mod traps;

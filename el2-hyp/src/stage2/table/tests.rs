@@ -50,6 +50,22 @@ fn stage2() -> Stage2<Frames> {
 }
 
 #[test]
+fn a_read_only_page_is_there_once_it_is_revealed() {
+    let (mut stage2, mut tlb) = (stage2(), Tlb::default());
+    let (page, beside) = (Ipa(0x907_0000), Ipa(0x907_1000));
+    stage2.reserve_read_only(page, Pa(0x5000)).unwrap();
+    stage2.reserve(RAM, Pa(BLOCK_2M)).unwrap();
+    assert_eq!(stage2.translate(page), None);
+    for ipa in [page, page, beside, RAM] {
+        stage2.reveal(ipa, &mut tlb);
+    }
+    // XN, and S2AP allows reads alone.
+    assert_eq!(stage2.find(page).2, 0x0040_0000_0000_577f);
+    assert_eq!(stage2.translate(beside), None);
+    assert_eq!(stage2.translate(RAM), None);
+}
+
+#[test]
 fn the_largest_blocks_are_used() {
     let mut s = stage2();
     s.map(
