@@ -1,13 +1,15 @@
 //! Records with anything in them: an error, or the parts of a guest that are written back to the same bytes.
 //!
 //! An even first byte: the input is the record. An odd one: a golden record, whose sections the input leaves out, doubles and changes, with their numbers and
-//! checksums made right again, so that what is behind those is reached. Its second bit says which: a GICv3 with a console and a source of random bytes, or a
-//! GICv2 with a console, a card and a disk in the middle of requests.
+//! checksums made right again, so that what is behind those is reached. Its other bits say which: a GICv3 with a console and a source of random bytes, of
+//! either guest machine; a GICv2 with a console, a card and a disk in the middle of requests; or that one as a checkpoint.
 #![no_main]
 
 use std::cell::RefCell;
 use std::sync::LazyLock;
 
+use el2_hyp::device::virtio::DeviceId;
+use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::device::virtio::block::{self, Block, Serial};
 use el2_hyp::device::virtio::testing::Ram;
 use el2_hyp::record::device::Parts;
@@ -16,16 +18,19 @@ use el2_hyp::record::units::{Content, UNIT_BYTES, Units};
 use el2_hyp::record::{Decoder, Encoder, Kind, MAX_SECTION, Section, Writer};
 use el2_hyp::vgic::{Intid, MappedInterrupt};
 use el2_hyp::volume::overlay::{Overlay, OverlayMemory};
+use el2_hyp::volume::{Extent, Sector};
 use libfuzzer_sys::fuzz_target;
 
 /// A record's sections: kind, index, payload.
 type Sections = Vec<(Kind, u16, Vec<u8>)>;
 
-static GOLDEN: LazyLock<[Sections; 3]> = LazyLock::new(|| {
+static GOLDEN: LazyLock<[Sections; 4]> = LazyLock::new(|| {
+    let disk = sections(include_str!("../../../el2-hyp/src/record/golden-disk.txt"));
     [
         sections(include_str!("../../../el2-hyp/src/record/golden.txt")),
-        sections(include_str!("../../../el2-hyp/src/record/golden-disk.txt")),
+        disk.clone(),
         sections(include_str!("../../../el2-hyp/src/record/golden-3.txt")),
+        checkpoint(disk),
     ]
 });
 
@@ -48,6 +53,29 @@ fn sections(text: &str) -> Sections {
     sections
 }
 
+/// In a disk's section: where the length of its image is, and a replicated one's most buffers of a request.
+const IMAGE: usize = 32;
+const SEGMENTS: usize = IMAGE + 8;
+
+/// The record with changed lines of a page, and its disk a replicated one with two requests in flight.
+fn checkpoint(mut sections: Sections) -> Sections {
+    let mut all = sections.iter_mut();
+    let disk = all.find(|it| it.0 == Kind::Device && it.2[0] == DeviceId::Block as u8);
+    let (.., disk) = disk.expect("a disk");
+    disk[IMAGE..SEGMENTS].fill(0xff);
+    disk.insert(SEGMENTS, 2);
+    // It neither offers to discard or to write zeros (bits 13 and 14), nor has its driver agreed on that.
+    for features in [SEGMENTS + 1, SEGMENTS + 13] {
+        disk[features + 1] &= !0x60;
+    }
+    disk.extend([3, 0, 1, 0]);
+    let parts = block::record::Parts::from_record(&mut Decoder::new(&disk[3..])).expect("a disk");
+    is_same(&disk[3..], |to| assert!(adopt(parts, to)));
+    let lines = [&[1, 0, 0, 0][..], &[1, 0, 0, 0, 0, 0, 0, 0x80], &[7; 128]];
+    sections.insert(1, (Kind::Changes, 0, lines.concat()));
+    sections
+}
+
 const KINDS: u16 = Kind::Changes as u16;
 
 /// A golden record, changed as the input says: four bytes a change.
@@ -55,7 +83,10 @@ fn changed(golden: &Sections, input: &[u8]) -> Vec<u8> {
     let mut sections = golden.clone();
     // Pages and blocks to work on.
     let units = input.get(..64).unwrap_or(input).to_vec();
-    sections.insert(1, (Kind::Pages, 0, units));
+    // Mostly they are refused, and nothing behind them is reached: so only for half of the inputs.
+    if input.len().is_multiple_of(2) {
+        sections.insert(1, (Kind::Pages, 0, units));
+    }
     for change in input.chunks_exact(4) {
         let [what, which, at, value] = change else {
             continue;
@@ -109,26 +140,34 @@ fn is_same(payload: &[u8], write: impl FnOnce(&mut Encoder<'_>)) {
     assert!(buffer[..length] == *payload);
 }
 
+fn replicated() -> Block<'static> {
+    let extent = Extent::new(Sector(0), 1000).expect("an extent");
+    let (pieces, flush) = (8, true);
+    Block::replicated(extent, Limits { pieces, flush }, Serial::new("it"))
+}
+
 thread_local! {
-    /// The disk that a board has for the golden record's guest.
-    static DISK: RefCell<Block<'static>> = RefCell::new({
+    /// The disks that a board has for the golden records' guests.
+    static DISKS: RefCell<[Block<'static>; 2]> = RefCell::new({
         let memory: &Ram = Box::leak(Box::new(Ram::new(1)));
         // SAFETY: the memory is never given back, and nothing else uses it.
         let memory = unsafe { OverlayMemory::new(memory.blocks().iter().collect()) };
         let overlay = Overlay::new(&[0x5a; 9000], 1000, memory).expect("an overlay");
-        Block::ephemeral(overlay, false, Serial::new("it"))
+        [Block::ephemeral(overlay, false, Serial::new("it")), replicated()]
     });
 }
 
 /// The device over the board's disk, written again, if they belong together.
 fn adopt(parts: block::record::Parts, to: &mut Encoder<'_>) -> bool {
-    DISK.with_borrow_mut(|disk| {
-        let fits = disk.fits(&parts).is_ok();
-        if fits {
-            disk.adopt(parts);
-            disk.to_record(to).expect("an ephemeral disk");
-        }
-        fits
+    DISKS.with_borrow_mut(|disks| {
+        let Some(disk) = disks.iter_mut().find(|it| it.fits(&parts).is_ok()) else {
+            return false;
+        };
+        disk.adopt(parts);
+        disk.to_record(to).expect("a disk that moves");
+        // It has taken on the size of the one that came.
+        disks[1] = replicated();
+        true
     })
 }
 
@@ -185,6 +224,13 @@ fuzz_target!(|input: &[u8]| {
         found.expect("it was there").payload
     };
     is_same(find(Kind::Header, 0), |to| parts.header.to_record(to));
+    is_same(find(Kind::Time, 0), |to| {
+        to.u64(parts.time);
+        if parts.header.machine >= el2_hyp::machine::Version::V3 {
+            parts.clock.to_record(to);
+            to.bytes(&parts.generation);
+        }
+    });
     is_same(find(Kind::Uart, 0), |to| parts.uart.to_record(to));
     is_same(find(Kind::Watchdog, 0), |to| parts.watchdog.to_record(to));
     for (index, vcpu) in parts.vcpus.iter().enumerate() {
@@ -207,7 +253,9 @@ fuzz_target!(|input: &[u8]| {
                     stations_to_record(&card.behind, to);
                 }
                 Parts::Block(parts) => {
-                    if !adopt(*parts, to) {
+                    // A replicated disk that takes no buffer is read as taking one.
+                    let is_mended = payload[SEGMENTS - 1..=SEGMENTS] == [0xff, 0];
+                    if is_mended || !adopt(*parts, to) {
                         to.bytes(&payload[3..]);
                     }
                 }
