@@ -6,7 +6,8 @@
 use super::Buffer;
 use super::cache::{Cache, MAX_PAGES};
 use super::spool::Spool;
-use crate::migration::sender::{self, BLOCKS_AT_ONCE, FULL, PAGES_AT_ONCE, Sender, Stopped};
+use crate::migration::disks::Pass;
+use crate::migration::sender::{self, FULL, PAGES_AT_ONCE, Sender, Stopped};
 use crate::migration::{Place, clean_page, sections, tlb};
 use crate::record::precopy::{Limits, Why};
 use crate::record::{Kind, MAX_SECTION, NoRoom, Writer};
@@ -45,8 +46,8 @@ enum Phase {
     Stopping,
     /// It rests, and its pages go aside: those of this word of the log that are left, and the words behind.
     Pages(usize, u64),
-    /// It rests, and the blocks of the disk in this slot go, from this one on.
-    Blocks(usize, u32),
+    /// It rests, and the blocks of its disks go.
+    Blocks(Pass),
     /// It rests, and this section of its state goes.
     State(usize),
     /// It runs, and what was copied aside goes.
@@ -182,24 +183,10 @@ impl<P: Place, B: Buffer> Primary<P, B> {
                 sender::Step::Section(length) => Ok(length),
                 sender::Step::More | sender::Step::End => Ok(0),
             },
-            Phase::Blocks(slot, from) => match guest.next_changed_disk(slot) {
-                Some((disk, blocks)) => {
-                    let from = if disk == slot { from } else { 0 };
-                    let end = blocks.min(from + BLOCKS_AT_ONCE);
-                    let written = guest.write_blocks(disk, from..end, (writer, room), None);
-                    written.map(|(written, rest)| {
-                        self.phase = match rest.unwrap_or(end) {
-                            next if next < blocks => Phase::Blocks(disk, next),
-                            _ => Phase::Blocks(disk + 1, 0),
-                        };
-                        written.bytes
-                    })
-                }
-                None => {
-                    self.phase = Phase::State(0);
-                    Ok(0)
-                }
-            },
+            Phase::Blocks(pass) => pass.step(guest, writer, room).map(|(length, next)| {
+                self.phase = next.map_or(Phase::State(0), Phase::Blocks);
+                length
+            }),
             Phase::State(at) if at < guest.state_sections() => {
                 self.phase = Phase::State(at + 1);
                 let written = guest.write_state(at, |port| place.behind(port), writer, room);
@@ -260,7 +247,7 @@ fn written(place: &impl Place) -> u64 {
 fn harvest(place: &impl Place, from: usize) -> Phase {
     let log = place.guest().memory.dirty();
     let Some(word) = log.next_word(from) else {
-        return Phase::Blocks(0, 0);
+        return Phase::Blocks(Pass::from(0));
     };
     let (mut taken, tlb) = ([0], &mut tlb(place.guest()));
     let pages = place.stage2().lock().harvest(log, word, &mut taken, tlb);

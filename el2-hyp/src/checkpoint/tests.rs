@@ -12,10 +12,14 @@ use super::cadence::{Demand, LEAST_GAP, MOST_GAP};
 use super::primary::{Primary, Step};
 use super::standby::{Standby, Unstaged};
 use crate::addr::{BLOCK_2M, PAGE_SIZE};
+use crate::device::virtio::block::{Block, Serial};
+use crate::device::virtio::testing::Ram;
+use crate::guest::Device;
 use crate::guest::tests::Scene;
 use crate::migration::Place;
 use crate::migration::tests::{Home, devices, few, source};
 use crate::record::MAX_SECTION;
+use crate::volume::overlay::{Now, Overlay, OverlayMemory};
 
 const PAGES: u64 = 2 * BLOCK_2M / PAGE_SIZE;
 
@@ -63,7 +67,10 @@ struct Pair {
 impl Pair {
     /// With a first checkpoint.
     fn new() -> Self {
-        let (from, to) = (source(), Home::of(Scene::beside(1, 1, devices())));
+        Self::of(source(), Home::of(Scene::beside(1, 1, devices())))
+    }
+
+    fn of(from: Home, to: Home) -> Self {
         from.store(8, 1);
         let mut it = Self {
             primary: Primary::new(&from, usize::MAX).unwrap(),
@@ -176,6 +183,39 @@ fn without_memory_the_primary_waits_and_the_standby_keeps_its_copy() {
     let stream = pair.checkpoint(|_| {});
     assert_eq!(pair.standby.stage(&stream), Err(Unstaged::NoMemory));
     assert!(pair.standby.finish().is_some() && pair.to.bytes() == before);
+}
+
+#[test]
+fn a_full_disk_gives_memory_back_before_it_needs_it() {
+    let memories = [Ram::new(1), Ram::new(1)];
+    let [here, there] = memories.each_ref().map(|ram| {
+        // SAFETY: the memory outlives the guests, and is touched through the overlay alone.
+        let memory = unsafe { OverlayMemory::new(ram.blocks().iter().collect()) };
+        let overlay = Overlay::new(&[], 600 * 8, memory).unwrap();
+        [Device::block(Block::ephemeral(
+            overlay,
+            false,
+            Serial::new("disk"),
+        ))]
+        .into()
+    });
+    let from = Home::of(Scene::with(1, here));
+    from.guest().with_disk(0, |disk| {
+        (1..600)
+            .try_for_each(|block| disk.put_bytes(block, &[1; 4096]))
+            .unwrap_err()
+    });
+    let mut pair = Pair::of(from, Home::of(Scene::beside(1, 1, there)));
+    pair.from.guest().with_disk(0, |disk| {
+        disk.put_zeros(400);
+        disk.put_bytes(0, &[2; 4096]).unwrap();
+    });
+    let stream = pair.checkpoint(|_| {});
+    pair.receive(&stream, 1424);
+    let is_same = |disk: &mut Overlay<'_>| {
+        [disk.now(0), disk.now(400)] == [Now::Bytes(&[2; 4096]), Now::Zeros]
+    };
+    assert_eq!(pair.to.guest().with_disk(0, is_same), Some(true));
 }
 
 #[test]

@@ -18,10 +18,10 @@ use crate::host::Host;
 use crate::idregs::IdRegisters;
 use crate::machine;
 use crate::psci::{Power, VcpuPower};
-use crate::record::content::{self, Written};
+use crate::record::content::{self, Which, Written};
 use crate::record::header::{Board, Header, Identity};
 use crate::record::intake::Parts;
-use crate::record::units::{Packer, Units};
+use crate::record::units::Units;
 use crate::record::vcpu::Aarch32;
 use crate::record::{Kind, Malformed, NoRoom, Writer, device};
 use crate::switch::{PortId, Stations};
@@ -146,12 +146,11 @@ impl Guest {
     pub fn write_blocks(
         &self,
         slot: usize,
-        blocks: Range<u32>,
+        blocks: (Range<u32>, Which),
         (writer, buffer): (&mut Writer, &mut [u8]),
-        packer: Option<&mut Packer>,
     ) -> Result<(Written, Option<u32>), NoRoom> {
         let write = |overlay: &mut Overlay<'static>| {
-            content::write_blocks(writer, buffer, (slot as u8, overlay), blocks, packer)
+            content::write_blocks(writer, buffer, (slot as u8, overlay), blocks, None)
         };
         self.with_disk(slot, write)
             .unwrap_or(Ok((Written::default(), None)))
@@ -166,7 +165,7 @@ impl Guest {
             .unwrap_or(Err(Malformed::Value("the slot of a disk")))
     }
 
-    fn with_disk<R>(
+    pub(crate) fn with_disk<R>(
         &self,
         slot: usize,
         body: impl FnOnce(&mut Overlay<'static>) -> R,

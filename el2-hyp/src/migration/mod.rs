@@ -3,6 +3,7 @@
 //! - [`sender`]: pages and blocks in rounds, then the guest is stopped for the rest. - [`receiver`]: the other end. - [`log`]: the log of what the guest writes.
 //! - here: what both need of the board.
 
+pub(crate) mod disks;
 pub mod log;
 pub mod receiver;
 pub(crate) mod sections;

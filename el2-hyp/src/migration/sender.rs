@@ -2,6 +2,7 @@
 
 use core::fmt;
 
+use super::disks::{BLOCKS_AT_ONCE, Pass};
 use super::log::{Log, NoTables};
 use super::{Place, clean_page, sections, tlb};
 use crate::addr::PAGE_SIZE;
@@ -17,8 +18,6 @@ use crate::stage2::dirty::HARVEST_WORDS;
 const PAGE_BYTES: u64 = PAGE_SIZE + 5;
 /// Pages that a step looks at.
 pub(crate) const PAGES_AT_ONCE: usize = 64;
-/// Blocks of a disk that a step looks at.
-pub(crate) const BLOCKS_AT_ONCE: u32 = 4096;
 /// Bytes of a guest's state besides memory and disks, at most: of each vCPU and device, and of what it has once.
 const STATE_BYTES: u64 = 2048;
 /// What a stop takes whatever is left, by estimate: to bring vCPUs off their cores, and to begin elsewhere.
@@ -100,8 +99,8 @@ enum Phase {
     Marking(usize, u32),
     /// Pages from this word of the log on.
     Pages(usize),
-    /// Blocks of the disk in this slot from this one on.
-    Blocks(usize, u32),
+    /// Blocks of its disks.
+    Blocks(Pass),
     /// What follows the round that has just been read is to be decided.
     RoundOver,
     /// The guest is to come to a stop.
@@ -275,7 +274,7 @@ impl<P: Place> Sender<P> {
             }
             Phase::Marking(disk, from) => self.mark(place, disk, from),
             Phase::Pages(word) => return self.send_pages(place, word, buffer),
-            Phase::Blocks(disk, from) => return self.send_blocks(place, (disk, from), buffer),
+            Phase::Blocks(pass) => return self.send_blocks(place, pass, buffer),
             Phase::RoundOver => self.end_round(place)?,
             Phase::Stopping => {
                 if place.is_at_rest() && guest.in_flight() == 0 {
@@ -347,7 +346,7 @@ impl<P: Place> Sender<P> {
         let log = place.guest().memory.dirty();
         let count = HARVEST_WORDS.min(log.words() - word);
         if count == 0 {
-            self.phase = Phase::Blocks(0, 0);
+            self.phase = Phase::Blocks(Pass::from(0));
             return Ok(Step::More);
         }
         *first = word;
@@ -360,28 +359,16 @@ impl<P: Place> Sender<P> {
     }
 
     /// A section of the blocks that were changed.
-    fn send_blocks(
-        &mut self,
-        place: &P,
-        (disk, from): (usize, u32),
-        buffer: &mut [u8],
-    ) -> Result<Step, Stopped> {
-        let guest = place.guest();
-        match guest.disk_blocks(disk) {
-            Some(blocks) if from < blocks => {
-                let end = blocks.min(from + BLOCKS_AT_ONCE);
-                let to = (&mut self.writer, buffer);
-                let written = guest.write_blocks(disk, from..end, to, None);
-                let (written, rest) = written.map_err(|_| Stopped::NoRoom)?;
-                self.round.1 += written.bytes as u64;
-                self.phase = Phase::Blocks(disk, rest.unwrap_or(end));
-                return section(Ok(written.bytes));
-            }
-            _ if disk + 1 < usize::from(guest.slots()) => self.phase = Phase::Blocks(disk + 1, 0),
-            _ if self.is_still => self.phase = Phase::State(0),
-            _ => self.phase = Phase::RoundOver,
-        }
-        Ok(Step::More)
+    fn send_blocks(&mut self, place: &P, pass: Pass, buffer: &mut [u8]) -> Result<Step, Stopped> {
+        let step = pass.step(place.guest(), &mut self.writer, buffer);
+        let (length, next) = step.map_err(|_| Stopped::NoRoom)?;
+        self.round.1 += length as u64;
+        self.phase = match next {
+            Some(pass) => Phase::Blocks(pass),
+            None if self.is_still => Phase::State(0),
+            None => Phase::RoundOver,
+        };
+        section(Ok(length))
     }
 
     /// A round is over: another, or the guest is to be still.

@@ -118,7 +118,8 @@ impl Place for Home {
         &self.stage2
     }
     fn images(&self) -> Images {
-        [[1; 32], [0; 32]].into_iter().collect()
+        let disks = self.guest().disk_blocks(0).map(|_| [2; 32]);
+        [[1; 32], [0; 32]].into_iter().chain(disks).collect()
     }
     fn begin_lap(&self) {
         self.asked.set(0);

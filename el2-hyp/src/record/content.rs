@@ -48,6 +48,15 @@ pub fn write_pages(
     )
 }
 
+/// Which of a disk's changed blocks are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Which {
+    /// Those that are zeros now. They still count as changed afterwards.
+    Cleared,
+    /// All.
+    Changed,
+}
+
 /// Writes one section of blocks of the disk in `slot`: those in `blocks` that were changed and not taken since, until there are no more or no room; and from which block on it is
 /// to go on, or nothing if all are done.
 ///
@@ -57,13 +66,16 @@ pub fn write_blocks(
     writer: &mut Writer,
     buffer: &mut [u8],
     (slot, overlay): (u8, &mut Overlay<'_>),
-    blocks: Range<u32>,
+    (blocks, which): (Range<u32>, Which),
     packer: Option<&mut Packer>,
 ) -> Result<(Written, Option<u32>), NoRoom> {
     let overlay = RefCell::new(overlay);
     let mut scan = blocks;
     let next = || {
-        let found = overlay.borrow_mut().take_changed(scan.clone());
+        let found = match which {
+            Which::Cleared => overlay.borrow().find_cleared(scan.clone()),
+            Which::Changed => overlay.borrow_mut().take_changed(scan.clone()),
+        };
         scan.start = found.map_or(scan.end, |block| block + 1);
         found
     };

@@ -117,6 +117,22 @@ impl Overlay<'_> {
         None
     }
 
+    /// The first block in `range` that was changed since it was last taken, and is zeros now. It is not taken.
+    ///
+    /// # Panics
+    /// If the range goes beyond the disk.
+    pub fn find_cleared(&self, mut range: Range<u32>) -> Option<u32> {
+        while let Some(block) = range.next() {
+            let (part, is_noted) = self.changed.part(block);
+            if !is_noted {
+                range.start = part.end;
+            } else if self.entry(block) & CHANGED != 0 && self.place(block) == Place::Zeros {
+                return Some(block);
+            }
+        }
+        None
+    }
+
     /// What a block is now.
     ///
     /// # Panics

@@ -19,7 +19,7 @@ use crate::device::virtio::{DeviceId, block, feature};
 use crate::frame::{Frame, Mac};
 use crate::machine::Version;
 use crate::record::codec::{Decoder, Encoder};
-use crate::record::content::{put_blocks, write_blocks};
+use crate::record::content::{Which, put_blocks, write_blocks};
 use crate::record::device::{Arrived, Parts, begin};
 use crate::record::section::Section;
 use crate::record::units::{Packer, Units};
@@ -334,7 +334,7 @@ fn copy_disk(from: &mut Block<'static>, to: &mut Block<'static>) {
             &mut writer,
             &mut buffer,
             (0, overlay),
-            blocks,
+            (blocks, Which::Changed),
             Some(&mut packer),
         )
         .unwrap();

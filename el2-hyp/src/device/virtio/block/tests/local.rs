@@ -260,7 +260,12 @@ fn a_disk_of_two_boards_goes_from_one_to_the_other() {
     let mut bytes = [0; 512];
     let mut to = Encoder::new(&mut bytes);
     scene.block.to_record(&mut to).unwrap();
-    let parts = || Parts::from_record(&mut Decoder::new(&bytes)).ok().unwrap();
+    let length = to.finish().unwrap();
+    let parts = || {
+        Parts::from_record(&mut Decoder::new(&bytes[..length]))
+            .ok()
+            .unwrap()
+    };
     for (sectors, pieces) in [(SECTORS - 8, 16), (SECTORS, 8)] {
         assert!(disk(sectors, pieces).fits(&parts()).is_err());
     }

@@ -123,7 +123,8 @@ fn record(guest: &mut Guest) -> Vec<Vec<u8>> {
     overlay.change_all(0..overlay.blocks());
     it.put(|writer, buffer| {
         let all = 0..overlay.blocks();
-        let (written, rest) = write_blocks(writer, buffer, (2, overlay), all, None)?;
+        let (written, rest) =
+            write_blocks(writer, buffer, (2, overlay), (all, Which::Changed), None)?;
         assert_eq!(rest, None);
         Ok(written.bytes)
     });
