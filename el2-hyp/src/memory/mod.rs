@@ -202,6 +202,24 @@ impl GuestMemory {
         })
     }
 
+    /// Copies runs of bytes to a page, each to its place in it.
+    ///
+    /// # Panics
+    /// If one goes beyond the page.
+    pub fn write_runs<'a>(
+        &self,
+        page: u32,
+        mut runs: impl Iterator<Item = (usize, &'a [u8])>,
+    ) -> Result<(), OutOfRange> {
+        self.pieces(self.page(page), PAGE_SIZE as usize, |to, _, length| {
+            for (at, bytes) in &mut runs {
+                assert!(at + bytes.len() <= length);
+                // SAFETY: `pieces` yields so much memory of this guest, which no reference covers; a page is one piece.
+                unsafe { copy::copy(to.add(at), bytes.as_ptr(), bytes.len()) }
+            }
+        })
+    }
+
     /// Copies `length` bytes from this guest at `from` to `target`, which may be the same guest, at `to`. Both ranges are checked
     /// before anything is copied; where they overlap, what arrives is unspecified.
     #[inline]

@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use super::{Place, clean_page};
+use super::{Place, clean_page, clean_part};
 use crate::arch::timer;
 use crate::guest::Guest;
 use crate::guest::record::Mismatch;
@@ -91,7 +91,7 @@ impl Receiver {
             }
             Event::Changes(mut changes) => changes.try_for_each(|change| {
                 put_change(change, &guest.memory).map_err(Refused::Content)?;
-                clean_page(&guest.memory, change.page);
+                clean_part(&guest.memory, change.page, change.span());
                 Ok(())
             }),
             Event::Blocks(disk, units) => guest

@@ -50,6 +50,12 @@ impl<'a> Change<'a> {
         Ok((Self { page, lines, bytes }, rest))
     }
 
+    /// The part of the page from its first changed byte to its last.
+    pub fn span(&self) -> Range<usize> {
+        self.lines.trailing_zeros() as usize * LINE
+            ..UNIT_BYTES - self.lines.leading_zeros() as usize * LINE
+    }
+
     /// Its runs of lines: where each begins in the page, and its bytes.
     pub fn runs(mut self) -> impl Iterator<Item = (usize, &'a [u8])> {
         runs(self.lines).map(move |run| {
@@ -111,6 +117,8 @@ mod tests {
                 copy[at..][..bytes.len()].copy_from_slice(bytes);
             }
             prop_assert_eq!(copy, core::array::from_fn(|at| page[at] * (lines >> (at / LINE) & 1) as u8));
+            let span = Change::read(&room).unwrap().0.span();
+            prop_assert!((0..UNIT_BYTES).all(|at| copy[at] == 0 || span.contains(&at)));
             prop_assert!(Changes::read(&room[..length], 7).is_err());
             prop_assert!(Changes::read(&room[..length - 1], 8).is_err());
         }

@@ -146,10 +146,10 @@ pub fn put_pages(units: Units<'_>, memory: &GuestMemory) -> Result<(), Malformed
 /// # Errors
 /// If it has no such page.
 pub fn put_change(change: Change<'_>, memory: &GuestMemory) -> Result<(), Malformed> {
-    let page = memory.page(change.page);
-    let put = |(at, bytes)| memory.write(Ipa(page.0 + at as u64), bytes);
     let beyond = |_| Malformed::Value("the number of a page");
-    change.runs().try_for_each(put).map_err(beyond)
+    memory
+        .write_runs(change.page, change.runs())
+        .map_err(beyond)
 }
 
 /// Makes a page zeros, unless it is.
