@@ -49,9 +49,9 @@ pub fn serve(host: &CoreHost) {
                 standalone::protect_within(slot);
             }
         }
-        Command::Watch { guest } => {
+        Command::Watch { guest, every_ms } => {
             if let Some(slot) = guests::find(guest)
-                && let Err(why) = migration::watch::begin(slot)
+                && let Err(why) = migration::watch::begin(slot, every_ms)
             {
                 warn!("guest {} is not measured: {why}", slot.guest.name);
             }

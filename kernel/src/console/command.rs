@@ -32,6 +32,8 @@ pub enum Command {
     },
     /// Measure how much the guest in focus writes.
     Watch {
+        /// How often its log is taken, milliseconds.
+        every_ms: u64,
         /// Which guest.
         guest: usize,
     },

@@ -374,7 +374,10 @@ impl Mux {
             b'r' => return Some(Command::Restart { guest: self.focus }),
             b'm' => return Some(Command::Move { guest: self.focus }),
             b'c' => return Some(Command::Protect { guest: self.focus }),
-            b'w' => return Some(Command::Watch { guest: self.focus }),
+            b'w' | b'W' => {
+                let (guest, every_ms) = (self.focus, if byte == b'w' { 100 } else { 25 });
+                return Some(Command::Watch { guest, every_ms });
+            }
             b'h' => self.names_step = true,
             b'p' => return Some(Command::Pack { guest: self.focus }),
             b't' => return Some(Command::Course),
@@ -437,7 +440,7 @@ impl Mux {
 }
 
 /// What the escape key offers.
-const HELP: &[u8] = b" 1..9: that guest's console, n: the next one's, a: all at once, f: freeze it or let it go on, r: make it anew, m: move it to another place of this board, c: send checkpoints there or end that, w: measure how much it writes, p: measure what packing its pages would bring, t: the course of the newest move, h and a step: hold the next move there, s: status, b: restart the board, q: turn it off]\n";
+const HELP: &[u8] = b" 1..9: that guest's console, n: the next one's, a: all at once, f: freeze it or let it go on, r: make it anew, m: move it to another place of this board, c: send checkpoints there or end that, w, W: measure how much it writes in 100 ms, in 25, p: measure what packing its pages would bring, t: the course of the newest move, h and a step: hold the next move there, s: status, b: restart the board, q: turn it off]\n";
 
 /// A queue that drops its oldest when full.
 #[inline]

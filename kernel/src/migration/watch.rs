@@ -15,9 +15,7 @@ use crate::guests::{self, Slot, Stays};
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{info, percore, warn};
 
-/// How often pages are taken, milliseconds.
-const INTERVAL_MS: u64 = 100;
-/// How often in all.
+/// How often pages are taken.
 const INTERVALS: u32 = 100;
 
 /// Watches that wait for their next interval, and when the first is due, by the counter.
@@ -58,14 +56,15 @@ fn note_due(parked: &[Box<Watch>]) {
     DUE.store(first.unwrap_or(u64::MAX), Ordering::Relaxed);
 }
 
-/// A guest is to be watched.
+/// A guest is to be watched, its pages taken each time that so many milliseconds have passed.
 ///
 /// # Errors
 /// Why it is not.
-pub fn begin(slot: &Slot) -> Result<(), Stays> {
+pub fn begin(slot: &Slot, every_ms: u64) -> Result<(), Stays> {
     guests::begin_copy(slot.guest.id)?;
     park(Box::new(Watch {
         id: slot.guest.id,
+        every_ms,
         log: Log::new(),
         word: 0,
         due: 0,
@@ -78,6 +77,7 @@ pub fn begin(slot: &Slot) -> Result<(), Stays> {
 /// A guest that is watched.
 pub struct Watch {
     id: usize,
+    every_ms: u64,
     log: Log<Slot>,
     /// The next word of the log that is to be taken.
     word: usize,
@@ -135,14 +135,14 @@ impl Watch {
         if self.word == log.words() {
             self.word = 0;
             self.taken += 1;
-            self.due = timer::now() + timer::ticks(INTERVAL_MS * 1000);
+            self.due = timer::now() + timer::ticks(self.every_ms * 1000);
         }
     }
 
     fn end(&mut self, slot: &Slot) -> bool {
         let over = self.log.end(slot);
         if over {
-            let milliseconds = u64::from(self.taken.saturating_sub(1)) * INTERVAL_MS;
+            let milliseconds = u64::from(self.taken.saturating_sub(1)) * self.every_ms;
             info!(
                 "guest {} wrote {} pages in {milliseconds} ms",
                 slot.guest.name, self.pages

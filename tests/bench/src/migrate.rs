@@ -15,7 +15,7 @@ use crate::plot::{self, Course};
 /// No line takes longer than this to come; a quiet machine needs a tenth of it.
 pub const LIMIT: Duration = Duration::from_secs(400);
 /// A board's whole life.
-pub const LIFE: Duration = Duration::from_secs(900);
+const LIFE: Duration = Duration::from_secs(900);
 /// The guest of the peers' figures, MiB: its data, and its memory.
 const DATA_MIB: u32 = 160;
 const MEMORY_MIB: u32 = 256;

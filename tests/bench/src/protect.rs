@@ -9,14 +9,14 @@ use system::protect::kills_under_redis;
 use system::{Board, Guest, Machine, Package};
 
 use crate::measure::{Measured, number};
-use crate::migrate::{LIFE, LIMIT, boot};
+use crate::migrate::{LIMIT, boot};
 
 /// Kills under one client's connection.
 const KILLS: usize = 50;
 /// Seconds of a guest's over which its stops are counted.
 const SECONDS: usize = 3;
-/// Values that are set, and got.
-const REQUESTS: u32 = 10_000;
+/// The life of the board with the Redis: the emulator is slow at faults.
+const LIFE: Duration = Duration::from_secs(3600);
 
 /// Counts everything once.
 ///
@@ -144,9 +144,8 @@ fn stops(pages: u32) -> Spent {
 /// A Debian with a Redis, and its client.
 fn debian() -> Board {
     let web = Guest::debian_on("root.ext4", "web", "redis").with("hearth.ip=10.7.0.11/24");
-    let client = Guest::debian_on("root.ext4", "client", "orders").with(&format!(
-        "hearth.ip=10.7.0.12/24 hearth.peer=10.7.0.11 hearth.seconds=2 hearth.requests={REQUESTS}"
-    ));
+    let client = Guest::debian_on("root.ext4", "client", "orders")
+        .with("hearth.ip=10.7.0.12/24 hearth.peer=10.7.0.11 hearth.seconds=2");
     let machine = Machine::virt(1).memory(2048).counted();
     let package = Package::of([web.card(), client.card()]);
     let mut board = Board::boot("bench-protect-debian", machine, &package).allow(LIFE);
@@ -171,7 +170,7 @@ fn served(board: &mut Board, is_protected: bool) -> Served {
         let from = board.text().len();
         let spent = Spent::during(board, what, |board| {
             board.send(format!("\x1d2{what}\n").as_bytes());
-            board.expect(&format!("{what} ended"), LIMIT);
+            board.expect(&format!("{what} ended"), LIFE);
         });
         (board.text()[from..].to_owned(), spent)
     };
