@@ -61,7 +61,9 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
 
     /// The value of `key`, if it is there.
     fn get(&mut self, key: &'static str) -> Option<&'a Spanned<DeValue<'i>>> {
-        self.asked.push(key);
+        if !self.asked.contains(&key) {
+            self.asked.push(key);
+        }
         self.table.get(key)
     }
 
@@ -240,7 +242,9 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
             let known = self.asked.join(", ");
             let help = match nearest.filter(|known| alike(known) >= ALIKE) {
                 Some(nearest) => format!("did you mean `{nearest}`? The keys here are: {known}"),
-                None => format!("remove it; the keys here are: {known}"),
+                None => format!(
+                    "remove it, or move it under the heading that it belongs to; the keys here are: {known}"
+                ),
             };
             let message = format!("{} has no key `{name}`", self.what);
             self.problems.push(Problem::at(key.span(), message, help));
