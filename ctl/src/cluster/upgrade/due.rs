@@ -117,23 +117,27 @@ pub fn due(session: &mut Session, look: &Look, wish: &Wish) -> Result<Found, Fai
 ///
 /// # Errors
 /// Why it may not.
-pub fn check(session: &mut Session, mut look: Look, boards: &[Due]) -> Result<(), Failure> {
+pub fn check(session: &mut Session, look: Look, boards: &[Due]) -> Result<(), Failure> {
     let refused = |why: String| Failure::Trouble(format!("{why}. Nothing was changed"));
     let troubles = troubles(session.outline.cluster.as_str(), &look);
     if !troubles.is_empty() {
         let troubles = troubles.join("; ");
         return Err(refused(format!("the cluster is not well: {troubles}")));
     }
+    stuck(look, boards).map_or(Ok(()), |why| Err(refused(why)))
+}
+
+/// Which guest of these boards has no other place.
+pub fn stuck(mut look: Look, boards: &[Due]) -> Option<String> {
     // Those that an upgrade has drained take guests again before the next is.
     for due in boards {
         if let Some(known) = &mut look.ledger.boards[due.board.at()] {
             known.drained = false;
         }
     }
-    let stuck = boards
+    boards
         .iter()
-        .find_map(|due| without_place(&look, due.board));
-    stuck.map_or(Ok(()), |why| Err(refused(why)))
+        .find_map(|due| without_place(&look, due.board))
 }
 
 /// What is wrong with the cluster, but for what an upgrade mends, and for backups that cannot be had.

@@ -99,11 +99,21 @@ impl Upgrade<'_> {
                 return Ok(End::Stopped(why));
             }
             if left.is_empty() {
+                let look = self.session.look();
+                look.iter()
+                    .flat_map(|it| lack::troubles(it, true))
+                    .for_each(|it| say(&it));
                 return Ok(End::Done);
             }
             let look = self.session.look()?;
+            if !due::troubles(self.session.outline.cluster.as_str(), &look).is_empty() {
+                // A witness restarts so quickly that the others may notice it only now.
+                continue;
+            }
             let next = left.remove(next(&look, &left));
-            due::check(self.session, look, std::slice::from_ref(&next))?;
+            if let Some(why) = due::stuck(look, std::slice::from_ref(&next)) {
+                return Ok(End::Stopped(why));
+            }
             if let End::Stopped(why) = self.one(&next)? {
                 // What comes after this finds the cluster whole.
                 self.interrupt.forget();
