@@ -204,6 +204,9 @@ impl Listening {
         // A snapshot has said less than was read here.
         let went_back =
             look.has_survived(id) && look.ledger.shelter(id).wanted == Protection::Snapshot;
+        if went_back {
+            eprint!("\r\n[{name} goes on from its snapshot; this is what it had said by then]\r\n");
+        }
         if went_back || !(goes_on && epoch.0 == self.epoch.0 + 1) {
             self.position = 0;
             self.keys.clear();

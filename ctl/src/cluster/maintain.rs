@@ -10,14 +10,15 @@ use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
 use super::migrate::progress::{self, MoveProgress};
 use super::orders::{Done, Waited, accepted, order, share_cores, wait_until};
+use super::protect::lack;
 use super::reach::Reach;
 use super::session::{Look, Session};
 use super::words;
 
 const DRAIN: &str = "\
 Guests leave one after another: while they run, where both boards can move them so; otherwise they are stopped and started elsewhere.
-A guest that no other board can run stays where it is, and keeps running: --wait names it and why. Ctrl-C ends the waiting only;
-the board goes on being drained until `hearth undrain` or `hearth drain --cancel`.";
+A guest that no other board can run stays where it is, and keeps running: --wait names it and why. It waits, too, until protected guests have backups elsewhere, if they can.
+Ctrl-C ends the waiting only; the board goes on being drained until `hearth undrain` or `hearth drain --cancel`.";
 
 /// Have guests leave a board, one after another, and keep others away.
 #[derive(clap::Args)]
@@ -110,7 +111,11 @@ fn drain_and_wait(session: &mut Session, arguments: &Drain) -> Result<Answer, Fa
     let name = &arguments.board;
     let patience = arguments.timeout.map(Duration::from_secs);
     let waited = wait_until(session, &interrupt, patience, &mut |look| {
-        occupied(look, board)
+        let mut left = occupied(look, board);
+        if left.is_empty() {
+            left.extend(lack::after_drain(look, board));
+        }
+        left
     })?;
     Ok(match waited {
         Waited::Complete => Done {

@@ -132,7 +132,11 @@ fn a_protected_guest_is_moved_scaled_saved_and_drained() {
     let good = |words: &[&str]| drop(cluster.good(words));
     let drains = |board| {
         good(&["drain", board, "--wait"]);
-        assert!(cluster.until(WHOLE, || cluster.backup("web") != board));
+        let said = cluster.good(&["protect", "web"]);
+        assert!(
+            said.contains("is protected") && !said.contains(board),
+            "{said}"
+        );
         good(&["undrain", board]);
     };
     let acts: [&dyn Fn(); 6] = [

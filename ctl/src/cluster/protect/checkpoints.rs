@@ -14,6 +14,8 @@ use crate::cluster::silent::ask_owners;
 const THROTTLED_PERCENT: f64 = 10.0;
 /// Or if its answers wait so long.
 const LONG_DELAY_MS: f64 = 100.0;
+/// That there was no checkpoint yet is worth telling after so long.
+const LONG_WINDOW_MS: u32 = 3_000;
 
 /// What a guest's board tells.
 #[derive(Debug, Default, Serialize)]
@@ -75,16 +77,19 @@ impl Measured {
         let percent = |us: u32| f64::from(us) / 10.0 / window_ms;
         Self {
             first_copy_left_bytes: Some(told.first_left).filter(|left| *left > 0),
-            checkpoints: (told.first_left == 0 && told.window_ms > 0).then(|| Rates {
-                lag_ms: f64::from(told.lag_us) / 1e3,
-                per_second: per_second(told.count.into()),
-                delay_ms: f64::from(told.delay_us) / 1e3,
-                cpu_percent: percent(told.work_us),
-                bytes_per_second: per_second(told.bytes as f64),
-                pages_per_second: per_second(told.pages.into()),
-                still_percent: percent(told.still_us),
-                throttled_percent: percent(told.throttled_us),
-            }),
+            checkpoints: (told.first_left == 0
+                && told.window_ms > 0
+                && (told.count > 0 || told.window_ms >= LONG_WINDOW_MS))
+                .then(|| Rates {
+                    lag_ms: f64::from(told.lag_us) / 1e3,
+                    per_second: per_second(told.count.into()),
+                    delay_ms: f64::from(told.delay_us) / 1e3,
+                    cpu_percent: percent(told.work_us),
+                    bytes_per_second: per_second(told.bytes as f64),
+                    pages_per_second: per_second(told.pages.into()),
+                    still_percent: percent(told.still_us),
+                    throttled_percent: percent(told.throttled_us),
+                }),
         }
     }
 }

@@ -80,6 +80,20 @@ pub fn troubles(look: &Look, lasting: bool) -> impl Iterator<Item = String> {
     guests.filter_map(|(id, _, it)| Some(format!("guest {}: {}", it.spec.name, trouble(look, id)?)))
 }
 
+/// The backups that are still to be made when a drained board has no guests any more.
+pub fn after_drain(look: &Look, board: BoardId) -> impl Iterator<Item = String> {
+    let ledger = &look.ledger;
+    let can_leave = move |id: &GuestId| choose_backup(ledger, *id, BoardSet(board.bit())).is_some();
+    let here = ledger
+        .backed_by(board)
+        .filter(can_leave)
+        .map(|id| format!("the backup of {}", look.guest_name(id)));
+    let copied = ledger.guests().filter(|it| {
+        matches!(lack(look, it.0), Some(Lack::FirstCopy(_) | Lack::Named(_))) && !lasts(look, it.0)
+    });
+    here.chain(copied.map(|it| format!("the next backup of {}", it.2.spec.name)))
+}
+
 /// Whether there will be no backup as things are.
 pub fn lasts(look: &Look, id: GuestId) -> bool {
     let is_renewed = |board| {
@@ -145,7 +159,19 @@ fn obstacle(look: &Look, id: GuestId, board: BoardId) -> String {
             format!("{name} is the backup of {BOARD_BACKUPS} guests, as many as a board can be")
         }
         Verdict::Fits { .. } => {
-            format!("{name} has no room for a copy beside its guests and the copies that it keeps")
+            let kept = look
+                .ledger
+                .backed_by(board)
+                .filter_map(|id| look.ledger.guest(id));
+            let kept: String = kept
+                .map(|it| {
+                    format!(
+                        ", and the copy of {} ({} MiB)",
+                        it.spec.name, it.spec.memory_mib
+                    )
+                })
+                .collect();
+            format!("{name} has no room for a copy beside its guests{kept}")
         }
         other => look.judgement(board, &other),
     }

@@ -16,7 +16,10 @@ pub struct Standing {
     /// What its operator wants.
     #[serde(skip)]
     wanted: Protection,
-    /// The same, as a description says it.
+    /// Failover from its board is off.
+    #[serde(skip)]
+    is_disarmed: bool,
+    /// What is wanted, as a description says it.
     pub kind: &'static str,
     /// The board that keeps a copy of it.
     pub backup: Option<String>,
@@ -33,7 +36,12 @@ impl Standing {
     /// As far as the ledger knows.
     pub fn of(look: &Look, id: GuestId) -> Self {
         let shelter = look.ledger.shelter(id);
+        let owner = look
+            .ledger
+            .guest(id)
+            .and_then(|it| look.ledger.board(it.owner));
         Self {
+            is_disarmed: look.ledger.disarmed || owner.is_some_and(|it| it.disarmed),
             wanted: shelter.wanted,
             kind: protect::name(shelter.wanted),
             backup: shelter.backup.map(|it| look.board_name(it.board)),
@@ -66,6 +74,7 @@ impl Standing {
     pub fn outlook(&self) -> Option<String> {
         let backup = self.backup.as_ref().filter(|_| self.ready)?;
         Some(match self.wanted {
+            _ if self.is_disarmed => format!("it goes on at {backup} only after `hearth arm`"),
             Protection::Snapshot => format!("it goes on at {backup} as it was some seconds before"),
             _ => format!("it goes on at {backup} with its memory and its connections"),
         })
