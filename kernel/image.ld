@@ -20,13 +20,11 @@ SECTIONS
     /* Only relative relocations are left, and all of those are packed. */
     .rela.dyn : { *(.rela .rela.*) }
     ASSERT(SIZEOF(.rela.dyn) == 0, "a relocation that start.S does not know")
-    .relr.dyn : { _relr_start = .; *(.relr.dyn) _relr_end = .; . = ALIGN(4K); _rodata_end = .; }
+    .relr.dyn : { _relr_start = .; *(.relr.dyn) _relr_end = .; }
+    /* Data is mostly zeros. scripts/build leaves it out of the flat image, which ends with its other bytes in this room. */
+    .packed_data : { _packed_data = .; BYTE(0) . += 48K; . = ALIGN(4K); _rodata_end = .; }
 
-    .data : { *(.data.rel.ro .data.rel.ro.*) *(.got .got.*) *(.data .data.*) }
-    /* Room for the bytes of .sparse that are not zero: scripts/build fills it in, and leaves .sparse out of the flat image. */
-    .sparse_bytes : ALIGN(16) { _sparse_bytes = .; . += 6K; . = ALIGN(4K); _file_end = .; }
-    .sparse : ALIGN(4K) { _sparse_start = .; *(.sparse) . = ALIGN(4K); }
-    ASSERT(SIZEOF(.sparse) <= 16M, "an offset of .sparse_bytes has 24 bits")
+    .data : { _data_start = .; *(.data.rel.ro .data.rel.ro.*) *(.got .got.*) *(.data .data.*) }
 
     .bss (NOLOAD) : ALIGN(4K) { *(.bss .bss.*) . = ALIGN(4K); _bss_end = .; }
     /* Not cleared at boot: the early translation tables, which are cleared as they are used, the heap, the stacks. */

@@ -78,22 +78,26 @@ start:
     mov x19, x0
 
     // What follows is written with the caches off and read with them on: drop whatever lines a loader left of it.
-    address x0, _file_end
+    address x0, _data_start
     address x1, _image_end
     bl invalidate
-    address x0, _sparse_start
+    address x0, _data_start
     address x1, _bss_end
 1:  stp xzr, xzr, [x0], #16
     cmp x0, x1
     b.lo 1b
 
-    // The bytes of .sparse that are not zero: words of 32 bits with a byte below its offset, up to one that is zero.
-    address x0, _sparse_start
-    address x1, _sparse_bytes
-    b 1f
-0:  lsr w3, w2, #8
-    strb w2, [x0, x3]
-1:  ldr w2, [x1], #4
+    // The bytes of .data that are not zero, each behind its distance from the one before. A distance before a zero counts 256 times, and two
+    // zeros are the end.
+    address x0, _data_start
+    address x1, _packed_data
+0:  ldrb w2, [x1], #1
+    ldrb w3, [x1], #1
+    cbz w3, 1f
+    add x0, x0, x2
+    strb w3, [x0]
+    b 0b
+1:  add x0, x0, x2, lsl #8
     cbnz w2, 0b
 
     // Relocate. An even entry is the offset of a word to which the image's address is added; an odd one has, above its lowest bit, a bit for

@@ -32,8 +32,6 @@ struct Line {
     waiting_for_room: bool,
 }
 
-/// Large, and zero but for a few words: the image holds no more than those (`image.ld`).
-#[unsafe(link_section = ".sparse")]
 static LINE: Mutex<Line> = Mutex::new(Line {
     uart: None,
     pace: None,

@@ -51,7 +51,6 @@ struct Traffic {
     waits_since: AtomicU64,
 }
 
-#[unsafe(link_section = ".sparse")]
 static TRAFFIC: [Traffic; MAX_BOARD_GUESTS] = [const {
     Traffic {
         outbound: Mutex::new(None),

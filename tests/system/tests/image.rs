@@ -33,21 +33,18 @@ fn a_guests_walks_are_over_before_the_stage_2_changes() {
     }
 }
 
-/// Large values that are nearly all zeros are put together at boot (`kernel/image.ld`).
+/// It is put together at boot (`kernel/image.ld`).
 #[test]
-fn the_image_has_every_byte_of_its_sparse_data() {
+fn the_image_has_every_byte_of_its_data() {
     let [image, elf] =
         [paths::image(), paths::image_elf()].map(|it| fs::read(it).expect("it is built"));
     let elf = object::File::parse(&*elf).expect("an ELF file");
-    let [wanted, list] = [".sparse", ".sparse_bytes"].map(|it| elf.section_by_name(it).expect(it));
-    let mut made = vec![0; wanted.size() as usize];
-    let (words, _) = image[list.address() as usize..].as_chunks();
-    for word in words
-        .iter()
-        .map(|it| u32::from_le_bytes(*it))
-        .take_while(|it| *it != 0)
-    {
-        made[word as usize >> 8] = word as u8;
+    let [wanted, list] = [".data", ".packed_data"].map(|it| elf.section_by_name(it).expect(it));
+    let (mut made, mut at) = (vec![0; wanted.size() as usize], 0);
+    let (pairs, _) = image[list.address() as usize..].as_chunks();
+    for &[distance, byte] in pairs.iter().take_while(|it| **it != [0, 0]) {
+        at += usize::from(distance) << if byte == 0 { 8 } else { 0 };
+        made[at] |= byte;
     }
     assert!(made == wanted.data().expect("its bytes"));
 }
