@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use crate::from_manifest::{gear_of, guest_spec, guest_volume, usual_gear};
+use crate::from_manifest::{gear_of, guest_spec, guest_volume, replica_rules, usual_gear};
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::ledger::images::Image;
 use crate::ledger::records::{Board, Denied, Name, VolumeKind};
@@ -144,6 +144,10 @@ fn first_guest<const B: usize, const G: usize, const D: usize>(
             Err(Denied::Taken) if volume.kind == VolumeKind::Local => {}
             Err(denied) => return Err(FirstError::Disk(at, denied)),
         }
+    }
+    if let Some(rules) = replica_rules(guest) {
+        let set = ledger.set_rules(id, rules);
+        set.map_err(|denied| FirstError::Disk(at, denied))?;
     }
     // Whoever has another package learns it from the ledger.
     let gear = gear_of(guest);

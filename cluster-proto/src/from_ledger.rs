@@ -13,7 +13,7 @@ use crate::ledger::records::{Digest, GuestSpec, NO_IMAGE, Volume, VolumeKind};
 use crate::ledger::terms::DiskGear;
 use crate::manifest::{
     Backing, CommandLine, Disk, DiskSize, Guest, ImageNumber, MAX_DISKS, Mac, MemoryMib, Name, Nic,
-    NicRules, OutOfRange, Priority, Serial, VcpuCount,
+    NicRules, OutOfRange, Priority, ReplicaRules, Serial, VcpuCount,
 };
 
 /// A guest and the digests of its images. The image numbers in `guest` mean nothing.
@@ -75,7 +75,7 @@ pub fn describe<const B: usize, const G: usize, const D: usize>(
     let (mut disks, mut images, mut overlays) = (Vec::new(), Vec::new(), 0_u32);
     for (at, volume) in volumes().enumerate() {
         let told = gear.and_then(|gear| gear.disks.get(at));
-        let (disk, image) = disk(volume, told)?;
+        let (disk, image) = disk(volume, told, ledger.outfits[id.at()].replicas.rules)?;
         if let Backing::Ephemeral { overlay, .. } = &disk.backing {
             overlays = overlays.saturating_add(overlay.map_or(0, MemoryMib::get));
         }
@@ -170,7 +170,11 @@ pub fn without_unagreed<const B: usize, const G: usize, const D: usize>(
     }
 }
 
-fn disk(volume: &Volume, told: Option<&DiskGear>) -> Result<(Disk, Option<Digest>), Undescribed> {
+fn disk(
+    volume: &Volume,
+    told: Option<&DiskGear>,
+    rules: ReplicaRules,
+) -> Result<(Disk, Option<Digest>), Undescribed> {
     let (backing, image) = match volume.kind {
         VolumeKind::Ephemeral => {
             let overlay = told.map_or(Some(overlay_mib(volume)), |told| told.overlay_mib);
@@ -187,7 +191,7 @@ fn disk(volume: &Volume, told: Option<&DiskGear>) -> Result<(Disk, Option<Digest
         }
         VolumeKind::Replicated => {
             let volume = Name::new(&volume.name)?;
-            (Backing::Replicated { volume }, None)
+            (Backing::Replicated { volume, rules }, None)
         }
     };
     let disk = Disk {

@@ -5,7 +5,9 @@ use crate::ledger::records::{
     CommandLine, Digest, GuestSpec, NO_IMAGE, Name, Volume, VolumeKind, Wanted,
 };
 use crate::ledger::terms::{DiskGear, Gear};
-use crate::manifest::{Backing, Disk, Guest, ImageNumber, MAX_DISKS, MemoryMib, Serial, rules_of};
+use crate::manifest::{
+    Backing, Disk, Guest, ImageNumber, MAX_DISKS, MemoryMib, ReplicaRules, Serial, rules_of,
+};
 
 /// What a guest may write over a disk's image, which is kept in memory, MiB.
 fn kept_in_memory(disk: &Disk) -> Option<u32> {
@@ -69,7 +71,16 @@ pub fn guest_volume(
             image: digest(*image)?,
         },
         Backing::Local { volume } => on_disk(volume, VolumeKind::Local),
-        Backing::Replicated { volume } => on_disk(volume, VolumeKind::Replicated),
+        Backing::Replicated { volume, .. } => on_disk(volume, VolumeKind::Replicated),
+    })
+}
+
+/// How a guest's replicated volumes are kept, if it has any.
+#[must_use]
+pub fn replica_rules(guest: &Guest) -> Option<ReplicaRules> {
+    guest.disks.iter().find_map(|disk| match disk.backing {
+        Backing::Replicated { rules, .. } => Some(rules),
+        Backing::Local { .. } | Backing::Ephemeral { .. } => None,
     })
 }
 

@@ -4,6 +4,7 @@ mod area;
 mod changes;
 mod client;
 mod codec;
+mod copies;
 mod first_ledger;
 mod images;
 mod moves;

@@ -366,6 +366,7 @@ fn replicated_volumes_say_where_a_guest_may_go() {
             name: 7,
         };
         let change = SetChange {
+            sizes: [1].into_iter().collect(),
             from,
             to: from + 1,
             in_sync: boards.iter().map(replica).collect(),

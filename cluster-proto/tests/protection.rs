@@ -50,22 +50,6 @@ impl Scene {
             .spec
     }
 
-    fn in_sync(&mut self, boards: &[BoardId]) {
-        let from = self.0.replicas(GUEST).expect("volumes").generation;
-        let replica = |&board| Replica {
-            board,
-            incarnation: Incarnation(1),
-            name: 1,
-        };
-        let in_sync = boards.iter().map(replica).collect();
-        let change = SetChange {
-            from,
-            to: from + 1,
-            in_sync,
-        };
-        self.observe(GUEST, Observation::Replicated { change });
-    }
-
     /// Asserts that the guest's last two events tell of its lost memory.
     #[track_caller]
     fn assert_lost(&self, reason: Reason, board: BoardId) {

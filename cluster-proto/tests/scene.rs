@@ -50,6 +50,24 @@ impl Scene {
         self.run(GUEST, SOURCE);
     }
 
+    /// The guest's owner has these boards in step.
+    pub fn in_sync(&mut self, boards: &[BoardId]) {
+        let from = self.0.replicas(GUEST).expect("volumes").generation;
+        let replica = |&board| Replica {
+            board,
+            incarnation: Incarnation(1),
+            name: 1,
+        };
+        let in_sync = boards.iter().map(replica).collect();
+        let change = SetChange {
+            sizes: [1].into_iter().collect(),
+            from,
+            to: from + 1,
+            in_sync,
+        };
+        self.observe(GUEST, Observation::Replicated { change });
+    }
+
     pub fn apply(&mut self, decree: Decree) -> Option<Outcome> {
         let index = self.0.index.next();
         let term = Term(1);

@@ -18,7 +18,7 @@ use el2_hyp::volume::SECTOR_BYTES;
 use el2_hyp::volume::overlay::{BLOCK_BYTES, Overlay, OverlayError, OverlayMemory};
 use el2_hyp::volume::pieces::Pieces;
 
-use crate::disk::{self, NoVolume};
+use crate::disk::{self, Holder, NoVolume};
 use crate::guests::places::Holdings;
 use crate::images::{Held, Source};
 use crate::{memory, net, random, replication};
@@ -111,13 +111,9 @@ impl Holdings {
                 network.release(port);
             }
         }
-        if let Some(guest) = self.replicated.take() {
+        if let Some((guest, disk)) = self.volumes.take().zip(disk::disk()) {
             replication::detach(guest);
-        }
-        for volume in self.volumes.drain(..) {
-            if let Some(disk) = disk::disk() {
-                disk.give_back(volume.as_str());
-            }
+            disk.holders().give_back(Holder::Guest(guest));
         }
         let left = self.memory.len().saturating_sub(BLOCKS_AT_ONCE);
         memory::free_blocks(&self.memory[left..]);
@@ -174,20 +170,17 @@ fn block(
 ) -> Result<Block<'static>, Unmade> {
     let serial = Serial::new(disk.serial.as_str());
     match &disk.backing {
-        Backing::Local { volume } => {
-            let taken = disk::disk().ok_or(NoVolume::NoTable);
-            let taken = taken.and_then(|disk| disk.take(volume.as_str()));
-            let (extent, read_only, limits) =
-                taken.map_err(|why| Unmade::Volume(volume.clone(), why))?;
-            holdings.volumes.push(volume.clone());
+        Backing::Local { volume } | Backing::Replicated { volume, .. } => {
+            holdings.volumes = Some(place.0);
+            let unmade = |why| Unmade::Volume(volume.clone(), why);
+            let own = disk::disk().ok_or_else(|| unmade(NoVolume::NoTable))?;
+            let found = match disk.backing {
+                Backing::Local { .. } => own.take(volume.as_str(), place.0),
+                _ => replication::attach(place, volume.as_str()).map(|extent| (extent, false)),
+            };
+            let (extent, read_only) = found.map_err(unmade)?;
             let read_only = read_only || disk.read_only;
-            Ok(Block::local(extent, limits, read_only, serial))
-        }
-        Backing::Replicated { volume } => {
-            holdings.replicated = Some(place.0);
-            let attached = replication::attach(place, volume.as_str());
-            let (extent, limits) = attached.map_err(|why| Unmade::Volume(volume.clone(), why))?;
-            Ok(Block::replicated(extent, limits, serial))
+            Ok(Block::local(extent, own.limits(), read_only, serial))
         }
         Backing::Ephemeral { size, overlay, .. } => {
             let image = image.map_or_else(|| Pieces::of(&[]), |image| image.bytes().clone());

@@ -6,10 +6,10 @@
 //! **Locks.** A guest's device, then the disk. Completions are first taken from the disk, and then, without its lock, to their devices.
 
 mod boot;
+mod holders;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use alloc::vec::Vec;
 use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::replication;
 use el2_hyp::addr::{PAGE_SIZE, Pa};
@@ -33,6 +33,7 @@ use crate::queue::MAX_BOARD_GUESTS;
 use crate::volumes::moment;
 use crate::{guests, info, memory, smp, warn};
 use boot::{read_marks, read_now, read_sector, read_table, wait};
+pub use holders::{Holder, Holders};
 
 /// The journal's requests, and those at boot: no guest has such a number, so an answer that comes too late is nobody's.
 const JOURNAL: Tag = Tag(u64::MAX);
@@ -54,8 +55,9 @@ pub struct BoardDisk {
     /// When core 0 is to look even if it does not come, by the counter.
     look_at: AtomicU64,
     table: Mutex<Option<Table>>,
-    /// Volumes that guests have, and the one that is being made or removed.
-    taken: Mutex<Vec<Label>>,
+    holders: Mutex<Holders>,
+    /// It has failed to write a replica or a new volume since the board started.
+    has_failed: AtomicBool,
     /// What the disk says of its replicated volumes.
     marks: Mutex<Marks>,
     /// Flushes of guests for which there was no place: a device without a driver that flushes asks for one behind each write, whether there is room or not.
@@ -120,7 +122,7 @@ impl core::fmt::Display for NoVolume {
             Self::Taken => "another guest has it",
             Self::ReadOnly => "it can only be read, and is to be replicated",
             Self::Memory => "there is no memory for what is under way to the other board",
-            Self::Sets => "this board has the volumes of as many guests as it can replicate",
+            Self::Sets => "this board has as many replicated volumes as it can",
         })
     }
 }
@@ -219,7 +221,8 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>) {
         called: AtomicBool::new(false),
         look_at: AtomicU64::new(u64::MAX),
         table: Mutex::new(table),
-        taken: Mutex::new(Vec::new()),
+        holders: Mutex::new(Holders::NONE),
+        has_failed: AtomicBool::new(false),
         marks: Mutex::new(marks),
         late: Mutex::new(heapless::Deque::new()),
         limits,
@@ -229,24 +232,31 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>) {
 }
 
 impl BoardDisk {
-    /// Gives a volume to a guest, until it is [given back](Self::give_back): its extent, whether it is only for reading, and what the disk can do.
-    pub fn take(&self, name: &str) -> Result<(Extent, bool, Limits), NoVolume> {
-        let name = Label::new(name).ok_or(NoVolume::Unknown)?;
+    /// A volume's extent, and whether it is only for reading.
+    pub fn find(&self, name: &Label) -> Result<(Extent, bool), NoVolume> {
         let table = self.table.lock();
         let table = table.as_ref().ok_or(NoVolume::NoTable)?;
-        let volume = table.find(&name).ok_or(NoVolume::Unknown)?;
-        let mut taken = self.taken.lock();
-        if taken.contains(&name) {
-            return Err(NoVolume::Taken);
-        }
-        taken.push(name);
-        let read_only = volume.is_read_only() || self.device.lock().is_read_only();
-        Ok((volume.extent(), read_only, self.limits))
+        let volume = table.find(name).ok_or(NoVolume::Unknown)?;
+        Ok((
+            volume.extent(),
+            volume.is_read_only() || self.is_read_only(),
+        ))
     }
 
-    /// A guest that had a volume is gone.
-    pub fn give_back(&self, name: &str) {
-        self.taken.lock().retain(|taken| taken.as_str() != name);
+    /// The same, for the guest of a place, which has it from now on.
+    pub fn take(&self, name: &str, place: usize) -> Result<(Extent, bool), NoVolume> {
+        let name = Label::new(name).ok_or(NoVolume::Unknown)?;
+        let (found, mut holders) = (self.find(&name)?, self.holders());
+        if holders.of(&name).is_some() {
+            return Err(NoVolume::Taken);
+        }
+        holders.add(name, Holder::Guest(place));
+        Ok(found)
+    }
+
+    /// Who has which volume. Only core 0 changes that, and the table.
+    pub fn holders(&self) -> MutexGuard<'_, Holders> {
+        self.holders.lock()
     }
 
     /// The table as it is now, if there is one.
@@ -259,19 +269,14 @@ impl BoardDisk {
         *self.table.lock() = Some(table);
     }
 
-    /// Whether somebody has a volume.
-    pub fn has_taken(&self, name: &Label) -> bool {
-        self.taken.lock().contains(name)
+    /// It has failed to write a replica or a new volume, and is given no more of them.
+    pub fn note_failure(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
     }
 
-    /// Keeps a volume from guests until it is [given back](Self::give_back); false if one has it.
-    pub fn hold(&self, name: &Label) -> bool {
-        let mut taken = self.taken.lock();
-        let is_free = !taken.contains(name);
-        if is_free {
-            taken.push(name.clone());
-        }
-        is_free
+    /// Whether it [has](Self::note_failure).
+    pub fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
     }
 
     /// Whether nothing can be written to it.
@@ -288,7 +293,11 @@ impl BoardDisk {
     pub fn mark(&self, name: &Label, says: &[u8; WORDS]) -> Option<(Sector, marks::Bytes)> {
         let table = self.table.lock();
         let has = |name: &Label| table.as_ref().is_some_and(|it| it.find(name).is_some());
-        self.marks.lock().write(name, says, has)
+        let (holders, mut marks) = (self.holders(), self.marks());
+        // At last a volume that is no replica any more loses its mark. That makes a guest wait after a reform, at the worst.
+        let is_replica = |name: &Label| matches!(holders.of(name), Some(Holder::Set(_)));
+        let written = marks.write(name, says, has);
+        written.or_else(|| marks.write(name, says, is_replica))
     }
 
     /// What it says of its replicated volumes.

@@ -1,9 +1,10 @@
 //! What an agent asks of whoever drives it.
 
+use super::Provision;
 use super::book::Destination;
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
 use crate::ledger::Ledger;
-use crate::ledger::types::{Digest, Gear, Protection, Reason};
+use crate::ledger::types::{Digest, Gear, Hindrance, Protection, Reason};
 use crate::node::Journal;
 use crate::replication::comparison::Comparison;
 use crate::service::card::{CardState, CardStep};
@@ -127,6 +128,19 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
     /// Has both copies of a guest's volumes compared for that number, and what differs mended if that is wanted; or says how far that is.
     fn compare_volumes(&mut self, _: GuestId, _: u64, _: bool) -> Option<Comparison> {
         None
+    }
+
+    /// Has the board's disk make what it lacks of a guest's replicated volumes, as large as the ledger has them, or looks whether it could.
+    ///
+    /// # Errors
+    /// Why it cannot have them.
+    fn provide_replica(
+        &mut self,
+        _: &Ledger<B, G, D>,
+        _: (BoardId, GuestId),
+        _: Provision,
+    ) -> Result<(), Hindrance> {
+        Err(Hindrance::NoDisk)
     }
 
     /// Why this board could not start a guest when it last tried; nothing if it could.

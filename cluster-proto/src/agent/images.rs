@@ -46,8 +46,6 @@ pub(super) struct Images {
     given: Given,
     /// When to look at the ledger's images next, and at which.
     look: (Micros, usize),
-    /// Numbers of the agent's own orders.
-    orders: u64,
 }
 
 impl Images {
@@ -59,7 +57,6 @@ impl Images {
             denials: Vec::new(),
             given: Given::NONE,
             look: (Micros(0), 0),
-            orders: 0,
         }
     }
 

@@ -23,6 +23,9 @@ mod load;
 mod move_tests;
 mod parcels;
 #[cfg(test)]
+mod repair_tests;
+mod repairs;
+#[cfg(test)]
 mod restore_tests;
 mod steering;
 #[cfg(test)]
@@ -34,7 +37,7 @@ use heapless::Deque;
 
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MoveId, Span};
 use crate::ledger::Ledger;
-use crate::ledger::types::{Reason, SetChange};
+use crate::ledger::types::{Operation, Reason, RequestId, SetChange};
 use crate::limits::TWIN_FRAMES;
 use crate::manifest::ManifestView;
 use crate::node::{Arrival, CopyState, Effect, Local, Node, Path, Setup, Sink};
@@ -46,6 +49,8 @@ use clock::Clock;
 pub use hands::{Awaiting, Brought, Guests, Hands, JournalLost, NoGuests};
 use images::Images;
 use load::Loads;
+pub use repairs::Provision;
+use repairs::Repairs;
 use steering::Helm;
 
 /// How long a guest waits for an image that it lacks, or for the tool that is to bring it, while nothing comes.
@@ -78,6 +83,9 @@ pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usi
     clock: Clock,
     loads: Loads<B>,
     helm: Helm<B, G>,
+    repairs: Repairs<G>,
+    /// How many orders it has given itself.
+    orders: u64,
     pending: [Option<Pending>; G],
     /// When a start for which the board was too busy is tried again.
     retry_at: Option<Micros>,
@@ -239,6 +247,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             clock: Clock::new(),
             loads: Loads::new(),
             helm: Helm::NEW,
+            repairs: Repairs::NONE,
+            orders: 0,
             pending: [const { None }; G],
             retry_at: None,
             lacking: [(MoveId(0), Micros(0)); G],
@@ -262,6 +272,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.clock = Clock::new();
         self.loads = Loads::new();
         self.helm = Helm::NEW;
+        self.repairs = Repairs::NONE;
         self.pending.fill(None);
         self.retry_at = None;
         self.lacking.fill((MoveId(0), Micros(0)));
@@ -402,6 +413,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.settle(hands);
     }
 
+    /// Has something agreed that this board orders itself. What comes of it shows in the ledger.
+    fn order<H: Hands<B, G, D>>(&mut self, operation: Operation, hands: &mut H) {
+        self.orders += 1;
+        let id = RequestId {
+            operator: self.node.incarnation().0,
+            request: self.orders,
+        };
+        let now = self.now;
+        let (node, out) = node_and_out!(self, hands);
+        node.command(now, id, operation, out);
+    }
+
     /// Tells the node what of its journal is durable now, if there is news. That may lead to more of it.
     fn ask_disk<H: Hands<B, G, D>>(&mut self, hands: &mut H) -> bool {
         let mut written = false;
@@ -437,6 +460,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.look_at_image(hands);
         self.pass_time_on(hands);
         self.tend_load(hands);
+        self.tend_replicas(hands);
         while let Some(event) = self.later.pop_front() {
             let (node, out) = node_and_out!(self, hands);
             node.local(self.now, event, out);

@@ -341,8 +341,17 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             }
             Operation::Limit { guest, limits } => self.limit(*guest, *limits),
             Operation::Force { guest, board } => self.force_replica(*guest, *board),
-            Operation::Relocate { guest, boards } => self.relocate_replicas(*guest, *boards),
+            Operation::Relocate { guest, boards } => self.relocate(*guest, *boards),
             Operation::Protect { guest, wanted } => self.protect(*guest, *wanted),
+            Operation::SetRules { guest, rules } => self.set_rules(*guest, *rules),
+            Operation::Decline { guest, board, why } => self.decline(*guest, *board, *why),
+            Operation::Volunteer {
+                guest,
+                generation,
+                board,
+            } => self.volunteer(*guest, *generation, *board),
+            Operation::Replicate { guest, to } => self.replicate(*guest, *to),
+            Operation::Localize { guest } => self.localize(*guest),
         };
         match result {
             Ok(number) => Outcome::Done { number },

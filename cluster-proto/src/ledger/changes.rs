@@ -104,6 +104,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
 
     fn put_in_place(&mut self, id: GuestId, by: GuestId) {
         let replicas = self.inherited_set(id, by);
+        let described_home = self.inherit_home(id, by);
         let heir = self.guests[by.at()].guest.take();
         let outfit = core::mem::replace(&mut self.outfits[by.at()], Outfit::NONE);
         self.outfits[id.at()] = Outfit {
@@ -113,6 +114,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             moves: self.outfits[id.at()].moves.clone(),
             shelter: self.outfits[id.at()].shelter.clone(),
             replicas,
+            described_home,
             ..outfit
         };
         let (Some(former), Some(mut heir)) = (self.guests[id.at()].guest.take(), heir) else {

@@ -86,6 +86,10 @@ choice! {
         Unbacked = 36,
         /// A guest whose board was lost goes on at its backup.
         Continued = 37,
+        /// A board gets a copy of a guest's volumes by itself, since one is lost.
+        Rebuilding = 38,
+        /// An operator has a guest's volumes kept on its board alone.
+        Localized = 39,
     }
 }
 

@@ -9,6 +9,7 @@ mod boards;
 mod changes;
 pub mod class;
 pub mod clock;
+mod copies;
 pub mod decree;
 pub mod events;
 mod fence;
@@ -24,6 +25,7 @@ mod seats;
 mod steering;
 pub mod terms;
 pub mod types;
+mod upkeep;
 mod volumes;
 
 use heapless::Vec;

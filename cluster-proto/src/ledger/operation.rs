@@ -4,6 +4,7 @@ use super::class::Class;
 use super::protection::Protection;
 use super::records::{Digest, GuestSpec, Name, Volume, VolumeKind, Wanted};
 use super::terms::{Gear, Limits};
+use super::upkeep::{Hindrance, ReplicaRules};
 use crate::ids::{BoardId, BoardSet, GuestId, MoveId, VolumeId};
 use crate::wire::codec::tagged;
 use crate::wire::frame::VERSION;
@@ -197,6 +198,43 @@ tagged! {
             /// What.
             wanted: Protection,
         },
+        /// Says how a guest's replicated volumes are kept.
+        25 => SetRules {
+            /// Which guest's.
+            guest: GuestId,
+            /// How.
+            rules: ReplicaRules,
+        },
+        /// A board says that it cannot keep its copy of a guest's volumes, or that it can again.
+        26 => Decline {
+            /// Which guest's.
+            guest: GuestId,
+            /// Which board.
+            board: BoardId,
+            /// Why not.
+            why: Option<Hindrance>,
+        },
+        /// A board takes over a copy of a guest's volumes that is lost.
+        27 => Volunteer {
+            /// Which guest's.
+            guest: GuestId,
+            /// The generation of the set in which it has found that.
+            generation: u32,
+            /// Which board.
+            board: BoardId,
+        },
+        /// Has the local volumes of a guest that runs kept on another board, too.
+        28 => Replicate {
+            /// Which guest's.
+            guest: GuestId,
+            /// Where.
+            to: BoardId,
+        },
+        /// Has the replicated volumes of a guest that runs kept on its board alone.
+        29 => Localize {
+            /// Which guest's.
+            guest: GuestId,
+        },
     }
 }
 
@@ -229,7 +267,12 @@ impl Operation {
             | Self::Limit { .. }
             | Self::Force { .. }
             | Self::Relocate { .. }
-            | Self::Protect { .. } => 6,
+            | Self::Protect { .. }
+            | Self::SetRules { .. }
+            | Self::Decline { .. }
+            | Self::Volunteer { .. }
+            | Self::Replicate { .. }
+            | Self::Localize { .. } => 6,
             Self::CreateVolume { volume } if volume.kind == VolumeKind::Replicated => 6,
             _ => VERSION,
         }

@@ -5,8 +5,10 @@ use heapless::Vec;
 use super::Ledger;
 use super::events::Happening;
 use super::records::{Denied, Phase, Reason, Volume, VolumeKind};
+use super::upkeep::{Declined, ReplicaRules};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation};
 use crate::limits::{BOARD_REPLICAS, REPLICAS};
+use crate::manifest::MAX_DISKS;
 use crate::replication::fault::Mutation;
 use crate::wire::codec::record;
 
@@ -26,6 +28,8 @@ impl Copy for Replica {}
 
 /// Replicas that are in step.
 pub type InSync = Vec<Replica, REPLICAS>;
+/// How large a guest's replicated volumes are, in their order, MiB.
+pub type Sizes = Vec<u32, MAX_DISKS>;
 
 record! {
     /// What is agreed of a guest's replicated volumes. All of them change together.
@@ -40,6 +44,14 @@ record! {
         generation: u32,
         /// Who has every write that was acknowledged. Empty: that is not known, and what stands on the boards' disks has to say.
         in_sync: InSync,
+        /// How large the volumes were when the set last changed. A board that lacks them makes them so.
+        sizes: Sizes,
+        /// What their operator says.
+        rules: ReplicaRules,
+        /// The board that cannot keep its copy.
+        declined: Option<Declined>,
+        /// Boards whose copy the cluster has made elsewhere by itself. What is left of it there may be used again.
+        former: BoardSet,
     }
 }
 
@@ -51,6 +63,10 @@ impl Replicas {
         forced: false,
         generation: 0,
         in_sync: Vec::new(),
+        sizes: Vec::new(),
+        rules: ReplicaRules::USUAL,
+        declined: None,
+        former: BoardSet(0),
     };
 
     /// The replica on a board, if it is in step.
@@ -69,6 +85,8 @@ record! {
         to: u32,
         /// Who is in step then, the owner among them.
         in_sync: InSync,
+        /// How large the owner's volumes are.
+        sizes: Sizes,
     }
 }
 
@@ -87,14 +105,14 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     }
 
     /// Whether a board runs guests, and may run this one; its `home` may always.
-    fn may_have(&self, id: GuestId, board: BoardId, home: BoardId) -> bool {
+    pub(super) fn may_have(&self, id: GuestId, board: BoardId, home: BoardId) -> bool {
         let allowed = self.guest(id).map_or(BoardSet(0), |it| it.spec.allowed);
         let hosts = self.board(board).is_some_and(|entry| !entry.witness);
         hosts && (board == home || allowed.is_empty() || allowed.has(board))
     }
 
     /// Whether a board can have the replicated volumes of one more guest.
-    fn has_room_for_replicas(&self, board: BoardId) -> bool {
+    pub(super) fn has_room_for_replicas(&self, board: BoardId) -> bool {
         let outfits = self.outfits.iter();
         let its = outfits.filter(|it| it.replicas.boards.has(board));
         its.count() < BOARD_REPLICAS
@@ -206,16 +224,18 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             return;
         }
         let before = known.clone();
+        let stays = |board| in_sync.iter().any(|it| it.board == board);
         self.outfits[id.at()].replicas = Replicas {
             generation: change.to,
             in_sync: in_sync.clone(),
             forced: false,
+            sizes: change.sizes.clone(),
+            declined: before.declined.filter(|it| !stays(it.board)),
             ..before.clone()
         };
         for replica in in_sync.iter().filter(|it| before.on(it.board).is_none()) {
             self.note(Happening::InStep, Reason::None, replica.board, Some(id));
         }
-        let stays = |board| in_sync.iter().any(|it| it.board == board);
         for replica in before.in_sync.iter().filter(|it| !stays(it.board)) {
             self.note(Happening::OutOfStep, Reason::None, replica.board, Some(id));
         }
@@ -240,7 +260,18 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         Ok(id.0)
     }
 
-    /// Has a guest's replicated volumes kept on these boards from now on.
+    /// An operator has a guest's replicated volumes kept on these boards from now on.
+    ///
+    /// # Errors
+    /// As [`relocate_replicas`](Self::relocate_replicas).
+    pub(super) fn relocate(&mut self, id: GuestId, boards: BoardSet) -> Result<u16, Denied> {
+        if let Some(added) = self.relocate_replicas(id, boards)? {
+            self.note_order(Happening::Relocated, Some(added), Some(id));
+        }
+        Ok(id.0)
+    }
+
+    /// Has a guest's replicated volumes kept on these boards from now on; the one that is new among them.
     ///
     /// A replica that is given up leaves the set by this decree, like one that its owner goes on without. The generation grows, so that no question which is under way changes the new set.
     ///
@@ -251,12 +282,12 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         &mut self,
         id: GuestId,
         boards: BoardSet,
-    ) -> Result<u16, Denied> {
+    ) -> Result<Option<BoardId>, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;
         let known = self.replicas(id).ok_or(Denied::Invalid)?;
         let owner = (guest.phase != Phase::Unowned).then_some(guest.owner);
         if known.boards == boards {
-            return Ok(id.0);
+            return Ok(None);
         }
         if guest.moving.is_some() {
             return Err(Denied::Moving);
@@ -292,14 +323,15 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             } else {
                 first
             },
-            forced: known.forced,
             generation: known.generation.saturating_add(1),
             in_sync,
+            declined: None,
+            former: BoardSet(known.former.0 & !boards.0),
+            ..known.clone()
         };
         let added = boards.iter().find(is_new);
         self.outfits[id.at()].replicas = next;
-        self.note_order(Happening::Relocated, added, Some(id));
-        Ok(id.0)
+        Ok(added)
     }
 
     /// After a reform what is known of the sets may be old: what stands on the disks has to say which replicas are the newest.
@@ -318,6 +350,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         let mut set = self.outfits[heir.at()].replicas.clone();
         if !names(id).eq(names(by)) {
             set.in_sync.clear();
+            set.former = BoardSet(0);
         }
         set
     }

@@ -9,12 +9,13 @@ use super::events::Happening;
 use super::records::{Denied, Origin, Phase, Reason, Wanted};
 use crate::ids::{BoardId, Epoch, GuestId, MoveId};
 use crate::placement::{choose_in_class, is_tied};
+use crate::wire::frame::NEWEST;
 
 impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     /// Names the owner that is to take a guest in under the name `id`.
     ///
     /// # Errors
-    /// `Running` for a guest that has an owner or is to get one, `LocalVolume`, `NoBoard` if none of that class (or that one) can take it, `Invalid` for a name that is none
+    /// `Running` for a guest that has an owner or is to get one, `LocalVolume` for one with volumes while boards of version 5 may be members, `NoBoard` if none of that class (or that one) can take it, `Invalid` for a name that is none
     /// of a file's, and for a guest that waits to take another's place.
     pub(super) fn restore(
         &mut self,
@@ -33,7 +34,8 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if known.phase != Phase::Unowned || known.wanted != Wanted::Stopped {
             return Err(Denied::Running);
         }
-        if is_tied(self, guest) {
+        // Boards of version 5 refuse it.
+        if is_tied(self, guest) && self.terms.version < NEWEST {
             return Err(Denied::LocalVolume);
         }
         let owner = choose_in_class(self, guest, class, to).ok_or(Denied::NoBoard)?;

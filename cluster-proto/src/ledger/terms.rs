@@ -144,6 +144,8 @@ record! {
         moves: Vec<Index, MOVES_A_DAY>,
         /// What is agreed of its protection.
         shelter: Shelter,
+        /// The board that its description names for its local volumes, if they have moved to another one.
+        described_home: Option<BoardId>,
     }
 }
 
@@ -158,6 +160,7 @@ impl Outfit {
         replicas: Replicas::NONE,
         moves: Vec::new(),
         shelter: Shelter::NONE,
+        described_home: None,
     };
 }
 

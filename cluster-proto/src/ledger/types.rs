@@ -7,6 +7,7 @@ pub use super::images::{Image, second};
 pub use super::operation::Operation;
 pub use super::protection::{Backup, Protection, Shelter};
 pub use super::records::*;
-pub use super::replicas::{InSync, Replica, Replicas, SetChange};
+pub use super::replicas::{InSync, Replica, Replicas, SetChange, Sizes};
 pub use super::seats::Seats;
 pub use super::terms::{DiskGear, Gear, Limits, Outfit, Strain, Terms};
+pub use super::upkeep::{Declined, Hindrance, ReplicaRules, Vacancy};

@@ -8,7 +8,7 @@ use heapless::String;
 use serde::{Deserialize, Serialize};
 
 use super::values::{Name, OutOfRange};
-use super::{ImageNumber, MemoryMib};
+use super::{ImageNumber, MemoryMib, ReplicaRules};
 
 /// Most network cards of a guest.
 pub const MAX_NICS: usize = 4;
@@ -281,6 +281,8 @@ pub enum Backing {
     Replicated {
         /// The volume's name on each of these disks.
         volume: Name,
+        /// How it is kept: the same for all such volumes of a guest.
+        rules: ReplicaRules,
     },
 }
 

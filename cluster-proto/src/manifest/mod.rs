@@ -20,7 +20,7 @@ mod values;
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
-pub use crate::ledger::types::Protection;
+pub use crate::ledger::types::{Protection, ReplicaRules};
 pub use codec::{EncodeError, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, encode};
 pub use devices::{
     Backing, Disk, DiskSize, Ipv4Place, MAX_DISKS, MAX_NICS, Mac, Serial, is_stations, octets_of,

@@ -159,7 +159,7 @@ pub fn held_by_volume<const B: usize, const G: usize, const D: usize>(
         .map(|volume| volume.board)
 }
 
-/// Whether a guest's volumes lie on boards' disks: it cannot go on from a file.
+/// Whether a guest's volumes lie on boards' disks.
 #[must_use]
 pub fn is_tied<const B: usize, const G: usize, const D: usize>(
     ledger: &Ledger<B, G, D>,

@@ -35,6 +35,8 @@ pub enum Mutation {
     HandedToAny,
     /// A board stays a guest's backup when its replica has left the set.
     BackupOutOfStep,
+    /// A guest goes on with fewer copies than its operator allows.
+    TooFewCopies,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is compiled away.

@@ -11,11 +11,11 @@ use super::word::Word;
 use super::{Board, Mark, PIECE, Position, RING, Tag};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, Key};
-use crate::ids::{BoardId, Epoch, Incarnation, Micros};
+use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
 use crate::ledger::types::{Replica, SetChange};
 use crate::manifest::MAX_DISKS;
 
-pub use super::standing::{Known, Other, PATIENCE, Unfit};
+pub use super::standing::{Known, Other, Unfit};
 
 /// What an entry of the order is.
 #[derive(Clone, Copy, Debug)]
@@ -160,7 +160,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             None => (RING, 1),
         };
         let has_part = self.order.used() < most && self.order.room() > least;
-        self.standing.is_open && !self.is_closed && has_part && self.order.has_room(PIECE)
+        let is_open = self.standing.is_open && !self.standing.is_short && !self.is_closed;
+        is_open && has_part && self.order.has_room(PIECE)
     }
 
     /// Takes a write of at most a [`PIECE`]; `fill` puts its bytes in their place. [`next_done`](Self::next_done) answers it by `token`.
@@ -219,9 +220,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.order.overlaps(run, is_write)
     }
 
-    /// The next write or flush that has ended, and whether it went well.
+    /// The next write or flush that has ended, and whether it went well. What ends while there are too few copies is told when there are enough again: the new one has it then.
     pub fn next_done(&mut self) -> Option<(u32, bool)> {
-        self.done.pop_front()
+        let is_short = self.standing.is_short;
+        if is_short && !self.is_closed {
+            return None;
+        }
+        let (token, well) = self.done.pop_front()?;
+        Some((token, well && !is_short))
     }
 
     /// The disk is done with a request.
@@ -455,6 +461,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     #[must_use]
     pub fn has_both_in_step(&self) -> bool {
         self.progress == Progress::InStep
+    }
+
+    /// Whether the disk says that this replica is the only one of that generation.
+    #[must_use]
+    pub fn is_alone(&self, generation: u32) -> bool {
+        let alone = BoardSet(self.setup.board.bit());
+        (self.mark.generation, self.mark.members) == (generation, alone) && self.marking.is_none()
     }
 
     /// How many writes and other things are under way, and how many bytes of memory they have.

@@ -6,13 +6,11 @@
 use super::fault::Mutation;
 use super::owner::{Owner, Progress};
 use super::word::{Standing as Takes, Word};
-use super::{Board, Mark};
+use super::{Board, Mark, SECTOR};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
-use crate::ledger::types::{InSync, Replica, Replicas, SetChange};
+use crate::ledger::types::{InSync, Replica, ReplicaRules, Replicas, SetChange};
 
-/// How long the other replica may take for a step: an SD card's flush is slow.
-pub const PATIENCE: Span = Span::millis(10_000);
 /// How long a guest that starts waits for the other replica to say that it has the same bytes. Without that it is brought up to date anew.
 const GREETING: Span = Span::millis(1_000);
 /// After so long another stream is tried where one was refused.
@@ -49,6 +47,14 @@ pub enum Unfit {
     DiskFailed,
 }
 
+impl Mark {
+    /// Whether a guest could ever get its volumes on the board whose disk says this. While the ledger does not know who is in step, a copy without a name counts on the first board only.
+    #[must_use]
+    pub fn may_count(&self, set: &Replicas, board: BoardId) -> bool {
+        self.name != 0 || !set.in_sync.is_empty() || set.first == board
+    }
+}
+
 /// Where an owner stands.
 pub(super) struct Standing {
     /// The guest has asked for its volumes.
@@ -57,6 +63,10 @@ pub(super) struct Standing {
     pub is_open: bool,
     /// Writes wait for the other replica.
     pub waits: bool,
+    /// The set has fewer members than the guest may go on with: it is answered nothing, and nothing more is taken.
+    pub is_short: bool,
+    /// How long the other replica may take for a step.
+    patience: Span,
     /// Another member of the set is there, on which the guest can go on.
     pub may_leave: bool,
     /// For which set it asks.
@@ -81,6 +91,8 @@ impl Standing {
             is_wanted: false,
             is_open: false,
             waits: true,
+            is_short: false,
+            patience: ReplicaRules::USUAL.patience(),
             may_leave: false,
             asked: None,
             lets_in: None,
@@ -96,7 +108,7 @@ impl Standing {
     /// When it is to be looked at again, if nothing happens.
     pub fn deadline(&self, now: Micros) -> Micros {
         let greeted = self.since.unwrap_or(self.began).after(GREETING);
-        let moments = [greeted, self.rest_until, now.after(PATIENCE)];
+        let moments = [greeted, self.rest_until, now.after(self.patience)];
         let next = moments.into_iter().filter(|at| *at > now).min();
         next.unwrap_or(Micros(u64::MAX))
     }
@@ -107,6 +119,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub(super) fn decide(&mut self, now: Micros, known: &Known<'_>, board: &mut impl Board) {
         let set = known.replicas;
         let standing = &mut self.standing;
+        standing.patience = set.rules.patience();
+        // An operator waits for the other copy, also if the guest does not use its volumes.
+        standing.is_wanted |= set.forced;
         if standing.is_wanted && standing.since.is_none() {
             standing.since = Some(now);
         }
@@ -166,6 +181,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let ends = matches!(self.progress, Progress::Ends { .. });
         let goes_on = self.standing.asked.is_some() && fault.is(Mutation::GoesOnUnasked);
         self.standing.waits = (other.is_some() && !goes_on) || may_let_in || ends;
+        self.standing.is_short =
+            set.in_sync.len() < set.rules.min_copies.into() && !fault.is(Mutation::TooFewCopies);
         let is_own_life = own.incarnation == self.setup.incarnation;
         match other {
             // It may have been let in, and is waited for until the ledger says.
@@ -173,7 +190,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             None if is_own_life && may_let_in => {}
             None if is_own_life => {
                 self.standing.is_open = true;
-                self.bring_up_to_date(now, known, board);
+                let mut sizes = self.sizes.iter().zip(&set.sizes);
+                // The other board learns from the ledger that the volumes have grown.
+                match sizes.any(|(own, known)| mib(*own) > *known) {
+                    true => self.ask(set, &[]),
+                    false => self.bring_up_to_date(now, known, board),
+                }
             }
             Some(replica) if is_own_life && self.is_in_step(replica, set) => {
                 self.standing.is_open = true;
@@ -201,7 +223,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if !owes {
                 self.stepped = now;
             }
-            let is_slow = now.since(self.stepped) >= PATIENCE;
+            let is_slow = now.since(self.stepped) >= self.standing.patience;
             let is_worn = link.is_worn();
             if !takes || !is_there || is_slow || is_worn || self.standing.unreadable {
                 if is_there {
@@ -278,6 +300,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 .max(its)
                 .saturating_add(1),
             in_sync,
+            sizes: self.sizes.iter().map(|sectors| mib(*sectors)).collect(),
         });
     }
 
@@ -370,4 +393,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             self.standing.unfit = Some(Unfit::Older);
         }
     }
+}
+
+/// So many sectors in whole MiB.
+fn mib(sectors: u64) -> u32 {
+    u32::try_from(sectors.div_ceil((1 << 20) / SECTOR as u64)).unwrap_or(u32::MAX)
 }

@@ -6,6 +6,7 @@ use super::contents::Gathered;
 use crate::ids::GuestId;
 use crate::ledger::records::Name;
 use crate::limits::BOARD_REPLICAS;
+use crate::manifest::MAX_DISKS;
 use crate::wire::codec::{choice, record};
 
 /// Volumes in one parcel, at most.
@@ -14,6 +15,9 @@ pub const VOLUMES_AT_ONCE: usize = 12;
 const NAME: usize = 2 + crate::manifest::Name::MAX_BYTES;
 /// The most that they take up, encoded, bytes.
 pub const MAX_BYTES: usize = 4 + 4 + 1 + 2 + VOLUMES_AT_ONCE * (NAME + 4 + 3 + 4);
+
+/// The most that an order takes up, encoded, bytes.
+pub const MAX_ORDER: usize = 8 + 1 + NAME + 4 + 2 + MAX_DISKS * NAME;
 
 record! {
     /// A volume.
@@ -60,6 +64,12 @@ choice! {
         Copy = 3,
         /// The tool [asks](super::Parcel::AskContents) what it holds.
         Read = 4,
+        /// It becomes larger, and holds zeros behind what it held. No guest runs with it.
+        Grow = 5,
+        /// It holds what another one does, which is gone then. What it held before gets a third name. No guest runs with it.
+        Exchange = 6,
+        /// It is made, and holds what a guest's volumes hold, one behind another, at the moment at which the guest is [saved](super::Parcel::Save) under the order's number.
+        CopyWhenSaved = 7,
     }
 }
 
@@ -72,10 +82,10 @@ record! {
         task: VolumeTask,
         /// With which volume.
         name: Name,
-        /// Its size, MiB, if it is made; that of a copy is the other one's.
+        /// Its size, MiB, if it is made or grows; that of a copy follows from the others.
         mib: u32,
-        /// Of which volume it is a copy.
-        of: Name,
+        /// The volumes of which it is a copy. For an exchange the other volume, and the third name.
+        others: Vec<Name, MAX_DISKS>,
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use cluster_proto::limits::REPLICAS;
+use cluster_proto::manifest::ReplicaRules;
 use cluster_proto::manifest::{Backing, Guest, Image, Nic};
 use serde::Serialize;
 
@@ -41,6 +42,8 @@ enum Disk {
         read_only: bool,
         volume: String,
         copies: usize,
+        #[serde(flatten)]
+        rules: ReplicaRules,
     },
 }
 
@@ -107,11 +110,12 @@ impl Devices {
                     read_only,
                     volume: volume.to_string(),
                 },
-                Backing::Replicated { volume } => Disk::Replicated {
+                Backing::Replicated { volume, rules } => Disk::Replicated {
                     serial,
                     read_only,
                     volume: volume.to_string(),
                     copies: REPLICAS,
+                    rules: *rules,
                 },
             }
         };
@@ -159,8 +163,12 @@ impl fmt::Display for Disk {
                 read_only,
                 volume,
                 copies,
+                rules,
             } => {
                 write!(f, "volume {volume} on {copies} boards")?;
+                if rules.min_copies > 1 {
+                    write!(f, ", never on fewer than {}", rules.min_copies)?;
+                }
                 (serial, read_only)
             }
         };

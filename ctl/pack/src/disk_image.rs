@@ -1,5 +1,6 @@
 //! A disk that an operator has as a file, to fill a volume with.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use hearth_common::report::Failure;
@@ -26,6 +27,18 @@ impl DiskImage {
         }
         let path = path.to_path_buf();
         Ok(Self { content, path })
+    }
+
+    /// The raw image that lies in the file at `path` from a byte on.
+    ///
+    /// # Errors
+    /// The file cannot be opened.
+    pub fn within(path: &Path, from: u64, length: u64) -> Result<Self, Failure> {
+        let file = File::open(path).map_err(|error| Failure::file("open", path, error))?;
+        Ok(Self {
+            content: Content::part(file, from, length),
+            path: path.to_path_buf(),
+        })
     }
 
     /// What the operator should know of it.

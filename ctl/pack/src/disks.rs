@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::{
-    Backing, BoardNumber, Disk, DiskSize, MAX_DISKS, MemoryMib, Name, Serial,
+    Backing, BoardNumber, Disk, DiskSize, MAX_DISKS, MemoryMib, Name, ReplicaRules, Serial,
 };
 use hearth_common::source::Problem;
 use sha2::{Digest as _, Sha256};
@@ -15,6 +15,7 @@ use super::content::Use;
 use super::images::{Images, disk_length};
 use super::keys::{Keys, Placed};
 use super::planned::NewVolume;
+use super::replica_rules::Said;
 use super::values::{limit, read_memory};
 
 const EXAMPLE_DISK: &str = "[[guest.disk]]";
@@ -70,12 +71,21 @@ pub fn read_disks(
     problems: &mut Vec<Problem>,
 ) -> Option<Vec<PlannedDisk>> {
     let mut names = HashSet::new();
-    let mut disks = Vec::new();
+    let (mut disks, mut said) = (Vec::new(), Said::default());
     for table in tables.iter().take(MAX_DISKS) {
         let mut keys = Keys::new(table.value, table.span.clone(), "[[guest.disk]]", problems);
         let disk = read_disk(&mut keys, owner, images, volumes, &mut names);
+        // Of a disk that is not sound that is not known.
+        let is_replicated =
+            |it: &PlannedDisk| matches!(it.disk.backing, Backing::Replicated { .. });
+        said.read(&mut keys, disk.as_ref().is_none_or(is_replicated));
         keys.finish();
         disks.extend(disk);
+    }
+    for planned in &mut disks {
+        if let Backing::Replicated { rules, .. } = &mut planned.disk.backing {
+            *rules = said.rules();
+        }
     }
     let all = (disks.len() == tables.len()).then_some(disks)?;
     check_kinds(tables, &all, problems);
@@ -366,7 +376,10 @@ fn read_volume(
         keys.problem(text.span.clone(), message, help);
     }
     Some(match copies {
-        Some(_) => Backing::Replicated { volume },
+        Some(_) => Backing::Replicated {
+            volume,
+            rules: ReplicaRules::USUAL,
+        },
         None => Backing::Local { volume },
     })
 }

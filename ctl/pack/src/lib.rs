@@ -22,6 +22,7 @@ mod plan;
 mod planned;
 mod progress;
 pub mod protect;
+mod replica_rules;
 mod room;
 pub mod secret;
 #[cfg(test)]

@@ -4,9 +4,11 @@ use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster_proto::from_manifest::{gear_of, guest_spec, guest_volume, usual_gear};
+use cluster_proto::from_manifest::{gear_of, guest_spec, guest_volume, replica_rules, usual_gear};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{self, GuestSpec, Operation, Phase, Protection, Volume, Wanted};
+use cluster_proto::ledger::types::{
+    self, GuestSpec, Operation, Phase, Protection, ReplicaRules, Volume, Wanted,
+};
 use cluster_proto::manifest::{Image, ImageNumber};
 use cluster_proto::placement::left;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
@@ -297,6 +299,10 @@ fn make(
             // Boards of an older release know no order for that, nor for the next, and need none for other guests.
             if special {
                 order(session, Operation::Equip { guest, gear })?;
+            }
+            if let Some(rules) = replica_rules(&files.guest).filter(|it| *it != ReplicaRules::USUAL)
+            {
+                order(session, Operation::SetRules { guest, rules })?;
             }
             let wanted = files.guest.protect;
             if wanted != Protection::None && !is_successor {

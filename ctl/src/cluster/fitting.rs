@@ -3,14 +3,16 @@
 use std::path::Path;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Class, Denied, VolumeKind};
+use cluster_proto::ledger::types::{Class, Denied};
 use cluster_proto::placement::verdict_in_class;
 use el2_hyp::record::header::{Header, VERSIONS};
+use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
 
 use super::saved::Contents;
 use super::session::Look;
-use super::{replicas, words};
+use super::volumes::names_of;
+use super::words;
 
 /// Digests before those of disks.
 const BEFORE_DISKS: usize = 2;
@@ -39,13 +41,8 @@ pub fn fits(look: &Look, id: GuestId, contents: &Contents, path: &Path) -> Resul
     };
     let (spec, header) = (&guest.spec, &contents.header);
     let (name, path) = (&spec.name, path.display());
-    if let Some(held) = replicas::held(look, id) {
-        return Err(Failure::Trouble(format!(
-            "{held}: what is on a volume is in no file, so {name} goes on from none"
-        )));
-    }
     let volumes = look.ledger.volumes.iter().flatten();
-    let disks = volumes.filter(|it| it.guest == id && it.kind == VolumeKind::Ephemeral);
+    let disks = volumes.filter(|it| it.guest == id);
     let mut disks: Vec<_> = disks.map(|disk| disk.image).collect();
     let own = contents.images.get(..BEFORE_DISKS).unwrap_or_default();
     let mut its = contents
@@ -56,6 +53,7 @@ pub fn fits(look: &Look, id: GuestId, contents: &Contents, path: &Path) -> Resul
     // Which disk is in which slot is the board's to compare.
     disks.sort_unstable();
     its.sort_unstable();
+    let volumes = names_of(&look.ledger, id);
     let ram_mib = header.ram >> 20;
     let what = if u16::from(header.vcpus) != spec.vcpus {
         format!("has {} vCPUs, and {name} has {}", header.vcpus, spec.vcpus)
@@ -66,6 +64,12 @@ pub fn fits(look: &Look, id: GuestId, contents: &Contents, path: &Path) -> Resul
         )
     } else if own != [spec.kernel, spec.initrd] {
         format!("was started from another kernel or initrd than {name} is")
+    } else if !volumes
+        .iter()
+        .map(Label::as_str)
+        .eq(contents.volumes.iter().map(|it| &it.name))
+    {
+        format!("has other volumes than {name}")
     } else if disks != its {
         format!("has other disks, or of other images, than {name}")
     } else {

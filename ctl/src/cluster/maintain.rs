@@ -193,7 +193,7 @@ pub fn staying(look: &Look, board: BoardId) -> Vec<String> {
         if let Some(holder) = placement::held_by_volume(&look.ledger, id) {
             let holder = look.board_name(holder);
             return format!(
-                "{name} stays: its local volume is on {holder} (`hearth guest stop {name}` stops it)"
+                "{name} stays: its local volume is on {holder} (`hearth migrate {name}` takes it along)"
             );
         }
         if !placement::fits_elsewhere(&look.ledger, id, board) {

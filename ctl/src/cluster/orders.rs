@@ -4,8 +4,8 @@ use std::fmt;
 use std::io::Write as _;
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Class, Operation, Outcome};
+use cluster_proto::ids::{BoardId, GuestId, Term};
+use cluster_proto::ledger::types::{Class, Decree, Entry, Operation, Outcome, RequestId};
 use cluster_proto::placement::{Verdict, verdict_in_class, verdict_live};
 use cluster_proto::wire::frame::NEWEST;
 use hearth_common::interrupt::Interrupt;
@@ -71,6 +71,27 @@ pub fn accepted(outcome: Outcome) -> Result<u16, Failure> {
             "the cluster refuses: {}",
             words::denied(why)
         ))),
+    }
+}
+
+/// Whether the cluster would take an order, as far as that look tells.
+///
+/// # Errors
+/// Why not.
+pub fn would_accept(look: &Look, operation: &Operation) -> Result<(), Failure> {
+    let mut ledger = look.ledger.clone();
+    let id = RequestId {
+        operator: 0,
+        request: 0,
+    };
+    let operation = operation.clone();
+    let entry = Entry {
+        term: Term(0),
+        decree: Decree::Operate { id, operation },
+    };
+    match ledger.apply(ledger.index.next(), &entry) {
+        Some((_, outcome)) => accepted(outcome).map(drop),
+        None => Ok(()),
     }
 }
 

@@ -1,15 +1,15 @@
 //! `hearth volume move`: another board gets a copy of a guest's replicated volumes, instead of one that has it.
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId, Term};
-use cluster_proto::ledger::types::{Decree, Entry, Guest, Operation, Phase, Replicas, RequestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ledger::types::{Guest, Operation, Phase, Replicas};
 use el2_hyp::volume::Label;
-use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::tell;
 
 use super::agreed::{Question, agreed};
-use super::orders::{Done, Waited, accepted, order, wait_until};
+use super::orders::{Done, order, would_accept};
 use super::reach::Reach;
+use super::replicas;
 use super::session::{Look, Session};
 use super::volumes::disks::{Disk, disks};
 use super::volumes::make;
@@ -221,15 +221,9 @@ impl Change {
     /// Waits until the new copy has everything.
     fn wait(&self, session: &mut Session, look: &Look) -> Result<(), Failure> {
         let new = look.board_name(self.to);
-        let interrupt = Interrupt::catch()?;
-        let waited = wait_until(session, &interrupt, None, &mut |look| {
-            let is_there = look.ledger.in_step(self.guest).has(self.to);
-            let wait = (!is_there).then(|| format!("{new} is being brought up to date"));
-            wait.into_iter().collect()
-        })?;
-        match waited {
-            Waited::Complete => Ok(()),
-            _ => Err(Failure::Trouble(format!(
+        match replicas::wait_in_step(session, self.guest, self.to)? {
+            true => Ok(()),
+            false => Err(Failure::Trouble(format!(
                 "not waited for: {new} goes on, and `hearth status` tells how far it is"
             ))),
         }
@@ -247,24 +241,6 @@ impl Change {
         format!(
             "the copy of {names} that was on {old} {is_done} on {new}. What is on {old} is nobody's now: {remove} gives its room back"
         )
-    }
-}
-
-/// Whether the cluster would take an order, as far as that look tells.
-fn would_accept(look: &Look, operation: &Operation) -> Result<(), Failure> {
-    let mut ledger = look.ledger.clone();
-    let id = RequestId {
-        operator: 0,
-        request: 0,
-    };
-    let operation = operation.clone();
-    let entry = Entry {
-        term: Term(0),
-        decree: Decree::Operate { id, operation },
-    };
-    match ledger.apply(ledger.index.next(), &entry) {
-        Some((_, outcome)) => accepted(outcome).map(drop),
-        None => Ok(()),
     }
 }
 

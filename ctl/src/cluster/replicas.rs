@@ -3,14 +3,16 @@
 use std::fmt;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{Phase, Reason, VolumeKind, Wanted};
-use cluster_proto::placement::held_by_volume;
+use cluster_proto::ledger::types::{Hindrance, Phase, Reason, ReplicaRules, VolumeKind, Wanted};
 use cluster_proto::service::Parcel;
 use cluster_proto::service::volumes::{Renewal, Renewals};
 use cluster_proto::wire::codec::whole;
+use hearth_common::interrupt::Interrupt;
+use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
+use super::orders::AGAIN;
 use super::session::{Look, Session};
 use super::silent::ask_owners;
 use super::words::listed;
@@ -24,6 +26,8 @@ pub struct Replicas {
     generation: u32,
     /// The board from whose copy an operator has the guest go on, until it has.
     forced: Option<String>,
+    #[serde(flatten)]
+    rules: ReplicaRules,
 }
 
 /// A board's copy of a guest's volumes.
@@ -59,6 +63,7 @@ impl Replicas {
             boards: known.boards.iter().map(replica).collect(),
             generation: known.generation,
             forced: known.forced.then(|| look.board_name(known.first)),
+            rules: known.rules,
         })
     }
 
@@ -174,11 +179,79 @@ pub fn alone(look: &Look, id: GuestId) -> Option<String> {
     let lagging = look.ledger.lagging(id)?;
     let here = look.board_name(look.ledger.guest(id)?.owner);
     let other = look.board_name(lagging);
-    let other = match is_in(look, lagging) {
-        true => format!("{other} is being brought up to date"),
-        false => format!("{other}, which is to have it, too, is out of the cluster"),
+    let other = match (look.ledger.hindrance(id), is_in(look, lagging)) {
+        (_, false) => format!("{other}, which is to have it, too, is out of the cluster"),
+        (Some(why), true) => format!("{other} cannot keep a copy, since {}", hindrance(why)),
+        (None, true) => format!("{other} is being brought up to date"),
     };
-    Some(format!("only {here} has all of its data: {other}"))
+    let next = look.ledger.vacancy(id).map(|it| {
+        let mut boards = look.ledger.boards();
+        match it.after.0 / 1_000_000 {
+            _ if !boards.any(|it| look.ledger.may_volunteer(id, it.0)) => {
+                "; no other board may have one".into()
+            }
+            0 => "; a board with room on its disk takes that over (`hearth volume list`)".into(),
+            seconds => format!(
+                "; {seconds} s after that began, a board with room on its disk takes its copy over"
+            ),
+        }
+    });
+    let least = look.ledger.replicas(id)?.rules.min_copies;
+    let waits =
+        (least > 1).then(|| format!(". Until then it waits for its disks (min_copies = {least})"));
+    let (next, waits) = (next.unwrap_or_default(), waits.unwrap_or_default());
+    Some(format!(
+        "only {here} has all of its data: {other}{next}{waits}"
+    ))
+}
+
+fn hindrance(why: Hindrance) -> &'static str {
+    match why {
+        Hindrance::NoDisk => "it has no disk with volumes (`hearth volume init`)",
+        Hindrance::NoRoom => "its disk has no room",
+        Hindrance::DiskFailed => "its disk has failed",
+        Hindrance::NameTaken => "it has another volume of that name",
+    }
+}
+
+/// Waits until a board has all of the data of a guest that runs, and shows how far that is. False: Ctrl-C.
+///
+/// # Errors
+/// It will not come to that as things are.
+pub fn wait_in_step(session: &mut Session, id: GuestId, board: BoardId) -> Result<bool, Failure> {
+    let (interrupt, name) = (Interrupt::catch()?, session.name(board));
+    let bar = Bar::new(format!("{name} is being brought up to date"));
+    // Whoever answers may not know of the order yet.
+    let mut is_known = false;
+    while !interrupt.wait(AGAIN) {
+        let Ok(look) = session.look() else { continue };
+        let known = look.ledger.replicas(id).filter(|it| it.boards.has(board));
+        let guest = look
+            .ledger
+            .guest(id)
+            .filter(|it| it.wanted == Wanted::Running);
+        let why = match (known, guest, look.ledger.hindrance(id)) {
+            (Some(_), ..) if look.ledger.in_step(id).has(board) => return Ok(true),
+            (_, None, _) => "the guest was stopped",
+            (None, ..) if is_known => "its copy was given up (`hearth events`)",
+            (_, _, Some(why)) => hindrance(why),
+            _ if !is_in(&look, board) => "it is out of the cluster",
+            (_, Some(guest), None) => {
+                is_known |= known.is_some();
+                let sizes = known.into_iter().flat_map(|it| &it.sizes);
+                let bytes: u64 = sizes.map(|mib| u64::from(*mib) << 20).sum();
+                let all = renewing(session, &look, Some(guest.owner))?;
+                if let Some((_, it)) = all.iter().find(|it| it.0 == id) {
+                    bar.show(it.percent.into(), bytes / 100 * u64::from(it.percent));
+                }
+                continue;
+            }
+        };
+        return Err(Failure::Trouble(format!(
+            "{name} does not get the data: {why}"
+        )));
+    }
+    Ok(false)
 }
 
 /// Guests of whose data a board that is in the cluster is getting a copy: each, and who has it alone till then.
@@ -186,7 +259,7 @@ pub fn catching_up(look: &Look) -> Vec<String> {
     let waits = |id| {
         look.ledger
             .lagging(id)
-            .filter(|board| is_in(look, *board))?;
+            .filter(|board| is_in(look, *board) && look.ledger.hindrance(id).is_none())?;
         Some(format!(
             "guest {}: {}",
             look.guest_name(id),
@@ -255,20 +328,6 @@ pub fn waits(look: &Look, id: GuestId) -> Option<String> {
 /// Whether a guest has replicated volumes, and the copy on `board` is not known to have everything.
 pub fn lacks_data(look: &Look, id: GuestId, board: BoardId) -> bool {
     look.ledger.replicas(id).is_some() && standing(look, id, board) != Standing::Current
-}
-
-/// Where volumes of a guest are that are on boards' disks, and so in no file and not moved with it while it runs.
-pub fn held(look: &Look, id: GuestId) -> Option<String> {
-    let name = look.guest_name(id);
-    if let Some(holder) = held_by_volume(&look.ledger, id) {
-        let holder = look.board_name(holder);
-        return Some(format!("a local volume of {name} is on {holder}"));
-    }
-    let known = look.ledger.replicas(id)?;
-    let boards = listed(&names(look, known.boards, |_| true), "and");
-    Some(format!(
-        "the volumes of {name} are kept in step on {boards}"
-    ))
 }
 
 #[cfg(test)]

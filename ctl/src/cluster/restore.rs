@@ -11,15 +11,18 @@ use cluster_proto::ledger::types::{Operation, Origin, Outcome, Phase, Reason, Wa
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
-use hearth_pack::{Size, secret};
+use hearth_pack::{Size, secret, tell};
 use lab_clock::Instant;
 use serde::Serialize;
 
+use super::agreed::{Question, agreed};
 use super::fitting::{class, fits, refusal};
 use super::orders::{Done, Waited, order, share_cores, wait_until};
 use super::reach::Reach;
 use super::saved::{Contents, Sections, inspect};
 use super::session::{Look, Session};
+use super::volumes::saved::Return;
+use super::words::listed;
 use super::{why, words};
 
 /// A board that says nothing for so long is given up.
@@ -36,8 +39,15 @@ The guest goes on from what `hearth guest save` wrote: with its memory, processo
 goes on from that moment, too, and connections that it had then are over. It must be known to the cluster as it was when it was saved (vCPUs, memory, devices, images), and be
 stopped: `hearth guest stop`, or --force. It goes to the board that suits it best, of the class of the one that it was saved on.
 
+Its volumes go back to that moment, too, since old memory on newer disks destroys a file system. That is asked first, and what they hold now is kept as other volumes.
+
 All of the file is checked before anything is sent, and again by the board. Until the board has all of it nothing runs; if that comes to nothing, also by Ctrl-C, the guest stays stopped.
 A file can be restored any number of times; each time the guest is the same, down to the random numbers that its kernel will draw next.";
+
+const QUESTION: Question = Question {
+    asks: "Restore it?",
+    nobody: "--yes carries it out",
+};
 
 /// Have a stopped guest go on from a file.
 #[derive(clap::Args)]
@@ -54,6 +64,9 @@ pub struct Arguments {
     /// Stop the guest first if it runs: what it has in memory is lost.
     #[arg(long)]
     force: bool,
+    /// Do not ask before its volumes are put back.
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     reach: Reach,
 }
@@ -67,6 +80,9 @@ struct Told {
     board: String,
     epoch: u64,
     bytes: u64,
+    /// The volumes that hold what its own did before.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    kept: Vec<String>,
     seconds: f64,
 }
 
@@ -119,9 +135,34 @@ fn restore(
     let look = session.look()?;
     let id = look.guest_called(guest)?;
     fits(&look, id, contents, path)?;
+    let (stored, class) = ((id, &contents.volumes[..]), class(&contents.header));
+    let planned = Return::plan(session, &look, stored, (&class, to))?;
+    let changes = planned
+        .as_ref()
+        .map(|it| it.changes(&look))
+        .unwrap_or_default();
+    // One that may not be stopped is refused below.
+    let is_asked = !changes.is_empty() && (arguments.force || is_stopped(&look, id));
+    if is_asked && !arguments.yes && !agreed(&changes, QUESTION)? {
+        return Ok(Done::new("nothing was changed").into());
+    }
     let interrupt = Interrupt::catch()?;
     be_stopped(session, id, arguments, &interrupt)?;
     let begun = Instant::now();
+    // Until it had stopped its copies could fall out of step.
+    let (look, to) = (session.look()?, planned.map(|it| it.board).or(to));
+    let volumes = Return::plan(session, &look, stored, (&class, to))?;
+    if let Some(volumes) = &volumes {
+        volumes.carry_out(session, &look, path)?;
+    }
+    let kept = volumes.map(|it| it.kept()).unwrap_or_default();
+    if !kept.is_empty() {
+        // Now, since it holds whatever becomes of the rest.
+        let kept = listed(&kept, "and");
+        tell([format!(
+            "the volumes of {guest} are those of the file; what they held before is there as {kept}"
+        )]);
+    }
     let (board, stream) = give_owner(session, id, contents, to)?;
     let key = session.stream_key(stream);
     let out = Outgoing::new(vec![Chunk::EMPTY; MAX_RING], session.now());
@@ -130,7 +171,7 @@ fn restore(
         board,
         key,
         out,
-        sections: Sections::open(path)?,
+        sections: Sections::open(path, contents.bytes)?,
         section: Vec::new(),
         at: 0,
         is_read: false,
@@ -154,9 +195,15 @@ fn restore(
         board: name,
         epoch: epoch.0,
         bytes: contents.bytes,
+        kept,
         seconds: (seconds * 10.0).round() / 10.0,
     }
     .into())
+}
+
+fn is_stopped(look: &Look, id: GuestId) -> bool {
+    let guest = look.ledger.guest(id);
+    guest.is_some_and(|it| (it.wanted, it.phase) == (Wanted::Stopped, Phase::Unowned))
 }
 
 /// Sees to it that the guest is stopped, if it may.
@@ -167,12 +214,8 @@ fn be_stopped(
     interrupt: &Interrupt,
 ) -> Result<(), Failure> {
     let name = &arguments.guest;
-    let is_stopped = |look: &Look| {
-        let guest = look.ledger.guest(id);
-        guest.is_some_and(|it| (it.wanted, it.phase) == (Wanted::Stopped, Phase::Unowned))
-    };
     let look = session.look()?;
-    if is_stopped(&look) {
+    if is_stopped(&look, id) {
         return Ok(());
     }
     if !arguments.force {
@@ -188,7 +231,7 @@ fn be_stopped(
     let wanted = Wanted::Stopped;
     order(session, Operation::Want { guest: id, wanted })?;
     let waited = wait_until(session, interrupt, Some(RUN_PATIENCE), &mut |look| {
-        let waits = why::explain(look, id).filter(|_| !is_stopped(look));
+        let waits = why::explain(look, id).filter(|_| !is_stopped(look, id));
         waits.map(|why| why.in_short()).into_iter().collect()
     })?;
     match waited {

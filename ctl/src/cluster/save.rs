@@ -20,8 +20,9 @@ use serde::Serialize;
 use super::orders::Done;
 use super::reach::Reach;
 use super::saved::{Checker, Draft};
-use super::session::Session;
-use super::{replicas, words};
+use super::session::{Look, Session};
+use super::volumes::saved::Aside;
+use super::words::{self, listed};
 
 /// A board is asked again after this silence. One that has given up a guest's backup for the save has to be asked every 500 ms.
 const AGAIN: Duration = Duration::from_millis(250);
@@ -35,17 +36,21 @@ const BUSY_PATIENCE: Duration = Duration::from_secs(60);
 const BATCH: usize = 16;
 /// The longest wait for a frame.
 const STEP: Duration = Duration::from_millis(20);
+/// A board that is to copy volumes is told so often that this tool is still there.
+const REMIND_EVERY: Duration = Duration::from_secs(2);
 /// The last word may be lost: it is said so often.
 const FAREWELLS: usize = 3;
 
 const ABOUT: &str = "\
 The guest is copied while it runs, stands still for a moment, of which the length is told, and runs on. The file holds it as it was at that moment: memory, processors, devices, what its disks have beyond
-their images, and what its console has shown. `hearth guest restore` has it go on from there.
+their images, its volumes, and what its console has shown. `hearth guest restore` has it go on from there.
 
 The file is not encrypted, nor is what goes over the network, and it has whatever the guest had in memory. It is there under its name when all of it is; Ctrl-C calls the
 save off, and leaves nothing behind.
 
-It is refused if the guest does not run, or has a disk that is a volume; it ends with a reason if the guest moves, ends or is frozen meanwhile.";
+Its volumes are copied aside on its board's disk first, which needs room for them once more. In the file their zeros are holes.
+
+It is refused if the guest does not run; it ends with a reason if the guest moves, ends or is frozen meanwhile.";
 
 /// Write a guest that runs to a file; it runs on.
 #[derive(clap::Args)]
@@ -71,6 +76,9 @@ struct Told {
     guest: String,
     file: PathBuf,
     bytes: u64,
+    /// Those that are in the file, too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    volumes: Vec<String>,
     /// How long the guest was still, milliseconds.
     still_ms: f64,
     /// In how many rounds it was copied while it ran.
@@ -130,6 +138,8 @@ struct Saving<'a> {
     asked: Option<Instant>,
     /// When the board was told last what has come.
     said: Instant,
+    /// The copy of its volumes, and when the board was told last that it is still wanted.
+    aside: Option<(&'a Aside, Instant)>,
 }
 
 /// How it ended, if nothing went wrong.
@@ -147,16 +157,39 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
 }
 
 fn save(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
-    let guest = &arguments.guest;
-    let (board, name) = find(session, guest)?;
+    let (guest, look) = (&arguments.guest, session.look()?);
+    let (board, name) = find(&look, guest)?;
     let named = || PathBuf::from(format!("{guest}.hearth"));
     let path = arguments.to.clone().unwrap_or_else(named);
     let interrupt = Interrupt::catch()?;
+    let draft = Draft::begin(&path, arguments.force)?;
+    let aside = Aside::order(session, &look, name.guest, (board, name.id))?;
+    let saved = save_to(
+        session,
+        &look,
+        (board, name, aside.as_ref()),
+        (draft, path),
+        &interrupt,
+    );
+    if let Some(aside) = aside {
+        aside.end(session, &look);
+    }
+    saved
+}
+
+fn save_to(
+    session: &mut Session,
+    look: &Look,
+    (board, name, aside): (BoardId, Name, Option<&Aside>),
+    (draft, path): (Draft, PathBuf),
+    interrupt: &Interrupt,
+) -> Result<Answer, Failure> {
+    let guest = &look.guest_name(name.guest);
     let record = Record {
         checker: Checker::new(),
         section: Vec::new(),
         is_over: false,
-        draft: Draft::begin(&path, arguments.force)?,
+        draft,
         told: None,
     };
     let key = session.stream_key(name);
@@ -173,8 +206,9 @@ fn save(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure>
         heard: now,
         asked: None,
         said: now,
+        aside: aside.map(|it| (it, now)),
     };
-    let end = saving.go(&interrupt);
+    let end = saving.go(interrupt);
     let (last, end) = match end {
         Ok(End::Saved(saved)) => (Verdict::Whole, Ok(Some(saved))),
         Ok(End::CalledOff) => (Verdict::Refused(Refusal::CalledOff), Ok(None)),
@@ -190,18 +224,27 @@ fn save(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure>
         };
         return Err(Failure::Found(done.into()));
     };
-    let (bytes, seconds) = (saving.record.checker.bytes(), now.elapsed().as_secs_f64());
-    saving.record.draft.finish()?;
+    let (bytes, mut draft) = (saving.record.checker.bytes(), saving.record.draft);
+    if let Some(aside) = aside {
+        aside.fetch(session, look, &mut draft, bytes)?;
+    }
+    draft.finish()?;
+    let seconds = now.elapsed().as_secs_f64();
+    let volumes = aside.map(Aside::names).unwrap_or_default();
+    let with =
+        aside.map(|it| format!(", and {} of {},", Size(it.bytes()), listed(&volumes, "and")));
     let still_ms = f64::from(saved.still_us) / 1000.0;
     let shown = path.display();
     Ok(Told {
         done: format!(
-            "{guest} is saved to {shown}: {} in {seconds:.1} s; it was still for {still_ms:.1} ms, and runs on",
-            Size(bytes)
+            "{guest} is saved to {shown}: {}{} in {seconds:.1} s; it was still for {still_ms:.1} ms, and runs on",
+            Size(bytes),
+            with.unwrap_or_default()
         ),
         guest: guest.clone(),
         file: path,
         bytes,
+        volumes,
         still_ms,
         rounds: saved.rounds,
         seconds: (seconds * 10.0).round() / 10.0,
@@ -210,8 +253,7 @@ fn save(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure>
 }
 
 /// Where the guest runs, and the name of its stream.
-fn find(session: &mut Session, name: &str) -> Result<(BoardId, Name), Failure> {
-    let look = session.look()?;
+fn find(look: &Look, name: &str) -> Result<(BoardId, Name), Failure> {
     let id = look.guest_called(name)?;
     let guest = look.ledger.guest(id);
     let Some(guest) = guest.filter(|guest| guest.phase == Phase::Running) else {
@@ -221,11 +263,6 @@ fn find(session: &mut Session, name: &str) -> Result<(BoardId, Name), Failure> {
             words::phase(phase)
         )));
     };
-    if let Some(held) = replicas::held(&look, id) {
-        return Err(Failure::Trouble(format!(
-            "{held}: what is on a volume is in no file, so neither is {name}"
-        )));
-    }
     let random = secret::random_number().map_err(Failure::Trouble)?;
     let stream = Name {
         guest: id,
@@ -243,6 +280,12 @@ impl Saving<'_> {
                 return Ok(End::CalledOff);
             }
             self.ask()?;
+            if let Some((aside, reminded)) = &mut self.aside
+                && reminded.elapsed() > REMIND_EVERY
+            {
+                *reminded = Instant::now();
+                aside.remind(self.session)?;
+            }
             let heard = self.hear()?;
             self.hear_parcels()?;
             if heard || self.said.elapsed() > TELL_EVERY {
@@ -320,7 +363,7 @@ impl Saving<'_> {
                 }
                 Unsaved::TooFast => "it writes to its memory faster than that can be sent".into(),
                 Unsaved::Silent => format!("{board} did not hear this tool any more"),
-                Unsaved::Pinned => "it has a disk on its board's own, which is in no file".into(),
+                Unsaved::Pinned => format!("{board} does not copy its volumes: try again"),
                 Unsaved::Frozen => format!("it is frozen: {board} has no lease just now"),
             };
             return Err(Failure::Trouble(format!("{guest} is not saved: {why}")));

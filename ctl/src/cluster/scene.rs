@@ -169,6 +169,7 @@ impl Scene {
             name: 1,
         };
         let change = SetChange {
+            sizes: [1].into_iter().collect(),
             from,
             to: from + 1,
             in_sync: boards.iter().map(replica).collect(),

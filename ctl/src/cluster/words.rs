@@ -142,6 +142,8 @@ pub fn happening(what: Happening) -> &'static str {
         Happening::Backed => "is protected by a backup on",
         Happening::Unbacked => "has lost its backup on",
         Happening::Continued => "has survived its board, and goes on from its backup on",
+        Happening::Rebuilding => "has lost a copy of its volumes, and gets a new one on",
+        Happening::Localized => "has its volumes only on",
     }
 }
 

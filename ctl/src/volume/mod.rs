@@ -21,7 +21,7 @@ use hearth_pack::disk::{Access, Disk, Room};
 use hearth_pack::{DiskImage, Size, tell};
 
 use crate::cluster::reach::Reach;
-use crate::cluster::volumes::{self, backup, compare};
+use crate::cluster::volumes::{self, backup, compare, copies, grow};
 use crate::cluster::{force, relocate};
 use answer::{Done, Listed, Shown};
 
@@ -93,6 +93,7 @@ enum Verb {
         reach: Reach,
     },
     /// Remove a volume. Its bytes stay until another volume is made in their place.
+    #[command(visible_alias = "delete")]
     Remove {
         /// The disk, if its board is off; or else the volume.
         #[arg(value_name = "DISK|NAME")]
@@ -160,6 +161,18 @@ enum Verb {
         #[command(flatten)]
         reach: Reach,
     },
+    /// Make a volume larger, while its guest is stopped. It holds zeros behind what it held.
+    Grow {
+        /// The volume.
+        #[arg(value_parser = parse_name)]
+        name: Label,
+        /// Its size from now on. Where there is no room behind it, it is copied, and the disk needs room for all of that.
+        #[arg(long, value_parser = Size::parse)]
+        size: u64,
+        #[command(flatten)]
+        on: OnBoards,
+    },
+    Copies(copies::Arguments),
     Move(relocate::Arguments),
     Force(force::Arguments),
 }
@@ -227,7 +240,7 @@ fn misplaced(option: &str, with_disk: bool) -> ! {
     })
 }
 
-fn parse_name(text: &str) -> Result<Label, String> {
+pub(crate) fn parse_name(text: &str) -> Result<Label, String> {
     Label::new(text).ok_or_else(|| {
         "a name has lower-case letters, digits and, within, hyphens, up to 63 of them".into()
     })
@@ -237,6 +250,8 @@ fn parse_name(text: &str) -> Result<Label, String> {
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let done = match &arguments.verb {
         Verb::Force(arguments) => return force::run(arguments),
+        Verb::Copies(arguments) => return copies::run(arguments),
+        Verb::Grow { name, size, on } => return grow::grow(&on.reach, name, *size, &on.boards),
         Verb::Move(arguments) => return relocate::run(arguments),
         Verb::Init {
             disk,

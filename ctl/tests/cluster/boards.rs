@@ -637,7 +637,17 @@ fn keep_in_step(agent: &mut Board, body: &mut Body, now: Micros) {
         if in_sync != known.in_sync {
             let from = known.generation;
             let to = from + 1;
-            agent.ask_for_set(now, (guest, epoch), SetChange { from, to, in_sync }, body);
+            agent.ask_for_set(
+                now,
+                (guest, epoch),
+                SetChange {
+                    from,
+                    to,
+                    in_sync,
+                    sizes: [1].into_iter().collect(),
+                },
+                body,
+            );
         }
     }
 }

@@ -41,7 +41,7 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     let held = "does not have all of the guest's data, which alpha and beta have";
     assert!(text.contains(held), "{text}");
     let text = boards.says(3, &["guest", "save", "web"]);
-    assert!(text.contains("what is on a volume is in no file"), "{text}");
+    assert!(text.contains("has no disk with volumes"), "{text}");
     let text = boards.says(0, &["apply", "--dry-run"]);
     assert!(text.contains("as its description says"), "{text}");
 

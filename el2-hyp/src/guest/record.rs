@@ -10,7 +10,7 @@ use core::ops::Range;
 use core::sync::atomic::Ordering;
 
 use crate::arch::{config, regs, timer};
-use crate::device::virtio::block::record::{OtherDisk, Pinned};
+use crate::device::virtio::block::record::OtherDisk;
 use crate::device::virtio::{DeviceId, net};
 use crate::guest::devices::Device;
 use crate::guest::{Guest, Hardware, PHYSICAL_TIMER};
@@ -28,21 +28,6 @@ use crate::switch::{PortId, Stations};
 use crate::vcpu::Context;
 use crate::vgic::{VcpuId, VcpuMask};
 use crate::volume::overlay::Overlay;
-
-/// Why a guest does not go to another board.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stays {
-    /// The disk in this slot is the board's.
-    Pinned(u8),
-    /// A section did not fit into the buffer.
-    NoRoom,
-}
-
-impl From<NoRoom> for Stays {
-    fn from(_: NoRoom) -> Self {
-        Self::NoRoom
-    }
-}
 
 /// What has come is not what was made for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,20 +52,6 @@ impl Hardware {
 }
 
 impl Guest {
-    /// Whether all its disks can go to another board.
-    ///
-    /// # Errors
-    /// Which cannot.
-    pub fn can_move(&self) -> Result<(), Stays> {
-        for (slot, device) in self.devices.iter().enumerate() {
-            if let Device::Block(_, block) = device {
-                let moves = block.lock().can_move();
-                moves.map_err(|Pinned| Stays::Pinned(slot as u8))?;
-            }
-        }
-        Ok(())
-    }
-
     /// Whether its record has all that is on its disks. Those on boards' disks are in none.
     pub fn has_all_in_record(&self) -> bool {
         self.devices.iter().all(|device| match device {
@@ -200,9 +171,9 @@ impl Guest {
         behind: impl Fn(PortId) -> Stations,
         writer: &mut Writer,
         buffer: &mut [u8],
-    ) -> Result<usize, Stays> {
+    ) -> Result<usize, NoRoom> {
         let vcpus = self.vcpus.len();
-        let written = match step {
+        match step {
             0 => writer.section(buffer, Kind::Time, 0, |to| {
                 to.u64(self.virtual_now());
                 if self.machine() >= machine::Version::V3 {
@@ -226,9 +197,8 @@ impl Guest {
                     state.to_record(to, self.machine());
                 })
             }
-            step => return self.write_device(step - 4 - vcpus, behind, writer, buffer),
-        };
-        Ok(written?)
+            step => self.write_device(step - 4 - vcpus, behind, writer, buffer),
+        }
     }
 
     fn write_device(
@@ -237,13 +207,12 @@ impl Guest {
         behind: impl Fn(PortId) -> Stations,
         writer: &mut Writer,
         buffer: &mut [u8],
-    ) -> Result<usize, Stays> {
+    ) -> Result<usize, NoRoom> {
         let it = &self.devices[slot];
-        let mut moves = Ok(());
-        let written = writer.section(buffer, Kind::Device, slot as u16, |to| match it {
+        writer.section(buffer, Kind::Device, slot as u16, |to| match it {
             Device::Block(signals, block) => {
                 device::begin(DeviceId::Block, signals, to);
-                moves = block.lock().to_record(to);
+                block.lock().to_record(to);
             }
             Device::Network(card) => {
                 let (control, transmit, receive) = card.halves();
@@ -262,9 +231,7 @@ impl Guest {
                 device::begin(DeviceId::Entropy, signals, to);
                 entropy.lock().0.to_record(to);
             }
-        })?;
-        moves.map_err(|Pinned| Stays::Pinned(slot as u8))?;
-        Ok(written)
+        })
     }
 
     /// Whether this guest, which was made for what has come and never ran, can become it.

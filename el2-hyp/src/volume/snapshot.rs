@@ -64,6 +64,12 @@ impl Snapshot {
         missing.is_none()
     }
 
+    /// Whether somebody waits for it.
+    #[must_use]
+    pub fn is_wanted(&self) -> bool {
+        self.wanted.is_some()
+    }
+
     /// What to copy next; none when all is.
     pub fn next_part(&mut self) -> Option<Extent> {
         let units = self.source.sectors().div_ceil(self.unit);
@@ -81,9 +87,9 @@ impl Snapshot {
         self.source.part(from, left.min(self.piece))
     }
 
-    /// What [`next_part`](Self::next_part) said was read: it may change. Who waits asks again, the first one first.
+    /// What [`next_part`](Self::next_part) said was read: it may change. Who waits asks again, the first one first. A part of another volume changes nothing.
     pub fn read(&mut self, part: Extent) {
-        let Some((unit, done)) = self.current else {
+        let Some((unit, done)) = self.current.filter(|_| part.overlaps(&self.source)) else {
             return;
         };
         let done = done + part.sectors();

@@ -269,6 +269,40 @@ impl Table {
         Some(self.volumes.swap_remove(at))
     }
 
+    /// Makes the volume called `name` at least `sectors` long: where it is, if there is room behind it, else in the first free run that holds all of it. Its extent from now on; none if there is no such volume. Whoever
+    /// [commits](Self::commit) that has copied its bytes there.
+    ///
+    /// # Errors
+    /// [`CreateError::NoRoom`], with the most that it could have; the table is as before then.
+    pub fn grow(&mut self, name: &Label, sectors: u64) -> Result<Option<Extent>, CreateError> {
+        let free = self.free();
+        let Some(volume) = self.volumes.iter_mut().find(|it| it.name == *name) else {
+            return Ok(None);
+        };
+        let own = volume.extent;
+        if sectors > own.sectors() {
+            let behind = free.iter().find(|run| run.first() == own.end());
+            let longer =
+                behind.and_then(|it| Extent::new(own.first(), own.sectors() + it.sectors()));
+            let runs = || longer.iter().chain(&free);
+            let rounded = sectors.checked_next_multiple_of(UNIT_SECTORS);
+            let fits = rounded.and_then(|sectors| runs().find_map(|run| run.part(0, sectors)));
+            let most = runs().map(Extent::sectors).fold(own.sectors(), u64::max);
+            volume.extent = fits.ok_or(CreateError::NoRoom(most))?;
+        }
+        Ok(Some(volume.extent))
+    }
+
+    /// Gives the volume called `name` the extent of `other`, and that one its extent and the name `kept`. None, and nothing is changed, unless the first two are there and the third is not.
+    pub fn exchange(&mut self, name: &Label, other: &Label, kept: Label) -> Option<()> {
+        let at = |name: &Label| self.volumes.iter().position(|it| it.name == *name);
+        let places = [at(name)?, at(other).filter(|_| at(&kept).is_none())?];
+        let [one, other] = self.volumes.get_disjoint_mut(places).ok()?;
+        core::mem::swap(&mut one.extent, &mut other.extent);
+        other.name = kept;
+        Some(())
+    }
+
     /// The runs of whole units in which no volume lies, lowest first.
     pub fn free(&self) -> Vec<Extent> {
         let mut taken: Vec<Extent> = self.volumes.iter().map(Volume::extent).collect();

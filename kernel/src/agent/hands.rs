@@ -1,10 +1,12 @@
 //! What the cluster's agent does to the board.
 
+use cluster_proto::agent::Provision;
 use cluster_proto::agent::book::Destination;
 use cluster_proto::agent::{self, Brought, JournalLost};
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::from_manifest::gear_of;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
+use cluster_proto::ledger::types::Hindrance;
 use cluster_proto::ledger::types::{Digest, Gear, Protection, Reason};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES, WEIGHT_MAX};
 use cluster_proto::node::{Journal, Local};
@@ -173,13 +175,17 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
             return self.let_arrive(guest, epoch, id);
         }
         if ledger.replicas(guest).is_some()
-            && let Err(why) = replication::prepare(ledger, guest)
+            && let Err(why) = replication::prepare(ledger, guest, None)
         {
             warn!("guest {guest} cannot be started: its volumes: {why}");
             return Err(match why.is_absent() {
                 true => Reason::NoVolume,
                 false => Reason::OldVolumes,
             });
+        }
+        if !replication::may_count(ledger, guest) {
+            warn!("guest {guest} is not started here: another board's copy of its volumes counts");
+            return Err(Reason::OldVolumes);
         }
         let Some(source) = self.state.describe(ledger, guest) else {
             let why = "the ledger's description makes no guest here";
@@ -337,6 +343,15 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         let mut all = self.state.unstarted.iter();
         let found = all.find(|it| it.0 == guest);
         found.map(|it| it.1.clone()).unwrap_or_default()
+    }
+
+    fn provide_replica(
+        &mut self,
+        ledger: &BoardLedger,
+        copy: (BoardId, GuestId),
+        wish: Provision,
+    ) -> Result<(), Hindrance> {
+        volumes::provide(ledger, copy, wish)
     }
 
     fn change_volume(&mut self, order: &VolumeOrder) -> VolumeState {

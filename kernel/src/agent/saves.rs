@@ -17,6 +17,7 @@ use crate::info;
 use crate::migration::ends::{self, End};
 use crate::migration::stream::Way;
 use crate::migration::{Departure, SAVE_LIMITS, To, lanes};
+use crate::volumes::moment;
 
 /// A tool that was told to wait asks again within this.
 const ASKS_AGAIN: Span = Span::millis(2_000);
@@ -51,7 +52,7 @@ impl<H: Host> Hands<'_, H> {
         if ordered || lanes::count().0 >= lanes::MAX_DEPARTURES {
             return Err(Unsaved::Busy);
         }
-        if !slot.guest.has_all_in_record() {
+        if !slot.guest.has_all_in_record() && !moment::awaits(name.id) {
             return Err(Unsaved::Pinned);
         }
         if let Some(copy) = &mut self.state.copies[place]
@@ -59,7 +60,7 @@ impl<H: Host> Hands<'_, H> {
         {
             backups::renew(place);
         }
-        guests::begin_copy(place).map_err(|why| match why {
+        guests::begin_copy_with_volumes(place).map_err(|why| match why {
             guests::Stays::NotRunning => Unsaved::NotHere,
             guests::Stays::Frozen => Unsaved::Frozen,
             guests::Stays::Copied => Unsaved::Busy,

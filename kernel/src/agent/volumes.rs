@@ -18,6 +18,7 @@ impl<H: Host> Hands<'_, H> {
                 incarnation: node.incarnation(),
                 era: node.era(),
                 secret,
+                place_of: &|guest| self.state.home_of(guest),
             };
             replication::follow(node.ledger(), &own, &|board| agent.find(board));
         }

@@ -6,7 +6,6 @@
 use core::fmt;
 use core::sync::atomic::Ordering;
 
-use el2_hyp::guest::record;
 use el2_hyp::host::Host;
 use el2_hyp::psci::VcpuPower;
 use el2_hyp::record::intake::Parts;
@@ -15,6 +14,7 @@ use super::calls::call;
 use super::life::{self, LIVES, Stage, begin_announcing};
 use super::places::{Slot, find};
 use super::silence::Listening;
+use crate::disk::{Holder, disk};
 use crate::warn;
 
 /// Why a guest is not copied.
@@ -46,6 +46,17 @@ impl fmt::Display for Stays {
 /// # Errors
 /// [`Stays`].
 pub fn begin_copy(id: usize) -> Result<(), Stays> {
+    if disk().is_some_and(|disk| disk.holders().has(Holder::Guest(id))) {
+        return Err(Stays::Pinned);
+    }
+    begin_copy_with_volumes(id)
+}
+
+/// The same, by somebody who sees to its local volumes.
+///
+/// # Errors
+/// [`Stays`].
+pub fn begin_copy_with_volumes(id: usize) -> Result<(), Stays> {
     let mut life = LIVES[id].lock();
     let slot = find(id).ok_or(Stays::NotRunning)?;
     if life.copied {
@@ -56,10 +67,6 @@ pub fn begin_copy(id: usize) -> Result<(), Stays> {
     }
     if life.doomed || !matches!(life.stage, Stage::Running) || slot.guest.is_stopping() {
         return Err(Stays::NotRunning);
-    }
-    match slot.guest.can_move() {
-        Err(record::Stays::Pinned(_)) => return Err(Stays::Pinned),
-        Ok(()) | Err(record::Stays::NoRoom) => {}
     }
     life.copied = true;
     Ok(())

@@ -20,7 +20,9 @@ mod tables;
 mod work;
 
 pub use calls::{call as watch, next_due};
-pub use copies::{Stays, arrival_failed, arrive, begin_copy, depart, end_copy, is_copied};
+pub use copies::{
+    Stays, arrival_failed, arrive, begin_copy, begin_copy_with_volumes, depart, end_copy, is_copied,
+};
 pub use leave::tend;
 pub use life::{
     News, destroy, finish, freeze, go_on_after_move, has_news, is_at_rest, is_frozen, is_leaving,

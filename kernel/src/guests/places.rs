@@ -7,7 +7,6 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::sync::atomic::AtomicU32;
 
-use cluster_proto::manifest::Name;
 use el2_hyp::addr::{Ipa, PAGE_SIZE, Pa};
 use el2_hyp::arch::maintenance::{self, GuestTlb};
 use el2_hyp::gate::{Authority, Gate, Ticks};
@@ -34,10 +33,8 @@ pub struct Holdings {
     pub memory: Vec<Pa>,
     /// Ports of the switch.
     pub ports: Vec<PortId>,
-    /// Volumes of the disk.
-    pub volumes: Vec<Name>,
-    /// Its place, if volumes of it are replicated.
-    pub replicated: Option<usize>,
+    /// Its place, if it has volumes of the disk.
+    pub volumes: Option<usize>,
 }
 
 /// The frame in which a guest reads its VM generation ID. It is memory and no device, since Linux reads it by a pair of registers, for which a trap has no syndrome.

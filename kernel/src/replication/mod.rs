@@ -16,14 +16,14 @@ use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use cluster_proto::agent::book::{Destination, Endpoint};
 use cluster_proto::bulk::frame::{Secret, claim};
-use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros};
-use cluster_proto::ledger::types::{Phase, Replicas, SetChange};
+use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, Span};
+use cluster_proto::ledger::types::{Phase, Replicas, SetChange, Volume, VolumeKind};
 use cluster_proto::limits::BOARD_REPLICAS;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::owner::Other;
 use cluster_proto::service::volumes::Renewals;
 use el2_hyp::arch::timer;
-use el2_hyp::device::virtio::block::disk::{Limits, Operation, Piece, Refused, Tag};
+use el2_hyp::device::virtio::block::disk::{Operation, Piece, Refused, Tag};
 use el2_hyp::host::{Host, Network as _};
 use el2_hyp::lock::Mutex;
 use el2_hyp::machine::VIRTIO_SLOTS;
@@ -31,13 +31,16 @@ use el2_hyp::volume::{Extent, Sector};
 
 use crate::agent::BoardLedger;
 use crate::clock::{now, ticks_at};
-use crate::disk::{self, NoVolume, Purpose};
+use crate::disk::{self, Holder, NoVolume, Purpose};
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{guests, net, percore, warn};
+use set::passage::{self, Passage};
 use set::{Known, Set};
 
 /// Sets of a board, at most.
 const MAX_SETS: usize = BOARD_REPLICAS;
+/// How often it is looked whether a guest's requests can take another way.
+const PASSAGE_GAP: Span = Span::millis(1);
 
 static SETS: [Mutex<Option<Box<Set>>>; MAX_SETS] = [const { Mutex::new(None) }; MAX_SETS];
 /// Which volume of which set each device of a guest has: their numbers, the set's plus one; zero for none.
@@ -97,7 +100,7 @@ impl Device {
     /// How many requests are taken now.
     pub fn room(self) -> usize {
         let set = SETS[self.set].lock();
-        set.as_ref().map_or(0, |set| set.requests.room())
+        set.as_ref().map_or(0, |set| set.room())
     }
 
     /// Takes a request.
@@ -124,38 +127,50 @@ impl Device {
     }
 }
 
-/// Gives the device in a slot of a guest a replicated volume: its extent, and what the disk can do.
-pub fn attach((guest, slot): (usize, usize), volume: &str) -> Result<(Extent, Limits), NoVolume> {
+/// Gives the device in a slot of a guest a replicated volume: its extent.
+pub fn attach((guest, slot): (usize, usize), volume: &str) -> Result<Extent, NoVolume> {
     for (at, place) in SETS.iter().enumerate() {
         let mut place = place.lock();
         let Some(set) = place.as_mut() else { continue };
         let Some((number, extent)) = set.find(volume) else {
             continue;
         };
-        if set.place.is_some_and(|other| other != guest) {
+        if set.place.is_some_and(|other| other != guest) || set.is_retired() {
             return Err(NoVolume::Taken);
         }
         set.place = Some(guest);
-        let limits = disk::disk().ok_or(NoVolume::NoTable)?.limits();
-        // There are few sets, and few volumes.
-        let number = (at as u8 + 1) << 4 | number;
-        DEVICES[guest][slot].store(number, Ordering::Release);
-        return Ok((extent, limits));
+        route((guest, slot), (at, number));
+        return Ok(extent);
     }
     Err(NoVolume::Unknown)
 }
 
+/// The requests of the device in a slot of a guest are for a volume of a set.
+fn route((guest, slot): (usize, usize), (set, volume): (usize, u8)) {
+    // There are few sets, and few volumes.
+    DEVICES[guest][slot].store((set as u8 + 1) << 4 | volume, Ordering::SeqCst);
+}
+
+/// Those of all its devices go straight to the disk. For which set they were.
+fn unroute(guest: usize) -> Option<usize> {
+    let numbers = DEVICES[guest].iter().map(|it| it.swap(0, Ordering::SeqCst));
+    usize::from(numbers.max()? >> 4).checked_sub(1)
+}
+
 /// A guest is gone.
 pub fn detach(guest: usize) {
-    for device in &DEVICES[guest] {
-        let number = device.swap(0, Ordering::AcqRel);
-        if number != 0
-            && let Some(set) = SETS[usize::from(number >> 4) - 1].lock().as_mut()
-        {
-            set.place = None;
-        }
+    if let Some(at) = unroute(guest)
+        && let Some(set) = SETS[at].lock().as_mut()
+    {
+        set.place = None;
+        call();
     }
-    call();
+}
+
+/// Has a set give its volumes up, so that they can be changed; whether it does. Another one is made afterwards.
+pub fn release(at: usize) -> bool {
+    look_again();
+    SETS[at].lock().as_mut().is_none_or(|set| set.release())
 }
 
 /// This board, and what its streams are made with.
@@ -165,6 +180,8 @@ pub struct Own<'a> {
     pub incarnation: Incarnation,
     pub era: Era,
     pub secret: &'a Secret,
+    /// Where a guest is among the board's, if it is here.
+    pub place_of: &'a dyn Fn(GuestId) -> Option<usize>,
 }
 
 /// Brings the sets in line with the ledger. `find` knows where boards are.
@@ -177,10 +194,13 @@ pub fn follow(ledger: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Opt
     for (id, ..) in ledger.guests().filter(|it| !ledger.is_successor(it.0)) {
         let replicas = ledger.replicas(id);
         if replicas.is_some_and(|it| it.boards.has(own.board))
-            && let Err(why) = prepare(ledger, id)
+            && let Err(why) = prepare(ledger, id, (own.place_of)(id))
         {
             again |= why == NoVolume::Taken;
-            if TOLD.swap(ledger.index.0, Ordering::Relaxed) != ledger.index.0 {
+            // An order has them for a while, or the set before.
+            if why != NoVolume::Taken
+                && TOLD.swap(ledger.index.0, Ordering::Relaxed) != ledger.index.0
+            {
                 warn!("guest {id}: this board has no replica of its volumes: {why}");
             }
         }
@@ -189,11 +209,16 @@ pub fn follow(ledger: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Opt
         let mut place = place.lock();
         let Some(set) = place.as_mut() else { continue };
         let is_same = set.has_names(volumes(ledger, set.guest));
+        let is_local = set.has_names(local_volumes(ledger, set.guest, own.board));
         match known(ledger, own, set.guest, find).filter(|_| is_same) {
+            // That ends first, whatever the ledger says by now. All is looked at again then.
+            _ if matches!(set.passage, Some(Passage::Parts | Passage::Leaves)) => {}
+            None if is_local && set.passage == Some(Passage::Joins) => {}
             Some(known) => {
                 again |= known.at.is_none() && known.other.is_some_and(|it| it.is_in);
                 set.follow(known);
             }
+            None if is_local && set.part(ledger.epoch(set.guest)) => {}
             None => set.retire(),
         }
         again |= set.is_retired();
@@ -261,11 +286,19 @@ fn volumes(ledger: &BoardLedger, id: GuestId) -> impl Iterator<Item = &str> {
     ledger.replicated(id).map(|volume| volume.name.as_str())
 }
 
-/// Sees to it that there is a set of a guest's volumes.
+/// The names of a guest's local volumes on a board.
+fn local_volumes(ledger: &BoardLedger, id: GuestId, board: BoardId) -> impl Iterator<Item = &str> {
+    let is_its =
+        move |it: &&Volume| (it.guest, it.kind, it.board) == (id, VolumeKind::Local, board);
+    let its = ledger.volumes.iter().flatten().filter(is_its);
+    its.map(|volume| volume.name.as_str())
+}
+
+/// Sees to it that there is a set of a guest's volumes. If they were local until now, and it runs with them in that `place`, it goes on by the set.
 ///
 /// # Errors
 /// [`NoVolume`], `Taken` also while the set of its former volumes still has something under way.
-pub fn prepare(ledger: &BoardLedger, id: GuestId) -> Result<(), NoVolume> {
+pub fn prepare(ledger: &BoardLedger, id: GuestId, place: Option<usize>) -> Result<(), NoVolume> {
     let mut free = None;
     for (at, place) in SETS.iter().enumerate() {
         match &*place.lock() {
@@ -278,11 +311,33 @@ pub fn prepare(ledger: &BoardLedger, id: GuestId) -> Result<(), NoVolume> {
         }
     }
     let at = free.ok_or(NoVolume::Sets)?;
-    let set = Set::new(at, id, volumes(ledger, id))?;
+    let has_them =
+        |place: &usize| disk::disk().is_some_and(|it| it.holders().has(Holder::Guest(*place)));
+    let guest = place
+        .filter(has_them)
+        .and_then(guests::find)
+        .map(|it| &it.guest);
+    let set = Set::new(at, id, volumes(ledger, id), guest.map(|it| it.id))?;
+    let extents = set.extents();
     // It is yet to know what the ledger says.
     FOLLOWED.store(u64::MAX, Ordering::Relaxed);
     *SETS[at].lock() = Some(set);
+    for (volume, extent) in (0..).zip(extents) {
+        if let Some(device) = guest.and_then(|it| Some((it.id, it.slot_of(extent)?))) {
+            route(device, (at, volume));
+        }
+    }
     Ok(())
+}
+
+/// Whether a guest could ever get the volumes that were [prepared](prepare) for it on this board. Else it would boot for nothing.
+pub fn may_count(ledger: &BoardLedger, id: GuestId) -> bool {
+    let mark = |place: &Mutex<Option<Box<Set>>>| {
+        Some(place.lock().as_ref().filter(|it| it.guest == id)?.mark())
+    };
+    let known = ledger.replicas(id).zip(ledger.guest(id));
+    let known = known.zip(SETS.iter().find_map(mark));
+    known.is_none_or(|((set, guest), mark)| mark.may_count(set, guest.owner))
 }
 
 /// A frame of a stream of writes has come.
@@ -365,8 +420,12 @@ pub fn serve(host: &impl Host) {
     };
     let mut due = Micros(u64::MAX);
     for place in &SETS {
-        if place.lock().is_none() {
+        let Some(is_passing) = place.lock().as_ref().map(|set| set.passage.is_some()) else {
             continue;
+        };
+        if is_passing {
+            passage::go_on(host, place);
+            due = due.min(now().after(PASSAGE_GAP));
         }
         let mut answers = requests::Answers::new();
         let view = network.view(host);

@@ -69,6 +69,10 @@ impl Requests {
         self.places.len() - self.order.len()
     }
 
+    pub fn len(&self) -> usize {
+        self.order.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
     }

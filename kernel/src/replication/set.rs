@@ -1,17 +1,22 @@
 //! One guest's replicated volumes on this board, as the ledger has them: it owns them, or follows the board that does.
 
+pub mod passage;
+mod tell;
+
 use alloc::boxed::Box;
+use core::sync::atomic::{AtomicU32, Ordering};
 
 use cluster_proto::agent::book::Endpoint;
 use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::{Body, Key, Name, Secret};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MoveId, Span};
 use cluster_proto::ledger::types::{Replicas, SetChange};
+use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::follower::{Follower, is_newer};
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::{self, Other, Owner, Setup};
-use cluster_proto::replication::{Position, Tag};
+use cluster_proto::replication::{Mark, Position, Tag};
 use cluster_proto::service::volumes::Renewal;
 use el2_hyp::device::virtio::block::disk::{self, Operation, Piece, Refused};
 use el2_hyp::volume::{Extent, Sector};
@@ -21,12 +26,19 @@ use super::requests::{Answers, Requests};
 use super::store::Store;
 use crate::disk::{NoVolume, Purpose};
 use crate::net::datagram::Room;
-use crate::{guests, info, net, random, warn};
+use crate::{guests, info, net, random};
+use passage::Passage;
 
 /// Chunks that either end of a stream keeps.
 const CHUNKS: usize = 64;
 /// How often a set is looked at that nobody calls.
 const LOOK_EVERY: Span = Span::millis(100);
+
+/// How long the writes that a guest leaves behind have to reach both copies. If they do, nothing has to be compared at its next start.
+const LAST_WRITES: Span = Span::millis(1_000);
+
+/// The number of the board's last stream. A guest may have several sets in one epoch, one after another, and no two of their streams have the same key.
+static STREAMS: AtomicU32 = AtomicU32::new(0);
 
 type Ring = Box<[Chunk]>;
 
@@ -70,7 +82,10 @@ pub struct Set {
     position: Position,
     /// The stream that there is, or was.
     key: Option<Key>,
-    streams: u32,
+    /// Its volumes become replicated, or local, while the guest runs.
+    pub passage: Option<Passage>,
+    /// Since when requests are under way of a guest that is gone.
+    left_at: Option<Micros>,
     is_unfit: bool,
     /// That was told.
     has_told: bool,
@@ -90,17 +105,18 @@ fn ring() -> Ring {
 }
 
 impl Set {
-    /// For the volumes of these names.
+    /// For the volumes of these names. The guest of the place `from` runs with them.
     pub fn new<'a>(
         at: usize,
         guest: GuestId,
         names: impl Iterator<Item = &'a str>,
+        from: Option<usize>,
     ) -> Result<Box<Self>, NoVolume> {
-        let store = Store::new(at, names)?;
+        let store = Store::new(at, names, from)?;
         Ok(Box::new(Self {
             at,
             guest,
-            place: None,
+            place: from,
             requests: Requests::new(store.volumes.len()),
             known: None,
             store,
@@ -108,7 +124,8 @@ impl Set {
             epoch: Epoch(0),
             position: Position::UNKNOWN,
             key: None,
-            streams: 0,
+            passage: from.map(|_| Passage::Joins),
+            left_at: None,
             is_unfit: false,
             has_told: false,
             is_foreign: false,
@@ -126,6 +143,24 @@ impl Set {
         found.map(|(number, volume)| (number, volume.extent))
     }
 
+    /// What the disk says of them.
+    pub fn mark(&self) -> Mark {
+        self.store.mark()
+    }
+
+    /// Where its volumes lie, in their order.
+    pub fn extents(&self) -> heapless::Vec<Extent, MAX_DISKS> {
+        self.store.volumes.iter().map(|it| it.extent).collect()
+    }
+
+    /// How many requests of the guest's are taken now.
+    pub fn room(&self) -> usize {
+        match self.passage {
+            Some(Passage::Joins | Passage::Leaves) => 0,
+            Some(Passage::Parts) | None => self.requests.room(),
+        }
+    }
+
     /// Whether it is of the volumes of these names.
     pub fn has_names<'a>(&self, names: impl Iterator<Item = &'a str>) -> bool {
         names.eq(self.store.volumes.iter().map(|it| it.name.as_str()))
@@ -140,6 +175,13 @@ impl Set {
     /// The ledger has no such replica on this board any more.
     pub fn retire(&mut self) {
         self.is_retired = true;
+    }
+
+    /// Retires it if no guest has it; whether that is so. One whose disk has failed stays, since no other would know of that.
+    pub fn release(&mut self) -> bool {
+        let has_failed = matches!(&self.role, Role::Follower(it) if it.has_failed());
+        self.is_retired |= self.place.is_none() && !self.has_failed && !has_failed;
+        self.is_retired
     }
 
     pub fn is_retired(&self) -> bool {
@@ -281,41 +323,11 @@ impl Set {
         }
     }
 
-    /// Tells the operator at the console how it stands.
-    pub fn tell_status(&self) {
-        let guest = self.guest;
-        match &self.role {
-            Role::None => {
-                info!("status: volumes of guest {guest}: the disk ends what was under way")
-            }
-            Role::Follower(follower) => {
-                let writes = match follower.is_followed() {
-                    true => "writes here, too",
-                    false => "does not write here now",
-                };
-                info!("status: volumes of guest {guest}: another board's, which {writes}");
-            }
-            Role::Owner(owner) => {
-                let (entries, bytes) = owner.under_way();
-                info!(
-                    "status: volumes of guest {guest}: this board's, {entries} writes of {bytes} bytes are under way"
-                );
-                match owner.brought(crate::clock::now()) {
-                    Some((part, _)) => info!(
-                        "status: volumes of guest {guest}: the other copy is brought up to date, {} %",
-                        part / 10
-                    ),
-                    None if owner.has_both_in_step() => {
-                        info!("status: volumes of guest {guest}: both copies are in step");
-                    }
-                    None => info!("status: volumes of guest {guest}: nothing goes to another copy"),
-                }
-            }
-        }
-    }
-
     /// Goes on with everything. When it has to be called again if nothing happens.
     pub fn turn(&mut self, now: Micros, answers: &mut Answers, send: &mut Send<'_>) -> Micros {
+        if self.passage == Some(Passage::Joins) {
+            return now.after(LOOK_EVERY);
+        }
         answers.extend(self.answers.iter().copied());
         self.answers.clear();
         self.store.go_on_marking();
@@ -323,9 +335,13 @@ impl Set {
             self.ended(tag, well);
         }
         self.take_role(now);
-        if !self.requests.is_empty() && self.is_guest_gone() {
-            // Nobody waits for an answer of the other board, which may never come.
-            if let Role::Owner(owner) = &mut self.role {
+        let is_left = !self.requests.is_empty() && self.is_guest_gone();
+        self.left_at = is_left.then(|| self.left_at.unwrap_or(now));
+        if let Some(since) = self.left_at {
+            // Nobody waits for long for an answer of the other board, which may never come.
+            if let Role::Owner(owner) = &mut self.role
+                && (now.since(since) >= LAST_WRITES || owner.unfit().is_some())
+            {
                 owner.close();
             }
             let has_owner = matches!(self.role, Role::Owner(_));
@@ -339,11 +355,10 @@ impl Set {
             Role::None => {}
             Role::Owner(owner) => {
                 if owner.wants_link().is_some() && known.at.is_some() {
-                    self.streams += 1;
                     let name = Name {
                         guest: self.guest,
                         epoch: self.epoch,
-                        id: MoveId::of_volumes(self.streams),
+                        id: MoveId::of_volumes(STREAMS.fetch_add(1, Ordering::Relaxed) + 1),
                     };
                     self.key = Some(known.secret.stream(known.era, name));
                     owner.connect(ring(), now, name_of_replica());
@@ -372,36 +387,21 @@ impl Set {
                 }
                 self.requests
                     .go_on((self.at, owner), &mut self.store, answers);
-                if let Some((compared, sent)) = owner.take_swept() {
-                    info!(
-                        "guest {}: both copies of its volumes are in step again, for {} KiB that were sent, and {} compared",
-                        self.guest,
-                        sent >> 10,
-                        compared >> 10
-                    );
-                }
-                match owner.take_compared() {
-                    Some(it) if it.is_broken => info!(
-                        "guest {}: its volumes are not compared any more, since both copies are not in step",
-                        self.guest
-                    ),
-                    Some(it) if it.differing + it.unreadable > 0 => warn!(
-                        "guest {}: {} blocks of its volumes differ on the other board, and this one's disk could not read {} pieces",
-                        self.guest, it.differing, it.unreadable
-                    ),
-                    _ => {}
-                }
+                tell::comparisons(self.guest, owner);
                 if let Some(why) = owner.unfit()
                     && !self.has_told
                     && self.place.is_some()
                 {
-                    warn!("guest {}: {}", self.guest, text(why));
+                    tell::unfit(self.guest, why);
                     (self.is_unfit, self.has_told) = (true, true);
                     self.has_failed |= why == owner::Unfit::DiskFailed;
                 }
             }
             Role::Follower(follower) => {
                 follower.go_on(&mut self.store);
+                if let Some(disk) = crate::disk::disk().filter(|_| follower.has_failed()) {
+                    disk.note_failure();
+                }
                 if follower.tells()
                     && let (Some(key), Some(at)) = (&self.key, known.at)
                     && let Some((seen, word)) = follower.says()
@@ -464,16 +464,15 @@ impl Set {
             return;
         }
         let Some(known) = known else { return };
-        let sizes: heapless::Vec<u64, 4> = (self.store.volumes.iter())
-            .map(|volume| volume.extent.sectors())
-            .collect();
+        let sizes: heapless::Vec<u64, MAX_DISKS> =
+            self.extents().iter().map(Extent::sectors).collect();
         let mark = self.store.mark();
         // An earlier copy of the guest may have to leave yet, and this epoch is the next one's.
         let is_gone = self.is_guest_gone();
         match owns {
             Some(known) if known.epoch > self.epoch && !is_gone => {
                 self.epoch = known.epoch;
-                (self.streams, self.has_told) = (0, false);
+                self.has_told = false;
                 let setup = Setup {
                     board: known.board,
                     incarnation: known.incarnation,
@@ -504,12 +503,4 @@ impl Set {
 /// A random name; zero is none.
 fn name_of_replica() -> u32 {
     u32::from_le_bytes(random::draw()) | 1
-}
-
-fn text(why: owner::Unfit) -> &'static str {
-    match why {
-        owner::Unfit::Older => "another board has newer data of its volumes",
-        owner::Unfit::Lost => "this board's disk is not the one that had its volumes",
-        owner::Unfit::DiskFailed => "this board's disk has failed",
-    }
 }

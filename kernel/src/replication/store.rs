@@ -7,11 +7,11 @@ use cluster_proto::replication::changes::{Changes, Regions};
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::{Board, Mark, Operation, RING, Tag};
 use el2_hyp::addr::PAGE_SIZE;
-use el2_hyp::volume::marks::WORDS;
+use el2_hyp::volume::marks::{self, WORDS};
 use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, NotTaken};
 
-use crate::disk::{self, Buffer, NoVolume, Purpose};
+use crate::disk::{self, Buffer, Holder, NoVolume, Purpose};
 
 /// A replicated volume, as this board's disk has it.
 pub struct Volume {
@@ -46,31 +46,40 @@ pub struct Store {
 }
 
 impl Store {
-    /// For the volumes of these names.
-    pub fn new<'a>(at: usize, names: impl Iterator<Item = &'a str>) -> Result<Self, NoVolume> {
+    /// For the volumes of these names, which nobody has; or which are all that the guest of the place `from` has.
+    pub fn new<'a>(
+        at: usize,
+        names: impl Iterator<Item = &'a str>,
+        from: Option<usize>,
+    ) -> Result<Self, NoVolume> {
         let disk = disk::disk().ok_or(NoVolume::NoTable)?;
         let mut volumes = Vec::new();
         for name in names {
-            match disk.take(name) {
-                Ok((extent, false, _)) => volumes.push(Volume {
-                    name: Label::new(name).ok_or(NoVolume::Unknown)?,
-                    extent,
-                }),
-                other => {
-                    let held = other.as_ref().is_ok().then_some(name);
-                    let taken = volumes.iter().map(|it| it.name.as_str()).chain(held);
-                    taken.for_each(|name| disk.give_back(name));
-                    return Err(other.err().unwrap_or(NoVolume::ReadOnly));
+            let name = Label::new(name).ok_or(NoVolume::Unknown)?;
+            match disk.find(&name)? {
+                _ if disk.holders().of(&name) != from.map(Holder::Guest) => {
+                    return Err(NoVolume::Taken);
                 }
+                (_, true) => return Err(NoVolume::ReadOnly),
+                (extent, false) => volumes.push(Volume { name, extent }),
             }
         }
-        let (Some(ring), Some(sectors)) = (Buffer::new(RING as u32), Buffer::new(PAGE_SIZE as u32))
-        else {
-            volumes
-                .iter()
-                .for_each(|it| disk.give_back(it.name.as_str()));
+        if disk.holders().replicas() + volumes.len() > marks::SECTORS {
+            return Err(NoVolume::Sets);
+        }
+        let sectors = Buffer::new(PAGE_SIZE as u32).ok_or(NoVolume::Memory)?;
+        let Some(ring) = Buffer::new(RING as u32) else {
+            sectors.give_back();
             return Err(NoVolume::Memory);
         };
+        let mut holders = disk.holders();
+        match from {
+            Some(place) => holders.pass(Holder::Guest(place), Holder::Set(at)),
+            None => volumes
+                .iter()
+                .for_each(|it| holders.add(it.name.clone(), Holder::Set(at))),
+        }
+        drop(holders);
         let sizes: Vec<u64> = volumes.iter().map(|it| it.extent.sectors()).collect();
         let regions = Regions::of(&sizes);
         let map = || alloc::vec![0; regions.words()].into_boxed_slice();
@@ -89,9 +98,7 @@ impl Store {
     /// Gives back what it has.
     pub fn give_back(self) {
         if let Some(disk) = disk::disk() {
-            self.volumes
-                .iter()
-                .for_each(|it| disk.give_back(it.name.as_str()));
+            disk.holders().give_back(Holder::Set(self.at));
         }
         self.ring.give_back();
         self.sectors.give_back();

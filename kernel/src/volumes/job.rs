@@ -1,21 +1,23 @@
 //! What is done for one order, step by step.
 //!
-//! A new volume is cleared first, so that nobody finds there what another guest has left. What it is to hold comes from the tool, while the chunk before is written; or it is a copy of another one. Then the
+//! A new volume is cleared first, so that nobody finds there what another guest has left. What it is to hold comes from the tool, while the chunk before is written; or it is a copy of others. Then the
 //! table is written that has the volume, which counts from the moment when its last byte is on the disk. Until then the disk is as it was. A volume that is read stays as it is.
+//! One that grows where it has no room behind it is copied to another place first.
 
+use cluster_proto::ids::MoveId;
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
 use cluster_proto::service::volumes::{VolumeOrder, VolumeState, VolumeTask, VolumeTrouble};
 use el2_hyp::arch::timer;
 use el2_hyp::volume::marks::WORDS;
-use el2_hyp::volume::table::{CreateError, Table, UNIT_SECTORS};
-use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, NotTaken, Operation};
 
 use super::moment;
-use crate::disk::{BoardDisk, Buffer, VOLUMES, disk};
+use super::plan::Plan;
+use crate::disk::{BoardDisk, Buffer, Holder, VOLUMES, disk};
 use crate::replication;
 
-/// How long a tool may be silent that is to send what a volume holds, seconds.
+/// How long a tool may be silent for which an order waits, seconds.
 const PATIENCE_S: u64 = 30;
 /// Sectors of a chunk.
 const CHUNK_SECTORS: u64 = CHUNK as u64 / SECTOR_BYTES;
@@ -27,7 +29,7 @@ enum Step {
     Clear(u64),
     /// What comes from the tool is written.
     Fill,
-    /// The next piece of the volume of which this is a copy is read,
+    /// The next piece of the volumes of which this is a copy is read,
     Copy,
     /// and written: it is that one.
     Store(Extent),
@@ -52,8 +54,6 @@ struct Passage {
     from: u32,
     /// Nothing more comes, or is wanted.
     has_ended: bool,
-    /// When the tool last spoke, by the counter.
-    heard: u64,
 }
 
 impl Passage {
@@ -68,7 +68,6 @@ impl Passage {
             buffer: Buffer::new(CHUNK as u32)?,
             from: u32::MAX,
             has_ended: false,
-            heard: timer::now(),
         })
     }
 }
@@ -77,19 +76,14 @@ impl Passage {
 pub struct Job {
     /// Which.
     pub order: VolumeOrder,
-    /// The volume.
-    pub name: Label,
-    /// The table with the order carried out.
-    pub table: Table,
-    /// The new volume, or the one that is read.
-    pub extent: Option<Extent>,
+    /// What comes of it.
+    pub plan: Plan,
     step: Step,
     buffer: Buffer,
     passage: Option<Passage>,
-    /// Nobody else gets the volume.
-    pub holds: bool,
-    /// The volume of which this is a copy, and its sectors that were copied.
-    source: Option<Extent>,
+    /// When the tool last spoke, by the counter.
+    heard: u64,
+    /// Sectors that were copied.
     copied: u64,
     /// What the disk reads.
     part: Option<Extent>,
@@ -116,41 +110,7 @@ impl Job {
     /// Why that cannot be.
     pub fn new(order: &VolumeOrder) -> Result<Self, VolumeTrouble> {
         let disk = disk().ok_or(VolumeTrouble::NoDisk)?;
-        let mut table = disk.table().ok_or(VolumeTrouble::NoDisk)?;
-        if disk.is_read_only() {
-            return Err(VolumeTrouble::NoDisk);
-        }
-        let name = Label::new(&order.name).ok_or(VolumeTrouble::Unknown)?;
-        let known = |table: &Table, name: &Label| {
-            let volume = table.find(name).ok_or(VolumeTrouble::Unknown);
-            volume.map(|volume| volume.extent())
-        };
-        let source = match order.task {
-            VolumeTask::Copy => {
-                let of = Label::new(&order.of).ok_or(VolumeTrouble::Unknown)?;
-                Some(known(&table, &of)?)
-            }
-            _ => None,
-        };
-        let extent = match order.task {
-            VolumeTask::Read => Some(known(&table, &name)?),
-            VolumeTask::Remove => {
-                table.remove(&name).ok_or(VolumeTrouble::Unknown)?;
-                None
-            }
-            VolumeTask::Make | VolumeTask::Fill | VolumeTask::Copy => {
-                let own = u64::from(order.mib) * UNIT_SECTORS;
-                let sectors = source.map_or(own, |it| it.sectors());
-                let made = table.create(name.clone(), sectors, false);
-                let volume = made.map_err(|why| match why {
-                    CreateError::NameTaken => VolumeTrouble::Exists,
-                    CreateError::TableFull | CreateError::Empty | CreateError::NoRoom(_) => {
-                        VolumeTrouble::NoRoom
-                    }
-                })?;
-                Some(volume.extent())
-            }
-        };
+        let plan = Plan::new(order, disk)?;
         let is_passed = matches!(order.task, VolumeTask::Fill | VolumeTask::Read);
         let passage = match is_passed {
             true => Some(Passage::new(order.task).ok_or(VolumeTrouble::Busy)?),
@@ -161,46 +121,42 @@ impl Job {
             return Err(VolumeTrouble::Busy);
         };
         buffer.bytes(CHUNK).fill(0);
-        let mut job = Self {
+        let job = Self {
             order: order.clone(),
-            name,
-            table,
             step: match order.task {
-                VolumeTask::Make | VolumeTask::Fill => Step::Clear(0),
+                _ if !plan.sources.is_empty() => Step::Copy,
                 VolumeTask::Remove => Step::Write,
-                VolumeTask::Copy => Step::Copy,
+                VolumeTask::Exchange => Step::ForgetMark,
                 VolumeTask::Read => Step::Seek(None),
+                _ => Step::Clear(plan.kept),
             },
-            extent,
+            plan,
             buffer,
             passage,
-            holds: false,
-            source,
+            heard: timer::now(),
             copied: 0,
             part: None,
             waits: false,
         };
-        // Nobody else gets it until this has ended. One that is only read may be a guest's that is stopped.
-        job.holds = disk.hold(&job.name);
-        if !job.holds && job.changes_table() {
-            job.end();
-            return Err(VolumeTrouble::Taken);
+        let (sources, is_saved) = (&job.plan.sources, order.task == VolumeTask::CopyWhenSaved);
+        let keep = || moment::keep(sources, CHUNK_SECTORS, is_saved.then_some(MoveId(order.id)));
+        let begun = job.plan.hold(order.task, disk).and_then(|()| {
+            let is_kept = sources.is_empty() || keep().is_some();
+            is_kept.then_some(()).ok_or(VolumeTrouble::Busy)
+        });
+        match begun {
+            Ok(()) => Ok(job),
+            Err(why) => {
+                job.end(disk);
+                Err(why)
+            }
         }
-        if let Some(source) = source
-            && moment::keep(source, CHUNK_SECTORS).is_none()
-        {
-            disk.give_back(job.name.as_str());
-            job.end();
-            return Err(VolumeTrouble::Busy);
-        }
-        Ok(job)
     }
 
-    /// Gives its memory back, with which the disk is done.
-    pub fn end(self) {
-        if self.order.task == VolumeTask::Copy {
-            moment::end();
-        }
+    /// Gives back its volumes, and its memory, with which the disk is done.
+    pub fn end(self, disk: &BoardDisk) {
+        moment::end();
+        disk.holders().give_back(Holder::Order);
         self.buffer.give_back();
         if let Some(passage) = self.passage {
             passage.buffer.give_back();
@@ -212,6 +168,11 @@ impl Job {
         self.order.task != VolumeTask::Read
     }
 
+    /// Whether it waits for a guest to be saved.
+    fn awaits_moment(&self) -> bool {
+        moment::awaits(MoveId(self.order.id))
+    }
+
     /// How far it is.
     pub fn state(&self) -> VolumeState {
         let passed = match self.step {
@@ -220,7 +181,7 @@ impl Job {
             _ => None,
         };
         // Less than a thousand.
-        let part = |sectors: u64| Some((sectors * 990 / self.extent?.sectors()) as u16);
+        let part = |sectors: u64| Some((sectors * 990 / self.plan.extent?.sectors()) as u16);
         let passage = self.passage.as_ref();
         let passage = passage.filter(|_| matches!(self.step, Step::Fill | Step::Seek(_)));
         VolumeState {
@@ -237,39 +198,36 @@ impl Job {
 
     /// The tool has spoken.
     pub fn hear(&mut self) {
-        if let Some(passage) = &mut self.passage {
-            passage.heard = timer::now();
-        }
+        self.heard = timer::now();
     }
 
-    /// Whether nobody sends any more what the volume is to hold.
+    /// Whether it waits for a tool that is gone.
     pub fn is_left(&self) -> bool {
-        let silent = |passage: &Passage| {
-            let patience = timer::frequency() * PATIENCE_S;
-            timer::now().saturating_sub(passage.heard) > patience
-        };
-        let is_passing = matches!(self.step, Step::Fill | Step::Seek(_)) && !self.waits;
-        is_passing && self.passage.as_ref().is_some_and(silent)
+        let patience = timer::frequency() * PATIENCE_S;
+        let is_silent = self.heard == 0 || timer::now().saturating_sub(self.heard) > patience;
+        let needs_tool = matches!(self.step, Step::Fill | Step::Seek(_))
+            || self.order.task == VolumeTask::CopyWhenSaved && !self.writes_table();
+        is_silent && needs_tool && !self.waits
     }
 
     /// Takes a piece of a chunk, or the word that none follows.
     pub fn take(&mut self, (chunk, piece): (u32, u8), bytes: &[u8]) {
         self.hear();
+        if bytes.is_empty() && chunk == u32::MAX {
+            // It was called off: as if the tool had long been silent.
+            self.heard = 0;
+            return;
+        }
         let is_passing = matches!(self.step, Step::Fill | Step::Seek(_));
         let Some(passage) = self.passage.as_mut().filter(|_| is_passing) else {
             return;
         };
-        if bytes.is_empty() && chunk == u32::MAX {
-            // It was called off: as if the tool had long been silent.
-            passage.heard = 0;
-            return;
-        }
         passage.has_ended |= bytes.is_empty();
         let is_within = |extent: Extent| u64::from(chunk) < extent.sectors() / CHUNK_SECTORS;
         if bytes.len() == CHUNK_PIECE
             && self.step == Step::Fill
             && !passage.has_ended
-            && self.extent.is_some_and(is_within)
+            && self.plan.extent.is_some_and(is_within)
             && let Some(at) = passage.gathered.take(chunk, piece)
         {
             passage.buffer.part(at, CHUNK_PIECE).copy_from_slice(bytes);
@@ -301,9 +259,12 @@ impl Job {
 
     /// Gives the disk the next request.
     pub fn submit(&mut self, disk: &BoardDisk) -> Submitted {
+        if disk.holders().keeps_waiting(Holder::Order) || self.awaits_moment() {
+            return Submitted::Later;
+        }
         let taken = match self.step {
             Step::Clear(next) => {
-                let Some(extent) = self.extent else {
+                let Some(extent) = self.plan.extent.filter(|it| next < it.sectors()) else {
                     return Submitted::Needless;
                 };
                 let bytes = ((extent.sectors() - next) * SECTOR_BYTES).min(CHUNK as u64);
@@ -318,22 +279,22 @@ impl Job {
             }
             Step::Seek(chunk) => return self.look(disk, chunk),
             Step::ForgetMark => {
-                if disk.marks().find(&self.name).is_none() {
+                if disk.marks().find(&self.plan.name).is_none() {
                     return Submitted::Needless;
                 }
-                let Some((at, bytes)) = disk.mark(&self.name, &[0; WORDS]) else {
+                let Some((at, bytes)) = disk.mark(&self.plan.name, &[0; WORDS]) else {
                     return Submitted::Needless;
                 };
                 self.buffer.bytes(bytes.len()).copy_from_slice(&bytes);
                 self.write(disk, at, bytes.len())
             }
             Step::Write => {
-                let copy = self.table.clone().commit();
+                let copy = self.plan.table.clone().commit();
                 let length = copy.bytes.len();
                 self.buffer.bytes(length).copy_from_slice(&*copy.bytes);
                 let taken = self.write(disk, copy.start, length);
                 if taken.is_ok() {
-                    self.table.commit();
+                    self.plan.table.commit();
                 }
                 taken
             }
@@ -348,7 +309,7 @@ impl Job {
 
     /// Has the chunk written that has come.
     fn fill(&mut self, disk: &BoardDisk) -> Submitted {
-        let (Some(extent), Some(passage)) = (self.extent, &mut self.passage) else {
+        let (Some(extent), Some(passage)) = (self.plan.extent, &mut self.passage) else {
             return Submitted::Needless;
         };
         if !passage.gathered.is_whole() {
@@ -380,14 +341,11 @@ impl Job {
 
     /// The piece is here, if there was one: where it belongs.
     fn copied(&mut self) -> Step {
-        let place = || {
-            let (part, source) = (self.part?, self.source?);
-            let from = part.first().0 - source.first().0;
-            self.extent?.part(from, part.sectors())
-        };
-        let (Some(place), Some(part), Some(disk)) = (place(), self.part, disk()) else {
+        let place = self.part.and_then(|part| self.plan.place_of(part));
+        let (Some(place), Some(part), Some(disk)) = (place, self.part, disk()) else {
             moment::end();
-            return Step::ForgetMark;
+            self.buffer.bytes(CHUNK).fill(0);
+            return Step::Clear(self.plan.kept);
         };
         self.copied = moment::read(part, disk);
         // Whoever waited for that can write.
@@ -405,7 +363,7 @@ impl Job {
             };
         };
         let from = u64::from(chunk) * CHUNK_SECTORS;
-        let extent = self.extent.filter(|it| from < it.sectors());
+        let extent = self.plan.extent.filter(|it| from < it.sectors());
         let left = extent.map_or(0, |it| it.sectors() - from);
         self.part = extent.and_then(|it| it.part(from, left.min(CHUNK_SECTORS)));
         match self.part {
@@ -458,9 +416,11 @@ impl Job {
         self.step = match self.step {
             Step::Clear(next) => {
                 let next = next + CHUNK_SECTORS;
-                match (self.extent, &self.passage) {
+                match (self.plan.extent, &self.passage) {
                     (Some(extent), _) if next < extent.sectors() => Step::Clear(next),
                     (_, Some(_)) => Step::Fill,
+                    // It is the replica that it was.
+                    _ if self.order.task == VolumeTask::Grow => Step::MakeContentsSafe,
                     (_, None) => Step::ForgetMark,
                 }
             }

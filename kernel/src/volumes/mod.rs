@@ -1,27 +1,30 @@
-//! Volumes that are made and removed while guests run, by an operator's order.
+//! Volumes that are made, grown and removed while guests run: by an operator's order, or to [`provide`] a replica.
 //!
-//! Core 0 does all of it, one request of the disk at a time, and nobody waits. [`job`] has the steps, and [`moment`] what keeps a copy of one moment.
+//! Core 0 does all of it, one request of the disk at a time, and nobody waits. [`plan`] works an order out, [`job`] has its steps, and [`moment`] what keeps a copy of one moment.
 //!
 //! **Locks.** The agent's, this one, the disk's.
 
 mod job;
 pub mod moment;
+mod plan;
+mod provide;
 
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::replication::Mark;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::volumes::{
-    DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeOrder, VolumeState, VolumeTrouble,
+    DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeOrder, VolumeState, VolumeTask, VolumeTrouble,
 };
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::table::UNIT_SECTORS;
 use el2_hyp::volume::{Extent, Label};
 use heapless::{Deque, Vec};
 
-use crate::disk::disk;
+use crate::disk::{Holder, disk};
 use crate::{info, replication, warn};
 use job::{Job, Submitted};
+pub use provide::provide;
 
 /// Orders whose end is remembered.
 const ORDERS: usize = 8;
@@ -61,7 +64,7 @@ pub fn list(from: u8) -> Option<DiskVolumes> {
         name: volume.name().as_str().try_into().unwrap_or_default(),
         mib: mib(volume.extent().sectors()),
         read_only: volume.is_read_only(),
-        taken: disk.has_taken(volume.name()),
+        taken: disk.holders().of(volume.name()).is_some(),
         ready: true,
         replica: replica(volume.name()).unwrap_or(0),
     });
@@ -156,8 +159,9 @@ pub fn completed(well: bool) {
     if let Some(job) = &mut maker.job {
         job.waits = false;
         if well {
-            let has_ended = job.advance();
+            let (has_ended, is_left) = (job.advance(), job.is_left());
             maker.end_if(has_ended, VolumeTrouble::None);
+            maker.end_if(is_left, VolumeTrouble::Silent);
         } else {
             maker.end_if(true, VolumeTrouble::Disk);
         }
@@ -186,11 +190,14 @@ impl Maker {
 
     /// The volume that is being made.
     fn being_made(&self) -> Option<DiskVolume> {
-        let is_new = |job: &&Job| job.extent.is_some() && job.changes_table();
+        let is_new = |job: &&Job| {
+            job.plan.extent.is_some()
+                && !matches!(job.order.task, VolumeTask::Read | VolumeTask::Grow)
+        };
         let job = self.job.as_ref().filter(is_new)?;
         Some(DiskVolume {
             name: job.order.name.clone(),
-            mib: job.extent.map_or(0, |it| mib(it.sectors())),
+            mib: job.plan.extent.map_or(0, |it| mib(it.sectors())),
             read_only: false,
             taken: true,
             ready: false,
@@ -217,10 +224,10 @@ impl Maker {
     }
 
     fn end_if(&mut self, has_ended: bool, trouble: VolumeTrouble) {
-        let Some(job) = self.job.take_if(|_| has_ended) else {
+        let Some((job, disk)) = self.job.take_if(|_| has_ended).zip(disk()) else {
             return;
         };
-        let (name, disk) = (&job.name, disk());
+        let name = &job.plan.name;
         let done = match trouble {
             VolumeTrouble::None => VolumeState::DONE,
             _ => 0,
@@ -231,29 +238,37 @@ impl Maker {
         };
         self.note(job.order.id, state);
         let is_unsure = done == 0 && job.writes_table();
-        match (trouble, job.extent) {
+        match (trouble, job.order.task) {
             _ if !job.changes_table() => {}
-            (VolumeTrouble::None, Some(_)) => info!("disk: volume {name} is made"),
-            (VolumeTrouble::None, None) => info!("disk: volume {name} is removed"),
+            (VolumeTrouble::None, task) => {
+                let what = match task {
+                    VolumeTask::Remove => "is removed",
+                    VolumeTask::Grow => "has grown",
+                    VolumeTask::Exchange => "holds what another one did",
+                    _ => "is made",
+                };
+                info!("disk: volume {name} {what}");
+            }
             _ if is_unsure => {
                 warn!(
                     "disk: it has failed: nobody has volume {name} before a restart shows whether it is there"
                 );
             }
             (VolumeTrouble::Silent, _) => {
-                warn!("disk: volume {name} is not made: nobody sends what it is to hold")
+                warn!("disk: volume {name} is not made: its tool is gone")
             }
             _ => warn!("disk: it has failed, and its volumes are as they were"),
         }
-        if let Some(disk) = disk {
-            if !is_unsure && job.holds {
-                disk.give_back(name.as_str());
-            }
-            if trouble == VolumeTrouble::None && job.changes_table() {
-                disk.set_table(job.table.clone());
-            }
+        if is_unsure {
+            disk.holders().pass(Holder::Order, Holder::Doubt);
         }
-        job.end();
+        match trouble {
+            _ if !job.changes_table() => {}
+            VolumeTrouble::None => disk.set_table(job.plan.table.clone()),
+            VolumeTrouble::Disk => disk.note_failure(),
+            _ => {}
+        }
+        job.end(disk);
         replication::look_again();
     }
 }

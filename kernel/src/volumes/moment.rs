@@ -5,6 +5,7 @@
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use alloc::vec::Vec;
+use cluster_proto::ids::MoveId;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::MAX_PIECES;
 use el2_hyp::lock::Mutex;
@@ -22,29 +23,58 @@ struct Held {
 }
 
 struct Moment {
-    /// None when all is copied, or given up.
-    snapshot: Option<Snapshot>,
+    /// One for each volume; none when all is copied, or given up.
+    snapshots: Vec<Snapshot>,
     held: Vec<Held>,
+    /// It is that at which a guest is saved under this name, and has not come yet.
+    awaited: Option<MoveId>,
+}
+
+/// Whether these bytes can be written from a sector on. If not, they are copied soon.
+fn may_write(snapshots: &mut [Snapshot], first: Sector, bytes: u64) -> bool {
+    let sectors = bytes.div_ceil(SECTOR_BYTES);
+    snapshots.iter_mut().all(|it| it.allows(first, sectors))
+}
+
+fn bytes(data: &[Segment]) -> u64 {
+    data.iter().map(|it| u64::from(it.bytes)).sum()
 }
 
 static MOMENT: Mutex<Option<Moment>> = Mutex::new(None);
 /// Whether there is one. Most writes look no further.
 static IS_KEPT: AtomicBool = AtomicBool::new(false);
 
-/// Keeps what these sectors hold now until it is [copied](read), so many at once; none while that is done for others, or without memory.
-pub fn keep(source: Extent, piece: u64) -> Option<()> {
+/// Keeps what these volumes hold now, or when a guest is saved under the name `awaited`, until it is [copied](read), so many sectors at once; none while that is done for others, or without memory.
+pub fn keep(sources: &[Extent], piece: u64, awaited: Option<MoveId>) -> Option<()> {
     let mut moment = MOMENT.lock();
     if moment.is_some() {
         return None;
     }
     let mut held = Vec::new();
-    held.try_reserve_exact(IN_FLIGHT).ok()?;
+    held.try_reserve_exact(sources.len() * IN_FLIGHT).ok()?;
+    let snapshots = sources.iter().map(|it| Snapshot::new(*it, piece));
     *moment = Some(Moment {
-        snapshot: Some(Snapshot::new(source, piece)?),
+        snapshots: snapshots.collect::<Option<_>>()?,
         held,
+        awaited,
     });
-    IS_KEPT.store(true, Ordering::SeqCst);
+    IS_KEPT.store(awaited.is_none(), Ordering::SeqCst);
     Some(())
+}
+
+/// Whether volumes are to be kept when a guest is saved under that name.
+pub fn awaits(id: MoveId) -> bool {
+    let moment = MOMENT.lock();
+    moment.as_ref().is_some_and(|it| it.awaited == Some(id))
+}
+
+/// A guest that is saved under that name is still, and its disks have nothing under way.
+pub fn begin(id: MoveId) {
+    if let Some(moment) = &mut *MOMENT.lock()
+        && moment.awaited.take_if(|it| *it == id).is_some()
+    {
+        IS_KEPT.store(true, Ordering::SeqCst);
+    }
 }
 
 /// Whether these bytes can be written from a sector on. Else they can be soon.
@@ -56,8 +86,7 @@ pub fn allows(first: Sector, bytes: u64) -> bool {
 #[cold]
 fn allows_now(first: Sector, bytes: u64) -> bool {
     let mut moment = MOMENT.lock();
-    let snapshot = moment.as_mut().and_then(|it| it.snapshot.as_mut());
-    snapshot.is_none_or(|it| it.allows(first, bytes.div_ceil(SECTOR_BYTES)))
+    (moment.as_mut()).is_none_or(|it| may_write(&mut it.snapshots, first, bytes))
 }
 
 /// Takes a guest's write that has to wait; false if it need not.
@@ -69,17 +98,18 @@ pub fn hold(tag: Tag, first: Sector, data: &[Segment]) -> bool {
 #[cold]
 fn hold_now(tag: Tag, first: Sector, data: &[Segment]) -> bool {
     let mut moment = MOMENT.lock();
-    let Some(Moment { snapshot, held }) = &mut *moment else {
+    let Some(Moment {
+        snapshots, held, ..
+    }) = &mut *moment
+    else {
         return false;
     };
-    let bytes: u64 = data.iter().map(|it| u64::from(it.bytes)).sum();
-    let sectors = bytes.div_ceil(SECTOR_BYTES);
-    if snapshot.as_mut().is_none_or(|it| it.allows(first, sectors)) {
+    if may_write(snapshots, first, bytes(data)) {
         return false;
     }
     assert!(
         held.len() < held.capacity(),
-        "the volume has one writer, which has no more requests under way"
+        "each volume has one writer, which has no more requests under way"
     );
     let data = data.iter().copied().collect();
     held.push(Held { tag, first, data });
@@ -91,27 +121,33 @@ pub fn is_kept() -> bool {
     IS_KEPT.load(Ordering::Relaxed)
 }
 
-/// What to copy next; none when all is.
+/// What to copy next: that for which somebody waits comes first. None when all is copied.
 pub fn next() -> Option<Extent> {
-    MOMENT.lock().as_mut()?.snapshot.as_mut()?.next_part()
+    let mut moment = MOMENT.lock();
+    let snapshots = &mut moment.as_mut()?.snapshots;
+    let wanted = snapshots.iter_mut().find(|it| it.is_wanted());
+    let wanted = wanted.and_then(Snapshot::next_part);
+    wanted.or_else(|| snapshots.iter_mut().find_map(Snapshot::next_part))
 }
 
-/// That was read, so it may change. How many sectors were.
+/// That was read, so it may change. How many sectors were in all.
 pub fn read(part: Extent, disk: &BoardDisk) -> u64 {
     let mut moment = MOMENT.lock();
-    let snapshot = moment.as_mut().and_then(|it| it.snapshot.as_mut());
-    let done = snapshot.map_or(0, |snapshot| {
+    let mut done = 0;
+    for snapshot in moment.iter_mut().flat_map(|it| &mut it.snapshots) {
         snapshot.read(part);
-        snapshot.done()
-    });
+        done += snapshot.done();
+    }
     release(&mut moment, disk);
     done
 }
 
 /// Nothing is copied any more.
 pub fn end() {
-    if let Some(moment) = &mut *MOMENT.lock() {
-        moment.snapshot = None;
+    let mut place = MOMENT.lock();
+    place.take_if(|it| it.awaited.is_some());
+    if let Some(moment) = &mut *place {
+        moment.snapshots.clear();
     }
 }
 
@@ -123,18 +159,17 @@ pub fn go_on(disk: &BoardDisk) {
 }
 
 fn release(place: &mut Option<Moment>, disk: &BoardDisk) {
-    let Some(Moment { snapshot, held }) = place else {
+    let Some(Moment {
+        snapshots, held, ..
+    }) = place
+    else {
         return;
     };
     held.retain(|write| {
-        let bytes: u64 = write.data.iter().map(|it| u64::from(it.bytes)).sum();
-        let sectors = bytes.div_ceil(SECTOR_BYTES);
-        let waits = snapshot
-            .as_mut()
-            .is_some_and(|it| !it.allows(write.first, sectors));
+        let waits = !may_write(snapshots, write.first, bytes(&write.data));
         waits || disk.write_held(write.tag, write.first, &write.data) == Err(NotTaken::Full)
     });
-    if snapshot.is_none() && held.is_empty() {
+    if snapshots.is_empty() && held.is_empty() {
         *place = None;
         IS_KEPT.store(false, Ordering::SeqCst);
     }

@@ -143,7 +143,7 @@ fn is_same(payload: &[u8], write: impl FnOnce(&mut Encoder<'_>)) {
 fn replicated() -> Block<'static> {
     let extent = Extent::new(Sector(0), 1000).expect("an extent");
     let (pieces, flush) = (8, true);
-    Block::replicated(extent, Limits { pieces, flush }, Serial::new("it"))
+    Block::local(extent, Limits { pieces, flush }, false, Serial::new("it"))
 }
 
 thread_local! {
@@ -164,7 +164,7 @@ fn adopt(parts: block::record::Parts, to: &mut Encoder<'_>) -> bool {
             return false;
         };
         disk.adopt(parts);
-        disk.to_record(to).expect("a disk that moves");
+        disk.to_record(to);
         // It has taken on the size of the one that came.
         disks[1] = replicated();
         true

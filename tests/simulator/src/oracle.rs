@@ -526,6 +526,8 @@ pub fn name(what: Happening) -> &'static str {
         Happening::OutOfStep => "out_of_step",
         Happening::Forced => "forced",
         Happening::Relocated => "relocated",
+        Happening::Rebuilding => "rebuilding",
+        Happening::Localized => "localized",
         Happening::Protected => "protected",
         Happening::Unprotected => "unprotected",
         Happening::Backed => "backed",

@@ -8,7 +8,7 @@ use simulator::dice::Dice;
 use simulator::stats::Stats;
 use simulator::volumes::{
     Plan, RARE, design, given_up, late_questions, outage, run, run_seed, silence,
-    silent_destination, slow_flush, unheard, unmarked,
+    silent_destination, slow_flush, too_few, unheard, unmarked,
 };
 use system::{campaign, seed};
 
@@ -139,4 +139,9 @@ fn volumes_own_disk_first_is_seen() {
 #[test]
 fn volumes_turn_ends_at_once_is_seen() {
     demand(Mutation::TurnEndsAtOnce, slow_flush);
+}
+
+#[test]
+fn volumes_too_few_copies_is_seen() {
+    demand(Mutation::TooFewCopies, too_few);
 }

@@ -36,6 +36,7 @@ pub mod replicas;
 pub mod slots;
 pub mod status;
 pub mod verdict;
+pub mod writer;
 
 pub use board::Board;
 pub use campaign::{campaign, seed};

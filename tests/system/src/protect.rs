@@ -14,7 +14,7 @@ use crate::{Guest, Package, json};
 const VALUES: usize = 5;
 const VALUE_BYTES: usize = 1000;
 /// What no guest says when all is well.
-const WRONG: [&str; 4] = ["FAIL", "I/O error", "Kernel panic", "EXT4-fs error"];
+pub(crate) const WRONG: [&str; 4] = ["FAIL", "I/O error", "Kernel panic", "EXT4-fs error"];
 
 impl Cluster {
     /// Waits until a guest has a backup that is ready; that board.

@@ -14,6 +14,8 @@ use crate::{Guest, Package, paths};
 pub const GUEST: &str = "db";
 /// All is as it should be again within this, also a copy that is brought up to date.
 pub const WHOLE: Duration = Duration::from_secs(120);
+/// The other board has a write on its disk within this, after it has said that it has it.
+const LAST_WRITE: Duration = Duration::from_secs(1);
 const CHECKED: &str = "hearth-guest: e2fsck calls the disk ";
 
 impl Cluster {
@@ -38,14 +40,16 @@ impl Cluster {
         memory: u32,
         volume: u32,
     ) -> Self {
-        let cluster = Self::with_disks(test, with, guest, memory, volume, None);
+        let cluster = Self::with_disks(
+            test,
+            with,
+            guest.volume_on_two("data"),
+            memory,
+            volume,
+            None,
+        );
         // Its guest waits for the volume, so the cluster knows which two boards are to have it.
-        let waits = || {
-            let why = cluster.good(&["why", GUEST]);
-            why.contains("has no data. `hearth volume create data")
-        };
-        let is_waiting = cluster.until(WHOLE, waits);
-        assert!(is_waiting, "{}", cluster.good(&["why", GUEST]));
+        cluster.tells("has no data. `hearth volume create data");
         let size = format!("{volume}M");
         let made = cluster.good(&["volume", "create", "data", "--size", &size]);
         assert!(made.contains("on alpha and beta"), "{made}");
@@ -67,9 +71,62 @@ impl Cluster {
     pub fn with_replicas_of(test: &str, guest: Guest, memory: u32, image: &Path) -> Self {
         let bytes = fs::metadata(image).expect("an image").len();
         let volume = bytes.div_ceil(1 << 20) as u32;
-        let cluster = Self::with_disks(test, |package| package, guest, memory, volume, Some(image));
+        let cluster = Self::with_disks(
+            test,
+            |package| package,
+            guest.volume_on_two("data"),
+            memory,
+            volume,
+            Some(image),
+        );
         cluster.settles(GUEST);
         cluster
+    }
+
+    /// A cluster for a guest `db` that is described with its volume `data`, which is empty and has so many MiB. It runs. Each disk has room for four of them.
+    ///
+    /// # Panics
+    /// If it does not come up.
+    #[track_caller]
+    pub fn with_volume(test: &str, guest: Guest, memory: u32, volume: u32) -> Self {
+        let cluster = Self::with_disks(test, |package| package, guest, memory, 4 * volume, None);
+        cluster.good(&["drill", "until", GUEST, "--led", "--members", "3"]);
+        cluster.good(&["volume", "create", "data", "--size", &format!("{volume}M")]);
+        cluster.settles(GUEST);
+        cluster
+    }
+
+    /// Waits until `hearth why` says that of the guest.
+    ///
+    /// # Panics
+    /// If it does not.
+    #[track_caller]
+    pub fn tells(&self, what: &str) {
+        let mut why = String::new();
+        let is_told = self.until(WHOLE, || {
+            why = self.good(&["why", GUEST]);
+            why.contains(what)
+        });
+        assert!(is_told, "no {what:?} in:\n{why}");
+    }
+
+    /// A board that is off gets a new disk of so many MiB, which is ready for volumes.
+    ///
+    /// # Panics
+    /// If there is no such board.
+    #[track_caller]
+    pub fn gets_disk(&self, board: &str, mib: u32) {
+        let disk = self.disk(board);
+        // There may be none yet.
+        let _ = fs::remove_file(disk.image());
+        hearth(&[
+            "volume",
+            "init",
+            &disk.image(),
+            "--size",
+            &format!("{mib}M"),
+        ]);
+        disk.is_ready();
     }
 
     /// Boards with disks for a volume of so many MiB. Two have it, if there is an image of it.
@@ -82,21 +139,18 @@ impl Cluster {
         volume: u32,
         image: Option<&Path>,
     ) -> Self {
-        let guest = guest.named(GUEST).volume_on_two("data");
+        let guest = guest.named(GUEST);
         let cluster = Self::new(test, &with(Package::of([guest]).on(&BOARDS)));
-        // What a disk needs besides its volume.
-        let size = format!("{}M", volume + 16);
         let mut lab = String::from("[lab]\ncluster = \"cluster.toml\"\n");
         for board in BOARDS {
             let disk = cluster.disk(board);
-            // One of an earlier run is made anew.
-            let _ = fs::remove_file(disk.image());
-            hearth(&["volume", "init", &disk.image(), "--size", &size]);
+            // What a disk needs besides its volume.
+            cluster.gets_disk(board, volume + 16);
             if let Some(image) = image.filter(|_| board != BOARDS[2]) {
                 let from = image.display().to_string();
                 hearth(&["volume", "create", &disk.image(), "data", "--from", &from]);
+                disk.is_ready();
             }
-            disk.is_ready();
             let arguments = disk.arguments(board);
             lab += &format!("\n[[board]]\nname = {board:?}\nqemu = {arguments:?}\n");
         }
@@ -170,8 +224,14 @@ impl Cluster {
     /// If they differ.
     #[track_caller]
     pub fn ends_with_equal_copies(&self) -> PathBuf {
-        self.good(&["guest", "stop", GUEST]);
-        let copies = ["alpha", "beta"].map(|board| {
+        let why = self.good(&["why", GUEST, "--json"]);
+        let has_copy =
+            |board: &&str| why.contains(&format!("{{\"board\":\"{board}\",\"standing\""));
+        let boards: Vec<_> = BOARDS.into_iter().filter(has_copy).collect();
+        let boards: [&str; 2] = boards.try_into().expect("two boards");
+        self.good(&["guest", "stop", GUEST, "--wait"]);
+        self.sleep(LAST_WRITE);
+        let copies = boards.map(|board| {
             self.good(&["lab", "kill", board]);
             let copy = self.folder().join(board).with_extension("volume");
             let file = copy.display().to_string();

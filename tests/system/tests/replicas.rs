@@ -1,123 +1,225 @@
 //! A guest's volume on two boards: whatever board is lost, and when all are, what the guest was told to be on its disk is there.
 
 use std::fs;
+use std::time::Duration;
 
-use system::campaign::campaign;
+use system::campaign::{campaign, some};
 use system::cluster::BOARDS;
-use system::replicas::{GUEST, WHOLE};
-use system::{Cluster, Guest, saw, seed};
+use system::replicas::GUEST;
+use system::writer::Writer;
+use system::{Cluster, saw, seed};
 
-/// The guest has said so often that all is on its disk, before the next thing goes wrong.
-const FLUSHES: usize = 6;
-const FLUSHED: &str = "hearth-guest: flushed ";
-const GOES_ON: &str = "hearth-guest: goes on from ";
+/// Of the volume, and of a board, MiB.
+const VOLUME: u32 = 32;
+const MEMORY: u32 = 640;
 
-struct Scene {
-    cluster: Cluster,
-    /// What was said to be on the disk last.
-    flushed: u64,
+/// Its volume has these keys, too.
+fn writer(name: &str, keys: &str) -> Writer {
+    let guest = Writer::guest().volume_on_two("data").key_of_device(keys);
+    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME);
+    let writer = Writer { cluster };
+    writer.settles();
+    writer
 }
 
-impl Scene {
-    fn new(name: &str) -> Self {
-        let guest = Guest::debian_on("root.ext4", GUEST, "outlive");
-        Self {
-            cluster: Cluster::with_replicas(name, guest, 640, 32),
-            flushed: 0,
-        }
+/// The board that runs the guest, and the other one of the first two.
+fn first_two(cluster: &Cluster) -> [&'static str; 2] {
+    match cluster.owner(GUEST) {
+        "alpha" => ["alpha", "beta"],
+        _ => ["beta", "alpha"],
     }
+}
 
-    /// Both copies have the same, and the guest has written for a while.
-    #[track_caller]
-    fn settles(&mut self) {
-        let cluster = &self.cluster;
-        cluster.is_in_step();
-        let owner = cluster.owner(GUEST);
-        let before = cluster.numbers(owner, FLUSHED).len();
-        let writes = cluster.until(WHOLE, || {
-            cluster.numbers(owner, FLUSHED).len() >= before + FLUSHES
-        });
-        assert!(writes, "the guest writes no more");
-    }
-
-    /// The guest has started once more since it had gone on `starts` times: it has found all that was on its disk.
-    #[track_caller]
-    fn finds_all(&mut self, starts: usize) {
-        let mut found = Vec::new();
-        let is_back = self.cluster.until(WHOLE, || {
-            found = self.cluster.said_by_guest(GOES_ON);
-            found.len() > starts
-        });
-        assert!(is_back, "{}", self.cluster.good(&["why", GUEST]));
-        let found = found.into_iter().max().unwrap_or(0);
-        assert!(
-            found >= self.flushed,
-            "{} files were on the disk, and {found} are there",
-            self.flushed
-        );
-        self.cluster.has_sound_disks(1);
-    }
-
-    /// The guest goes to the other board with a copy while it writes, and back, and does not notice.
-    #[track_caller]
-    fn moves(&mut self) {
-        let starts = self.cluster.said_by_guest(GOES_ON).len();
-        for _ in 0..2 {
-            let from = self.cluster.owner(GUEST);
-            self.cluster.good(&["migrate", GUEST, "--follow"]);
-            assert_ne!(self.cluster.owner(GUEST), from);
-            self.settles();
-        }
-        assert_eq!(
-            self.cluster.said_by_guest(GOES_ON).len(),
-            starts,
-            "it has started anew"
-        );
-    }
-
-    fn note_flushed(&mut self) {
-        self.flushed = self
-            .cluster
-            .said_by_guest(FLUSHED)
-            .into_iter()
-            .max()
-            .unwrap_or(0);
-        assert!(self.flushed > 0, "the guest has written something");
-    }
+fn ends(writer: &Writer) {
+    writer.settles();
+    fs::remove_file(writer.cluster.ends_with_equal_copies()).expect("it was made");
 }
 
 #[test]
 fn a_volume_on_two_boards_outlives_each_of_them_and_a_power_cut() {
     let name = "replicas";
-    let mut scene = Scene::new(name);
+    let cluster = Cluster::with_replicas(name, Writer::guest(), MEMORY, VOLUME);
+    let writer = Writer { cluster };
     let (kills, seed) = (campaign(0, 50), seed());
-    scene.settles();
-    scene.moves();
+    for _ in 0..2 {
+        writer.settles();
+        let [_, other] = first_two(&writer.cluster);
+        writer.bears(|it| drop(it.good(&["migrate", GUEST, "--follow"])));
+        assert_eq!(writer.cluster.owner(GUEST), other);
+    }
     let mut lost = 0;
     for seed in (seed..).take(kills) {
-        scene.settles();
-        let owner = scene.cluster.owner(GUEST);
-        let starts = scene.cluster.said_by_guest(GOES_ON).len();
-        lost += scene.cluster.loses_power(&[owner], seed);
-        scene.note_flushed();
-        scene.finds_all(starts);
-        scene.cluster.good(&["lab", "restart", owner]);
+        writer.settles();
+        let owner = writer.cluster.owner(GUEST);
+        writer.outlives(|it| lost += it.loses_power(&[owner], seed));
+        writer.cluster.good(&["lab", "restart", owner]);
     }
-    scene.settles();
-    let starts = scene.cluster.said_by_guest(GOES_ON).len();
-    lost += scene.cluster.loses_power(&BOARDS, seed);
-    scene.note_flushed();
-    for board in BOARDS {
-        scene.cluster.good(&["lab", "restart", board]);
-    }
-    scene.finds_all(starts);
-    scene.settles();
-
-    let copy = scene.cluster.ends_with_equal_copies();
-    fs::remove_file(copy).expect("it was made");
+    writer.settles();
+    let files = writer.outlives(|cluster| {
+        lost += cluster.loses_power(&BOARDS, seed);
+        for board in BOARDS {
+            cluster.good(&["lab", "restart", board]);
+        }
+    });
+    ends(&writer);
     saw!(
         name,
-        "{kills} owners lost their power, and then all boards, with {lost} sectors that were not flushed: {} files on the disk, and both copies are the same",
-        scene.flushed
+        "{kills} owners lost their power, and then all boards, with {lost} sectors that were not flushed: {files} files on the disk, and both copies are the same"
     );
+}
+
+/// Nobody gives an order. The guest may not go on with one copy, and waits for the new one.
+#[test]
+fn a_lost_copy_is_made_anew_by_itself() {
+    let writer = writer("replicas_lost", "min_copies = 2\nreplace_after = 8");
+    let [owner, other] = first_two(&writer.cluster);
+    writer.bears(|cluster| {
+        cluster.good(&["lab", "kill", other]);
+        cluster.tells("it waits for its disks (min_copies = 2)");
+        // What it was told before may still be on its way to its console.
+        cluster.sleep(Duration::from_secs(1));
+        let flushes = writer.flushes();
+        cluster.sleep(Duration::from_secs(3));
+        assert_eq!(writer.flushes(), flushes, "it goes on with one copy");
+        cluster.tells(&format!("in step on {owner} and gamma"));
+    });
+    // The next disk of that board is too small, so the first board has its turn again.
+    writer.bears(|cluster| {
+        cluster.good(&["lab", "restart", other]);
+        cluster.settles(GUEST);
+        cluster.good(&["lab", "kill", "gamma"]);
+        cluster.gets_disk("gamma", VOLUME / 2);
+        cluster.good(&["lab", "restart", "gamma"]);
+        cluster.tells("in step on alpha and beta");
+    });
+    // That one's has room, and no volume.
+    writer.bears(|cluster| {
+        cluster.good(&["lab", "kill", other]);
+        cluster.gets_disk(other, 2 * VOLUME);
+        cluster.good(&["lab", "restart", other]);
+        cluster.said(other, "disk: volume data is made");
+    });
+    writer.settles();
+    writer.outlives(|cluster| {
+        cluster.loses_power(&[owner], seed());
+        cluster.good(&["lab", "restart", owner]);
+    });
+    ends(&writer);
+}
+
+/// The other copy's board is not heard, or is slow, or is lost again while it gets a whole copy. Then the guest's own board is lost.
+#[test]
+fn a_copy_in_trouble_costs_no_write() {
+    let writer = writer("replicas_trouble", "patience = 2");
+    let troubles: [fn(&Cluster, &str); 3] = [
+        |cluster, other| {
+            cluster.good(&["lab", "faults", other, "--from", "--cut"]);
+            cluster.tells("has all of its data");
+            cluster.good(&["lab", "heal", other]);
+        },
+        |cluster, other| {
+            cluster.good(&[
+                "lab", "faults", other, "--to", "--rate", "2mbit", "--delay", "20ms",
+            ]);
+            cluster.sleep(Duration::from_secs(10));
+            cluster.good(&["lab", "heal", other]);
+        },
+        |cluster, other| {
+            cluster.good(&["lab", "kill", other]);
+            cluster.gets_disk(other, 2 * VOLUME);
+            cluster.good(&["lab", "faults", other, "--to", "--rate", "10mbit"]);
+            cluster.good(&["lab", "restart", other]);
+            cluster.tells("% of that are done");
+            cluster.loses_power(&[other], seed());
+            cluster.good(&["lab", "heal", other]);
+            cluster.good(&["lab", "restart", other]);
+        },
+    ];
+    for trouble in some(&troubles, 1) {
+        let [owner, other] = first_two(&writer.cluster);
+        writer.bears(|cluster| trouble(cluster, other));
+        writer.settles();
+        writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
+        writer.cluster.good(&["lab", "restart", owner]);
+        writer.settles();
+    }
+    ends(&writer);
+}
+
+/// Its memory and its volume are of one moment, so its file system stays sound.
+fn goes_back_to_its_file(writer: &Writer) {
+    let cluster = &writer.cluster;
+    writer.bears(|it| drop(it.good(&["guest", "save", GUEST, "--force"])));
+    let restore = ["guest", "restore", GUEST, "--from", "db.hearth", "--force"];
+    assert_eq!(
+        cluster.run(&restore).status.code(),
+        Some(3),
+        "nobody was asked"
+    );
+    writer.bears(|it| drop(it.good(&[&restore[..], &["--yes"]].concat())));
+    let listed = cluster.good(&["volume", "list"]);
+    let has = |name| listed.contains(name);
+    assert!(
+        has("data-before-1") && !has("saving") && !has("restoring"),
+        "{listed}"
+    );
+    fs::remove_file(cluster.folder().join("db.hearth")).expect("it was made");
+}
+
+#[test]
+fn a_guest_is_saved_with_its_copies_and_they_grow() {
+    let writer = writer("replicas_saved", "");
+    goes_back_to_its_file(&writer);
+    writer.settles();
+    let [owner, _] = first_two(&writer.cluster);
+    writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
+    writer.cluster.good(&["lab", "restart", owner]);
+    writer.settles();
+    let cluster = &writer.cluster;
+    // The one copy has to go to another place for it. The other one's board is away, and has it grow by itself.
+    let [owner, other] = first_two(cluster);
+    cluster.good(&["volume", "remove", "data-before-1", "--yes"]);
+    cluster.good(&[
+        "volume", "create", "behind", "--size", "33M", "--board", owner,
+    ]);
+    writer.bears(|it| _ = it.loses_power(&[other], seed()));
+    let grow = ["volume", "grow", "data", "--size", "40M"];
+    assert_eq!(cluster.run(&grow).status.code(), Some(3), "its guest runs");
+    writer.outlives(|cluster| {
+        cluster.good(&["guest", "stop", GUEST, "--wait"]);
+        let said = cluster.good(&grow);
+        assert!(
+            said.contains(&format!("40.0 MiB on {owner}, and later on {other}")),
+            "{said}"
+        );
+        cluster.good(&["guest", "start", GUEST]);
+    });
+    cluster.good(&["lab", "restart", other]);
+    writer.settles();
+    let copy = writer.cluster.ends_with_equal_copies();
+    assert_eq!(fs::metadata(&copy).expect("it was made").len(), 40 << 20);
+    fs::remove_file(copy).expect("it was made");
+}
+
+#[test]
+fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
+    let guest = Writer::guest().with_volumes_on("alpha").volume("data");
+    let cluster = Cluster::with_volume("replicas_local", guest, MEMORY, VOLUME);
+    let writer = Writer { cluster };
+    let cluster = &writer.cluster;
+    writer.writes();
+    for to in ["beta", "alpha", "gamma"].into_iter().take(campaign(1, 3)) {
+        writer.bears(|it| drop(it.good(&["migrate", GUEST, "--to", to])));
+        cluster.tells(&format!("a local volume of db is on {to}"));
+        let listed = cluster.good(&["volume", "list"]);
+        assert_eq!(listed.matches("data").count(), 1, "{listed}");
+        let said = cluster.good(&["apply", "--dry-run"]);
+        assert!(said.contains("as its description says"), "{said}");
+    }
+    goes_back_to_its_file(&writer);
+    let owner = cluster.owner(GUEST);
+    writer.bears(|it| drop(it.good(&["volume", "copies", "data", "2"])));
+    writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
+    cluster.good(&["lab", "restart", owner]);
+    ends(&writer);
 }

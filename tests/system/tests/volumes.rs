@@ -68,14 +68,9 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     let disks = ["--disk-size", "256M", "--image", &image];
     cluster.good(&[&["up", "cluster.toml"], &options[..], &disks].concat());
 
-    // It may begin on a board that finds out that the other one's disk is to count.
-    let mut owner = None;
-    let is_writing = |board: &&&str| cluster.numbers(board, FLUSHED).len() >= FLUSHES;
-    assert!(cluster.until(WHOLE, || {
-        owner = BOARDS.iter().find(is_writing);
-        owner.is_some()
-    }));
-    let owner = *owner.expect("it writes somewhere");
+    let owner = cluster.owner("db");
+    assert!(cluster.until(WHOLE, || cluster.numbers(owner, FLUSHED).len() >= FLUSHES));
+    cluster.has_booted("db", 1);
     let flushed = || cluster.numbers(owner, FLUSHED);
     let before = flushed().into_iter().max().unwrap_or(0);
     let made = cluster.good(&["volume", "snapshot", "data", "then"]);

@@ -4,9 +4,9 @@
 
 use heapless::Vec;
 
-use super::super::{Agent, Hands, Out, node_and_out};
+use super::super::{Agent, Hands};
 use crate::ids::{BoardId, BoardSet, Micros, Span};
-use crate::ledger::types::{Digest, Operation, RequestId, second};
+use crate::ledger::types::{Digest, Operation, second};
 use crate::limits::IMAGES_PER_GUEST;
 use crate::service::{IMAGE_MAX, Unwanted};
 use crate::wire::auth::Authenticator;
@@ -146,13 +146,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             board,
             holds,
         };
-        self.images.orders += 1;
-        let id = RequestId {
-            operator: self.node.incarnation().0,
-            request: self.images.orders,
-        };
-        let now = self.now;
-        let (node, out) = node_and_out!(self, hands);
-        node.command(now, id, operation, out);
+        self.order(operation, hands);
     }
 }

@@ -5,10 +5,10 @@ use std::vec::Vec;
 
 use super::{B, D, G};
 use crate::agent::book::Destination;
-use crate::agent::{Brought, Guests, Hands};
+use crate::agent::{Brought, Guests, Hands, Provision};
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
 use crate::ledger::Ledger;
-use crate::ledger::types::{Digest, Reason};
+use crate::ledger::types::{Digest, Hindrance, Reason};
 use crate::node::{Journal, Local};
 use crate::service::Unsaved;
 use crate::service::fetch::Store;
@@ -45,6 +45,9 @@ pub struct Body {
     pub totals: Option<Totals>,
     /// What a tool wants saved.
     pub saves: Vec<(GuestId, Epoch, MoveId, Destination)>,
+    /// Why its disk can keep no replica, and what was asked of it last.
+    pub hindrance: Option<Hindrance>,
+    pub provision: Option<Provision>,
 }
 
 impl Store for Body {
@@ -113,6 +116,15 @@ impl Guests<B, G, D> for Body {
         assert_eq!(self.copies.get(&guest).expect("a copy").epoch, epoch);
         let before = self.moves.insert(guest, (epoch, id, to));
         assert!(before.is_none(), "one move of a guest");
+    }
+    fn provide_replica(
+        &mut self,
+        _: &Ledger<B, G, D>,
+        _: (BoardId, GuestId),
+        wish: Provision,
+    ) -> Result<(), Hindrance> {
+        self.provision = Some(wish);
+        self.hindrance.map_or(Ok(()), Err)
     }
     fn totals(&self) -> Option<Totals> {
         self.totals.clone()

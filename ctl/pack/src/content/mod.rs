@@ -84,6 +84,8 @@ pub struct Content {
 enum Bytes {
     /// As they stand in the file.
     File(File),
+    /// The same, from a byte on.
+    Part(File, u64),
     /// Made of the file.
     Made(Vec<u8>),
     /// Here and there in the file.
@@ -122,6 +124,16 @@ impl Content {
                 content.note = disguise.map(|it| it.note(path));
                 Ok(content)
             }
+        }
+    }
+
+    /// `length` bytes of a file as they are, from one on.
+    pub fn part(file: File, from: u64, length: u64) -> Self {
+        Self {
+            bytes: Bytes::Part(file, from),
+            length,
+            wrapping: Vec::new(),
+            note: None,
         }
     }
 
@@ -171,6 +183,7 @@ impl Content {
     pub fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         match &mut self.bytes {
             Bytes::File(file) => file.read_exact_at(buffer, offset),
+            Bytes::Part(file, from) => file.read_exact_at(buffer, from.saturating_add(offset)),
             Bytes::Qcow2(image) => image.read_at(buffer, offset),
             Bytes::Made(bytes) => {
                 let rest = usize::try_from(offset).ok().and_then(|at| bytes.get(at..));

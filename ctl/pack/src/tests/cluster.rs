@@ -184,7 +184,7 @@ fn a_volume_is_kept_on_two_boards() {
     let package = Package::parse(&archive).unwrap();
     let guest = package.manifest().guests().next().unwrap();
     let backing = &guest.disks[0].backing;
-    assert!(matches!(backing, Backing::Replicated { volume } if volume.as_str() == "data"));
+    assert!(matches!(backing, Backing::Replicated { volume, .. } if volume.as_str() == "data"));
     let mut ledger = Box::new(FullLedger::new());
     first_ledger(package.manifest(), &mut ledger).unwrap();
     let replicas = ledger.replicas(GuestId(0)).unwrap();

@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{
-    Gear, Guest, GuestSpec, Protection, Volume, VolumeKind, Wanted,
+    Gear, Guest, GuestSpec, Protection, ReplicaRules, Volume, VolumeKind, Wanted,
 };
 use hearth_pack::{FullLedger, protect};
 
@@ -21,6 +21,8 @@ pub enum Step {
     Revise { guest: GuestId },
     /// Another protection, while the guest runs.
     Protect { guest: GuestId, wanted: Protection },
+    /// Other rules for its replicated volumes, while it runs.
+    SetRules { guest: GuestId, rules: ReplicaRules },
     /// What the guest has to start anew for.
     Replace {
         guest: GuestId,
@@ -106,6 +108,8 @@ pub fn changes(
         all.extend(
             protection.take_if(|_| allows(guest) && now.successor(guest).is_none_or(allows)),
         );
+        let rules = goal.ledger.replicas(id).map(|it| it.rules);
+        all.extend(rules.and_then(|rules| other_rules(now, (guest, &wanted.spec.name), rules)));
         let goal = (goal.ledger, id, wanted, gear);
         all.extend(at_next_start(now, (guest, has, &gear_now), goal));
         all.extend(protection);
@@ -187,6 +191,28 @@ fn protection(
     })
 }
 
+fn other_rules(
+    now: &FullLedger,
+    (guest, name): (GuestId, &str),
+    rules: ReplicaRules,
+) -> Option<Change> {
+    let has = now.replicas(guest)?.rules;
+    let says = [
+        differ("min_copies", (has.min_copies, rules.min_copies)),
+        differ("patience", (has.patience_s, rules.patience_s)),
+        differ(
+            "replace_after",
+            (has.replace_after_s, rules.replace_after_s),
+        ),
+    ];
+    let says: Vec<_> = says.into_iter().flatten().collect();
+    (!says.is_empty()).then(|| Change {
+        step: Step::SetRules { guest, rules },
+        name: name.into(),
+        text: format!("guest {name}: its volumes' {}", says.join("; ")),
+    })
+}
+
 fn at_once(
     now: &FullLedger,
     (guest, has): (GuestId, &Guest),
@@ -231,8 +257,8 @@ fn at_once(
     })
 }
 
-/// What of a volume makes it another.
-fn volumes(ledger: &FullLedger, guest: GuestId) -> Vec<Volume> {
+/// What of a volume makes it another. `home` says where those are that are described on a board.
+fn volumes(ledger: &FullLedger, guest: GuestId, home: &dyn Fn(BoardId) -> BoardId) -> Vec<Volume> {
     let its = ledger
         .volumes
         .iter()
@@ -242,7 +268,7 @@ fn volumes(ledger: &FullLedger, guest: GuestId) -> Vec<Volume> {
         guest: GuestId(0),
         // A local one stays where it is. Where the copies of a replicated one are was settled when it was made.
         board: match it.kind {
-            VolumeKind::Local => it.board,
+            VolumeKind::Local => home(it.board),
             VolumeKind::Ephemeral | VolumeKind::Replicated => BoardId(0),
         },
         ..it.clone()
@@ -261,7 +287,9 @@ fn at_next_start(
         let another = |differs: bool, what: &str| differs.then(|| what.to_string());
         let cards = (old.mac, &old_gear.cards) != (new.mac, &gear.cards);
         let rules = old_gear.rules != gear.rules;
-        let disks = volumes(now, of) != volumes(goal, id) || old_gear.disks != gear.disks;
+        let home = |board| now.present_home(guest, board);
+        let disks =
+            volumes(now, of, &home) != volumes(goal, id, &home) || old_gear.disks != gear.disks;
         let says = [
             differ("memory", (mib(old), mib(new))),
             differ("vCPUs", (old.vcpus, new.vcpus)),

@@ -9,7 +9,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use cluster_proto::from_manifest::gear_of;
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{Guest, Phase};
 use cluster_proto::manifest::Name;
 use cluster_proto::placement::held_by_volume;
@@ -24,6 +24,7 @@ use super::agreed::{Question, agreed};
 use super::reach::Reach;
 use super::session::{Look, Session};
 use super::volumes::from_images::{self, Absent};
+use super::volumes::names_of;
 use super::words::listed;
 use super::{protect, replicas};
 use changes::{Change, Goal, Step, changes, find};
@@ -327,12 +328,36 @@ fn compare(
     }))
 }
 
-/// Whether each guest that is to have its replicated volumes on one board only has all of its data there.
+/// That a guest's local volumes are on another board than its description says, where that matters: they are to get a second copy, or others beside them. That board.
+fn moved_home(
+    now: &FullLedger,
+    guest: GuestId,
+    wanted: &FullLedger,
+    id: GuestId,
+) -> Option<BoardId> {
+    let home = held_by_volume(now, guest)?;
+    let (has, wants) = (names_of(now, guest), names_of(wanted, id));
+    let (kept, new): (Vec<_>, Vec<_>) = wants.iter().partition(|it| has.contains(it));
+    let is_wrong = match (wanted.replicas(id), held_by_volume(wanted, id)) {
+        (Some(set), _) => set.first != home,
+        (None, Some(board)) => !new.is_empty() && now.present_home(guest, board) != board,
+        (None, None) => false,
+    };
+    (is_wrong && !kept.is_empty()).then_some(home)
+}
+
+/// Whether each guest finds all of its data on the boards that its volumes are to be on.
 fn data_for_all(look: &Look, wanted: &FullLedger, found: &[Change]) -> Result<(), Failure> {
     for Change { step, name, .. } in found {
         let Step::Replace { guest, .. } = step else {
             continue;
         };
+        let home = find(wanted, name).and_then(|it| moved_home(&look.ledger, *guest, wanted, it.0));
+        if let Some(home) = home.map(|it| look.board_name(it)) {
+            return Err(Failure::Trouble(format!(
+                "the volumes of guest {name} are on {home}: give it `board = \"{home}\"` before its disks change. Nothing was changed"
+            )));
+        }
         let holder = find(wanted, name).and_then(|it| held_by_volume(wanted, it.0));
         if let Some(holder) = holder.filter(|it| replicas::lacks_data(look, *guest, *it)) {
             let holder = look.board_name(holder);

@@ -72,6 +72,9 @@ impl Carrying<'_> {
             Step::Protect { guest, wanted } => {
                 order(self.session, Operation::Protect { guest, wanted }).map(|_| ())
             }
+            Step::SetRules { guest, rules } => {
+                order(self.session, Operation::SetRules { guest, rules }).map(|_| ())
+            }
             Step::Replace { guest, by } => self.replace(guest, by, name),
             Step::Forget { by, .. } => {
                 order(self.session, Operation::DeleteGuest { guest: by }).map(|_| ())

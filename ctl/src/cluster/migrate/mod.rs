@@ -10,6 +10,7 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{Operation, Outcome};
 use cluster_proto::limits::{DOWNTIME_MS_MAX, DOWNTIME_MS_MIN};
+use cluster_proto::placement::held_by_volume;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use lab_clock::Instant;
@@ -18,6 +19,7 @@ use super::orders::{Done, Waited, share_cores, wait_until};
 use super::reach::Reach;
 use super::relocate;
 use super::session::{Look, Session};
+use super::volumes::copies;
 use follow::Followed;
 use stage::{Watched, refusal};
 
@@ -28,10 +30,12 @@ caps can be kept if there is one.
 
 It is refused if
   - the guest does not run;
-  - it has a disk that is a local volume; with volumes that are kept in step on two boards it goes from the one to the other, or with --to to a third one, which gets a copy first;
   - the board is of another class (another processor, interrupt controller, counter or version of the image), is drained or out of the cluster, has too little memory left, or is one
     that the guest is not allowed on; without --to: if that is so of every other board. No other guest is displaced for it;
   - it is on that board already, or on its way to another.
+
+With volumes that are kept in step on two boards it goes from the one to the other, or with --to to a third one, which gets a copy first. Local volumes move with their guest: they are copied
+while it runs, and removed from its former board afterwards. Such a move is always followed.
 
 With --follow, Ctrl-C ends the waiting only: the move goes on until it is done, given up, or called off with --cancel.";
 
@@ -87,19 +91,31 @@ fn migrate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failu
     if arguments.cancel {
         return cancel(session, &look, guest);
     }
+    let patience = arguments.patience.map(Duration::from_secs);
+    let order = Order {
+        guest,
+        to,
+        downtime: arguments.downtime,
+    };
+    if held_by_volume(&look.ledger, guest).is_some() {
+        return copies::move_along(session, &look, (guest, to), |session, to| {
+            let (look, order) = (
+                session.look()?,
+                Order {
+                    to: Some(to),
+                    ..order
+                },
+            );
+            follow(session, &look, order, (&Interrupt::catch()?, patience))
+        });
+    }
     let mut look = look;
     if let Some(to) = to {
         relocate::bring(session, &look, guest, to)?;
         look = session.look()?;
     }
     let interrupt = arguments.follow.then(Interrupt::catch).transpose()?;
-    let order = Order {
-        guest,
-        to,
-        downtime: arguments.downtime,
-    };
     if let Some(interrupt) = interrupt {
-        let patience = arguments.patience.map(Duration::from_secs);
         return follow(session, &look, order, (&interrupt, patience));
     }
     let (mut followed, begun) = begin(session, &look, order)?;

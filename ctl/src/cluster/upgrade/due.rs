@@ -157,7 +157,7 @@ fn without_place(look: &Look, board: BoardId) -> Option<String> {
         let guest = &guest.spec.name;
         if held_by_volume(&look.ledger, id).is_some() {
             return Some(format!(
-                "guest {guest} has a local volume on {name}, and cannot leave it: `hearth guest stop {guest}` first, and start it again afterwards"
+                "guest {guest} has a local volume on {name}, and does not leave it by itself: `hearth volume copies` gives it a second copy; or `hearth guest stop {guest}` first, and start it again afterwards"
             ));
         }
         if !fits_elsewhere(&look.ledger, id, board) {

@@ -213,7 +213,7 @@ fn find(
 ) -> Result<Found, Failure> {
     let mut boards = Vec::new();
     for (board, disk) in disks(session, look, &named)? {
-        if let Some(volume) = disk.volumes.iter().find(|it| it.name == name.as_str())
+        if let Some(volume) = disk.volume(name)
             && has_data(look, name, board)
         {
             boards.push((board, volume.bytes));
@@ -236,7 +236,7 @@ fn find(
 }
 
 /// The guests that have a volume of that name, and how it is kept.
-fn guests<'a>(
+pub(super) fn guests<'a>(
     look: &'a Look,
     name: &Label,
 ) -> impl Iterator<Item = (GuestId, VolumeKind, BoardId)> + use<'a> {
@@ -261,7 +261,7 @@ fn has_data(look: &Look, name: &Label, board: BoardId) -> bool {
 }
 
 /// Whether a guest runs, or is to.
-fn is_to_run(look: &Look, id: GuestId) -> bool {
+pub(super) fn is_to_run(look: &Look, id: GuestId) -> bool {
     let guest = look.ledger.guest(id);
     guest.is_some_and(|it| it.phase != Phase::Unowned || it.wanted == Wanted::Running)
 }

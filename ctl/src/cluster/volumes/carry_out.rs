@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::Parcel;
-use cluster_proto::service::volumes::{VolumeOrder, VolumeState, VolumeTask, VolumeTrouble};
+use cluster_proto::service::volumes::{
+    MAX_ORDER, VolumeOrder, VolumeState, VolumeTask, VolumeTrouble,
+};
 use cluster_proto::wire::codec::{Wire as _, Writer};
 use el2_hyp::volume::Label;
 use hearth_common::interrupt::Interrupt;
@@ -21,8 +23,6 @@ use super::fill::{call_off, fill};
 const AGAIN: Duration = Duration::from_millis(300);
 /// How long a board that carries an order out may be silent.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Room for an order.
-pub const ORDER_BYTES: usize = 192;
 
 /// What is to be done with a volume.
 pub enum Task {
@@ -37,6 +37,45 @@ pub enum Task {
     },
     /// It is made, and holds what that one holds at this moment.
     Copy(Label),
+    /// It is made, and holds what those hold when their guest is saved under that number.
+    CopyWhenSaved(u64, Vec<Label>),
+    /// It becomes larger.
+    Grow,
+    /// It holds what the first of these does, and what it held is called as the second says.
+    Exchange([Label; 2]),
+    /// What it holds is asked for.
+    Read,
+}
+
+impl Task {
+    /// The order for that, of a volume of so many MiB.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn order(&self, name: &Label, mib: u32) -> Result<VolumeOrder, Failure> {
+        let (task, others) = match self {
+            Self::Make => (VolumeTask::Make, &[][..]),
+            Self::Fill(_) => (VolumeTask::Fill, &[][..]),
+            Self::Remove { .. } => (VolumeTask::Remove, &[][..]),
+            Self::Copy(of) => (VolumeTask::Copy, std::slice::from_ref(of)),
+            Self::CopyWhenSaved(_, of) => (VolumeTask::CopyWhenSaved, &of[..]),
+            Self::Grow => (VolumeTask::Grow, &[][..]),
+            Self::Exchange(others) => (VolumeTask::Exchange, &others[..]),
+            Self::Read => (VolumeTask::Read, &[][..]),
+        };
+        // Both have as many letters.
+        let named = |name: &Label| name.as_str().try_into().unwrap_or_default();
+        Ok(VolumeOrder {
+            id: match self {
+                Self::CopyWhenSaved(id, _) => *id,
+                _ => order_number()?,
+            },
+            task,
+            name: named(name),
+            mib,
+            others: others.iter().map(named).collect(),
+        })
+    }
 }
 
 /// A number for an order.
@@ -58,35 +97,20 @@ pub fn carry_out(
     boards: &[BoardId],
 ) -> Result<(), Failure> {
     let interrupt = Interrupt::catch()?;
-    let order = VolumeOrder {
-        id: order_number()?,
-        task: match task {
-            Task::Make => VolumeTask::Make,
-            Task::Fill(_) => VolumeTask::Fill,
-            Task::Remove { .. } => VolumeTask::Remove,
-            Task::Copy(_) => VolumeTask::Copy,
-        },
-        of: match &task {
-            Task::Copy(of) => of.as_str().try_into().unwrap_or_default(),
-            _ => Default::default(),
-        },
-        name: name.as_str().try_into().unwrap_or_default(),
-        mib,
-    };
-    let mut room = [0; ORDER_BYTES];
+    let order = task.order(name, mib)?;
+    let mut room = [0; MAX_ORDER];
     let question = question(&order, &mut room);
     let bar = Bar::new(match &task {
         Task::Copy(of) => format!("{of} is copied"),
+        Task::CopyWhenSaved(..) => "its volumes are copied aside".into(),
+        Task::Grow => format!("{name} grows"),
         _ => format!("{name} is cleared"),
     });
     let mut left: Vec<_> = boards.iter().map(|it| (*it, 0, Instant::now())).collect();
     loop {
         let mut are_cleared = true;
         for (board, done, heard) in &mut left {
-            let told = session.told(*board, &question, |parcel| match parcel {
-                Parcel::VolumeIs { id, state } if id == order.id => Some(state),
-                _ => None,
-            })?;
+            let told = ask(session, *board, &order)?;
             let on = look.board_name(*board);
             match told {
                 Some(state) if state.trouble != VolumeTrouble::None => {
@@ -121,7 +145,7 @@ pub fn carry_out(
         bar.show(slowest / 10, (u64::from(mib) << 20) / 1000 * slowest);
         if interrupt.wait(AGAIN) {
             let names: Vec<_> = left.iter().map(|it| look.board_name(it.0)).collect();
-            if let Task::Fill(_) = task {
+            if let Task::Fill(_) | Task::CopyWhenSaved(..) = task {
                 let boards: Vec<_> = left.iter().map(|it| it.0).collect();
                 call_off(session, order.id, &boards)?;
                 return Err(Failure::Trouble("called off: there is no volume".into()));
@@ -134,8 +158,24 @@ pub fn carry_out(
     }
 }
 
+/// Gives a board an order, or asks how far it is; nothing if it does not answer.
+///
+/// # Errors
+/// The way there is broken.
+pub fn ask(
+    session: &mut Session,
+    board: BoardId,
+    order: &VolumeOrder,
+) -> Result<Option<VolumeState>, Failure> {
+    let mut room = [0; MAX_ORDER];
+    session.told(board, &question(order, &mut room), |parcel| match parcel {
+        Parcel::VolumeIs { id, state } if id == order.id => Some(state),
+        _ => None,
+    })
+}
+
 /// The order as a parcel, which also asks how far it is.
-pub fn question<'a>(order: &VolumeOrder, room: &'a mut [u8; ORDER_BYTES]) -> Parcel<'a> {
+pub fn question<'a>(order: &VolumeOrder, room: &'a mut [u8; MAX_ORDER]) -> Parcel<'a> {
     let mut to = Writer::new(&mut room[..]);
     let fits = order.put(&mut to).is_ok();
     assert!(fits, "a name has 63 letters at most");

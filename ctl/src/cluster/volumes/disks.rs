@@ -6,6 +6,7 @@ use cluster_proto::ids::BoardId;
 use cluster_proto::service::Parcel;
 use cluster_proto::service::volumes::{DiskVolume, DiskVolumes};
 use cluster_proto::wire::codec::whole;
+use el2_hyp::volume::Label;
 use hearth_common::report::{Answer, Failure};
 use hearth_pack::Size;
 use serde::Serialize;
@@ -29,6 +30,11 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// Its volume of that name.
+    pub fn volume(&self, name: &Label) -> Option<&Shown> {
+        self.volumes.iter().find(|it| it.name == name.as_str())
+    }
+
     /// Volumes are used, too, whose guest is stopped, or waits for another one.
     pub fn note_guests(&mut self, look: &Look, board: BoardId) {
         for volume in &mut self.volumes {

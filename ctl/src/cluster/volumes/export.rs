@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::Parcel;
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
-use cluster_proto::service::volumes::{VolumeOrder, VolumeTask};
+use cluster_proto::service::volumes::MAX_ORDER;
 use el2_hyp::volume::Label;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
@@ -17,7 +17,7 @@ use hearth_pack::DiskImage;
 use lab_clock::Instant;
 
 use super::super::session::Session;
-use super::carry_out::{ORDER_BYTES, order_number, question, refused};
+use super::carry_out::{Task, question, refused};
 
 /// What was asked is asked again if nobody answers for so long.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -44,25 +44,32 @@ pub fn export(
     (name, length): (&Label, u64),
     path: &Path,
 ) -> Result<(), Failure> {
+    let file = File::create_new(path).map_err(|error| Failure::file("write", path, error))?;
+    append(session, board, (name, length), (&file, path, 0))
+}
+
+/// The same to a file that ends before the byte `from`, from there on.
+///
+/// # Errors
+/// Those of [`export`].
+pub fn append(
+    session: &mut Session,
+    board: BoardId,
+    (name, length): (&Label, u64),
+    (file, path, from): (&File, &Path, u64),
+) -> Result<(), Failure> {
     let interrupt = Interrupt::catch()?;
-    let order = VolumeOrder {
-        id: order_number()?,
-        task: VolumeTask::Read,
-        name: name.as_str().try_into().unwrap_or_default(),
-        mib: 0,
-        of: Default::default(),
-    };
+    let order = Task::Read.order(name, 0)?;
     let trouble = |error| Failure::file("write", path, error);
-    let file = File::create_new(path).map_err(trouble)?;
-    file.set_len(length).map_err(trouble)?;
-    let mut room = [0; ORDER_BYTES];
+    file.set_len(from + length).map_err(trouble)?;
+    let mut room = [0; MAX_ORDER];
     ask(session, board, order.id, &question(&order, &mut room), None)?;
     let bar = Bar::new(format!("{name} is read"));
     let mut next = 0;
     while let Some(chunk) = fetch(session, board, order.id, next)? {
         let at = u64::from(chunk.chunk) * CHUNK as u64;
         let bytes = (length.saturating_sub(at)).min(CHUNK as u64) as usize;
-        file.write_all_at(&chunk.bytes[..bytes], at)
+        file.write_all_at(&chunk.bytes[..bytes], from + at)
             .map_err(trouble)?;
         next = chunk.chunk + 1;
         bar.show_part(at, length);

@@ -106,14 +106,16 @@ pub fn missing(
         };
         let on = |board: &BoardId| {
             let disk = disks.iter().find(|it| it.0 == *board)?;
-            disk.1.volumes.iter().find(|it| it.name == name.as_str())
+            disk.1.volume(&name)
         };
         let answers = |board: &BoardId| disks.iter().any(|it| it.0 == *board);
         let silent = boards.iter().filter(|it| !answers(it));
         let silent: Vec<_> = silent.map(|it| look.board_name(*it)).collect();
         let others = hosts(look).into_iter().filter(|it| !boards.contains(it));
         let mut others = others.filter(|it| on(it).is_some_and(|it| !it.used));
-        if let Some(other) = others.next().filter(|_| !is_settled) {
+        // A ledger that is older than a move of a local volume names the board that it has left.
+        let is_gone = silent.is_empty() && boards.iter().all(|it| on(it).is_none());
+        if let Some(other) = others.next().filter(|_| !is_settled || is_gone) {
             let other = look.board_name(other);
             return Err(Failure::Trouble(format!(
                 "{other} has a volume {name}, too, which nobody uses and which may have the newest data: give the guest `board = \"{other}\"`, or remove that volume (`hearth volume remove {name} --board {other}`). Nothing was changed"

@@ -1,22 +1,28 @@
-//! `hearth volume` on boards that run: each board changes its own disk. [`disks`] is what is on them, [`carry_out`] has an order done, [`fill`] sends what a new volume is to hold, [`export`] reads what one holds, and [`from_images`] makes the volumes that a description wants. [`backup`] has snapshots and files, and [`compare`] looks whether copies are the same.
+//! `hearth volume` on boards that run: each board changes its own disk. [`disks`] is what is on them, [`carry_out`] has an order done, [`fill`] sends what a new volume is to hold, [`export`] reads what one holds, and [`from_images`] makes the volumes that a description wants. [`backup`] has snapshots and files, [`compare`] looks whether copies are the same, [`copies`] has a guest that runs get a second one or lose it, [`grow`] makes one larger, and [`saved`] has them go to a file with their guest, and back.
 
 pub mod backup;
 mod carry_out;
 pub mod compare;
+pub mod copies;
 pub mod disks;
 mod export;
 mod fill;
 pub mod from_images;
+pub mod grow;
+pub mod saved;
 
 use std::fmt;
 use std::path::Path;
+use std::time::Duration;
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{Guest, Operation, Phase, Reason, VolumeKind, Wanted};
 use el2_hyp::volume::Label;
 use el2_hyp::volume::table::MAX_VOLUMES;
+use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, Failure};
-use hearth_pack::{DiskImage, FullLedger, Size};
+use hearth_pack::{DiskImage, FullLedger, Size, tell};
+use lab_clock::Instant;
 use serde::Serialize;
 
 use super::agreed::{Question, agreed};
@@ -27,6 +33,9 @@ use super::words::listed;
 use carry_out::{Task, carry_out};
 use disks::{Disk, disk, disks};
 pub use disks::{Kept, kept, list};
+
+/// How long a board may take to let go of a volume that is nobody's any more.
+const FREE_PATIENCE: Duration = Duration::from_secs(10);
 
 const QUESTION: Question = Question {
     asks: "Remove it?",
@@ -141,16 +150,8 @@ fn change(
     };
     for board in &asked {
         let disk = disks.iter().find(|it| it.0 == *board);
-        let why = disk.map_or_else(
-            || {
-                let board = look.board_name(*board);
-                Some(format!(
-                    "{board} does not answer, or has no disk with volumes: `hearth volume list` shows what there is"
-                ))
-            },
-            |disk| in_the_way(&disk.1, name, mib),
-        );
-        if let Some(why) = why {
+        let disk = disk.ok_or_else(|| silent(&look, *board))?;
+        if let Some(why) = in_the_way(&disk.1, name, mib) {
             return Err(Failure::Trouble(why));
         }
     }
@@ -177,7 +178,7 @@ fn change(
                     look.board_name(*holder)
                 ))
             })?;
-            match disk.volumes.iter().find(|it| it.name == name.as_str()) {
+            match disk.volume(name) {
                 Some(known) if known.bytes == u64::from(mib) << 20 => {
                     Task::Fill(export::fetched(session, *holder, (name, known.bytes))?)
                 }
@@ -213,7 +214,7 @@ fn choose(
     disks: &[(BoardId, Disk)],
     expected: &[BoardId],
 ) -> Result<Vec<BoardId>, String> {
-    let has = |disk: &Disk| disk.volumes.iter().any(|it| it.name == name.as_str());
+    let has = |disk: &Disk| disk.volume(name).is_some();
     let with = disks.iter().filter(|it| has(&it.1)).map(|it| it.0);
     let with: Vec<_> = with.collect();
     if mib == 0 {
@@ -241,18 +242,70 @@ fn choose(
     })
 }
 
+/// A guest's volumes on boards' disks, in the order of its disks.
+pub fn names_of(ledger: &FullLedger, guest: GuestId) -> Vec<Label> {
+    let volumes = ledger.volumes.iter().flatten();
+    let its = volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral);
+    its.filter_map(|it| Label::new(&it.name)).collect()
+}
+
+/// Removes what an order has made that came to nothing, also after Ctrl-C. What stays is told.
+fn clear_up(session: &mut Session, look: &Look, names: &[Label], board: BoardId) {
+    if let Ok(interrupt) = Interrupt::catch() {
+        interrupt.forget();
+    }
+    for name in names {
+        if let Err(Failure::Trouble(why)) = remove_when_free(session, look, name, board) {
+            let board = look.board_name(board);
+            tell([format!(
+                "{why}; `hearth volume remove {name} --board {board}` gives the room of {name} back"
+            )]);
+        }
+    }
+}
+
+/// Removes a volume that is nobody's any more, if it is there. Its board may have to hear of that first, or to end another order.
+fn remove_when_free(
+    session: &mut Session,
+    look: &Look,
+    name: &Label,
+    board: BoardId,
+) -> Result<(), Failure> {
+    let begun = Instant::now();
+    loop {
+        let found = disk(session, look, board)?;
+        let found = found.ok_or_else(|| silent(look, board))?;
+        let Some(volume) = found.volume(name) else {
+            return Ok(());
+        };
+        let remove = (name, 0, Task::Remove { is_agreed: true });
+        let removed = match volume.used {
+            true => Err(Failure::Trouble(format!(
+                "{} still uses {name}",
+                found.board
+            ))),
+            false => carry_out(session, look, remove, &[board]),
+        };
+        if removed.is_ok() || begun.elapsed() > FREE_PATIENCE {
+            return removed;
+        }
+        std::thread::sleep(orders::AGAIN);
+    }
+}
+
+/// That nothing is known of a board's disk.
+fn silent(look: &Look, board: BoardId) -> Failure {
+    Failure::Trouble(format!(
+        "{} does not answer, or has no disk with volumes: `hearth volume list` shows what there is",
+        look.board_name(board)
+    ))
+}
+
 /// On which boards guests want a volume of that name.
 fn expected(ledger: &FullLedger, name: &str) -> Vec<BoardId> {
     let volumes = ledger.volumes.iter().flatten();
     let its = volumes.filter(|it| it.name == name);
-    let boards = its.flat_map(|it| match it.kind {
-        VolumeKind::Local => vec![it.board],
-        VolumeKind::Replicated => {
-            let replicas = ledger.replicas(it.guest);
-            replicas.map_or_else(Vec::new, |it| it.boards.iter().collect())
-        }
-        VolumeKind::Ephemeral => Vec::new(),
-    });
+    let boards = its.flat_map(|it| ledger.boards_of(it).iter());
     let mut boards: Vec<_> = boards.collect();
     boards.sort_unstable();
     boards.dedup();
@@ -262,7 +315,7 @@ fn expected(ledger: &FullLedger, name: &str) -> Vec<BoardId> {
 /// Why a volume cannot be made of so many MiB on a disk, or removed, and what to do.
 fn in_the_way(disk: &Disk, name: &Label, mib: u32) -> Option<String> {
     let board = &disk.board;
-    let known = disk.volumes.iter().find(|it| it.name == name.as_str());
+    let known = disk.volume(name);
     let bytes = u64::from(mib) << 20;
     match (mib, known) {
         (0, None) => Some(format!("{board} has no volume {name}")),

@@ -147,8 +147,6 @@ pub struct Block<'a> {
     queue: Queue,
     backend: Backend<'a>,
     shape: Shape,
-    /// Other boards' disks have the same bytes.
-    is_replicated: bool,
     /// The status before a reset that is not over.
     draining: Option<u64>,
     /// While it is paused: the requests that have come back, and those of them that failed, a bit for each tag.
@@ -172,21 +170,12 @@ impl<'a> Block<'a> {
         Self::new(Backend::Local(Local::new(extent, limits)), shape)
     }
 
-    /// As [`local`](Self::local), on an extent of which another board's disk has every byte, too: so the guest can go there.
-    pub fn replicated(extent: Extent, limits: Limits, serial: Serial) -> Self {
-        Self {
-            is_replicated: true,
-            ..Self::local(extent, limits, false, serial)
-        }
-    }
-
     fn new(backend: Backend<'a>, shape: Shape) -> Self {
         Self {
             transport: transport(&shape),
             queue: Queue::new(),
             backend,
             shape,
-            is_replicated: false,
             draining: None,
             kept: None,
             fault: None,

@@ -384,3 +384,60 @@ proptest! {
         }
     }
 }
+
+/// Volumes `a` and `b` of eight units each, side by side.
+fn two() -> Table {
+    let mut table = Table::new(DISK).unwrap();
+    for name in ["a", "b"] {
+        table
+            .create(label(name), 8 * UNIT_SECTORS, name == "a")
+            .unwrap();
+    }
+    table
+}
+
+fn units(table: &Table, name: &str) -> (u64, u64) {
+    let extent = table.find(&label(name)).unwrap().extent();
+    (
+        extent.first().0 / UNIT_SECTORS,
+        extent.sectors() / UNIT_SECTORS,
+    )
+}
+
+#[test]
+fn a_volume_grows_where_it_is_or_where_there_is_room() {
+    let mut table = two();
+    let mut grow = |name, to: u64| {
+        table
+            .grow(&label(name), to * UNIT_SECTORS)
+            .map(|_| units(&table, name))
+    };
+    assert_eq!(grow("b", 4), Ok((9, 8)), "none shrinks");
+    assert_eq!(grow("b", 10), Ok((9, 10)));
+    assert_eq!(grow("a", 46), Err(CreateError::NoRoom(45 * UNIT_SECTORS)));
+    assert_eq!(grow("a", 9), Ok((19, 9)), "its old place is not written to");
+    assert_eq!(grow("a", 45), Ok((19, 45)));
+    assert_eq!(table.grow(&label("c"), 1), Ok(None));
+}
+
+#[test]
+fn an_exchange_keeps_both_contents_and_the_flags() {
+    let mut table = two();
+    for (name, other, kept) in [
+        ("a", "a", "c"),
+        ("a", "b", "a"),
+        ("c", "b", "d"),
+        ("a", "c", "d"),
+    ] {
+        assert_eq!(
+            table.exchange(&label(name), &label(other), label(kept)),
+            None
+        );
+    }
+    assert_eq!(
+        table.exchange(&label("a"), &label("b"), label("c")),
+        Some(())
+    );
+    assert_eq!([units(&table, "a"), units(&table, "c")], [(9, 8), (1, 8)]);
+    assert!(table.find(&label("a")).unwrap().is_read_only() && table.find(&label("b")).is_none());
+}

@@ -10,10 +10,9 @@ pub mod guest;
 pub mod leader;
 pub mod world;
 
-use cluster_proto::ids::Micros;
-use cluster_proto::ledger::types::Operation;
+use cluster_proto::ids::{Micros, Span};
+use cluster_proto::ledger::types::{Operation, ReplicaRules};
 use cluster_proto::replication::fault::{Fault, Mutation};
-use cluster_proto::replication::owner::PATIENCE;
 
 use crate::dice::Dice;
 use crate::oracle::{Violation, violation};
@@ -23,6 +22,8 @@ use world::{FAIR, GUEST, WITHOUT, World};
 /// What goes wrong, and how many microseconds after what went wrong before.
 pub type Plan = Vec<(u64, Strike)>;
 
+/// How long an owner waits for a board that is not heard.
+const PATIENCE: Span = ReplicaRules::USUAL.patience();
 /// Strikes of a run.
 const STRIKES: u64 = 16;
 /// A healed world has so many microseconds until the replicas are in step: streams that were refused are tried again after ten seconds.
@@ -63,6 +64,8 @@ pub enum Strike {
     Relocate(usize),
     /// Somebody sends again what he has recorded of an earlier stream.
     Replay,
+    /// An operator says with how few copies the guest may go on.
+    MinCopies(u8),
 }
 
 /// What a long campaign must have met.
@@ -75,6 +78,7 @@ pub const RARE: &[&str] = &[
     "kill",
     "late",
     "loss",
+    "min_copies",
     "moved",
     "outage",
     "reform",
@@ -233,6 +237,17 @@ pub fn given_up(dice: &mut Dice) -> Plan {
     ]
 }
 
+/// A board is lost of a guest that may not go on with one copy.
+#[must_use]
+pub fn too_few(dice: &mut Dice) -> Plan {
+    let at = dice.pick(2);
+    vec![
+        (1, Strike::MinCopies(2)),
+        (100_000, Strike::Kill(at)),
+        (1_000_000, Strike::Boot(at)),
+    ]
+}
+
 /// What goes wrong in the run of a seed: sometimes at once, sometimes after a second.
 #[must_use]
 pub fn design(seed: u64) -> Plan {
@@ -250,6 +265,9 @@ pub fn design(seed: u64) -> Plan {
         2 => unmarked(&mut dice),
         _ => Plan::new(),
     };
+    if seed % 5 == 3 {
+        plan.insert(0, (1, Strike::MinCopies(2)));
+    }
     for _ in 0..count {
         let pause = 1 + dice.roll() % (2 << dice.between(6, 19));
         let strike = match seed % 4 {
@@ -343,6 +361,10 @@ impl World {
             Strike::Replay => {
                 self.replay();
                 "replay"
+            }
+            Strike::MinCopies(min_copies) => {
+                self.demand_copies(min_copies);
+                "min_copies"
             }
             Strike::Reform | Strike::Replace(_) | Strike::Relocate(_) => "not_now",
         };

@@ -4,8 +4,8 @@ use cluster_proto::bulk::frame::{Name, claim};
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MoveId, Term};
 use cluster_proto::ledger::Ledger;
 use cluster_proto::ledger::types::{
-    Decree, Entry, GuestSpec, Observation, Operation, Origin, Phase, Reason, Replica, RequestId,
-    SetChange, Volume, VolumeKind,
+    Decree, Entry, GuestSpec, Observation, Operation, Origin, Phase, Reason, Replica, ReplicaRules,
+    Replicas, RequestId, SetChange, Volume, VolumeKind,
 };
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::order::Run;
@@ -173,6 +173,18 @@ impl World {
             request: self.ledgers.len() as u64,
         };
         self.decree(Decree::Operate { id, operation });
+    }
+
+    /// The guest is to wait while it has fewer copies than that.
+    pub fn demand_copies(&mut self, min_copies: u8) {
+        let rules = ReplicaRules {
+            min_copies,
+            ..ReplicaRules::USUAL
+        };
+        self.order(Operation::SetRules {
+            guest: GUEST,
+            rules,
+        });
     }
 
     /// Something is agreed.
@@ -415,6 +427,16 @@ impl World {
             done,
             differing,
         } = board.turn(self.now, &self.ledgers[board.sees], &mut self.dice);
+        let set = self.ledgers[board.sees].replicas(GUEST);
+        let is_short = |it: &&Replicas| (1..it.rules.min_copies.into()).contains(&it.in_sync.len());
+        // Until its disk has the set's mark, the owner goes by the one before.
+        let is_alone = board.disk.mark.members.len() == 1;
+        if let Some(set) = set
+            .filter(is_short)
+            .filter(|_| is_alone && done.iter().any(|it| it.1))
+        {
+            return violation("enough copies", format!("board {at} answers with {set:?}"));
+        }
         done.into_iter()
             .for_each(|(token, well)| self.guest.hear(token, well));
         let is_marking = self.boards[at].disk.is_marking();

@@ -156,6 +156,7 @@ impl World {
             name: 1,
         });
         let change = SetChange {
+            sizes: [1].into_iter().collect(),
             from: known.generation,
             to: known.generation + 1,
             in_sync: in_sync.collect(),

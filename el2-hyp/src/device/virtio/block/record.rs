@@ -1,4 +1,4 @@
-//! A disk's device as bytes. The blocks of an ephemeral disk have sections of their own; those of a replicated one are on the other board, too; a local one is pinned to its board.
+//! A disk's device as bytes. The blocks of an ephemeral disk have sections of their own; those of a volume are in no record: whoever has the guest go on sees to it that they are on that board's disk.
 //!
 //! A request that was begun and is not answered begins anew: its chain is popped again. What it has moved already is moved once more, between the same
 //! buffers and the same blocks, which are the device's until it answers.
@@ -11,8 +11,8 @@ use crate::device::virtio::transport::Transport;
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 use crate::volume::SECTOR_BYTES;
 
-/// What stands in place of the length of a replicated disk's image.
-const REPLICATED: u64 = u64::MAX;
+/// What stands in place of the length of an image, for a volume.
+const VOLUME: u64 = u64::MAX;
 
 /// Where the blocks are of a disk that has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,10 +22,6 @@ enum Blocks {
     /// On this board's disk.
     Here,
 }
-
-/// The disk is an extent of a board's, and stays there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pinned;
 
 /// The guest has another disk in this slot than the board made for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +50,7 @@ impl Parts {
         let read_only = from.bool("whether a disk can be written")?;
         let serial = Serial::from_bytes(from.array()?);
         let (shape, blocks) = match from.u64()? {
-            REPLICATED => {
+            VOLUME => {
                 let segments = from.u8()?.into();
                 let shape = Shape::with_segments(sectors, segments, read_only, serial);
                 (shape, Blocks::Here)
@@ -83,19 +79,11 @@ impl Parts {
 }
 
 impl Block<'_> {
-    /// Whether the guest can take the disk to another board.
-    ///
-    /// # Errors
-    /// If it cannot.
-    pub fn can_move(&self) -> Result<(), Pinned> {
-        self.blocks().map(drop).ok_or(Pinned)
-    }
-
-    /// Where another board has its blocks from; none if it is pinned.
-    fn blocks(&self) -> Option<Blocks> {
+    /// Where another board has its blocks from.
+    fn blocks(&self) -> Blocks {
         match &self.backend {
-            Backend::Ephemeral(it) => Some(Blocks::Come(it.overlay().image_bytes())),
-            Backend::Local(_) => self.is_replicated.then_some(Blocks::Here),
+            Backend::Ephemeral(it) => Blocks::Come(it.overlay().image_bytes()),
+            Backend::Local(_) => Blocks::Here,
         }
     }
 
@@ -107,22 +95,18 @@ impl Block<'_> {
 
     /// Writes the device.
     ///
-    /// # Errors
-    /// If the disk is pinned. Nothing is written then.
-    ///
     /// # Panics
     /// If the board's disk has requests of it, and it is not [paused](Self::pause).
-    pub fn to_record(&self, to: &mut Encoder<'_>) -> Result<(), Pinned> {
-        let blocks = self.blocks().ok_or(Pinned)?;
+    pub fn to_record(&self, to: &mut Encoder<'_>) {
         let rests = self.in_flight() == 0 || self.kept.is_some();
         assert!(rests, "the board's disk still has requests");
         to.u64(self.shape.sectors());
         to.bool(self.shape.has(super::feature::READ_ONLY));
         to.bytes(self.shape.serial().bytes());
-        match blocks {
+        match self.blocks() {
             Blocks::Come(image) => to.u64(image),
             Blocks::Here => {
-                to.u64(REPLICATED);
+                to.u64(VOLUME);
                 to.u8(self.shape.segments());
             }
         }
@@ -132,7 +116,6 @@ impl Block<'_> {
         if let Backend::Local(local) = &self.backend {
             local.begun().for_each(|head| to.u16(head));
         }
-        Ok(())
     }
 
     /// Whether `parts` are of this device, as the board made it for the guest.
@@ -147,7 +130,7 @@ impl Block<'_> {
             Blocks::Here => own.sectors() >= its.sectors() && own.segments() >= its.segments(),
         };
         let same = can_do
-            && self.blocks() == Some(parts.blocks)
+            && self.blocks() == parts.blocks
             && own.serial() == its.serial()
             && own.features() == its.features();
         if same { Ok(()) } else { Err(OtherDisk) }

@@ -276,7 +276,7 @@ impl Guest {
     fn travel_disk(&mut self) {
         let bytes = encode(|to| {
             begin(DeviceId::Block, &self.signals[2], to);
-            self.block.to_record(to).unwrap();
+            self.block.to_record(to);
         });
         let Parts::Block(parts) = self.arrive(2, DeviceId::Block, &bytes) else {
             unreachable!()
@@ -449,7 +449,7 @@ proptest! {
 #[test]
 fn another_disk_is_told() {
     let (block, _backing) = disk();
-    let bytes = encode(|to| block.to_record(to).unwrap());
+    let bytes = encode(|to| block.to_record(to));
     let read = |bytes: &[u8]| block::record::Parts::from_record(&mut Decoder::new(bytes));
     assert!(block.fits(&read(&bytes).ok().unwrap()).is_ok());
     // Another number of sectors, another serial, another image.

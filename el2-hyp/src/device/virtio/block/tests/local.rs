@@ -251,15 +251,14 @@ fn a_disk_of_two_boards_goes_from_one_to_the_other() {
     let disk = |sectors, pieces| {
         let extent = Extent::new(Sector(64), sectors).unwrap();
         let flush = true;
-        Block::replicated(extent, Limits { pieces, flush }, Serial::new("x"))
+        Block::local(extent, Limits { pieces, flush }, false, Serial::new("x"))
     };
     let mut scene = Scene::new(disk(SECTORS, 16), None);
     let data = scene.at(DATA);
     assert_eq!(scene.exchange(OUT, 3, &[(data, 512)]).0, OK);
-    assert!(scene.block.can_move().is_ok());
     let mut bytes = [0; 512];
     let mut to = Encoder::new(&mut bytes);
-    scene.block.to_record(&mut to).unwrap();
+    scene.block.to_record(&mut to);
     let length = to.finish().unwrap();
     let parts = || {
         Parts::from_record(&mut Decoder::new(&bytes[..length]))
@@ -269,9 +268,9 @@ fn a_disk_of_two_boards_goes_from_one_to_the_other() {
     for (sectors, pieces) in [(SECTORS - 8, 16), (SECTORS, 8)] {
         assert!(disk(sectors, pieces).fits(&parts()).is_err());
     }
-    let local = Extent::new(Sector(64), SECTORS).unwrap();
-    let local = Block::local(local, LIMITS, false, Serial::new("x"));
-    assert!(local.fits(&parts()).is_err() && local.can_move().is_err());
+    let extent = Extent::new(Sector(64), SECTORS).unwrap();
+    let only_read = Block::local(extent, LIMITS, true, Serial::new("x"));
+    assert!(only_read.fits(&parts()).is_err());
 
     let registers = |scene: &Scene| {
         let read = |at| scene.block.read(at, Width::Word, &scene.signals);
@@ -292,7 +291,7 @@ fn a_disk_of_two_boards_goes_from_one_to_the_other() {
 #[test]
 fn requests_in_flight_at_a_checkpoint_begin_anew_in_its_copy() {
     let extent = Extent::new(Sector(0), SECTORS).unwrap();
-    let disk = || Block::replicated(extent, LIMITS, Serial::new("a-disk"));
+    let disk = || Block::local(extent, LIMITS, false, Serial::new("a-disk"));
     let mut scene = Scene::new(disk(), None);
     let data = [(scene.at(DATA), 512)];
     let statuses = [0, 1, 2].map(|sector| scene.ask(OUT, sector, &data));
@@ -304,7 +303,7 @@ fn requests_in_flight_at_a_checkpoint_begin_anew_in_its_copy() {
     assert_eq!(told(&scene), [UNTOLD, OK, UNTOLD]);
     let mut bytes = [0; 256];
     let mut to = Encoder::new(&mut bytes);
-    scene.block.to_record(&mut to).unwrap();
+    scene.block.to_record(&mut to);
     let length = to.finish().unwrap();
     assert!(scene.block.unpause().eq([(Tag(2), false)]));
 

@@ -150,7 +150,7 @@ fn record(guest: &mut Guest) -> Vec<Vec<u8>> {
             match device {
                 DeviceId::Console => guest.console.to_record(to),
                 DeviceId::Network => net::record::to_record(control, transmit, receive, to),
-                _ => guest.block.to_record(to).unwrap(),
+                _ => guest.block.to_record(to),
             }
         });
     }
@@ -229,7 +229,7 @@ fn a_guest_in_the_middle_of_its_work_looks_like_this_and_comes_back() {
                 Parts::Block(parts) => {
                     block.fits(&parts).unwrap();
                     block.adopt(*parts);
-                    block.to_record(to).unwrap();
+                    block.to_record(to);
                 }
                 Parts::Entropy(_) => unreachable!("there is none"),
             }

@@ -1,7 +1,10 @@
-//! A guest in a file: its record, checked as it is written, and all of it before any of it is sent.
+//! A guest in a file: its record, checked as it is written, and all of it before any of it is sent. Its [`volumes`] follow the record.
+
+pub mod volumes;
 
 use std::fs::{self, File};
-use std::io::{BufReader, BufWriter, ErrorKind, Read, Write as _};
+use std::io::{BufReader, BufWriter, ErrorKind, Read, Take, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use el2_hyp::record::header::Header;
@@ -95,6 +98,7 @@ impl Checker {
             header: parts.header,
             images,
             bytes,
+            volumes: Vec::new(),
         })
     }
 }
@@ -131,21 +135,23 @@ pub struct Contents {
     pub header: Header,
     /// The digests of its kernel, its initial RAM disk, and its disks' images.
     pub images: Vec<Digest>,
-    /// Its length.
+    /// The length of its record.
     pub bytes: u64,
+    /// What the guest had on boards' disks, in the order of its disks.
+    pub volumes: Vec<volumes::Stored>,
 }
 
 /// A file's sections, one after another.
-pub struct Sections(BufReader<File>);
+pub struct Sections(Take<BufReader<File>>);
 
 impl Sections {
-    /// Those of the file at `path`.
+    /// Those within so many bytes of the file at `path`.
     ///
     /// # Errors
     /// It cannot be opened.
-    pub fn open(path: &Path) -> Result<Self, Failure> {
+    pub fn open(path: &Path, bytes: u64) -> Result<Self, Failure> {
         let file = File::open(path).map_err(|error| Failure::file("open", path, error))?;
-        Ok(Self(BufReader::new(file)))
+        Ok(Self(BufReader::new(file).take(bytes)))
     }
 
     /// The next section, into `room`; whether there is one.
@@ -193,12 +199,9 @@ pub fn inspect(path: &Path) -> Result<Contents, Failure> {
         let path = path.display();
         Failure::Trouble(format!("{path} cannot be restored: {why}"))
     };
-    let (mut sections, mut checker) = (Sections::open(path)?, Checker::new());
+    let (mut sections, mut checker) = (Sections::open(path, u64::MAX)?, Checker::new());
     let (mut section, mut is_over) = (Vec::new(), false);
-    while sections.next(&mut section).map_err(wrong)? {
-        if is_over {
-            return Err(wrong("something follows its end".into()));
-        }
+    while !is_over && sections.next(&mut section).map_err(wrong)? {
         match checker.take(&section).map_err(wrong)? {
             Some(is_last) => is_over = is_last,
             None => return Err(wrong("it is cut off".into())),
@@ -207,7 +210,12 @@ pub fn inspect(path: &Path) -> Result<Contents, Failure> {
     if !is_over {
         return Err(wrong("it is cut off: it has no end".into()));
     }
-    checker.finish().map_err(wrong)
+    let contents = checker.finish().map_err(wrong)?;
+    let volumes = volumes::read(sections.0.get_ref().get_ref(), contents.bytes).map_err(wrong)?;
+    Ok(Contents {
+        volumes,
+        ..contents
+    })
 }
 
 /// A file that is being written: under another name until it is whole, and gone if it never is.
@@ -235,7 +243,14 @@ impl Draft {
         hidden.push(name);
         hidden.push(format!(".{}", std::process::id()));
         let aside = path.with_file_name(hidden);
-        let file = File::create_new(&aside);
+        // It has all that the guest knows.
+        let mut options = File::options();
+        let file = options
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&aside);
         let file = file.map_err(|error| Failure::file("write", &aside, error))?;
         Ok(Self {
             path: path.into(),
@@ -254,6 +269,20 @@ impl Draft {
         };
         let written = file.write_all(bytes);
         written.map_err(|error| Failure::file("write", &self.aside, error))
+    }
+
+    /// The file with all that was added so far, and what it is called now.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn file(&mut self) -> Result<(&File, &Path), Failure> {
+        let file = self
+            .file
+            .as_mut()
+            .expect("it is there until it is finished");
+        file.flush()
+            .map_err(|error| Failure::file("write", &self.aside, error))?;
+        Ok((file.get_ref(), &self.aside))
     }
 
     /// It is whole: from here on it is there, also if this machine loses its power.
@@ -288,5 +317,4 @@ impl Drop for Draft {
 }
 
 #[cfg(test)]
-#[path = "saved_tests.rs"]
 mod tests;

@@ -6,7 +6,7 @@ use super::*;
 
 /// The record that the format's own tests compare.
 fn golden() -> Vec<u8> {
-    let text = include_str!("../../../el2-hyp/src/record/golden.txt");
+    let text = include_str!("../../../../el2-hyp/src/record/golden.txt");
     let digits = text.chars().filter_map(|digit| digit.to_digit(16));
     let digits: Vec<_> = digits.map(|digit| digit as u8).collect();
     digits

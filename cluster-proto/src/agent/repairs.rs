@@ -1,0 +1,86 @@
+//! Lost copies of guests' volumes are made anew by themselves (`docs/replication.md`).
+//!
+//! Only a board knows what its disk has room for. So each speaks for itself: the one that is to have a copy makes its volumes or declines, and others volunteer for a copy that is vacant.
+
+use super::{Agent, Hands};
+use crate::ids::{GuestId, Micros, Span};
+use crate::ledger::types::Operation;
+use crate::wire::auth::Authenticator;
+
+/// Between two looks. An order that is given at each one is answered, or given up, long before orders pile up.
+const LOOK_EVERY: Span = Span::millis(2_000);
+
+/// What is asked of a board's disk for a guest's replicated volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Provision {
+    /// It is to have them: what it lacks is made.
+    Make,
+    /// Whether it could have them. A volume of the same name is in the way.
+    Offer,
+    /// The same of a board that had a copy before, and can use what is left of that.
+    OfferAgain,
+}
+
+/// What a board remembers between two looks.
+pub(super) struct Repairs<const G: usize> {
+    looked: Micros,
+    /// Since when a copy of each guest's volumes is vacant.
+    vacant: [Option<Micros>; G],
+}
+
+impl<const G: usize> Repairs<G> {
+    pub(super) const NONE: Self = Self {
+        looked: Micros(0),
+        vacant: [None; G],
+    };
+}
+
+impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
+    Agent<A, B, G, D, L>
+{
+    /// Looks now and then what this board can do for guests that lack a copy.
+    pub(super) fn tend_replicas<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
+        if self.now.since(self.repairs.looked) < LOOK_EVERY {
+            return;
+        }
+        self.repairs.looked = self.now;
+        let mut first = None;
+        for at in 0..G {
+            // G is a small capacity, far below 65,536.
+            let order = self.repair(GuestId(at as u16), hands);
+            first = first.or(order);
+        }
+        if let Some(operation) = first {
+            self.order(operation, hands);
+        }
+    }
+
+    /// What this board has to say of a guest's copies.
+    fn repair<H: Hands<B, G, D>>(&mut self, guest: GuestId, hands: &mut H) -> Option<Operation> {
+        let (ledger, board) = (self.node.ledger(), self.node.board());
+        let (vacancy, since) = (ledger.vacancy(guest), &mut self.repairs.vacant[guest.at()]);
+        *since = vacancy.map(|_| since.unwrap_or(self.now));
+        let set = ledger.replicas(guest)?;
+        // The ledger of a board that is out may be old.
+        if ledger.lagging(guest)? == board && ledger.tenure(board).0 != 0 {
+            let why = hands
+                .provide_replica(ledger, (board, guest), Provision::Make)
+                .err();
+            let is_news = why != ledger.hindrance(guest);
+            return is_news.then_some(Operation::Decline { guest, board, why });
+        }
+        if self.now.since((*since)?) < vacancy?.after || !ledger.may_volunteer(guest, board) {
+            return None;
+        }
+        let offer = match set.former.has(board) {
+            true => Provision::OfferAgain,
+            false => Provision::Offer,
+        };
+        hands.provide_replica(ledger, (board, guest), offer).ok()?;
+        Some(Operation::Volunteer {
+            guest,
+            generation: set.generation,
+            board,
+        })
+    }
+}

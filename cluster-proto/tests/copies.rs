@@ -1,0 +1,166 @@
+//! Copies of a guest's volumes in the ledger: a second one comes and goes while the guest runs, and a lost one is taken over.
+
+use cluster_proto::ids::*;
+use cluster_proto::ledger::types::*;
+use cluster_proto::placement::{Choice, choose, held_by_volume};
+
+use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
+
+const THIRD: BoardId = BoardId(2);
+const DONE: Outcome = Outcome::Done { number: 0 };
+const REPLICATE: Operation = Operation::Replicate {
+    guest: GUEST,
+    to: DESTINATION,
+};
+const LOCALIZE: Operation = Operation::Localize { guest: GUEST };
+
+fn refused(why: Denied) -> Outcome {
+    Outcome::Refused { why }
+}
+
+fn with(kind: VolumeKind) -> Scene {
+    let mut scene = Scene::new();
+    scene.fence(SOURCE);
+    scene.run_with_volume(kind);
+    scene
+}
+
+/// The guest has gone to the other board with its local volume.
+fn moved() -> Scene {
+    let mut scene = with(VolumeKind::Local);
+    assert_eq!(scene.order(REPLICATE), DONE);
+    assert_eq!(scene.0.with_data(GUEST), BoardSet(SOURCE.bit()));
+    assert_eq!(scene.migrate(Some(DESTINATION)), refused(Denied::NoBoard));
+    scene.in_sync(&[SOURCE, DESTINATION]);
+    assert_eq!(scene.migrate(Some(DESTINATION)), DONE);
+    assert_eq!(scene.order(LOCALIZE), refused(Denied::Moving));
+    scene.hand(scene.epoch(), scene.moving());
+    assert_eq!(scene.order(LOCALIZE), refused(Denied::NotRunning));
+    scene.observe(GUEST, Observation::Running {});
+    assert_eq!(scene.order(LOCALIZE), DONE);
+    scene
+}
+
+#[test]
+fn a_local_volume_moves_with_its_guest_and_holds_it_there() {
+    let mut scene = moved();
+    assert_eq!(held_by_volume(&scene.0, GUEST), Some(DESTINATION));
+    assert_eq!(scene.0.replicas(GUEST), None);
+    scene.fence(DESTINATION);
+    assert_eq!(choose(&scene.0, GUEST), Choice::Nowhere);
+}
+
+#[test]
+fn a_guest_that_is_described_anew_finds_its_volume_where_that_has_moved() {
+    for (name, home) in [("data", DESTINATION), ("other", SOURCE)] {
+        let mut scene = moved();
+        let by = scene.add("next");
+        scene.order(Operation::Want {
+            guest: by,
+            wanted: Wanted::Stopped,
+        });
+        let known = scene.0.volumes[0].clone().expect("it has one");
+        let name = name.try_into().expect("short");
+        let volume = Volume {
+            name,
+            guest: by,
+            board: SOURCE,
+            ..known
+        };
+        scene.order(Operation::CreateVolume { volume });
+        let replace = |now| Operation::Replace {
+            guest: GUEST,
+            by,
+            now,
+        };
+        assert_eq!(scene.order(replace(false)), DONE);
+        let its = scene.0.volumes[1].as_ref().expect("it was made");
+        assert_eq!(scene.0.boards_of(its), BoardSet(home.bit()));
+        let replicate = Operation::Replicate {
+            guest: GUEST,
+            to: THIRD,
+        };
+        assert_eq!(scene.order(replicate), refused(Denied::Invalid));
+        assert_eq!(scene.order(replace(true)), DONE);
+        scene.observe(
+            GUEST,
+            Observation::Gone {
+                reason: Reason::Operator,
+            },
+        );
+        assert_eq!(held_by_volume(&scene.0, GUEST), Some(home));
+        assert_eq!(scene.0.present_home(GUEST, SOURCE), home);
+    }
+}
+
+#[test]
+fn only_a_copy_that_is_known_to_have_everything_becomes_the_only_one() {
+    let mut scene = with(VolumeKind::Replicated);
+    assert_eq!(scene.order(REPLICATE), refused(Denied::Invalid));
+    assert_eq!(scene.order(LOCALIZE), refused(Denied::NoData));
+    scene.in_sync(&[SOURCE]);
+    let protect = |wanted| Operation::Protect {
+        guest: GUEST,
+        wanted,
+    };
+    scene.order(protect(Protection::Memory));
+    assert_eq!(scene.order(LOCALIZE), refused(Denied::LocalVolume));
+    scene.order(protect(Protection::None));
+    assert_eq!(scene.order(LOCALIZE), DONE);
+}
+
+#[test]
+fn a_copy_is_taken_over_once_and_only_while_it_is_lost() {
+    let mut scene = with(VolumeKind::Replicated);
+    scene.in_sync(&[SOURCE]);
+    let volunteer = |generation| Operation::Volunteer {
+        guest: GUEST,
+        generation,
+        board: THIRD,
+    };
+    assert_eq!(
+        scene.order(volunteer(1)),
+        refused(Denied::Outdated),
+        "it is being brought up to date"
+    );
+    let decline = |board| Operation::Decline {
+        guest: GUEST,
+        board,
+        why: Some(Hindrance::NoRoom),
+    };
+    assert_eq!(scene.order(decline(SOURCE)), refused(Denied::NoBoard));
+    assert_eq!(scene.order(decline(DESTINATION)), DONE);
+    assert_eq!(scene.order(volunteer(0)), refused(Denied::Outdated));
+    assert_eq!(scene.order(volunteer(1)), DONE);
+    assert_eq!(scene.last(), (Happening::Rebuilding, Reason::None, THIRD));
+    assert_eq!(scene.order(volunteer(1)), refused(Denied::Outdated));
+    let set = scene.0.replicas(GUEST).expect("it has some");
+    assert_eq!(set.boards, [SOURCE, THIRD].into_iter().collect());
+    assert_eq!(
+        (set.former, set.declined),
+        (BoardSet(DESTINATION.bit()), None)
+    );
+}
+
+#[test]
+fn rules_out_of_their_range_are_refused() {
+    let mut scene = with(VolumeKind::Replicated);
+    for (min_copies, patience_s, is_taken) in [
+        (0, 10, false),
+        (3, 10, false),
+        (1, 0, false),
+        (1, 601, false),
+        (2, 600, true),
+    ] {
+        let rules = ReplicaRules {
+            min_copies,
+            patience_s,
+            replace_after_s: 0,
+        };
+        let outcome = scene.order(Operation::SetRules {
+            guest: GUEST,
+            rules,
+        });
+        assert_eq!(outcome == DONE, is_taken, "{rules:?}");
+    }
+}

@@ -1,0 +1,61 @@
+//! The keys of a disk that say how its copies are kept. All replicated volumes of a guest change together, so what one disk says counts for all.
+
+use cluster_proto::limits::REPLICAS;
+use cluster_proto::manifest::ReplicaRules;
+
+use super::keys::Keys;
+
+/// A year.
+const MAX_REPLACE_AFTER_S: u32 = 366 * 24 * 3600;
+
+/// Each key, its least and greatest value, and an example.
+const KEYS: [(&str, u32, u32, &str); 3] = [
+    ("min_copies", 1, REPLICAS as u32, "min_copies = 2"),
+    (
+        "patience",
+        1,
+        ReplicaRules::MAX_PATIENCE_S as u32,
+        "patience = 10, in seconds",
+    ),
+    (
+        "replace_after",
+        0,
+        MAX_REPLACE_AFTER_S,
+        "replace_after = 600, in seconds",
+    ),
+];
+
+/// What a guest's disks have said so far, in the order of the keys.
+#[derive(Default)]
+pub struct Said([Option<u32>; KEYS.len()]);
+
+impl Said {
+    /// Reads the keys of one more disk.
+    pub fn read(&mut self, keys: &mut Keys<'_, '_, '_>, is_replicated: bool) {
+        for ((key, least, most, example), said) in KEYS.into_iter().zip(&mut self.0) {
+            let Some(given) = keys.number(key, least..=most, example) else {
+                continue;
+            };
+            let first = *said.get_or_insert(given.value);
+            if !is_replicated {
+                let message = format!("`{key}` is for a volume with several `copies`");
+                keys.problem(given.span, message, "add copies = 2, or remove it");
+            } else if first != given.value {
+                let message = format!("another disk of this guest has {key} = {first}");
+                let help = "say it once: it counts for all volumes of the guest";
+                keys.problem(given.span, message, help);
+            }
+        }
+    }
+
+    /// That, and the usual where nothing was said.
+    pub fn rules(&self) -> ReplicaRules {
+        let ([min_copies, patience, replace_after], usual) = (self.0, ReplicaRules::USUAL);
+        // Each was read within its range.
+        ReplicaRules {
+            min_copies: min_copies.map_or(usual.min_copies, |it| it as u8),
+            patience_s: patience.map_or(usual.patience_s, |it| it as u16),
+            replace_after_s: replace_after.unwrap_or(usual.replace_after_s),
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The volumes behind a guest's record in a file (`docs/record.md`).
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+
+use cluster_proto::ledger::types::Name;
+use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::wire::codec::{Reader, Wire as _, Writer};
+use el2_hyp::record::checksum::carry_on;
+
+const MAGIC: [u8; 8] = *b"HEARTHSV";
+const VERSION: u32 = 1;
+/// Bytes of the head, and of what is summed at once. The volumes begin at a multiple, so that their zeros can be holes.
+const PIECE: usize = 64 << 10;
+/// Bytes of the head that its sum leaves out: the magic, the version, and the sum itself.
+const UNSUMMED: usize = 16;
+
+/// A volume in a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stored {
+    /// What it was called.
+    pub name: String,
+    /// Its first byte in the file.
+    pub from: u64,
+    /// How many it has.
+    pub bytes: u64,
+}
+
+/// Where the first volume begins behind a record of so many bytes.
+pub fn first_byte(record: u64) -> u64 {
+    record.next_multiple_of(PIECE as u64) + PIECE as u64
+}
+
+/// Writes the head for volumes of these names and lengths, which are in the file by now.
+///
+/// # Errors
+/// The system's.
+pub fn seal(file: &File, record: u64, volumes: &[(&str, u64)]) -> io::Result<()> {
+    let mut head = vec![0; PIECE];
+    let mut to = Writer::new(&mut head[UNSUMMED..]);
+    let mut fits = (volumes.len() as u8).put(&mut to);
+    for (name, bytes) in volumes {
+        let name = Name::try_from(*name).unwrap_or_default();
+        fits = fits.and(name.put(&mut to)).and(bytes.put(&mut to));
+    }
+    assert!(fits.is_ok(), "a guest has a few disks");
+    file.write_all_at(&head, record)?;
+    let sum = sum(file, record)?;
+    file.write_all_at(
+        &[&MAGIC[..], &VERSION.to_le_bytes(), &sum.to_le_bytes()].concat(),
+        record,
+    )
+}
+
+/// The CRC-32C of all that follows the sum, but for pieces of zeros: of each other one its place, and its bytes.
+fn sum(file: &File, record: u64) -> io::Result<u32> {
+    let (length, zeros) = (file.metadata()?.len(), vec![0; PIECE]);
+    let (mut sum, mut piece) = (0, vec![0; PIECE]);
+    for at in (record + UNSUMMED as u64..length).step_by(PIECE) {
+        let piece = &mut piece[..(length - at).min(PIECE as u64) as usize];
+        file.read_exact_at(piece, at)?;
+        if *piece != zeros[..piece.len()] {
+            sum = carry_on(carry_on(sum, &at.to_le_bytes()), piece);
+        }
+    }
+    Ok(sum)
+}
+
+/// The volumes behind a record of so many bytes, all of them checked; none if the file ends there.
+///
+/// # Errors
+/// What is wrong, in words.
+pub fn read(file: &File, record: u64) -> Result<Vec<Stored>, String> {
+    let unread = |error: io::Error| super::read_error(&error);
+    let length = file.metadata().map_err(unread)?.len();
+    if length == record {
+        return Ok(Vec::new());
+    }
+    let mut head = vec![0; (length - record).min(PIECE as u64) as usize];
+    file.read_exact_at(&mut head, record).map_err(unread)?;
+    let head = head
+        .strip_prefix(&MAGIC)
+        .ok_or("something follows its end")?;
+    let mut from = Reader::new(head);
+    let damaged = |_| "its list of volumes is damaged or cut off";
+    let version = u32::get(&mut from).map_err(damaged)?;
+    if version != VERSION {
+        return Err(format!(
+            "its volumes are of version {version} of their format, and this tool reads {VERSION}"
+        ));
+    }
+    let its_sum = u32::get(&mut from).map_err(damaged)?;
+    let (mut all, mut end) = (Vec::new(), first_byte(record));
+    for _ in 0..u8::get(&mut from).map_err(damaged)? {
+        let name = Name::get(&mut from).map_err(damaged)?.to_string();
+        let bytes = u64::get(&mut from).map_err(damaged)?;
+        all.push(Stored {
+            name,
+            from: end,
+            bytes,
+        });
+        end = end.saturating_add(bytes);
+    }
+    if end > length {
+        return Err("it is cut off within its volumes".into());
+    }
+    if end < length || all.len() > MAX_DISKS || sum(file, record).map_err(unread)? != its_sum {
+        return Err("its volumes are damaged".into());
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RECORD: u64 = 1_000;
+
+    fn sealed() -> File {
+        let file = tempfile::tempfile().unwrap();
+        let first = first_byte(RECORD);
+        file.set_len(first + (3 << 20)).unwrap();
+        file.write_all_at(b"root", first + 5).unwrap();
+        file.write_all_at(b"data", first + (2 << 20)).unwrap();
+        seal(&file, RECORD, &[("root", 2 << 20), ("data", 1 << 20)]).unwrap();
+        file
+    }
+
+    #[test]
+    fn volumes_are_found_where_they_were_put() {
+        let found = read(&sealed(), RECORD).unwrap();
+        let found: Vec<_> = found
+            .iter()
+            .map(|it| (&*it.name, it.from, it.bytes))
+            .collect();
+        assert_eq!(
+            found,
+            [("root", 131_072, 2 << 20), ("data", 2_228_224, 1 << 20)]
+        );
+    }
+
+    #[test]
+    fn no_byte_changes_unnoticed_and_none_is_missing() {
+        let (first, length) = (first_byte(RECORD), first_byte(RECORD) + (3 << 20));
+        for at in (RECORD..RECORD + 50).chain([first - 1, first + 5, first + 99_999, length - 1]) {
+            let (file, mut byte) = (sealed(), [0]);
+            file.read_exact_at(&mut byte, at).unwrap();
+            file.write_all_at(&[byte[0] ^ 0x40], at).unwrap();
+            assert!(read(&file, RECORD).is_err(), "byte {at}");
+        }
+        for length in [RECORD + 1, RECORD + 20, first, length - 1, length + 1] {
+            let file = sealed();
+            file.set_len(length).unwrap();
+            assert!(read(&file, RECORD).is_err(), "{length} bytes");
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! `hearth volume copies`: the volumes of a guest that runs get a second copy, or lose it. A guest with local volumes moves that way, too.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ledger::types::{Operation, Phase};
+use cluster_proto::limits::REPLICAS;
+use cluster_proto::placement::{Verdict, held_by_volume, verdict_live};
+use el2_hyp::volume::Label;
+use hearth_common::report::{Answer, EXIT_CODES, Failure};
+use hearth_pack::tell;
+
+use super::super::agreed::{Question, agreed};
+use super::super::orders::{Done, accepted, order, would_accept};
+use super::super::reach::Reach;
+use super::super::replicas::wait_in_step;
+use super::super::session::{Look, Session};
+use super::super::words::listed;
+use super::backup::guests;
+use super::carry_out::{Task, carry_out};
+use super::disks::{Disk, disks, hosts};
+use super::{clear_up, in_the_way, mib, names_of, silent};
+
+const ABOUT: &str = "\
+With 2, another board gets a copy while the guest runs. From then on the guest can move there, and starts there when its board is lost. With 1, the copy on the guest's board stays, and the other one is
+removed. All volumes of a guest have as many copies. Write the same into its description afterwards (copies = 2), or `hearth apply` wants to change it back.";
+
+const QUESTION: Question = Question {
+    asks: "Remove it?",
+    nobody: "--yes carries it out",
+};
+
+/// Change on how many boards the volumes of a guest are kept, while it runs.
+#[derive(clap::Args)]
+#[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+pub struct Arguments {
+    /// A volume of the guest.
+    #[arg(value_parser = crate::volume::parse_name)]
+    name: Label,
+    /// On how many boards: 1 or 2.
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=REPLICAS as i64))]
+    copies: u8,
+    /// The board that gets the second copy; otherwise the one with the most room on its disk.
+    #[arg(long, value_name = "BOARD")]
+    to: Option<String>,
+    /// Do not ask before a copy is removed.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    reach: Reach,
+}
+
+/// Has the volumes kept on so many boards.
+///
+/// # Errors
+/// Why that cannot be, before anything was changed; or which board has failed.
+pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
+    arguments.reach.order(|session| {
+        let (look, name) = (session.look()?, &arguments.name);
+        let to = arguments.to.as_ref().map(|it| session.board(it)).transpose()?;
+        let (guest, ..) = guests(&look, name).next().ok_or_else(|| {
+            Failure::Trouble(format!(
+                "no guest has a volume {name}: `hearth volume list` shows what there is"
+            ))
+        })?;
+        let (owner, its) = (owner(&look, guest)?, look.guest_name(guest));
+        let known = look.ledger.replicas(guest).map(|it| it.boards);
+        let boards = match (known, arguments.copies) {
+            (Some(boards), 1) => {
+                would_accept(&look, &Operation::Localize { guest })?;
+                let others = boards.iter().filter(|it| *it != owner);
+                let lost = others.map(|it| format!("the copy on {} of the volumes of {its}", look.board_name(it)));
+                if !arguments.yes && !agreed(&lost.collect::<Vec<_>>(), QUESTION)? {
+                    return Ok(Done::new("nothing was changed").into());
+                }
+                localize(session, guest)?;
+                vec![owner]
+            }
+            (Some(boards), _) => boards.iter().collect(),
+            (None, 1) => vec![owner],
+            (None, _) => vec![owner, replicate(session, &look, guest, (to, &|_| None))?],
+        };
+        let boards: Vec<_> = boards.iter().map(|it| look.board_name(*it)).collect();
+        let (boards, copies) = (listed(&boards, "and"), arguments.copies);
+        Ok(Done::new(format!(
+            "the volumes of {its} are kept on {boards}; its description is to say copies = {copies} for each"
+        ))
+        .into())
+    })
+}
+
+/// The board of a guest that runs.
+fn owner(look: &Look, id: GuestId) -> Result<BoardId, Failure> {
+    let name = look.guest_name(id);
+    if look.ledger.successor(id).is_some() {
+        return Err(Failure::Trouble(format!(
+            "a change of {name} waits for its next start, and counts on its volumes as they are: `hearth apply --restart` comes first"
+        )));
+    }
+    let guest = look
+        .ledger
+        .guest(id)
+        .filter(|it| it.phase == Phase::Running);
+    guest.map(|it| it.owner).ok_or_else(|| {
+        Failure::Trouble(format!(
+            "{name} does not run, and its volumes are copied by the board that runs it: `hearth guest start {name}`"
+        ))
+    })
+}
+
+/// Has a guest with local volumes moved by `moves`, to the board `to` or to the one with the most room: they get a second copy there for that, and lose the other one afterwards.
+///
+/// # Errors
+/// Why no board can take it, or those of `moves`.
+pub fn move_along(
+    session: &mut Session,
+    look: &Look,
+    (guest, to): (GuestId, Option<BoardId>),
+    moves: impl FnOnce(&mut Session, BoardId) -> Result<Answer, Failure>,
+) -> Result<Answer, Failure> {
+    let mut untied = look.ledger.clone();
+    for volume in &mut untied.volumes {
+        volume.take_if(|it| it.guest == guest);
+    }
+    let unfit = |board| match verdict_live(&untied, guest, board) {
+        Verdict::Fits { .. } => None,
+        verdict => Some(look.judgement(board, &verdict)),
+    };
+    let to = replicate(session, look, guest, (to, &unfit))?;
+    let moved = moves(session, to);
+    go_on_alone(session, look, guest);
+    moved
+}
+
+/// Has a guest keep one copy, which it had before. If that cannot be, it is told what to do.
+fn go_on_alone(session: &mut Session, look: &Look, guest: GuestId) {
+    if let Err(Failure::Trouble(why)) = localize(session, guest) {
+        let first = names_of(&look.ledger, guest).into_iter().next();
+        tell(first.map(|name| format!(
+            "the volumes of {} are still kept on two boards ({why}): `hearth volume copies {name} 1` ends that",
+            look.guest_name(guest)
+        )));
+    }
+}
+
+/// Gives the local volumes of a guest that runs a second copy, and waits until that has everything; on which board. `unfit` says why a board will not do. What fails leaves nothing behind.
+fn replicate(
+    session: &mut Session,
+    look: &Look,
+    guest: GuestId,
+    (to, unfit): (Option<BoardId>, &dyn Fn(BoardId) -> Option<String>),
+) -> Result<BoardId, Failure> {
+    let (from, its) = (owner(look, guest)?, look.guest_name(guest));
+    let disks = disks(session, look, &[])?;
+    let on = |board| disks.iter().find(|it| it.0 == board).map(|it| &it.1);
+    let names = names_of(&look.ledger, guest);
+    let sizes = sizes(on(from).ok_or_else(|| silent(look, from))?, &names)?;
+    let obstacle = |board: BoardId| {
+        let name = look.board_name(board);
+        let Some(disk) = on(board) else {
+            return Some(format!(
+                "{name} does not answer, or has no disk with volumes"
+            ));
+        };
+        let mut volumes = names.iter().zip(&sizes);
+        let refused = || match would_accept(look, &Operation::Replicate { guest, to: board }) {
+            Err(Failure::Trouble(why)) => Some(format!("{name}: {why}")),
+            _ => None,
+        };
+        let is_in_the_way = || volumes.find_map(|(name, mib)| in_the_way(disk, name, *mib));
+        unfit(board).or_else(is_in_the_way).or_else(refused)
+    };
+    if to == Some(from) {
+        return Err(Failure::Trouble(format!(
+            "{its} is on {} already",
+            look.board_name(from)
+        )));
+    }
+    let hosts = hosts(look).into_iter();
+    let asked: Vec<_> = hosts
+        .filter(|it| *it != from && to.is_none_or(|to| to == *it))
+        .collect();
+    let able = asked.iter().filter(|it| obstacle(**it).is_none());
+    let Some(&to) = able.max_by_key(|it| on(**it).map(|disk| disk.free_bytes)) else {
+        let why: Vec<_> = asked.iter().filter_map(|it| obstacle(*it)).collect();
+        return Err(Failure::Trouble(format!(
+            "a local volume of {its} is on {}, and no other board can have a copy{}",
+            look.board_name(from),
+            why.iter().map(|it| format!("; {it}")).collect::<String>()
+        )));
+    };
+    tell([format!(
+        "{} gets a copy of the volumes of {its}",
+        look.board_name(to)
+    )]);
+    for (made, (name, mib)) in names.iter().zip(sizes).enumerate() {
+        let done = carry_out(session, look, (name, mib, Task::Make), &[to]);
+        done.inspect_err(|_| clear_up(session, look, &names[..=made], to))?;
+    }
+    // Without an answer nobody knows whether they are in use.
+    let outcome = session.order(Operation::Replicate { guest, to })?;
+    accepted(outcome).inspect_err(|_| clear_up(session, look, &names, to))?;
+    let failure = match wait_in_step(session, guest, to) {
+        Ok(true) => return Ok(to),
+        Ok(false) => Failure::Trouble("called off".into()),
+        Err(failure) => failure,
+    };
+    go_on_alone(session, look, guest);
+    Err(failure)
+}
+
+/// How large these volumes are on a disk, MiB, if they can be replicated.
+fn sizes(disk: &Disk, names: &[Label]) -> Result<Vec<u32>, Failure> {
+    let size = |name| match disk.volume(name) {
+        Some(volume) if !volume.read_only => mib(volume.bytes),
+        _ => Err(Failure::Trouble(format!(
+            "{name} can only be read on {}, and such a volume has one copy",
+            disk.board
+        ))),
+    };
+    names.iter().map(size).collect()
+}
+
+/// Has a guest that runs keep the copy on its board, and removes the other one.
+fn localize(session: &mut Session, guest: GuestId) -> Result<(), Failure> {
+    let before = session.look()?;
+    order(session, Operation::Localize { guest })?;
+    // Only a ledger that has the order says whose copy was kept: the guest may have gone to the other board meanwhile.
+    let look = session.look()?;
+    let names = names_of(&look.ledger, guest);
+    // The ledger takes a board for sound until it is fenced, so that one has to say itself that it is there.
+    let kept = held_by_volume(&look.ledger, guest);
+    let there = disks(session, &look, kept.as_slice())?;
+    let has_all = |it: &(BoardId, Disk)| {
+        Some(it.0) == kept && names.iter().all(|name| it.1.volume(name).is_some())
+    };
+    let is_safe = there.iter().any(has_all) && owner(&session.look()?, guest).ok() == kept;
+    let boards = before.ledger.replicas(guest).map(|it| it.boards.iter());
+    for board in boards.into_iter().flatten().filter(|it| Some(*it) != kept) {
+        match is_safe {
+            true => clear_up(session, &look, &names, board),
+            false => tell([format!(
+                "the board of {} does not say that it runs there, so the copy on {} is left where it is",
+                look.guest_name(guest),
+                look.board_name(board)
+            )]),
+        }
+    }
+    Ok(())
+}

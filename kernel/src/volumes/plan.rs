@@ -1,0 +1,122 @@
+//! What an order does to the disk's table, and which volumes it needs for that.
+
+use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::service::volumes::{VolumeOrder, VolumeTask, VolumeTrouble};
+use el2_hyp::volume::table::{CreateError, Table, UNIT_SECTORS};
+use el2_hyp::volume::{Extent, Label};
+use heapless::Vec;
+
+use crate::disk::{BoardDisk, Holder};
+use crate::replication;
+
+/// What comes of an order.
+pub struct Plan {
+    /// The volume.
+    pub name: Label,
+    /// The table with the order carried out.
+    pub table: Table,
+    /// Where the volume is then, if it is new or larger; or the one that is read.
+    pub extent: Option<Extent>,
+    /// What is copied to its beginning, one behind another.
+    pub sources: Vec<Extent, MAX_DISKS>,
+    /// So many of its first sectors are not to be cleared.
+    pub kept: u64,
+    /// The volume with which it is exchanged.
+    other: Option<Label>,
+}
+
+impl Plan {
+    /// Works an order out.
+    ///
+    /// # Errors
+    /// Why it cannot be carried out.
+    pub fn new(order: &VolumeOrder, disk: &BoardDisk) -> Result<Self, VolumeTrouble> {
+        let table = disk.table().filter(|_| !disk.is_read_only());
+        let label = |name: &str| Label::new(name).ok_or(VolumeTrouble::Unknown);
+        let mut plan = Self {
+            table: table.ok_or(VolumeTrouble::NoDisk)?,
+            name: label(&order.name)?,
+            extent: None,
+            sources: Vec::new(),
+            kept: 0,
+            other: None,
+        };
+        let (table, name) = (&mut plan.table, &plan.name);
+        let known = |table: &Table, name: &Label| {
+            let volume = table.find(name).ok_or(VolumeTrouble::Unknown);
+            volume.map(|volume| volume.extent())
+        };
+        let sectors = u64::from(order.mib) * UNIT_SECTORS;
+        match (order.task, &order.others[..]) {
+            (VolumeTask::Read, _) => plan.extent = Some(known(table, name)?),
+            (VolumeTask::Remove, _) => drop(table.remove(name).ok_or(VolumeTrouble::Unknown)?),
+            (VolumeTask::Exchange, [other, kept]) => {
+                let other = plan.other.insert(label(other)?);
+                known(table, name).and(known(table, other))?;
+                let done = table.exchange(name, other, label(kept)?);
+                done.ok_or(VolumeTrouble::Exists)?;
+            }
+            (VolumeTask::Exchange, _) => return Err(VolumeTrouble::Unknown),
+            (VolumeTask::Grow, _) => {
+                let before = known(table, name)?;
+                plan.extent = table.grow(name, sectors).map_err(trouble)?;
+                plan.kept = before.sectors();
+                let moves = plan.extent.is_some_and(|it| it.first() != before.first());
+                plan.sources.extend(moves.then_some(before));
+            }
+            (VolumeTask::Make | VolumeTask::Fill, _) => {
+                let made = table.create(name.clone(), sectors, false);
+                plan.extent = Some(made.map_err(trouble)?.extent());
+            }
+            (VolumeTask::Copy | VolumeTask::CopyWhenSaved, others) => {
+                for other in others {
+                    let source = known(table, &label(other)?)?;
+                    if plan.sources.contains(&source) {
+                        return Err(VolumeTrouble::Exists);
+                    }
+                    plan.sources.extend([source]);
+                    plan.kept += source.sectors();
+                }
+                let made = table.create(name.clone(), plan.kept, false);
+                plan.extent = Some(made.map_err(trouble)?.extent());
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Keeps its volumes from everybody else. A set of replicas without a guest gives them up for a while, unless they are to be removed.
+    ///
+    /// # Errors
+    /// Somebody has one. One that is only read may be a guest's that is stopped.
+    pub fn hold(&self, task: VolumeTask, disk: &BoardDisk) -> Result<(), VolumeTrouble> {
+        for name in [&self.name].into_iter().chain(&self.other) {
+            let holder = disk.holders().of(name);
+            match (holder, task) {
+                (None, _) => {}
+                (Some(_), VolumeTask::Read) => continue,
+                (Some(Holder::Set(set)), VolumeTask::Grow | VolumeTask::Exchange)
+                    if replication::release(set) => {}
+                (Some(_), _) => return Err(VolumeTrouble::Taken),
+            }
+            disk.holders().add(name.clone(), Holder::Order);
+        }
+        Ok(())
+    }
+
+    /// Where a part of a source belongs.
+    pub fn place_of(&self, part: Extent) -> Option<Extent> {
+        let at = self.sources.iter().position(|it| it.overlaps(&part))?;
+        let before: u64 = self.sources[..at].iter().map(Extent::sectors).sum();
+        let from = before + part.first().0 - self.sources[at].first().0;
+        self.extent?.part(from, part.sectors())
+    }
+}
+
+fn trouble(why: CreateError) -> VolumeTrouble {
+    match why {
+        CreateError::NameTaken => VolumeTrouble::Exists,
+        CreateError::TableFull | CreateError::Empty | CreateError::NoRoom(_) => {
+            VolumeTrouble::NoRoom
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! What the board's disk can do for a guest that lacks a copy of its volumes.
+
+use cluster_proto::agent::Provision;
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ledger::types::{Hindrance, Volume};
+use cluster_proto::replication::Mark;
+use cluster_proto::service::volumes::{VolumeOrder, VolumeTask};
+use el2_hyp::volume::Label;
+use el2_hyp::volume::table::UNIT_SECTORS;
+
+use super::MAKER;
+use crate::agent::BoardLedger;
+use crate::disk::{BoardDisk, Holder, disk};
+use crate::random;
+
+/// Has the next volume made or grown that the disk lacks of a guest's, or only looks whether all would fit.
+///
+/// # Errors
+/// Why the disk cannot have them.
+pub fn provide(
+    ledger: &BoardLedger,
+    (board, guest): (BoardId, GuestId),
+    wish: Provision,
+) -> Result<(), Hindrance> {
+    let disk = disk().filter(|it| !it.is_read_only());
+    let (disk, mut table) = disk
+        .and_then(|it| Some((it, it.table()?)))
+        .ok_or(Hindrance::NoDisk)?;
+    if disk.has_failed() {
+        return Err(Hindrance::DiskFailed);
+    }
+    let sizes = ledger.replicas(guest).map_or(&[][..], |it| &it.sizes);
+    let mut first = None;
+    for (volume, &mib) in ledger.replicated(guest).zip(sizes) {
+        let name = Label::new(&volume.name).ok_or(Hindrance::NameTaken)?;
+        let mut others = ledger.volumes.iter().flatten();
+        let is_anothers = |it: &Volume| it.guest != guest && !ledger.is_successor(it.guest);
+        if others
+            .any(|it| it.name == volume.name && is_anothers(it) && ledger.boards_of(it).has(board))
+        {
+            return Err(Hindrance::NameTaken);
+        }
+        let sectors = u64::from(mib) * UNIT_SECTORS;
+        let (task, fits) = match table.find(&name) {
+            None => (VolumeTask::Make, table.create(name, sectors, false).is_ok()),
+            Some(it) if it.is_read_only() || !may_use(disk, &name, wish) => {
+                return Err(Hindrance::NameTaken);
+            }
+            Some(it) if it.extent().sectors() >= sectors => continue,
+            Some(_) => (VolumeTask::Grow, table.grow(&name, sectors).is_ok()),
+        };
+        if !fits {
+            return Err(Hindrance::NoRoom);
+        }
+        first = first.or(Some((task, &volume.name, mib)));
+    }
+    let is_idle = MAKER.lock().job.is_none();
+    if let Some((task, name, mib)) = first.filter(|_| is_idle && wish == Provision::Make) {
+        super::change(&VolumeOrder {
+            id: u64::from_le_bytes(random::draw()),
+            task,
+            name: name.clone(),
+            mib,
+            others: heapless::Vec::new(),
+        });
+    }
+    Ok(())
+}
+
+/// Whether a volume that is there, and no other guest's, may be overwritten. Making a volume or importing into it clears its mark.
+fn may_use(disk: &BoardDisk, name: &Label, wish: Provision) -> bool {
+    let holder = disk.holders().of(name);
+    let mark = disk.marks().find(name).and_then(|says| Mark::read(says));
+    match wish {
+        Provision::Make => !matches!(holder, Some(Holder::Guest(_))),
+        Provision::Offer => false,
+        Provision::OfferAgain => holder.is_none() && mark.is_some_and(|it| it.generation != 0),
+    }
+}
