@@ -84,10 +84,12 @@ fn run_entity(host: &CoreHost, entity: EntityId) {
     let slot = guests::find(guest).expect("only vCPUs of guests are in the queue");
     let own = host.per_core();
     own.set_current(Some(entity));
+    host.mind_timer_of(Some(&slot.guest));
     own.shared.store(host.wants_sharing(), Ordering::Relaxed);
     host.rearm();
     note_first_entry();
     let leave = slot.guest.run(host, vcpu);
+    host.mind_timer_of(None);
     own.set_current(None);
     match leave {
         Leave::Preempted => queue::preempt(entity),

@@ -4,6 +4,7 @@ use core::sync::atomic::Ordering;
 
 use el2_hyp::arch::{regs, timer};
 use el2_hyp::device::pl011::Sink;
+use el2_hyp::guest::Guest;
 use el2_hyp::host::{Host, HostInterrupt};
 use el2_hyp::meter::Meter;
 use el2_hyp::stage2::{Fault, dirty};
@@ -18,6 +19,9 @@ use crate::{console, day, disk, duties, fault, guests, net, queue, smp, work};
 /// else happens at the controller, which on a board that waits may be never. So EL2's own timer comes after each interrupt of the virtual timer, in steps of this while that is
 /// active, microseconds.
 const TIMER_LOOK_US: u64 = 2_000;
+/// Where the virtual timer [misses its time](timer::VirtualTimer::misses_when_ahead), EL2's own comes at that time. A guest sets it without a trap, so it is looked at
+/// in steps of this while the vCPU runs, microseconds. One that waits leaves its core, and the queue keeps its time.
+const TIMER_PROD_US: u64 = 1_000;
 
 /// The board, seen from one core.
 pub struct CoreHost {
@@ -97,9 +101,26 @@ impl CoreHost {
         }
     }
 
-    /// Whether a vCPU that waits should leave this core: there are too many of them, or the core has other work.
+    /// Whether a vCPU that waits should leave this core: there are too many of them, the core has other work, or its timer would not wake it.
     pub fn wants_sharing(&self) -> bool {
-        queue::is_shared() || self.per_core.work_at.load(Ordering::Relaxed) != u64::MAX
+        queue::is_shared()
+            || self.per_core.work_at.load(Ordering::Relaxed) != u64::MAX
+            || self.per_core.prods_timer.load(Ordering::Relaxed)
+    }
+
+    /// A vCPU of this guest is about to be loaded, or none is any more.
+    pub fn mind_timer_of(&self, guest: Option<&Guest>) {
+        let prods = self.interrupts.misses_when_ahead && guest.is_some_and(Guest::is_ahead);
+        self.per_core.prods_timer.store(prods, Ordering::Relaxed);
+        if prods {
+            self.prod_timer_by(None);
+        }
+    }
+
+    fn prod_timer_by(&self, due: Option<u64>) {
+        let step = timer::now() + timer::ticks(TIMER_PROD_US);
+        let look = due.map_or(step, |due| due.min(step));
+        self.per_core.timer_look.fetch_min(look, Ordering::Relaxed);
     }
 
     /// Whether this core has just worked, and it is the turn of a vCPU.
@@ -120,18 +141,26 @@ impl CoreHost {
     /// Has this core look again whether the virtual timer's interrupt is active.
     fn look_at_timer_soon(&self) {
         let look = timer::now() + timer::ticks(TIMER_LOOK_US);
-        self.per_core.timer_look.store(look, Ordering::Relaxed);
+        match self.per_core.prods_timer.load(Ordering::Relaxed) {
+            true => self.prod_timer_by(None),
+            false => self.per_core.timer_look.store(look, Ordering::Relaxed),
+        }
         self.rearm();
     }
 
-    /// EL2's timer has come: as long as the virtual timer's interrupt is active it comes again.
+    /// EL2's timer has come: as long as the virtual timer needs prods, or its interrupt is active, it comes again.
     fn look_at_timer(&self) {
         let due = &self.per_core.timer_look;
         if due.load(Ordering::Relaxed) <= timer::now() {
             due.store(u64::MAX, Ordering::Relaxed);
             let virtual_timer = self.interrupts.virtual_timer.get();
             let gic = &self.interrupts.gic;
-            if gic.is_active_private(self.core.into(), virtual_timer) {
+            if self.per_core.prods_timer.load(Ordering::Relaxed) {
+                self.prod_timer_by(timer::VirtualTimer::prod());
+            }
+            if self.interrupts.forgets_lines
+                && gic.is_active_private(self.core.into(), virtual_timer)
+            {
                 self.look_at_timer_soon();
             }
         }

@@ -25,6 +25,8 @@ pub struct Interrupts {
     pub console: Option<Interrupt>,
     /// The controller is of the kind that QEMU has forget lines: see [`crate::host`].
     pub forgets_lines: bool,
+    /// The virtual timer misses its time for guests that are older than the board: see there, too.
+    pub misses_when_ahead: bool,
 }
 
 static INTERRUPTS: Once<Interrupts> = Once::new();
@@ -101,6 +103,7 @@ pub fn initialise(tree: &Tree) -> Result<(), Unfit> {
             .console
             .and_then(|console| tree.uarts[console.uart].interrupt),
         forgets_lines: matches!(description, platform::tree::Gic::V2(_)),
+        misses_when_ahead: el2_hyp::arch::timer::VirtualTimer::misses_when_ahead(),
     };
     INTERRUPTS.call_once(|| interrupts);
     Ok(())

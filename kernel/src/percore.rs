@@ -20,8 +20,10 @@ pub struct PerCore {
     pub guest_deadline: AtomicU64,
     /// When the core, which has worked, may work again, after a vCPU's turn; `u64::MAX` if it has not.
     pub work_at: AtomicU64,
-    /// When to look whether the virtual timer's interrupt is still active; `u64::MAX` for never.
+    /// When to look at the virtual timer and its interrupt; `u64::MAX` for never.
     pub timer_look: AtomicU64,
+    /// Whether the loaded vCPU's virtual timer would miss its time if it were left alone.
+    pub prods_timer: AtomicBool,
     /// Whether waits of the loaded vCPU trap.
     pub shared: AtomicBool,
     /// The vCPU that is loaded, plus one; zero for none.
@@ -41,6 +43,7 @@ static CORES: [PerCore; MAX_CORES] = [const {
         guest_deadline: AtomicU64::new(u64::MAX),
         work_at: AtomicU64::new(u64::MAX),
         timer_look: AtomicU64::new(u64::MAX),
+        prods_timer: AtomicBool::new(false),
         shared: AtomicBool::new(false),
         current: AtomicU32::new(0),
         count: AtomicBool::new(false),

@@ -36,6 +36,8 @@ fn hertz() -> u32 {
 pub const ENABLE: u64 = 1 << 0;
 /// See [`ENABLE`].
 pub const MASKED: u64 = 1 << 1;
+/// CNTx_CTL.ISTATUS: the timer is due.
+const MET: u64 = 1 << 2;
 
 /// EL1's virtual timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +83,7 @@ impl VirtualTimer {
     pub fn line() -> bool {
         // SAFETY: reading the virtual timer has no effect.
         let control = unsafe { mrs!("cntv_ctl_el0") };
-        control & (ENABLE | MASKED | 1 << 2) == ENABLE | 1 << 2
+        control & (ENABLE | MASKED | MET) == ENABLE | MET
     }
 
     /// Puts the timer into the machine, with the guest's offset from the physical counter.
@@ -93,6 +95,44 @@ impl VirtualTimer {
             instruction!("isb");
             msr!("cntv_ctl_el0", self.control);
         }
+    }
+
+    /// Whether this machine's timer misses its time while the virtual counter is ahead of the physical one. QEMU's does since 8.1.4: it takes the sum of that time and
+    /// the offset for an overflow. No guest's timer is in the machine.
+    pub fn misses_when_ahead() -> bool {
+        const AHEAD: u64 = 1 << 40;
+        let mut span = ticks(10).max(1);
+        let due = loop {
+            let due = now() + span;
+            let probe = Self {
+                control: ENABLE | MASKED,
+                compare: due + AHEAD,
+            };
+            probe.load(AHEAD.wrapping_neg());
+            // A time that has passed when it is set is never missed.
+            if now() < due {
+                break due;
+            }
+            span *= 2;
+        };
+        while now() <= due {}
+        // SAFETY: reading the virtual timer has no effect.
+        let is_met = unsafe { mrs!("cntv_ctl_el0") } & MET != 0;
+        Self::reset().load(0);
+        !is_met
+    }
+
+    /// Has such a machine look whether the timer in it is due. When it will interrupt, by the physical counter, if that is yet to come.
+    pub fn prod() -> Option<u64> {
+        let current = Self::current();
+        // SAFETY: the timer gets the value that it has, and reading the offset has no effect.
+        let offset = unsafe {
+            msr!("cntv_cval_el0", current.compare);
+            mrs!("cntvoff_el2")
+        };
+        let now = clock::Reading::new(now(), offset);
+        let due = current.due().filter(|due| *due > now.virtual_count())?;
+        Some(now.physical(due))
     }
 
     /// When the timer will interrupt, on the virtual counter; `None` if it will not.

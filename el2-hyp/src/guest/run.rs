@@ -154,6 +154,11 @@ impl Guest {
         Reading::new(timer::now(), self.counter_offset.load(Ordering::Relaxed))
     }
 
+    /// Whether its counter is ahead of the board's: it came from elsewhere, and is older than the board.
+    pub fn is_ahead(&self) -> bool {
+        self.counter_offset.load(Ordering::Relaxed).cast_signed() < 0
+    }
+
     /// The guest's virtual count now.
     pub(super) fn virtual_now(&self) -> u64 {
         self.now().virtual_count()

@@ -85,6 +85,28 @@ fn a_guest_does_not_notice_moves_between_boards() {
     }
 }
 
+/// Its counter is ahead of that board's then, as after each step of an upgrade. With a core for each vCPU, and no card, nothing but its timers wakes it.
+#[test]
+fn a_guest_keeps_its_ticks_on_a_board_that_is_younger_than_itself() {
+    let guest = Guest::bare_metal("count", 2).named("mover");
+    let package = Package::of([guest.with("ticks=0 mib=8 kib=32")]);
+    let options = ["--smp=2", "--memory=512"];
+    let cluster = Cluster::up("migrate_older", package, "mover", &options);
+    let first = cluster.owner("mover");
+    cluster.said(first, "[mover] COUNT 10");
+    cluster.good(&["lab", "kill", next(first)]);
+    cluster.sleep(Duration::from_secs(1));
+    cluster.good(&["lab", "restart", next(first)]);
+    cluster.settles("mover");
+    let young = moves_on(&cluster, "mover", first, |_| {});
+    let ticks = || cluster.log(young).matches("[mover] COUNT ").count();
+    cluster.sleep(Duration::from_secs(1));
+    let before = ticks();
+    cluster.sleep(Duration::from_secs(2));
+    assert!(ticks() - before >= 15, "{}", cluster.log(young));
+    assert!(!cluster.log(young).contains("FAIL"), "the guest noticed");
+}
+
 /// Debian with a disk from an image and a card: one connection to its Redis lasts from the first move to the last, and what it was given is there.
 #[test]
 fn a_guests_clients_stay_connected_while_it_goes_from_board_to_board() {
