@@ -11,7 +11,7 @@ use cluster_proto::wire::frame::{self, Envelope, HEADER, Party, Recipient};
 use cluster_proto::wire::message::*;
 use proptest::prelude::*;
 
-fn text<const N: usize>() -> impl Strategy<Value = heapless::String<N>> {
+fn text<const N: usize, L: heapless::LenType>() -> impl Strategy<Value = heapless::String<N, L>> {
     proptest::collection::vec("[a-zäß0-9 ]", 0..N / 2)
         .prop_map(|parts| heapless::String::try_from(parts.concat().as_str()).unwrap_or_default())
 }

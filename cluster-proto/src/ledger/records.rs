@@ -7,9 +7,9 @@ use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Index, MoveId, Tenure}
 use crate::wire::codec::{choice, record, tagged};
 
 /// A name of a board, guest or volume: at most 63 bytes of UTF-8, as in a manifest.
-pub type Name = String<{ crate::manifest::Name::MAX_BYTES }>;
+pub type Name = String<{ crate::manifest::Name::MAX_BYTES }, u8>;
 /// A guest's kernel command line: at most 1,024 bytes of UTF-8, as in a manifest.
-pub type CommandLine = String<{ crate::manifest::CommandLine::MAX_BYTES }>;
+pub type CommandLine = String<{ crate::manifest::CommandLine::MAX_BYTES }, u16>;
 /// The SHA-256 of an image. The ledger only compares it.
 pub type Digest = [u8; 32];
 /// Where a digest is all zeros, there is no image.

@@ -292,7 +292,7 @@ impl<T: Wire, const N: usize> Wire for heapless::Vec<T, N> {
     }
 }
 
-impl<const N: usize> Wire for heapless::String<N> {
+impl<const N: usize, L: heapless::LenType> Wire for heapless::String<N, L> {
     fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
         u16::try_from(self.len()).map_err(|_| Full)?.put(to)?;
         to.put(self.as_bytes())
