@@ -2,7 +2,7 @@
 
 use cluster_proto::first_ledger::first_ledger;
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::manifest::Backing;
+use cluster_proto::manifest::{Backing, ReplicaRules};
 use cluster_proto::package::Package;
 
 use super::*;
@@ -189,6 +189,20 @@ fn a_volume_is_kept_on_two_boards() {
     first_ledger(package.manifest(), &mut ledger).unwrap();
     let replicas = ledger.replicas(GuestId(0)).unwrap();
     assert_eq!((replicas.boards.0, replicas.first), (0b11, BoardId(1)));
+    assert_eq!(replicas.rules, ReplicaRules::USUAL);
+    // What one disk says counts for all.
+    let other = disk.replace("data", "logs");
+    let text = format!("{disk}\nmin_copies = 2\npatience = 30\n{other}\nreplace_after = 0");
+    pack(&folder, &two_boards(&text), Some("alpha")).unwrap();
+    let archive = fs::read(folder.path().join("boot.cpio")).unwrap();
+    let mut ledger = Box::new(FullLedger::new());
+    first_ledger(Package::parse(&archive).unwrap().manifest(), &mut ledger).unwrap();
+    let rules = ReplicaRules {
+        min_copies: 2,
+        patience_s: 30,
+        replace_after_s: 0,
+    };
+    assert_eq!(ledger.replicas(GuestId(0)).unwrap().rules, rules);
     // One copy is what every volume has.
     let text = two_boards(&disk.replace('2', "1"));
     pack(&folder, &text, Some("alpha")).unwrap();
@@ -207,6 +221,24 @@ fn mistakes_of_copies_have_their_line() {
     for (lines, line, message) in [
         (two.replace('2', "3"), 16, "`copies` is out of range"),
         (two.replace('2', "'2'"), 16, "`copies` is a whole number"),
+        (
+            format!("{two}patience = 0"),
+            17,
+            "`patience` is out of range",
+        ),
+        (
+            two.replace("copies", "min_copies"),
+            16,
+            "`min_copies` is for a volume with several `copies`",
+        ),
+        (
+            format!(
+                "{two}patience = 5\n{}patience = 6",
+                two.replace("'a'", "'b'")
+            ),
+            21,
+            "another disk of this guest has patience = 5",
+        ),
         (
             two.replace("volume = 'a'", "image = 'initrd'"),
             14,

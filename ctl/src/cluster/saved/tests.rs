@@ -64,13 +64,10 @@ fn what_is_damaged_is_refused_wherever_that_is() {
 fn what_is_something_else_is_refused_as_that() {
     let mut longer = golden();
     longer.push(0);
-    assert!(said(&longer).expect("refused").contains("it is cut off"));
-    let twice = golden().repeat(2);
-    assert!(
-        said(&twice)
-            .expect("refused")
-            .contains("something follows its end")
-    );
+    for longer in [longer, golden().repeat(2)] {
+        let said = said(&longer).expect("refused");
+        assert!(said.contains("something follows its end"), "{said}");
+    }
     let text = said(&[b'#'; 4096]).expect("refused");
     assert!(text.contains("it is no saved guest"), "{text}");
 }
