@@ -22,7 +22,7 @@ const HEADER: usize = 32;
 /// Bytes of what the receiver says.
 const SEEN: usize = 17;
 /// Bytes that a receiver says beyond what has come, at most.
-pub const MAX_WORD: usize = 96;
+pub const MAX_WORD: usize = 272;
 /// Bytes of a frame, at most.
 pub const MAX_FRAME: usize = HEADER + CHUNK + TAG;
 

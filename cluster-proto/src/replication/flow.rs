@@ -58,6 +58,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if budget == 0 {
                 return;
             }
+            if let Some(record) = self.fetch.as_mut().and_then(|it| it.question(now)) {
+                link.begin(&record, &[], 0, Thing::Other);
+                continue;
+            }
             if let Some((record, at, thing)) = next_repair(&mut self.order) {
                 if let (Progress::InStep, Record::Write { run, .. }) = (self.progress, &record) {
                     // The next turn has the other disk flush it.

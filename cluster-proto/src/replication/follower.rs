@@ -7,9 +7,9 @@ use heapless::Vec;
 use super::fault::Fault;
 use super::order::{OnDisk, Order, Run};
 use super::record::{DIGEST, HEAD, Record};
-use super::word::{Differing, Standing, Word};
+use super::word::{Differing, SLICE, Slice, Standing, Word};
 use super::{BLOCK, Board, Mark, Operation, Position, RING, Tag};
-use crate::bulk::frame::{Body, Key, Name};
+use crate::bulk::frame::{Body, Key, MAX_WORD, Name};
 use crate::bulk::{Chunk, Incoming, MAX_RING, Seen, Verdict};
 use crate::ids::Incarnation;
 use crate::manifest::MAX_DISKS;
@@ -35,6 +35,8 @@ enum Part {
     Compare { number: u64 },
     /// What the disk is to say.
     Mark(Mark),
+    /// Sectors to be read for the owner.
+    Fetch { number: u64 },
 }
 
 /// The replica, without the stream.
@@ -55,6 +57,8 @@ struct Desk {
     word: Word,
     /// The owner is to be told the word again: it has changed, or the owner asks.
     tells: bool,
+    /// What was read for the owner and is not sent yet: the number of its question, and the bytes; none of them if the disk has failed to.
+    fetched: Option<(u64, Vec<u8, BLOCK>)>,
 }
 
 /// A board's replica of the volumes of a guest that runs elsewhere. `R` keeps chunks that came before their turn.
@@ -85,6 +89,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 mark,
                 word: Word::new(Standing::Ready, position, mark),
                 tells: true,
+                fetched: None,
             },
         }
     }
@@ -145,6 +150,28 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         Some((seen, Some(&self.desk.word).filter(|_| tells)))
     }
 
+    /// Sends what was read for the owner, once.
+    pub fn send_fetched(&mut self, send: &mut dyn FnMut(&Body<'_>)) {
+        let Some((number, bytes)) = &self.desk.fetched else {
+            return;
+        };
+        let (slices, _) = bytes.as_chunks::<SLICE>();
+        let mut room = [0; MAX_WORD];
+        // A block has few.
+        for index in 0..slices.len().max(1) as u8 {
+            let (number, bytes) = (*number, slices.get(usize::from(index)));
+            send(&Body::Word(
+                Slice {
+                    number,
+                    index,
+                    bytes,
+                }
+                .to_bytes(&mut room),
+            ));
+        }
+        self.desk.fetched = None;
+    }
+
     /// Gives the disk what it may have. To be called again when that has room.
     pub fn go_on(&mut self, board: &mut impl Board) {
         self.desk.go_on(board);
@@ -195,7 +222,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
 
 impl Desk {
     fn begin(&mut self) {
-        self.greeted = false;
+        (self.greeted, self.fetched) = (false, None);
         if core::mem::take(&mut self.is_short)
             && let Some(entry) = self.order.iter_mut().last()
         {
@@ -208,7 +235,9 @@ impl Desk {
         }
         for entry in self.order.iter_mut() {
             // Nobody waits for the answer any more.
-            if let Part::Flush { number } | Part::Compare { number } = &mut entry.part {
+            if let Part::Flush { number } | Part::Compare { number } | Part::Fetch { number } =
+                &mut entry.part
+            {
                 *number = 0;
             }
         }
@@ -269,6 +298,10 @@ impl Desk {
                 digests.copy_from_slice(payload);
                 Ok(())
             }
+            Record::Fetch { number, run } => {
+                self.push(run, run.bytes(), Part::Fetch { number })?;
+                Ok(())
+            }
             Record::Mark => {
                 self.push(Run::NONE, 0, Part::Mark(whole(payload)?))?;
                 Ok(())
@@ -323,7 +356,7 @@ impl Desk {
     fn go_on(&mut self, board: &mut impl Board) {
         let operation = |entry: &super::order::Entry<Part>| match entry.part {
             Part::Write { come } => (come == entry.run.bytes()).then_some(Operation::Write),
-            Part::Compare { .. } => Some(Operation::Read),
+            Part::Compare { .. } | Part::Fetch { .. } => Some(Operation::Read),
             Part::Flush { .. } | Part::Mark(_) => None,
         };
         self.order.submit(board, operation, |_| false);
@@ -332,7 +365,7 @@ impl Desk {
                 let begun = match entry.part {
                     Part::Flush { .. } => board.flush(entry.tag()),
                     Part::Mark(mark) => board.write_mark(entry.tag(), &mark),
-                    Part::Write { .. } | Part::Compare { .. } => false,
+                    Part::Write { .. } | Part::Compare { .. } | Part::Fetch { .. } => false,
                 };
                 if begun {
                     entry.disk = OnDisk::Underway;
@@ -363,8 +396,8 @@ impl Desk {
             return;
         };
         self.tells |= !matches!(entry.part, Part::Write { .. });
-        let is_compared = matches!(entry.part, Part::Compare { .. });
-        if !well && !is_compared || self.has_failed {
+        let is_read = matches!(entry.part, Part::Compare { .. } | Part::Fetch { .. });
+        if !well && !is_read || self.has_failed {
             self.tells = true;
             return self.fail();
         }
@@ -376,7 +409,11 @@ impl Desk {
                 self.is_renewed |= self.mark.name == 0 && mark.name != 0;
                 self.mark = mark;
             }
-            Part::Compare { number: 0 } => {}
+            Part::Compare { number: 0 } | Part::Fetch { number: 0 } => {}
+            Part::Fetch { number } => {
+                let read = board.memory(entry.at, if well { entry.run.bytes() } else { 0 });
+                self.fetched = Vec::from_slice(read).ok().map(|bytes| (number, bytes));
+            }
             Part::Compare { number } => {
                 let read = entry.run.bytes();
                 let all = &*board.memory(entry.at, read + read.div_ceil(BLOCK) * DIGEST);

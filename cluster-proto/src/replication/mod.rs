@@ -3,7 +3,7 @@
 //! - [`order`]: writes in their order, in a ring of memory, and which of them may be under way at the same time.
 //! - [`record`]: what the owner sends, and [`word`] what the other board says.
 //! - [`changes`]: which parts of the volumes the other replica may lack.
-//! - [`owner`]: the board that runs the guest; [`link`] is its end of the stream, [`standing`] what it makes of the ledger, [`flow`] how writes go their way, [`sweep`] how the other replica is brought up to date, and [`comparison`] how both are compared. [`follower`]: the other board.
+//! - [`owner`]: the board that runs the guest; [`link`] is its end of the stream, [`standing`] what it makes of the ledger, [`flow`] how writes go their way, [`sweep`] how the other replica is brought up to date, [`comparison`] how both are compared, and [`mend`] how what cannot be read is fetched. [`follower`]: the other board.
 //!
 //! [`fault`] has the deliberate faults that the simulator has to find.
 //!
@@ -15,6 +15,7 @@ pub mod fault;
 mod flow;
 pub mod follower;
 mod link;
+pub mod mend;
 pub mod order;
 pub mod owner;
 pub mod record;

@@ -5,9 +5,10 @@ use heapless::{Deque, Vec};
 use super::comparison::Comparing;
 use super::fault::Fault;
 use super::link::{Link, Thing};
+use super::mend::Fetch;
 use super::order::{ENTRIES, Entry, OnDisk, Order, Run};
 use super::standing::Standing;
-use super::word::Word;
+use super::word::{Slice, Word};
 use super::{Board, Mark, PIECE, Position, RING, Tag};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, Key};
@@ -113,6 +114,9 @@ pub struct Owner<R> {
     pub(super) done: Deque<(u32, bool), ENTRIES>,
     pub(super) is_closed: bool,
     pub(super) comparing: Option<Comparing>,
+    /// What is fetched from the other replica, and how often something was.
+    pub(super) fetch: Option<Fetch>,
+    pub(super) fetches: u64,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
@@ -143,6 +147,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             done: Deque::new(),
             is_closed: false,
             comparing: None,
+            fetch: None,
+            fetches: 0,
         }
     }
 
@@ -299,6 +305,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             Body::Seen(seen) => link.hear(now, seen),
             Body::Word(bytes) => {
                 let Ok(word) = Word::from_bytes(bytes) else {
+                    if let Some((fetch, slice)) = self.fetch.as_mut().zip(Slice::from_bytes(bytes))
+                    {
+                        fetch.hear(&slice);
+                    }
                     return;
                 };
                 if word.flushed > self.flushed {
@@ -373,6 +383,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         {
             *begun = board.write_mark(Tag::OWN, mark);
         }
+        self.go_on_mending(board);
         self.go_on_comparing(board);
         self.go_on_turning(now, board);
         self.give_to_disk(board);
@@ -393,7 +404,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     fn deadline(&self, now: Micros) -> Micros {
-        let asks = !self.order.is_empty() || self.progress != Progress::InStep;
+        let asks =
+            !self.order.is_empty() || self.progress != Progress::InStep || self.fetch.is_some();
         let link = self.link.as_ref().map(|link| link.deadline(asks));
         let next = link.unwrap_or(Micros(u64::MAX));
         match self.looks_on {

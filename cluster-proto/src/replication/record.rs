@@ -54,6 +54,13 @@ pub enum Record {
     },
     /// What the disk is to say of its replica. It follows.
     Mark,
+    /// Sectors that the owner wants to have, a block at most. They come as [slices](super::word::Slice).
+    Fetch {
+        /// Its number, which grows.
+        number: u64,
+        /// Which.
+        run: Run,
+    },
 }
 
 impl Record {
@@ -64,7 +71,7 @@ impl Record {
             Self::Hello { volumes, .. } => usize::from(*volumes) * size_of::<u64>(),
             Self::Write { run, .. } => run.bytes(),
             Self::Compare { run, .. } => run.bytes().div_ceil(BLOCK) * DIGEST,
-            Self::Flush { .. } => 0,
+            Self::Flush { .. } | Self::Fetch { .. } => 0,
             Self::Mark => Mark::BYTES,
         }
     }
@@ -100,6 +107,7 @@ impl Record {
             }
             Self::Compare { number, run } => (3, run, Position { number, ..none }),
             Self::Mark => (4, Run::NONE, none),
+            Self::Fetch { number, run } => (5, run, Position { number, ..none }),
         };
         let mut bytes = [0; HEAD];
         (bytes[0], bytes[1]) = (kind, run.volume);
@@ -151,6 +159,7 @@ impl Record {
             },
             3 if is_piece => Self::Compare { number, run },
             4 => Self::Mark,
+            5 if is_piece && run.bytes() <= BLOCK => Self::Fetch { number, run },
             _ => return Err(Malformed::Range),
         })
     }

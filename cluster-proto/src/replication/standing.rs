@@ -219,7 +219,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 .as_ref()
                 .is_none_or(|it| it.standing == Takes::Ready);
             let is_there = other.is_some_and(|it| it.incarnation == link.to);
-            let owes = !self.order.is_empty() || self.progress != Progress::InStep;
+            let owes =
+                !self.order.is_empty() || self.progress != Progress::InStep || self.fetch.is_some();
             if !owes {
                 self.stepped = now;
             }

@@ -3,6 +3,7 @@
 use super::changes::{Changes, Regions};
 use super::comparison::Comparison;
 use super::follower::Follower;
+use super::mend::Mend;
 use super::order::{OnDisk, Order, Run};
 use super::owner::{Known, Other, Owner, Setup};
 use super::record::Record;
@@ -21,6 +22,9 @@ struct Disk {
     begun: Vec<(Tag, Operation, Run)>,
     ended: Vec<Tag>,
     changes: Changes<Vec<u64>>,
+    is_unreadable: bool,
+    /// The next slice that its board sends is lost.
+    loses_slice: bool,
 }
 
 impl Disk {
@@ -33,6 +37,8 @@ impl Disk {
             volume: vec![0; sectors as usize * SECTOR],
             begun: Vec::new(),
             ended: Vec::new(),
+            is_unreadable: false,
+            loses_slice: false,
         }
     }
 }
@@ -204,8 +210,17 @@ impl Pair {
                 owner.complete(tag, true);
             }
             for tag in std::mem::take(&mut its.ended) {
-                other.complete(its, key, tag, true);
+                let is_read = its
+                    .begun
+                    .last()
+                    .is_some_and(|it| (it.0, it.1) == (tag, Operation::Read));
+                other.complete(its, key, tag, !(is_read && its.is_unreadable));
             }
+            other.send_fetched(&mut |body| {
+                if !std::mem::take(&mut its.loses_slice) {
+                    owner.hear(now, body);
+                }
+            });
             if let Some((seen, word)) = other.says() {
                 owner.hear(now, &Body::Seen(seen));
                 if let Some(word) = word {
@@ -282,6 +297,51 @@ fn a_comparison_finds_what_differs() {
 }
 
 #[test]
+fn what_cannot_be_read_is_written_anew_as_the_other_replica_has_it() {
+    let mut pair = Pair::new();
+    pair.own
+        .volume
+        .iter_mut()
+        .zip((1..=255).cycle())
+        .for_each(|(byte, value)| *byte = value);
+    let own = Replica {
+        board: BoardId(0),
+        incarnation: Incarnation(1),
+        name: 5,
+    };
+    assert_eq!(pair.owner.mend(run(3, 5), 1), Mend::Alone);
+    pair.live(0, 1, &[own]);
+    let both = pair
+        .owner
+        .question()
+        .expect("it is to be let in")
+        .in_sync
+        .clone();
+    pair.live(100_000, 2, &both);
+
+    pair.own.volume[3 * SECTOR..8 * SECTOR].fill(0);
+    pair.its.loses_slice = true;
+    assert_eq!(pair.owner.mend(run(3, 5), 1), Mend::Begun);
+    assert_eq!(pair.owner.mend(run(8, 8), 2), Mend::Later);
+    pair.live(200_000, 2, &both);
+    assert_eq!(pair.owner.next_done(), None, "a slice is missing");
+    pair.live(700_000, 2, &both);
+    assert_eq!(pair.owner.next_done(), Some((1, true)));
+    assert!(pair.own.volume == pair.its.volume);
+
+    pair.its.is_unreadable = true;
+    assert_eq!(pair.owner.mend(run(8, 8), 2), Mend::Begun);
+    pair.live(800_000, 2, &both);
+    assert_eq!(pair.owner.next_done(), Some((2, false)));
+    assert!(pair.own.volume == pair.its.volume && pair.owner.has_both_in_step());
+
+    assert_eq!(pair.owner.mend(run(8, 8), 3), Mend::Begun);
+    pair.owner.disconnect();
+    pair.live(900_000, 3, &[own]);
+    assert_eq!(pair.owner.next_done(), Some((3, false)));
+}
+
+#[test]
 fn records_and_words_are_read_as_they_were_written() {
     let position = Position {
         epoch: Epoch(4),
@@ -333,6 +393,6 @@ fn what_is_no_record_is_refused() {
         assert!(Record::from_bytes(&write(run)).is_err(), "{run:?}");
     }
     let mut bytes = write(run(0, 1));
-    bytes[0] = 5;
+    bytes[0] = 6;
     assert!(Record::from_bytes(&bytes).is_err());
 }

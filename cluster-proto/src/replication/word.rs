@@ -52,6 +52,54 @@ pub struct Word {
     pub compared: [Differing; COMPARES],
 }
 
+/// Bytes of a slice: two are a sector, and each passes any network whole.
+pub const SLICE: usize = 256;
+/// What a slice begins with, and no word does.
+const SLICE_KIND: u8 = 0xff;
+/// Bytes before those of a slice.
+const SLICE_HEAD: usize = 10;
+const _: () = assert!(SLICE_HEAD + SLICE <= MAX_WORD);
+
+/// A part of the sectors that the owner has [asked for](super::record::Record::Fetch).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Slice<'a> {
+    /// The number of the question.
+    pub number: u64,
+    /// Which part.
+    pub index: u8,
+    /// None: the disk cannot read them.
+    pub bytes: Option<&'a [u8; SLICE]>,
+}
+
+impl<'a> Slice<'a> {
+    /// As it is sent, in `room`.
+    pub fn to_bytes<'r>(&self, room: &'r mut [u8; MAX_WORD]) -> &'r [u8] {
+        let bytes = self.bytes.map_or(&[][..], |it| it);
+        (room[0], room[1]) = (SLICE_KIND, self.index);
+        room[2..SLICE_HEAD].copy_from_slice(&self.number.to_le_bytes());
+        room[SLICE_HEAD..][..bytes.len()].copy_from_slice(bytes);
+        &room[..SLICE_HEAD + bytes.len()]
+    }
+
+    /// Reads one; none if that is none.
+    #[must_use]
+    pub fn from_bytes(bytes: &'a [u8]) -> Option<Self> {
+        let (&[SLICE_KIND, index, ref number @ ..], bytes) =
+            bytes.split_first_chunk::<SLICE_HEAD>()?
+        else {
+            return None;
+        };
+        Some(Self {
+            number: u64::from_le_bytes(*number),
+            index,
+            bytes: match bytes {
+                [] => None,
+                _ => Some(bytes.try_into().ok()?),
+            },
+        })
+    }
+}
+
 /// Bytes of a word.
 pub const WORD: usize = 1 + 16 + Mark::BYTES + 8 + COMPARES * 10;
 const _: () = assert!(WORD <= MAX_WORD);

@@ -4,9 +4,10 @@ use alloc::boxed::Box;
 
 use cluster_proto::bulk::Chunk;
 use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::replication::mend::Mend;
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::Owner;
-use cluster_proto::replication::{Board, PIECE, SECTOR};
+use cluster_proto::replication::{BLOCK, Board, PIECE, SECTOR};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::{MAX_PIECES, Operation, Piece, Refused, Tag};
 use el2_hyp::gate::Cleared;
@@ -14,8 +15,8 @@ use el2_hyp::volume::Sector;
 
 use super::Device;
 use crate::disk::{self, Purpose};
-use crate::guests;
 use crate::protection::traffic;
+use crate::{guests, warn};
 
 /// Requests of one guest at once, at most.
 const MAX_REQUESTS: usize = MAX_DISKS * IN_FLIGHT;
@@ -29,6 +30,24 @@ enum Kind {
     Write,
     Flush,
 }
+
+/// How far a read is that has failed. Writes to its sectors wait meanwhile, as they did for the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repair {
+    /// It has not failed.
+    None,
+    /// So many of its sectors were written anew.
+    At(u32),
+    /// So many are when the owner answers.
+    Until(u32),
+    /// All were, and it is tried again.
+    Done,
+    /// It has failed again.
+    InVain,
+}
+
+/// In the token of sectors that are mended, beside their request's place.
+const MENDS: u32 = 1 << 8;
 
 struct Request {
     device: Device,
@@ -45,6 +64,7 @@ struct Request {
     has_failed: bool,
     /// The checkpoint for which a write waits. That has it as in flight, so the volumes are never ahead of the memory from which the guest may go on.
     checkpoint: u64,
+    repair: Repair,
 }
 
 /// The requests, the oldest first.
@@ -111,6 +131,7 @@ impl Requests {
             parts: 0,
             has_failed: false,
             checkpoint,
+            repair: Repair::None,
         })
     }
 
@@ -127,6 +148,7 @@ impl Requests {
             parts: 0,
             has_failed: false,
             checkpoint: 0,
+            repair: Repair::None,
         })
     }
 
@@ -138,7 +160,7 @@ impl Requests {
         board: &mut impl Board,
         answers: &mut Answers,
     ) {
-        let mut is_held = false;
+        let (mut is_held, mut lost) = (false, None);
         for at in 0..self.order.len() {
             let place = self.order[at];
             let is_read = self.is_read(place);
@@ -146,7 +168,11 @@ impl Requests {
                 continue;
             };
             match request.kind {
-                Kind::Read if request.parts > 0 => {}
+                Kind::Read if request.parts > 0 => {
+                    if !request.go_on_repairing(place, owner) {
+                        lost = Some(place);
+                    }
+                }
                 Kind::Read => {
                     let may = owner.has_room() && !owner.is_written(&request.run);
                     request.parts = u32::from(may && request.read(set, place));
@@ -174,8 +200,14 @@ impl Requests {
                 Kind::Flush => {}
             }
         }
+        if let Some(place) = lost {
+            self.end_read(place.into(), false, answers);
+        }
         while let Some((token, well)) = owner.next_done() {
-            self.answer(token, well, answers);
+            match token & MENDS {
+                0 => self.answer(token, well, answers),
+                _ => self.has_mended(token & !MENDS, well, answers),
+            }
         }
     }
 
@@ -189,6 +221,32 @@ impl Requests {
 
     /// The disk has read what the request of a place wants.
     pub fn has_read(&mut self, place: u32, well: bool, answers: &mut Answers) {
+        match self.places.get_mut(place as usize) {
+            // Of a guest that is gone nobody wants it any more.
+            Some(Some(request)) if !well && !request.has_failed => {
+                request.repair = match request.repair {
+                    Repair::None => Repair::At(0),
+                    _ => Repair::InVain,
+                };
+            }
+            _ => self.end_read(place, well, answers),
+        }
+    }
+
+    /// The owner has written sectors of such a request anew, or cannot.
+    fn has_mended(&mut self, place: u32, well: bool, answers: &mut Answers) {
+        if let Some(Some(request)) = self.places.get_mut(place as usize)
+            && let Repair::Until(done) = request.repair
+        {
+            request.repair = Repair::At(done);
+            if !well {
+                self.end_read(place, false, answers);
+            }
+            super::go_on();
+        }
+    }
+
+    fn end_read(&mut self, place: u32, well: bool, answers: &mut Answers) {
         if let Some(Some(request)) = self.places.get_mut(place as usize) {
             request.taken = request.run.sectors;
         }
@@ -232,7 +290,7 @@ impl Requests {
         while let Some(&place) = self.order.get(at) {
             let request = self.places[usize::from(place)].as_mut();
             match request {
-                Some(request) if request.parts > 0 && (has_owner || request.kind == Kind::Read) => {
+                Some(request) if request.is_under_way(has_owner) => {
                     (request.taken, request.has_failed) = (u32::MAX, true);
                     at += 1;
                 }
@@ -247,6 +305,51 @@ impl Requests {
 }
 
 impl Request {
+    /// Whether an answer is to come: of the disk, or of an owner if there is one.
+    fn is_under_way(&self, has_owner: bool) -> bool {
+        let is_read = matches!(self.repair, Repair::None | Repair::Done);
+        self.parts > 0
+            && if self.kind == Kind::Read {
+                is_read
+            } else {
+                has_owner
+            }
+    }
+
+    /// Goes on with a read that has failed, if it is one. False: it has for good.
+    fn go_on_repairing<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
+        &mut self,
+        place: u8,
+        owner: &mut Owner<R>,
+    ) -> bool {
+        match self.repair {
+            Repair::At(done) if done == self.run.sectors => {
+                warn!(
+                    "disk: {done} sectors from {} on could not be read, and were written anew from the other copy",
+                    self.at.0
+                );
+                (self.repair, self.parts) = (Repair::Done, 0);
+                super::go_on();
+            }
+            Repair::At(done) => {
+                let run = Run {
+                    first: self.run.first + u64::from(done),
+                    sectors: (self.run.sectors - done).min((BLOCK / SECTOR) as u32),
+                    ..self.run
+                };
+                match owner.mend(run, MENDS | u32::from(place)) {
+                    Mend::Begun => self.repair = Repair::Until(done + run.sectors),
+                    Mend::Later => {}
+                    Mend::Alone => return false,
+                }
+            }
+            // A guest that goes on at the other board hears of no error.
+            Repair::InVain => return owner.give_up_disk(),
+            Repair::None | Repair::Until(_) | Repair::Done => {}
+        }
+        true
+    }
+
     /// Has the disk read to the guest's memory; whether it takes that now. It answers by the request's place.
     fn read(&self, set: usize, place: u8) -> bool {
         let tag = disk::replica_tag(set, Purpose::Read, place.into());

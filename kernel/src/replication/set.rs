@@ -402,6 +402,9 @@ impl Set {
                 if let Some(disk) = crate::disk::disk().filter(|_| follower.has_failed()) {
                     disk.note_failure();
                 }
+                if let (Some(key), Some(at)) = (&self.key, known.at) {
+                    follower.send_fetched(&mut |body| send(at, (key, body), &mut self.room));
+                }
                 if follower.tells()
                     && let (Some(key), Some(at)) = (&self.key, known.at)
                     && let Some((seen, word)) = follower.says()

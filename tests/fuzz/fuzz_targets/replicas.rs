@@ -134,7 +134,7 @@ fn follow(steps: &[Step], key: &Key) {
                 payload,
             } => {
                 let mut chunk = vec![0; 32];
-                (chunk[0], chunk[1], chunk[4]) = (kind % 5, volume % 3, *sectors);
+                (chunk[0], chunk[1], chunk[4]) = (kind % 6, volume % 3, *sectors);
                 chunk[8..10].copy_from_slice(&first.to_le_bytes());
                 chunk.extend(payload.iter().take(1_300));
                 chunks.push(chunk);
@@ -163,6 +163,7 @@ fn follow(steps: &[Step], key: &Key) {
         if follower.tells() {
             follower.says();
         }
+        follower.send_fetched(&mut |_| {});
     }
     follower.end();
     while let Some(tag) = disk.answer(0) {
@@ -227,6 +228,10 @@ fn own(steps: &[Step], key: &Key) {
                     sectors: u32::from(sectors % 40) + 1,
                 };
                 owner.write(&mut disk, run, token, |bytes| bytes.fill(1));
+            }
+            Step::Flush if token % 2 == 1 => {
+                token += 1;
+                owner.mend(Run { volume: 0, first: 0, sectors: 1 + token % 8 }, token);
             }
             Step::Flush if owner.has_room() => {
                 token += 1;

@@ -38,17 +38,31 @@ impl Disk {
         self.image.display().to_string()
     }
 
-    /// QEMU's arguments for it.
-    pub fn arguments(&self, serial: &str) -> [String; 8] {
+    /// QEMU's arguments for it. After each start of its board the first read of the sector `bad` fails.
+    pub fn arguments(&self, serial: &str, bad: Option<u64>) -> [String; 10] {
         let file = |name: &str, path: &Path| {
             // A comma ends a value of QEMU's; two are one in it.
             let path = path.display().to_string().replace(',', ",,");
             format!("driver=file,node-name={name},filename={path}")
         };
+        let fails = bad.map(|sector| {
+            let rule = [
+                "event=none",
+                "iotype=read",
+                "once=on",
+                &format!("sector={sector}"),
+            ];
+            rule.map(|it| format!(",inject-error.0.{it}")).concat()
+        });
         let option = String::from("-blockdev");
         [
             option.clone(),
-            file("image", &self.image),
+            file("file", &self.image),
+            option.clone(),
+            format!(
+                "driver=blkdebug,node-name=image,image=file{}",
+                fails.unwrap_or_default()
+            ),
             option.clone(),
             file("log", &self.log),
             option,

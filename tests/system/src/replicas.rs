@@ -46,7 +46,7 @@ impl Cluster {
             guest.volume_on_two("data"),
             memory,
             volume,
-            None,
+            (None, None),
         );
         // Its guest waits for the volume, so the cluster knows which two boards are to have it.
         cluster.tells("has no data. `hearth volume create data");
@@ -77,19 +77,32 @@ impl Cluster {
             guest.volume_on_two("data"),
             memory,
             volume,
-            Some(image),
+            (Some(image), None),
         );
         cluster.settles(GUEST);
         cluster
     }
 
-    /// A cluster for a guest `db` that is described with its volume `data`, which is empty and has so many MiB. It runs. Each disk has room for four of them.
+    /// A cluster for a guest `db` that is described with its volume `data`, which is empty and has so many MiB. It runs. Each disk has room for four of them, and may have a [`bad`](Disk::arguments) sector.
     ///
     /// # Panics
     /// If it does not come up.
     #[track_caller]
-    pub fn with_volume(test: &str, guest: Guest, memory: u32, volume: u32) -> Self {
-        let cluster = Self::with_disks(test, |package| package, guest, memory, 4 * volume, None);
+    pub fn with_volume(
+        test: &str,
+        guest: Guest,
+        memory: u32,
+        volume: u32,
+        bad: Option<u64>,
+    ) -> Self {
+        let cluster = Self::with_disks(
+            test,
+            |package| package,
+            guest,
+            memory,
+            4 * volume,
+            (None, bad),
+        );
         cluster.good(&["drill", "until", GUEST, "--led", "--members", "3"]);
         cluster.good(&["volume", "create", "data", "--size", &format!("{volume}M")]);
         cluster.settles(GUEST);
@@ -137,7 +150,7 @@ impl Cluster {
         guest: Guest,
         memory: u32,
         volume: u32,
-        image: Option<&Path>,
+        (image, bad): (Option<&Path>, Option<u64>),
     ) -> Self {
         let guest = guest.named(GUEST);
         let cluster = Self::new(test, &with(Package::of([guest]).on(&BOARDS)));
@@ -151,7 +164,7 @@ impl Cluster {
                 hearth(&["volume", "create", &disk.image(), "data", "--from", &from]);
                 disk.is_ready();
             }
-            let arguments = disk.arguments(board);
+            let arguments = disk.arguments(board, bad);
             lab += &format!("\n[[board]]\nname = {board:?}\nqemu = {arguments:?}\n");
         }
         fs::write(cluster.folder().join("lab.toml"), lab).expect("the lab's description");

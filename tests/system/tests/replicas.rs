@@ -7,7 +7,7 @@ use system::campaign::{campaign, some};
 use system::cluster::BOARDS;
 use system::replicas::GUEST;
 use system::writer::Writer;
-use system::{Cluster, saw, seed};
+use system::{Cluster, Guest, saw, seed};
 
 /// Of the volume, and of a board, MiB.
 const VOLUME: u32 = 32;
@@ -16,7 +16,7 @@ const MEMORY: u32 = 640;
 /// Its volume has these keys, too.
 fn writer(name: &str, keys: &str) -> Writer {
     let guest = Writer::guest().volume_on_two("data").key_of_device(keys);
-    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME);
+    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, None);
     let writer = Writer { cluster };
     writer.settles();
     writer
@@ -204,7 +204,7 @@ fn a_guest_is_saved_with_its_copies_and_they_grow() {
 #[test]
 fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
     let guest = Writer::guest().with_volumes_on("alpha").volume("data");
-    let cluster = Cluster::with_volume("replicas_local", guest, MEMORY, VOLUME);
+    let cluster = Cluster::with_volume("replicas_local", guest, MEMORY, VOLUME, None);
     let writer = Writer { cluster };
     let cluster = &writer.cluster;
     writer.writes();
@@ -222,4 +222,44 @@ fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
     writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
     cluster.good(&["lab", "restart", owner]);
     ends(&writer);
+}
+
+#[test]
+fn what_a_disk_cannot_read_comes_from_the_other_copy() {
+    /// Of the volume, and where that begins on its disks.
+    const SECTOR: u64 = 4_000;
+    const FIRST: u64 = 2_048;
+    let guest = Guest::debian_on("root.ext4", GUEST, "shell").volume_on_two("data");
+    let cluster = Cluster::with_volume("replicas_unread", guest, MEMORY, 4, Some(FIRST + SECTOR));
+    let types = |line: &str, answer: &str| {
+        let owner = cluster.owner(GUEST);
+        cluster.good(&["lab", "type", owner, &format!(r"\x1dn{line}\n")]);
+        cluster.said(owner, answer);
+    };
+    cluster.is_in_step();
+    let [owner, other] = first_two(&cluster);
+    cluster.said(owner, "hearth-guest: vdb has");
+    // After two more rounds the block is known to be on both disks, so nobody reads it when the other board is back.
+    for (round, sector) in [(1, SECTOR), (2, 0), (3, 0)] {
+        let write = format!("echo kept $((6 * 7)) | dd of=/dev/vdb seek={sector} conv=fsync");
+        types(
+            &format!("{write}; echo round $(({round}))"),
+            &format!("round {round}"),
+        );
+        cluster.sleep(Duration::from_secs(6));
+    }
+    cluster.good(&["lab", "kill", other]);
+    cluster.tells("has all of its data");
+    cluster.good(&["lab", "restart", other]);
+    cluster.is_in_step();
+    cluster.good(&["migrate", GUEST, "--follow"]);
+    types(
+        &format!("dd if=/dev/vdb skip={SECTOR} count=1 | head -n 1"),
+        "kept 42",
+    );
+    let log = cluster.log(other);
+    assert!(
+        log.contains("were written anew from the other copy") && !log.contains("I/O error"),
+        "{log}"
+    );
 }

@@ -7,6 +7,7 @@ use cluster_proto::ledger::types::{Guest, Phase, SetChange};
 use cluster_proto::replication::Position;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::follower::{Follower, is_newer};
+use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::{Known, Other, Owner, Setup, Unfit};
 
 use super::disk::Disk;
@@ -15,6 +16,8 @@ use crate::dice::Dice;
 
 /// In how many of a million turns an operator has both copies compared.
 const COMPARISONS: u32 = 500;
+/// The token of sectors that are mended: none of the guest's.
+pub const MENDED: u32 = 0;
 /// Chunks that either end of a stream keeps.
 const RING: usize = 64;
 
@@ -28,6 +31,8 @@ pub struct Running {
     streams: u32,
     /// The guest uses them.
     pub has_started: bool,
+    /// Sectors that are written anew as the other board has them, as if they could not be read.
+    pub mended: Option<Run>,
 }
 
 /// A board with a replica.
@@ -164,16 +169,19 @@ impl Board {
         let Some((follower, Some(key))) = &mut self.follower else {
             return Vec::new();
         };
+        let mut frames = Vec::new();
+        follower.send_fetched(&mut |body| frames.push(frame(key, body)));
         if !follower.tells() {
-            return Vec::new();
+            return frames;
         }
         let Some((seen, word)) = follower.says() else {
-            return Vec::new();
+            return frames;
         };
         let word = word.map(|word| word.to_bytes());
         let word = word.as_ref().map(|word| Body::Word(word));
         let bodies = [Body::Seen(seen)].into_iter().chain(word);
-        bodies.map(|body| frame(key, &body)).collect()
+        frames.extend(bodies.map(|body| frame(key, &body)));
+        frames
     }
 
     /// Goes on with everything. `known` is the ledger that it knows.
@@ -246,6 +254,9 @@ impl Board {
         turn.question = question.map(|change| (owner.epoch, change.clone()));
         turn.done
             .extend(std::iter::from_fn(|| owner.it.next_done()));
+        owner
+            .mended
+            .take_if(|_| turn.done.iter().any(|it| it.0 == MENDED));
         turn.unfit = owner.it.unfit().map(|why| (owner.epoch, why));
         if owner.it.unfit() == Some(Unfit::DiskFailed) {
             (self.has_failed, self.stands) = (true, Position::UNKNOWN);
@@ -307,6 +318,7 @@ impl Board {
                 key: self.stream(epoch, 0),
                 streams: 0,
                 has_started: false,
+                mended: None,
             });
         } else if self.owner.is_none() && self.follower.is_none() {
             let mut it = Follower::new(self.incarnation, &SIZES, self.disk.mark, self.stands);

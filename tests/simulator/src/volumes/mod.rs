@@ -78,6 +78,7 @@ pub const RARE: &[&str] = &[
     "kill",
     "late",
     "loss",
+    "mended",
     "min_copies",
     "moved",
     "outage",

@@ -8,11 +8,12 @@ use cluster_proto::ledger::types::{
     Replicas, RequestId, SetChange, Volume, VolumeKind,
 };
 use cluster_proto::replication::fault::Fault;
+use cluster_proto::replication::mend::Mend;
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::Unfit;
 use cluster_proto::replication::{PIECE, SECTOR};
 
-use super::board::{Board, Turn};
+use super::board::{Board, MENDED, Turn};
 use super::disk::Disk;
 use super::guest::Guest;
 use crate::dice::Dice;
@@ -26,6 +27,8 @@ const _: () = assert!(SIZES[0] as usize * SECTOR > 3 * PIECE);
 const AT_ONCE: u64 = 16;
 /// After so many requests on the average it turns to others.
 const TURNS_AFTER: u64 = 500;
+/// Of so many requests one is a read that fails.
+const UNREADABLE: u64 = 200;
 /// The guest.
 pub const GUEST: GuestId = GuestId(0);
 /// A board without a replica.
@@ -508,7 +511,7 @@ impl World {
 
     fn use_volumes(&mut self, at: usize) -> Result<(), Violation> {
         let is_newest = self.owner() == Some(at);
-        let has_come = self.has_come();
+        let (has_come, is_faultless) = (self.has_come(), self.newest().fault == Fault::NONE);
         let order = self
             .newest()
             .guest(GUEST)
@@ -549,6 +552,21 @@ impl World {
             }
             self.is_busy = true;
             let run = any_run(&mut self.dice, &mut self.writes_at);
+            if owner.mended.is_some_and(|it| it.overlaps(&run)) {
+                continue;
+            }
+            // The scenes in which a deliberate fault shows stay as they are.
+            if is_faultless && owner.mended.is_none() && self.dice.below(UNREADABLE) == 0 {
+                let run = Run {
+                    sectors: run.sectors.min(8),
+                    ..run
+                };
+                if !owner.it.is_written(&run) && owner.it.mend(run, MENDED) == Mend::Begun {
+                    owner.mended = Some(run);
+                    self.stats.see("mended");
+                }
+                continue;
+            }
             match self.dice.below(12) {
                 0 => {
                     let token = self.guest.flush();
