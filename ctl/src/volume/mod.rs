@@ -8,6 +8,7 @@ mod bytes;
 
 use std::path::{Path, PathBuf};
 
+use cluster_proto::limits::REPLICAS;
 use cluster_proto::replication::Mark;
 use el2_hyp::volume::marks::{self, Marks, PLACE_BYTES};
 use el2_hyp::volume::table::{
@@ -82,6 +83,9 @@ enum Verb {
         /// Guests may only read it.
         #[arg(long)]
         read_only: bool,
+        /// On so many boards: those of its guest, or else the first that have room.
+        #[arg(long, conflicts_with = "boards", value_parser = clap::value_parser!(u8).range(1..=REPLICAS as i64))]
+        copies: Option<u8>,
         #[command(flatten)]
         on: OnBoards,
     },
@@ -272,8 +276,10 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
             size,
             from,
             read_only,
+            copies,
             on,
         } => match (named(first, name.as_ref()), size) {
+            ((Some(_), _), _) if copies.is_some() => misplaced("--copies", true),
             ((Some(_), _), _) if !on.boards.is_empty() => misplaced("--board", true),
             ((Some(disk), name), _) => {
                 create(is_there(disk)?, &name, *size, from.as_deref(), *read_only)
@@ -281,7 +287,7 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
             (_, _) if *read_only => misplaced("--read-only", false),
             ((None, name), size) => {
                 let holds = (*size, from.as_deref());
-                return volumes::create(&on.reach, &name, holds, &on.boards);
+                return volumes::create(&on.reach, &name, holds, (&on.boards, *copies));
             }
         },
         Verb::List { disk: None, reach } => return volumes::list(reach),

@@ -51,7 +51,14 @@ impl Cluster {
         // Its guest waits for the volume, so the cluster knows which two boards are to have it.
         cluster.tells("has no data. `hearth volume create data");
         let size = format!("{volume}M");
-        let made = cluster.good(&["volume", "create", "data", "--size", &size]);
+        let create = |name, copies| {
+            [
+                "volume", "create", name, "--size", &size, "--copies", copies,
+            ]
+        };
+        let refused = cluster.run(&create("data", "1"));
+        assert_eq!(refused.status.code(), Some(3), "it has two: {refused:?}");
+        let made = cluster.good(&create("data", "2"));
         assert!(made.contains("on alpha and beta"), "{made}");
         let refused = cluster.run(&["volume", "remove", "data", "--yes"]);
         assert_eq!(

@@ -115,6 +115,11 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     let same = same.args(["then.img", "again.img"]).output();
     let same = same.expect("cmp started");
     assert!(same.status.success(), "{same:?}");
+    let twice = |name| ["volume", "create", name, "--size", "1M", "--copies", "2"];
+    let made = cluster.good(&twice("ahead"));
+    assert!(made.contains("on alpha and beta"), "{made}");
+    let refused = cluster.run(&twice("again"));
+    assert_eq!(refused.status.code(), Some(3), "gamma has one: {refused:?}");
 
     let is_whole = cluster.until(WHOLE, || {
         let why = cluster.good(&["why", "db", "--json"]);

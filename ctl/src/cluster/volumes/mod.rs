@@ -52,7 +52,7 @@ struct Changed {
     boards: Vec<String>,
 }
 
-/// Makes a volume on the disks of these boards, or of those on which the cluster expects it: of so many bytes, and with what an image holds, or of that image's size.
+/// Makes a volume on the disks of these boards, of so many, or of those on which the cluster expects it: of so many bytes, and with what an image holds, or of that image's size.
 ///
 /// # Errors
 /// Why that cannot be, before anything was changed; or which board has failed.
@@ -60,7 +60,7 @@ pub fn create(
     reach: &Reach,
     name: &Label,
     (bytes, from): (Option<u64>, Option<&Path>),
-    boards: &[String],
+    (boards, copies): (&[String], Option<u8>),
 ) -> Result<Answer, Failure> {
     let source = from.map(DiskImage::open).transpose()?;
     let held = source.as_ref().map_or(0, DiskImage::length);
@@ -75,9 +75,42 @@ pub fn create(
     let mib = mib(bytes)?;
     let task = source.map_or(Task::Make, Task::Fill);
     reach.order(|session| {
-        let boards = named(session, boards)?;
+        let boards = match copies {
+            Some(copies) => boards_for(session, (name, mib), copies.into())?,
+            None => named(session, boards)?,
+        };
         change(session, name, (mib, task), boards)
     })
+}
+
+/// The first boards that have room for so many copies of a new volume; none if a guest says where they are to be.
+fn boards_for(
+    session: &mut Session,
+    (name, mib): (&Label, u32),
+    copies: usize,
+) -> Result<Vec<BoardId>, Failure> {
+    let look = session.look()?;
+    match expected(&look.ledger, name.as_str()).len() {
+        0 => {}
+        its if its == copies => return Ok(Vec::new()),
+        its => {
+            return Err(Failure::Trouble(format!(
+                "the guest of {name} has `copies = {its}`: leave --copies out, or change its description"
+            )));
+        }
+    }
+    let disks = disks(session, &look, &[])?;
+    // A board that has it already is in the way, and says so.
+    let fits = |disk: &Disk| disk.volume(name).is_some() || in_the_way(disk, name, mib).is_none();
+    let mut boards: Vec<_> = disks.iter().filter(|it| fits(&it.1)).collect();
+    if boards.len() < copies {
+        return Err(Failure::Trouble(format!(
+            "only {} of the boards have room for it: `hearth volume list` shows how much each has",
+            boards.len()
+        )));
+    }
+    boards.sort_by_key(|it| it.1.volume(name).is_none());
+    Ok(boards[..copies].iter().map(|it| it.0).collect())
 }
 
 /// Makes an empty volume of so many bytes on a board.
