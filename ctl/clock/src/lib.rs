@@ -22,5 +22,5 @@ pub mod start;
 mod threads;
 
 pub use clock::{Clock, Served};
-pub use moment::Instant;
+pub use moment::{Instant, Reader};
 pub use pace::Pace;

@@ -107,6 +107,25 @@ pub fn since_boot() -> Duration {
     }
 }
 
+/// A lab's clock, for a process that has to do with several labs and so [follows](follow) none.
+#[derive(Debug)]
+pub struct Reader(Shared);
+
+impl Reader {
+    /// Of the lab whose clock this file is.
+    ///
+    /// # Errors
+    /// If it cannot be read, or is no clock.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        Shared::open(path).map(Self)
+    }
+
+    /// The lab's time since some moment before it.
+    pub fn now(&self) -> Duration {
+        Duration::from_nanos(self.0.course().at(real()))
+    }
+}
+
 /// A moment, as [`std::time::Instant`], of the time by which this process works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Instant(Duration);

@@ -320,6 +320,9 @@ pub struct LabState {
     pub pace: Pace,
     /// How fast it has gone in the last seconds, against this machine's.
     pub speed: f64,
+    /// The file from which programs of this machine can read its time, while it is up. Empty of a lab that an earlier release runs.
+    #[serde(default)]
+    pub clock: PathBuf,
     /// Its boards.
     pub boards: Vec<BoardState>,
     /// Its forwards.

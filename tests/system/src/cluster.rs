@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use crate::lab::{self, Client, OWNER, UP};
+use crate::client::{Client, Connection, LabTime};
+use crate::lab::{self, OWNER, UP};
 use crate::slots::{self, Slots};
 use crate::{Package, paths};
 
@@ -204,13 +205,29 @@ impl Cluster {
         owner.unwrap_or_else(|| panic!("no board: {said}"))
     }
 
-    /// A client of this machine for a guest's port, as `ADDRESS:PORT`.
+    /// Its time.
+    ///
+    /// # Panics
+    /// If the lab is down.
+    #[track_caller]
+    pub fn time(&self) -> LabTime {
+        LabTime::of(&self.lab).expect("a lab that is up")
+    }
+
+    /// A connection from this machine to a guest's port, as `ADDRESS:PORT`.
     ///
     /// # Panics
     /// If the forward does not take it.
     #[track_caller]
+    pub fn connect(&self, guest: &str) -> Connection {
+        self.time()
+            .through(&self.good(&["lab", "forward", "127.0.0.1:0", guest]))
+    }
+
+    /// A client at the end of such a [connection](Self::connect).
+    #[track_caller]
     pub fn client(&self, guest: &str) -> Client {
-        Client::of(&self.good(&["lab", "forward", "127.0.0.1:0", guest]))
+        Client::new(self.connect(guest))
     }
 }
 

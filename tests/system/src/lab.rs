@@ -1,10 +1,9 @@
 //! A lab of boards on one Ethernet, driven by the operator's own tool as a user would.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use crate::client::{Client, LabTime};
 use crate::slots::{self, Slots};
 use crate::{Package, paths};
 
@@ -14,8 +13,6 @@ pub const UP: &str = "240s";
 pub const OWNER: &str = "HEARTH_LAB_OWNER";
 /// Between two looks at what is waited for, of the lab's time.
 const LOOK: Duration = Duration::from_millis(100);
-/// An answer takes milliseconds.
-const ANSWER: Duration = Duration::from_secs(60);
 
 /// A lab that is up; dropping it ends it.
 #[derive(Debug)]
@@ -93,13 +90,25 @@ impl Lab {
         until(within, sleep, is_so)
     }
 
+    /// Its time.
+    ///
+    /// # Panics
+    /// If the lab is down.
+    #[track_caller]
+    pub fn time(&self) -> LabTime {
+        LabTime::of(&self.name).expect("a lab that is up")
+    }
+
     /// A client of this machine for a guest's port, as `ADDRESS:PORT`.
     ///
     /// # Panics
     /// If the forward does not take it.
     #[track_caller]
     pub fn client(&self, guest: &str) -> Client {
-        Client::of(&self.good(&["forward", "127.0.0.1:0", guest]))
+        Client::new(
+            self.time()
+                .through(&self.good(&["forward", "127.0.0.1:0", guest])),
+        )
     }
 }
 
@@ -138,98 +147,4 @@ impl Drop for Lab {
         // It may be down already, or never have come up.
         let _ = self.run(&["down"]);
     }
-}
-
-/// A client of a service that answers requests in turn, such as Redis.
-#[derive(Debug)]
-pub struct Client {
-    stream: TcpStream,
-    longest: Duration,
-}
-
-impl Client {
-    /// One that comes in through what `hearth lab forward` said.
-    ///
-    /// # Panics
-    /// If the forward does not take it.
-    #[track_caller]
-    pub fn of(forward: &str) -> Self {
-        let digits = forward.split("127.0.0.1:").nth(1).map(|rest| {
-            let digits = rest.chars().take_while(char::is_ascii_digit);
-            digits.collect::<String>()
-        });
-        let port = digits.and_then(|digits| digits.parse::<u16>().ok());
-        let port = port.unwrap_or_else(|| panic!("no port in {forward:?}"));
-        let stream = TcpStream::connect(("127.0.0.1", port)).expect("the forward takes a client");
-        stream.set_nodelay(true).expect("no delay");
-        stream.set_read_timeout(Some(ANSWER)).expect("a time limit");
-        Self {
-            stream,
-            longest: Duration::ZERO,
-        }
-    }
-
-    /// The connection itself, for what is no service that answers in turn.
-    pub fn into_stream(self) -> TcpStream {
-        self.stream
-    }
-
-    /// How long an answer took at the longest, since this was asked last.
-    pub fn take_longest(&mut self) -> Duration {
-        std::mem::take(&mut self.longest)
-    }
-
-    /// Redis keeps what it is given: so many values of `bytes` bytes, which `seed` makes others, are written and read back, one after the other.
-    ///
-    /// # Panics
-    /// If an answer is another.
-    #[track_caller]
-    pub fn keeps(&mut self, values: usize, bytes: usize, seed: usize) {
-        for n in 0..values {
-            let mut request =
-                format!("*3\r\n$3\r\nSET\r\n$4\r\n{n:04}\r\n${bytes}\r\n").into_bytes();
-            request.extend(value(n, bytes, seed));
-            self.ask(&request, b"+OK\r\n");
-            self.reads(n, bytes, seed);
-        }
-    }
-
-    /// Redis has what [`keeps`](Self::keeps) gave it with the same words.
-    ///
-    /// # Panics
-    /// If an answer is another.
-    #[track_caller]
-    pub fn has(&mut self, values: usize, bytes: usize, seed: usize) {
-        for n in 0..values {
-            self.reads(n, bytes, seed);
-        }
-    }
-
-    #[track_caller]
-    fn reads(&mut self, n: usize, bytes: usize, seed: usize) {
-        let mut answer = format!("${bytes}\r\n").into_bytes();
-        answer.extend(value(n, bytes, seed));
-        self.ask(format!("GET {n:04}\r\n").as_bytes(), &answer);
-    }
-
-    /// Sends `request`, and reads an answer as long as `wanted`, which it must be.
-    ///
-    /// # Panics
-    /// If it is another, or none comes.
-    #[track_caller]
-    pub fn ask(&mut self, request: &[u8], wanted: &[u8]) {
-        let asked = Instant::now();
-        self.stream.write_all(request).expect("a request sent");
-        let mut answer = vec![0; wanted.len()];
-        self.stream.read_exact(&mut answer).expect("an answer");
-        self.longest = self.longest.max(asked.elapsed());
-        assert!(answer == wanted, "{}", String::from_utf8_lossy(&answer));
-    }
-}
-
-/// The value of that number, with the end of a line.
-fn value(n: usize, bytes: usize, seed: usize) -> Vec<u8> {
-    let mut value = vec![b'a' + ((n + seed) % 26) as u8; bytes];
-    value.extend(b"\r\n");
-    value
 }

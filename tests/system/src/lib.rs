@@ -13,11 +13,12 @@
 //!
 //! Read in this order: [`paths`] (what is tested), [`campaign`] (how much of it), [`machine`], [`package`], [`board`] with its `clock`, [`verdict`] and [`status`], [`gdb`] (to break
 //! a board on purpose), [`slots`], [`lab`] (several boards on one Ethernet),
-//! [`cluster`] (boards that are one), [`moves`] between them, [`replicas`] (a guest's volume on two of them), [`disk`] (what a power cut takes), [`postgres`] (a client of such a guest), [`programs`] of this machine, [`json`] (what the tool tells programs), [`card`] (what is on a board's SD card), [`loader`] (who boots a board of a lab from one).
+//! [`cluster`] (boards that are one), a [`client`] of their guests, [`moves`] between them, [`replicas`] (a guest's volume on two of them), [`disk`] (what a power cut takes), [`postgres`] (a client of such a guest), [`programs`] of this machine, [`json`] (what the tool tells programs), [`card`] (what is on a board's SD card), [`loader`] (who boots a board of a lab from one).
 
 pub mod board;
 pub mod campaign;
 pub mod card;
+pub mod client;
 mod clock;
 pub mod cluster;
 pub mod disk;

@@ -2,7 +2,8 @@
 //! "Frontend/Backend Protocol").
 
 use std::io::{self, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+
+use crate::client::Connection;
 
 /// Protocol 3.0.
 const VERSION: u32 = 3 << 16;
@@ -12,7 +13,7 @@ const MAX_MESSAGE: usize = 64 << 20;
 /// A session with a server that trusts its clients.
 #[derive(Debug)]
 pub struct Session {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Connection>,
 }
 
 impl Session {
@@ -20,7 +21,7 @@ impl Session {
     ///
     /// # Errors
     /// If the server refuses, or the connection breaks.
-    pub fn new(mut stream: TcpStream) -> io::Result<Self> {
+    pub fn new(mut stream: Connection) -> io::Result<Self> {
         let words = b"user\0postgres\0database\0postgres\0\0";
         let length = (8 + words.len()) as u32;
         let head = [length.to_be_bytes(), VERSION.to_be_bytes()].concat();

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use crate::client::Client;
 use crate::cluster::{BOARDS, Cluster};
-use crate::lab::Client;
 use crate::replicas::WHOLE;
 use crate::{Guest, Package, json};
 
@@ -162,7 +162,7 @@ pub fn redis_round(client: &mut Client, round: usize) {
     client.ask(b"INCR rounds\r\n", format!(":{round}\r\n").as_bytes());
 }
 
-/// Kills the board of such a Redis so often. The [pauses](Cluster::kill_pauses), and as many of the client's longest waits, by this machine's clock; each the shortest first.
+/// Kills the board of such a Redis so often. The [pauses](Cluster::kill_pauses), and as many of the client's longest waits; each the shortest first.
 ///
 /// # Panics
 /// If the client notices anything else.

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use system::board::ESCAPE;
 use system::gdb::{self, Debugger, Registers};
@@ -15,6 +15,8 @@ use system::{Board, Guest, Machine, Package, paths};
 const LIMIT: Duration = Duration::from_secs(120);
 /// How long the board runs between two looks at its cores.
 const LOOK: Duration = Duration::from_millis(3);
+/// So many looks find a core in EL2; a few do.
+const LOOKS: u32 = 10_000;
 /// The largest stack of EL2: a frame pointer in a stack is no further above its stack pointer.
 const STACK: u64 = 64 << 10;
 /// No board has anything there.
@@ -29,19 +31,18 @@ fn is_deep_in_el2(registers: &Registers) -> bool {
 
 /// Stops the board where a core is deep in EL2; gives the core. One that waits for an interrupt would not notice that it is sent elsewhere.
 fn catch_in_el2(debugger: &mut Debugger, cores: u8) -> u8 {
-    let limit = Instant::now() + LIMIT;
-    loop {
+    for _ in 0..LOOKS {
         for core in 0..cores {
             let registers = debugger.registers(core);
             if is_deep_in_el2(&registers) && !debugger.is_at_wfi(core, &registers) {
                 return core;
             }
         }
-        assert!(Instant::now() < limit, "no core was ever seen in EL2");
         debugger.run();
         std::thread::sleep(LOOK);
         debugger.stop();
     }
+    panic!("no core was ever seen in EL2")
 }
 
 #[test]

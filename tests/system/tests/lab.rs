@@ -1,9 +1,9 @@
 //! The lab with real boards: started, looked at, stalled, killed and ended.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use system::client::Connection;
 use system::lab::UP;
 use system::{Guest, Lab, Package, saw};
 
@@ -79,7 +79,7 @@ fn three_boards_are_started_stalled_killed_and_ended() {
 }
 
 /// What Redis answers to a command.
-fn redis(stream: &mut BufReader<TcpStream>, command: &str) -> String {
+fn redis(stream: &mut BufReader<Connection>, command: &str) -> String {
     let line = format!("{command}\r\n");
     stream
         .get_mut()
@@ -101,20 +101,15 @@ fn a_client_of_this_machine_talks_with_a_guests_redis() {
     lab.good(&["ping", "10.7.0.11"]);
     // Its answer to the ping's ARP has told who it is.
     let leads = lab.good(&["forward", "127.0.0.1:0", "web:6379"]);
-    let listen = leads.split(' ').next().expect("an address");
-    let stream = TcpStream::connect(listen).expect("a connection");
-    stream
-        .set_read_timeout(Some(Duration::from_secs(60)))
-        .expect("a limit");
-    stream.set_nodelay(true).expect("no delay");
-    let mut stream = BufReader::new(stream);
+    let time = lab.time();
+    let mut stream = BufReader::new(time.through(&leads));
     assert_eq!(redis(&mut stream, "SET hearth warm"), "+OK");
 
     // 20 ms each way; a round trip cannot be shorter.
     lab.good(&["faults", "board-1", "--delay", "20ms"]);
-    let begin = Instant::now();
+    let begin = time.now();
     assert_eq!(redis(&mut stream, "PING"), "+PONG");
-    let delayed = begin.elapsed();
+    let delayed = time.now().saturating_sub(begin);
     assert!(delayed >= Duration::from_millis(40), "{delayed:?}");
 
     // What is lost is sent again, in both directions, each time after twice as long. Of what was sent twice no side knows how long it takes (RFC 6298, section

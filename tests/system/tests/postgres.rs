@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{Shutdown, TcpStream};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
+use system::client::Connection;
 use system::cluster::BOARDS;
-use system::lab::Client;
 use system::postgres::Session;
 use system::programs::{fsck, hearth};
 use system::replicas::{GUEST, WHOLE};
@@ -182,12 +181,11 @@ enum Loss {
 
 /// A connection of which the other end will be gone, and never close it. Dropping this ends who reads from it; what has come until
 /// then counts.
-struct Broken(TcpStream);
+struct Broken(Connection);
 
 impl Drop for Broken {
     fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.0.shutdown(Shutdown::Both);
+        self.0.close();
     }
 }
 
@@ -242,8 +240,8 @@ impl Scene {
         Session::new(self.connects()).expect("a session")
     }
 
-    fn connects(&self) -> TcpStream {
-        Client::of(&self.forward).into_stream()
+    fn connects(&self) -> Connection {
+        self.cluster.time().through(&self.forward)
     }
 
     /// Boards lose their power while the client commits. When the guest is back the client finds all.
@@ -301,7 +299,7 @@ impl Scene {
         let seed = self.seed + self.client.sent;
         let commits = COMMITS[0] + seed % COMMITS[1];
         let stream = self.connects();
-        let mut session = Session::new(stream.try_clone().expect("it twice")).expect("a session");
+        let mut session = Session::new(stream.share()).expect("a session");
         let (client, cluster) = (&mut self.client, &self.cluster);
         let count = AtomicU64::new(0);
         self.lost += thread::scope(|scope| {

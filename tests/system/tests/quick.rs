@@ -2,16 +2,19 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use system::client::LabTime;
 use system::{paths, saw, slots};
 
-/// What takes seconds is there within this, on a machine that has much else to do.
+/// What takes seconds is there within this.
 const LIMIT: Duration = Duration::from_secs(120);
+/// A question that has no answer by then is asked anew.
+const ANSWER: Duration = Duration::from_secs(2);
 /// Between two questions while no answer comes.
 const AGAIN: Duration = Duration::from_millis(200);
 /// Clients that say nothing; the guest has 32 connections.
@@ -30,6 +33,16 @@ impl Newcomer {
         fs::create_dir_all(folder.join("empty")).expect("a folder");
         let lab = format!("quick-{}", std::process::id());
         Self { folder, lab }
+    }
+
+    /// The page of which `hearth up` has told.
+    #[track_caller]
+    fn page(&self, said: &str) -> Page {
+        let address = after(said, "http://").trim_start_matches("http://");
+        Page {
+            address: address.trim_end_matches('/').parse().expect("an address"),
+            time: LabTime::of(&self.lab).expect("a lab"),
+        }
     }
 
     /// Types a line that begins with `hearth`; gives what it says, if it ends well.
@@ -58,10 +71,15 @@ impl Drop for Newcomer {
     }
 }
 
+/// The guest's page.
+struct Page {
+    address: SocketAddr,
+    time: LabTime,
+}
+
 /// What an answer says, if one comes.
-fn ask(page: SocketAddr, request: &[u8]) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(page)?;
-    stream.set_read_timeout(Some(Duration::from_secs(2)))?;
+fn ask(page: &Page, request: &[u8]) -> std::io::Result<String> {
+    let mut stream = page.time.connect(page.address)?.with_patience(ANSWER);
     stream.write_all(request)?;
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer)?;
@@ -70,8 +88,8 @@ fn ask(page: SocketAddr, request: &[u8]) -> std::io::Result<String> {
 
 /// The boot that the page names, once it is another than `not`.
 #[track_caller]
-fn boot(page: SocketAddr, not: &str) -> String {
-    let begun = Instant::now();
+fn boot(page: &Page, not: &str) -> String {
+    let is_over = page.time.limit(LIMIT);
     loop {
         let answer = ask(page, b"GET / HTTP/1.1\r\nHost: web\r\nAccept: */*\r\n\r\n");
         let named = answer.as_ref().ok().and_then(|all| {
@@ -83,7 +101,7 @@ fn boot(page: SocketAddr, not: &str) -> String {
         });
         match named {
             Some(boot) if boot != not => return boot.to_owned(),
-            _ => assert!(begun.elapsed() < LIMIT, "no page came, but {answer:?}"),
+            _ => assert!(!is_over(), "no page came, but {answer:?}"),
         }
         thread::sleep(AGAIN);
     }
@@ -98,13 +116,6 @@ fn after<'t>(text: &'t str, mark: &str) -> &'t str {
     found.unwrap_or_else(|| panic!("no {mark:?} in {text}"))
 }
 
-/// Where the page is, as `hearth up` says.
-#[track_caller]
-fn page(said: &str) -> SocketAddr {
-    let address = after(said, "http://").trim_start_matches("http://");
-    address.trim_end_matches('/').parse().expect("an address")
-}
-
 #[test]
 fn an_empty_folder_becomes_a_cluster() {
     const NAME: &str = "an_empty_folder_becomes_a_cluster";
@@ -113,13 +124,17 @@ fn an_empty_folder_becomes_a_cluster() {
     let begun = Instant::now();
     let said = newcomer.types("hearth up");
     let up = begun.elapsed();
-    let first = boot(page(&said), "");
-    strangers(page(&said));
-    assert_eq!(boot(page(&said), ""), first, "strangers do it no harm");
+    let first = boot(&newcomer.page(&said), "");
+    strangers(&newcomer.page(&said));
+    assert_eq!(
+        boot(&newcomer.page(&said), ""),
+        first,
+        "strangers do it no harm"
+    );
 
     // As it says itself.
     newcomer.types(after(&said, "hearth lab kill"));
-    let second = boot(page(&said), &first);
+    let second = boot(&newcomer.page(&said), &first);
     newcomer.types(after(&said, "hearth lab restart"));
     saw!(
         NAME,
@@ -128,11 +143,11 @@ fn an_empty_folder_becomes_a_cluster() {
 
     newcomer.types("hearth down");
     let said = newcomer.types("hearth up");
-    assert_ne!(boot(page(&said), ""), second);
+    assert_ne!(boot(&newcomer.page(&said), ""), second);
 }
 
 /// Clients as they come: those that want something else, talk nonsense or never stop, and those that say nothing.
-fn strangers(page: SocketAddr) {
+fn strangers(page: &Page) {
     let long = [
         b"GET / HTTP/1.1\r\nCookie: ",
         &[b'x'; 10_000][..],
@@ -173,7 +188,9 @@ fn strangers(page: SocketAddr) {
         };
         assert_eq!(body.len(), sent, "{answer}");
     }
-    let silent: Vec<_> = (0..SILENT).map(|_| TcpStream::connect(page)).collect();
+    let silent: Vec<_> = (0..SILENT)
+        .map(|_| page.time.connect(page.address))
+        .collect();
     assert!(silent.iter().all(Result::is_ok));
     boot(page, "");
 }

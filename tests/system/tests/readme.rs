@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -12,10 +12,13 @@ use std::time::{Duration, Instant};
 
 use system::campaign::some;
 use system::card::Card;
+use system::client::{Connection, LabTime};
 use system::{paths, saw, slots};
 
 /// A board comes up, with the set-up and the build before it, within this; ten times what a quiet machine needs.
 const LIMIT: Duration = Duration::from_secs(240);
+/// After so long without a word it is looked whether a lab is up.
+const LOOK: Duration = Duration::from_secs(2);
 /// Turns the board off, at its console.
 const QUIT: &[u8] = b"\x1dq";
 /// What a Debian guest's shell says when it is there.
@@ -151,8 +154,7 @@ fn command(line: &str, files: &[(&str, &Path)]) -> Command {
     });
     let mut command = Command::new(paths::project().join(words.next().expect("a program")));
     command.current_dir(paths::project());
-    // Other tests have labs, too.
-    command.env("HEARTH_LAB", format!("readme-{}", std::process::id()));
+    command.env("HEARTH_LAB", lab());
     for word in words {
         match files.iter().find(|(name, _)| *name == word) {
             Some((_, path)) => command.arg(path),
@@ -160,6 +162,11 @@ fn command(line: &str, files: &[(&str, &Path)]) -> Command {
         };
     }
     command
+}
+
+/// The name of the test's lab: other tests have labs, too.
+fn lab() -> String {
+    format!("readme-{}", std::process::id())
 }
 
 fn output(line: &str, files: &[(&str, &Path)]) -> Output {
@@ -224,7 +231,9 @@ impl Session {
 
     /// Waits until it has said one of these, behind what was waited for before.
     fn expect_any(&mut self, what: &[&str]) {
-        let limit = Instant::now() + LIMIT;
+        // The set-up, the build and a board without a lab have this machine's time.
+        let begun = Instant::now();
+        let mut lab_limit = None;
         loop {
             let found = what
                 .iter()
@@ -233,15 +242,19 @@ impl Session {
                 self.text.drain(..place + length);
                 return;
             }
-            match self
-                .said
-                .recv_timeout(limit.saturating_duration_since(Instant::now()))
-            {
+            match self.said.recv_timeout(LOOK) {
                 Ok(chunk) => self.text.push_str(&String::from_utf8_lossy(&chunk)),
-                Err(error @ (RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected)) => {
-                    panic!("no {what:?} came ({error}):\n{}", self.text)
+                Err(RecvTimeoutError::Disconnected) => {
+                    panic!("it ended before {what:?}:\n{}", self.text)
+                }
+                Err(RecvTimeoutError::Timeout) => {
+                    lab_limit = lab_limit.or_else(|| Some(LabTime::of(&lab())?.limit(LIMIT)));
                 }
             }
+            let is_over = lab_limit
+                .as_ref()
+                .map_or(begun.elapsed() > LIMIT, |is_over| is_over());
+            assert!(!is_over, "no {what:?} came:\n{}", self.text);
         }
     }
 
@@ -273,18 +286,21 @@ fn boots(line: &str, cores: usize) {
 
 /// The identity of the boot that the page behind the forward tells, once it is there and another than `not`.
 fn boot_of_the_page(not: &str) -> String {
-    let limit = Instant::now() + LIMIT;
+    let time = LabTime::of(&lab()).expect("a lab");
+    let is_over = time.limit(LIMIT);
     loop {
         let mut page = String::new();
-        let asked = TcpStream::connect("127.0.0.1:8080").and_then(|mut stream| {
-            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-            stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
-            stream.read_to_string(&mut page)
-        });
+        let asked = time
+            .connect(SocketAddr::from(([127, 0, 0, 1], 8080)))
+            .and_then(|stream| {
+                let mut stream = stream.with_patience(Duration::from_secs(5));
+                stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
+                stream.read_to_string(&mut page)
+            });
         let boot = page.trim_end().rsplit_once("boot ");
         match boot.filter(|_| asked.is_ok()) {
             Some((_, boot)) if boot != not => return boot.to_owned(),
-            _ => assert!(Instant::now() < limit, "no page came, but {page:?}"),
+            _ => assert!(!is_over(), "no page came, but {page:?}"),
         }
         thread::sleep(Duration::from_millis(200));
     }
@@ -394,9 +410,8 @@ impl Drop for LabEnds {
 }
 
 /// One command of Redis, and the line of its answer.
-fn ask_redis(stream: &mut BufReader<TcpStream>, command: &str) -> String {
-    let mut to = stream.get_ref();
-    write!(to, "{command}\r\n").expect("a command sent");
+fn ask_redis(stream: &mut BufReader<Connection>, command: &str) -> String {
+    write!(stream.get_mut(), "{command}\r\n").expect("a command sent");
     let mut line = String::new();
     stream.read_line(&mut line).expect("an answer");
     line.trim_end().to_owned()
@@ -413,8 +428,8 @@ fn a_client_of_this_machine_reaches_redis() {
         &[],
     );
     output("target/hearth lab forward 127.0.0.1:7379 redis:6379", &[]);
-    let stream = TcpStream::connect("127.0.0.1:7379").expect("a connection");
-    stream.set_read_timeout(Some(LIMIT)).expect("a limit");
+    let time = LabTime::of(&lab()).expect("a lab");
+    let stream = time.through("127.0.0.1:7379").with_patience(LIMIT);
     let mut redis = BufReader::new(stream);
     assert_eq!(ask_redis(&mut redis, "SET greeting hello"), "+OK");
     assert_eq!(ask_redis(&mut redis, "STRLEN greeting"), ":5");

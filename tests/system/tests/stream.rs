@@ -2,12 +2,12 @@
 //! Beside it the guest writes to its disk and reads it back, takes random numbers, and says on its virtio console how often that went well.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use system::campaign::some;
+use system::client::Connection;
 use system::cluster::BOARDS;
 use system::lab::longest_still;
 use system::moves::{moves, moves_on};
@@ -34,7 +34,7 @@ fn line(number: u64) -> String {
 }
 
 /// Writes lines until told to stop; how many.
-fn write(mut to: TcpStream, stops: &AtomicBool) -> u64 {
+fn write(mut to: Connection, stops: &AtomicBool) -> u64 {
     let mut number = 0;
     // The guest tells of whole five hundreds.
     while !stops.load(Ordering::Relaxed) || number % TOLD_EVERY != 0 {
@@ -48,7 +48,7 @@ fn write(mut to: TcpStream, stops: &AtomicBool) -> u64 {
 }
 
 /// Reads lines until told to stop, no faster than they are written. Each must be the next.
-fn read(from: TcpStream, stops: &AtomicBool, so_far: &AtomicU64) {
+fn read(from: Connection, stops: &AtomicBool, so_far: &AtomicU64) {
     let mut from = BufReader::new(from);
     let mut got = String::new();
     let mut number = 0;
@@ -73,11 +73,11 @@ fn streams(test: &str, gic: &str, moves: usize, leaves: fn(&Cluster, &str)) {
     let cluster = Cluster::up(test, package, "web", &options);
     let mut at = cluster.owner("web");
     cluster.said(at, "hearth-guest: stream listens");
-    let stream = cluster.client("10.7.0.11:7008").into_stream();
+    let stream = cluster.connect("10.7.0.11:7008");
     let (stops_reading, stops_writing) = (AtomicBool::new(false), AtomicBool::new(false));
     let read_so_far = AtomicU64::new(0);
     let written = thread::scope(|scope| {
-        let to = stream.try_clone().expect("the other half");
+        let to = stream.share();
         let writer = scope.spawn(|| write(to, &stops_writing));
         let reader = scope.spawn(|| read(stream, &stops_reading, &read_so_far));
         for _ in 0..moves {

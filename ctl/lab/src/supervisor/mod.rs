@@ -368,6 +368,7 @@ impl<'r> Supervisor<'r> {
             seed: self.plan.seed,
             pace: self.clock.pace(),
             speed: self.clock.speed(),
+            clock: self.clock.path(),
             boards: self.boards.iter().map(Board::state).collect(),
             forwards: self.forwarder.list(),
             captures: self.ports.captures(),
