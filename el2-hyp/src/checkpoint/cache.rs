@@ -1,6 +1,6 @@
 //! The pages that a guest wrote lately, as its backup has them or is about to.
 //!
-//! They serve twice. A stop copies pages aside into them, so that the guest goes on before anything is sent. And of a page that was here before, only the lines that differ are sent.
+//! They serve twice. A stop copies pages aside into them, so that the guest goes on before anything is sent. And of a page that was here before, only the words that differ are sent.
 //! A page that was not written for long makes room, by the clock algorithm.
 
 use alloc::boxed::Box;
@@ -11,12 +11,15 @@ use core::iter;
 
 use super::Buffer;
 use crate::memory::GuestMemory;
+use crate::memory::words::{self, Mask, Page};
 use crate::record::Encoder;
 use crate::record::changes::{self, MAX_CHANGE};
 use crate::record::units::UNIT_BYTES;
 
 /// Pages of a cache, at most: 32 MiB.
 pub const MAX_PAGES: usize = 8192;
+/// Bytes of a page, and of which of its words are to be sent.
+const SLOT_BYTES: usize = size_of::<Page>() + size_of::<Mask>();
 /// The number of no slot.
 const NONE: u16 = u16::MAX;
 /// The number of no page.
@@ -26,13 +29,13 @@ const SLACK: usize = 8;
 
 #[derive(Clone, Copy)]
 struct Slot {
-    /// The lines that are still to be sent, a bit each.
-    unsent: u64,
     page: u32,
     /// The next slot of the same bucket.
     next: u16,
     /// It was written again since the hand passed.
     is_hot: bool,
+    /// It is in the queue.
+    waits: bool,
 }
 
 /// Pages in buffers `B`.
@@ -42,23 +45,23 @@ pub struct Cache<B> {
     /// The first slot of the pages whose numbers leave the same remainder.
     buckets: Box<[u16]>,
     hand: usize,
-    /// Slots with lines to be sent.
+    /// Slots with words to be sent.
     queue: VecDeque<u16>,
 }
 
 impl<B: Buffer> Cache<B> {
-    const PER_BUFFER: usize = B::BYTES / UNIT_BYTES;
+    const PER_BUFFER: usize = B::BYTES / SLOT_BYTES;
 
     /// One of about so many pages, or as many as there is memory for; none without any.
     pub fn new(pages: usize) -> Option<Self> {
-        let wanted = pages.clamp(1, MAX_PAGES).div_ceil(Self::PER_BUFFER);
+        let wanted = pages.clamp(1, MAX_PAGES).div_ceil(B::BYTES / UNIT_BYTES);
         let buffers: Vec<B> = iter::from_fn(B::take).take(wanted).collect();
         let count = buffers.len() * Self::PER_BUFFER;
         let vacant = Slot {
-            unsent: 0,
             page: VACANT,
             next: NONE,
             is_hot: false,
+            waits: false,
         };
         (count > 0).then(|| Self {
             buffers,
@@ -82,23 +85,24 @@ impl<B: Buffer> Cache<B> {
     /// Copies a page aside.
     ///
     /// # Panics
-    /// If as many wait as can, or `memory` has no such page.
+    /// If as many wait as can, this one does, or `memory` has no such page.
     pub fn put(&mut self, memory: &GuestMemory, page: u32) {
         assert!(self.waiting() < self.capacity());
         let known = self.find(page);
         let at = known.unwrap_or_else(|| self.evict_for(page));
-        let (ipa, bytes) = (memory.page(page), self.bytes(at));
-        let lines = match known {
-            Some(_) => memory.read_changes(page, bytes),
-            None => memory.read(ipa, bytes).map(|()| u64::MAX),
+        let (bytes, mask) = self.bytes(at);
+        let read = match known {
+            Some(_) => memory.read_changes(page, bytes, mask),
+            None => {
+                *mask = words::ALL;
+                memory.read(memory.page(page), bytes)
+            }
         };
-        let lines = lines.expect("a page of the guest");
+        read.expect("a page of the guest");
         let slot = &mut self.slots[at];
-        if slot.unsent == 0 && lines != 0 {
-            self.queue.push_back(at as u16);
-        }
-        slot.unsent |= lines;
-        slot.is_hot = known.is_some();
+        assert!(!slot.waits, "a checkpoint is sent before the next is taken");
+        (slot.waits, slot.is_hot) = (true, known.is_some());
+        self.queue.push_back(at as u16);
     }
 
     /// Writes what has changed of up to `most` pages that wait, as long as there is room.
@@ -108,14 +112,18 @@ impl<B: Buffer> Cache<B> {
                 return;
             };
             let slot = &mut self.slots[usize::from(at)];
-            let (page, lines) = (slot.page, core::mem::take(&mut slot.unsent));
-            changes::to_record(page, lines, self.bytes(at.into()), to);
+            slot.waits = false;
+            let page = slot.page;
+            let (bytes, mask) = self.bytes(at.into());
+            changes::to_record(page, mask, bytes, to);
         }
     }
 
-    fn bytes(&mut self, at: usize) -> &mut [u8; UNIT_BYTES] {
-        let buffer = self.buffers[at / Self::PER_BUFFER].as_mut();
-        &mut buffer.as_chunks_mut().0[at % Self::PER_BUFFER]
+    fn bytes(&mut self, at: usize) -> (&mut Page, &mut Mask) {
+        let slots = self.buffers[at / Self::PER_BUFFER].as_mut();
+        let slot = &mut slots.as_chunks_mut::<SLOT_BYTES>().0[at % Self::PER_BUFFER];
+        let (page, mask) = slot.split_first_chunk_mut().expect("a page");
+        (page, mask.as_chunks_mut().0.try_into().expect("its mask"))
     }
 
     fn bucket(&self, page: u32) -> usize {
@@ -140,7 +148,7 @@ impl<B: Buffer> Cache<B> {
         let at = loop {
             self.hand = (self.hand + 1) % self.slots.len();
             let slot = &mut self.slots[self.hand];
-            if slot.unsent == 0 && !core::mem::take(&mut slot.is_hot) {
+            if !slot.waits && !core::mem::take(&mut slot.is_hot) {
                 break self.hand;
             }
         };

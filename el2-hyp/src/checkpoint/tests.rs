@@ -162,14 +162,14 @@ proptest! {
 }
 
 #[test]
-fn of_a_page_that_went_before_only_the_changed_line_goes() {
+fn of_a_page_that_went_before_only_the_changed_word_goes() {
     let mut pair = Pair::new();
     let nothing = pair.checkpoint(|_| {}).len();
     let lengths = [1, 2, 2].map(|value| {
         pair.from.store(5 * PAGE_SIZE, value);
         pair.checkpoint(|_| {}).len() - nothing
     });
-    assert_eq!(lengths, [16 + 12 + 4096, 16 + 12 + 64, 0]);
+    assert_eq!(lengths, [16 + 5 + 4096, 16 + 5 + 8 + 8, 16]);
 }
 
 #[test]

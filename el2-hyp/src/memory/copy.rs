@@ -153,69 +153,6 @@ pub(super) unsafe fn is_zero(from: *const u8, length: usize) -> bool {
         .all(|byte| *byte == 0)
 }
 
-/// Copies those of a page's 64 lines that differ; which, a bit each. Each byte is read once.
-///
-/// # Safety
-/// `from` can be read for a page, and no reference covers any of what a guest can reach.
-#[cfg(all(target_arch = "aarch64", target_os = "none"))]
-pub(super) unsafe fn copy_changes(to: &mut [u8; 4096], from: *const u8) -> u64 {
-    let lines: u64;
-    // SAFETY: both pointers begin a line early and go on by one before they are used, once for each of the 64 places of `bit`.
-    unsafe {
-        core::arch::asm!(
-            "2:",
-            "ldp {a}, {b}, [{from}, #64]!",
-            "ldp {c}, {d}, [{from}, #16]",
-            "ldp {e}, {f}, [{from}, #32]",
-            "ldp {g}, {h}, [{from}, #48]",
-            "ldp {x}, {y}, [{to}, #64]!",
-            "cmp {a}, {x}",
-            "ccmp {b}, {y}, #0, eq",
-            "ldp {x}, {y}, [{to}, #16]",
-            "ccmp {c}, {x}, #0, eq",
-            "ccmp {d}, {y}, #0, eq",
-            "ldp {x}, {y}, [{to}, #32]",
-            "ccmp {e}, {x}, #0, eq",
-            "ccmp {f}, {y}, #0, eq",
-            "ldp {x}, {y}, [{to}, #48]",
-            "ccmp {g}, {x}, #0, eq",
-            "ccmp {h}, {y}, #0, eq",
-            "b.eq 3f",
-            "stp {a}, {b}, [{to}]",
-            "stp {c}, {d}, [{to}, #16]",
-            "stp {e}, {f}, [{to}, #32]",
-            "stp {g}, {h}, [{to}, #48]",
-            "orr {lines}, {lines}, {bit}",
-            "3:",
-            "adds {bit}, {bit}, {bit}",
-            "b.ne 2b",
-            from = inout(reg) from.wrapping_sub(64) => _,
-            to = inout(reg) to.as_mut_ptr().wrapping_sub(64) => _,
-            bit = inout(reg) 1_u64 => _,
-            lines = inout(reg) 0_u64 => lines,
-            a = out(reg) _, b = out(reg) _, c = out(reg) _, d = out(reg) _,
-            e = out(reg) _, f = out(reg) _, g = out(reg) _, h = out(reg) _,
-            x = out(reg) _, y = out(reg) _,
-            options(nostack)
-        );
-    }
-    lines
-}
-
-/// Copies those of a page's 64 lines that differ; which, a bit each. Each byte is read once.
-///
-/// # Safety
-/// `from` can be read for a page, and no reference covers any of what a guest can reach.
-#[cfg(not(all(target_arch = "aarch64", target_os = "none")))]
-pub(super) unsafe fn copy_changes(to: &mut [u8; 4096], from: *const u8) -> u64 {
-    // SAFETY: the caller's.
-    let page = unsafe { from.cast::<[u8; 4096]>().read() };
-    let pairs = page.chunks(64).zip(to.chunks(64)).rev();
-    let lines = pairs.fold(0, |lines, (new, old)| lines << 1 | u64::from(new != old));
-    *to = page;
-    lines
-}
-
 /// Whether all of a slice is zero.
 pub fn is_slice_zero(bytes: &[u8]) -> bool {
     const LINE: usize = 64;

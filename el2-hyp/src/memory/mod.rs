@@ -8,7 +8,7 @@
 //! never touches costs nothing.
 //!
 //! - here: ranges and words. - [`blocks`]: where they lie, and what of them is clear. - [`window`]: several words near one another.
-//! - [`copy`]: how bytes move. - [`dirty`]: a log of the pages that were written through here.
+//! - [`copy`]: how bytes move. - [`words`]: which of a page have changed. - [`dirty`]: a log of the pages that were written through here.
 
 pub mod blocks;
 pub mod copy;
@@ -16,6 +16,7 @@ pub mod dirty;
 #[cfg(test)]
 mod tests;
 pub mod window;
+pub mod words;
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
@@ -23,6 +24,7 @@ use core::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
 use crate::addr::{BLOCK_2M, Ipa, PAGE_SIZE, Pa};
 use blocks::{Blocks, CLEAR_STEP, Clear};
 use dirty::{DirtyLog, PAGES_PER_WORD};
+use words::{Mask, Packed, Page};
 
 /// An access outside the guest's RAM, or of a word that is not aligned to its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,15 +169,17 @@ impl GuestMemory {
         .map(|_| ())
     }
 
-    /// Copies a page to `to`, which has what it once was. Which of its lines of 64 bytes were others, a bit each.
+    /// Copies a page to `to`, which has what it once was. `mask` names all words that were others, and perhaps some between those.
     pub fn read_changes(
         &self,
         page: u32,
-        to: &mut [u8; PAGE_SIZE as usize],
-    ) -> Result<u64, OutOfRange> {
+        to: &mut Page,
+        mask: &mut Mask,
+    ) -> Result<(), OutOfRange> {
         let (from, _) = self.piece(self.offset(self.page(page), PAGE_SIZE)?, PAGE_SIZE);
         // SAFETY: a page of this guest lies in one block, and no reference covers it.
-        Ok(unsafe { copy::copy_changes(to, from) })
+        unsafe { words::copy_changes(to, mask, from) };
+        Ok(())
     }
 
     /// Whether `length` bytes from `ipa`, a multiple of 64 that begins at one, are all zero.
@@ -202,22 +206,14 @@ impl GuestMemory {
         })
     }
 
-    /// Copies runs of bytes to a page, each to its place in it.
-    ///
-    /// # Panics
-    /// If one goes beyond the page.
-    pub fn write_runs<'a>(
-        &self,
-        page: u32,
-        mut runs: impl Iterator<Item = (usize, &'a [u8])>,
-    ) -> Result<(), OutOfRange> {
-        self.pieces(self.page(page), PAGE_SIZE as usize, |to, _, length| {
-            for (at, bytes) in &mut runs {
-                assert!(at + bytes.len() <= length);
-                // SAFETY: `pieces` yields so much memory of this guest, which no reference covers; a page is one piece.
-                unsafe { copy::copy(to.add(at), bytes.as_ptr(), bytes.len()) }
-            }
-        })
+    /// Writes words of a page; where it lies.
+    pub fn write_words(&self, page: u32, words: &Packed<'_>) -> Result<Pa, OutOfRange> {
+        let at = self.offset(self.page(page), PAGE_SIZE)?;
+        let (to, _) = self.piece(at, PAGE_SIZE);
+        // SAFETY: a page of this guest is aligned and lies in one block, and no reference covers it.
+        unsafe { words.scatter(to) };
+        self.note(at, PAGE_SIZE);
+        Ok(Pa(to as u64))
     }
 
     /// Copies `length` bytes from this guest at `from` to `target`, which may be the same guest, at `to`. Both ranges are checked

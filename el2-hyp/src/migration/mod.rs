@@ -12,11 +12,10 @@ pub mod sender;
 pub(crate) mod tests;
 
 use core::fmt;
-use core::ops::Range;
 
 use heapless::Vec;
 
-use crate::addr::{Ipa, PAGE_SIZE};
+use crate::addr::PAGE_SIZE;
 use crate::arch::maintenance::{self, GuestTlb};
 use crate::guest::Guest;
 use crate::lock::Mutex;
@@ -68,15 +67,10 @@ pub(crate) fn tlb(guest: &Guest) -> GuestTlb {
 
 /// Writes a page of a guest's RAM back from the caches and drops it there. The guest's own may be off: then it finds what EL2 wrote, and EL2 what it wrote.
 pub(crate) fn clean_page(memory: &GuestMemory, page: u32) {
-    if !memory.is_untouched(memory.page(page)) {
-        clean_part(memory, page, 0..PAGE_SIZE as usize);
-    }
-}
-
-/// The same for a part of a page that was written.
-fn clean_part(memory: &GuestMemory, page: u32, part: Range<usize>) {
-    let start = Ipa(memory.page(page).0 + part.start as u64);
-    if let Ok((at, length)) = memory.physical(start, part.len() as u32) {
+    let page = memory.page(page);
+    if !memory.is_untouched(page)
+        && let Ok((at, length)) = memory.physical(page, PAGE_SIZE as u32)
+    {
         maintenance::clean_to_coherency(at.0 as *const u8, length as usize);
     }
 }

@@ -2,11 +2,12 @@
 
 use core::fmt;
 
-use super::{Place, clean_page, clean_part};
-use crate::arch::timer;
+use super::{Place, clean_page};
+use crate::arch::{maintenance, timer};
 use crate::guest::Guest;
 use crate::guest::record::Mismatch;
-use crate::record::content::{put_change, put_pages};
+use crate::record::changes::Change;
+use crate::record::content::put_pages;
 use crate::record::intake::{Error, Event, Intake, Parts, Taken};
 use crate::record::units::{Content, Units};
 use crate::record::{Malformed, header};
@@ -89,11 +90,7 @@ impl Receiver {
                 clean(guest, units);
                 Ok(())
             }
-            Event::Changes(mut changes) => changes.try_for_each(|change| {
-                put_change(change, &guest.memory).map_err(Refused::Content)?;
-                clean_part(&guest.memory, change.page, change.span());
-                Ok(())
-            }),
+            Event::Changes(mut changes) => changes.try_for_each(|it| put_change(guest, it)),
             Event::Blocks(disk, units) => guest
                 .put_blocks(disk.into(), units)
                 .map_err(Refused::Content),
@@ -120,6 +117,15 @@ impl Receiver {
         place.guest().can_adopt(&parts).map_err(Refused::Other)?;
         Ok(parts)
     }
+}
+
+/// Puts the changed words of a page into the guest, and writes them back.
+fn put_change(guest: &Guest, change: Change<'_>) -> Result<(), Refused> {
+    let beyond = |_| Refused::Content(Malformed::Value("the number of a page"));
+    let page = guest.memory.write_words(change.page, &change.words);
+    let (page, span) = (page.map_err(beyond)?.0 as usize, change.words.span());
+    maintenance::clean_to_coherency((page + span.start) as *const u8, span.len());
+    Ok(())
 }
 
 /// Writes pages back, for a guest whose caches may be off.

@@ -1,34 +1,23 @@
-//! The lines of pages that have changed since the last checkpoint. Most pages that a guest writes differ in a few.
-//!
-//! Each page is its number (4 bytes), which of its 64 lines follow (8, a bit each), and those lines.
+//! The words of pages that have changed since the last checkpoint. Each page is its number (4 bytes), and those words as they are [`Packed`].
 
-use core::iter;
-use core::ops::Range;
+use super::codec::{Encoder, Malformed, require};
+use crate::memory::words::{Mask, Packed, Page};
 
-use super::codec::{Decoder, Encoder, Malformed, require};
-use super::units::UNIT_BYTES;
-
-/// Bytes of a line.
-pub const LINE: usize = UNIT_BYTES / u64::BITS as usize;
+/// Bytes of a page's number.
+const NUMBER: usize = size_of::<u32>();
 /// Bytes that a page takes, at most.
-pub const MAX_CHANGE: usize = 12 + UNIT_BYTES;
+pub const MAX_CHANGE: usize = NUMBER + Packed::MAX_BYTES;
 
-/// Where in a page the runs of these lines lie.
-fn runs(mut lines: u64) -> impl Iterator<Item = Range<usize>> {
-    iter::from_fn(move || {
-        let first = (lines != 0).then(|| lines.trailing_zeros())?;
-        // The carry clears the run, and sets the bit behind it.
-        let carried = lines.wrapping_add(1 << first);
-        lines &= carried;
-        Some(first as usize * LINE..carried.trailing_zeros() as usize * LINE)
-    })
-}
-
-/// Writes these lines of a page.
-pub fn to_record(page: u32, lines: u64, bytes: &[u8; UNIT_BYTES], to: &mut Encoder<'_>) {
-    to.u32(page);
-    to.u64(lines);
-    runs(lines).for_each(|run| to.bytes(&bytes[run]));
+/// Writes the words of a page that `mask` names, if it names any. There has to be room for [`MAX_CHANGE`].
+pub fn to_record(page: u32, mask: &Mask, bytes: &Page, to: &mut Encoder<'_>) {
+    let Some([a, b, c, d, room @ ..]) = to.tail().first_chunk_mut::<MAX_CHANGE>() else {
+        return to.overflow();
+    };
+    [*a, *b, *c, *d] = page.to_le_bytes();
+    match Packed::write(mask, bytes, room) {
+        0 => {}
+        length => to.advance(NUMBER + length),
+    }
 }
 
 /// What has changed of one page.
@@ -36,33 +25,17 @@ pub fn to_record(page: u32, lines: u64, bytes: &[u8; UNIT_BYTES], to: &mut Encod
 pub struct Change<'a> {
     /// Which page, counted from the start of RAM.
     pub page: u32,
-    lines: u64,
-    bytes: &'a [u8],
+    /// Its words.
+    pub words: Packed<'a>,
 }
 
 impl<'a> Change<'a> {
     /// The first in `payload`, and what follows it.
     fn read(payload: &'a [u8]) -> Result<(Self, &'a [u8]), Malformed> {
-        let mut from = Decoder::new(payload);
-        let (page, lines) = (from.u32()?, from.u64()?);
-        let bytes = from.bytes(lines.count_ones() as usize * LINE)?;
-        let rest = &payload[MAX_CHANGE - UNIT_BYTES + bytes.len()..];
-        Ok((Self { page, lines, bytes }, rest))
-    }
-
-    /// The part of the page from its first changed byte to its last.
-    pub fn span(&self) -> Range<usize> {
-        self.lines.trailing_zeros() as usize * LINE
-            ..UNIT_BYTES - self.lines.leading_zeros() as usize * LINE
-    }
-
-    /// Its runs of lines: where each begins in the page, and its bytes.
-    pub fn runs(mut self) -> impl Iterator<Item = (usize, &'a [u8])> {
-        runs(self.lines).map(move |run| {
-            let (bytes, rest) = self.bytes.split_at(run.len());
-            self.bytes = rest;
-            (run.start, bytes)
-        })
+        let (page, rest) = payload.split_first_chunk().ok_or(Malformed::Short)?;
+        let (words, rest) = Packed::read(rest).ok_or(Malformed::Short)?;
+        let page = u32::from_le_bytes(*page);
+        Ok((Self { page, words }, rest))
     }
 }
 
@@ -98,29 +71,21 @@ impl<'a> Iterator for Changes<'a> {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
-    proptest! {
-        #[test]
-        fn just_the_named_lines_travel(lines in prop_oneof![any::<u64>(), Just(u64::MAX), Just(1 << 63)]) {
-            let page = core::array::from_fn(|at| (at / LINE + 1) as u8);
-            let mut room = [0; MAX_CHANGE];
-            let mut to = Encoder::new(&mut room);
-            to_record(7, lines, &page, &mut to);
-            let length = to.finish().unwrap();
-            prop_assert_eq!(&room[..4], [7, 0, 0, 0]);
-            prop_assert_eq!(&room[4..12], lines.to_le_bytes());
-            let mut copy = [0; UNIT_BYTES];
-            for (at, bytes) in Changes::read(&room[..length], 8).unwrap().flat_map(Change::runs) {
-                copy[at..][..bytes.len()].copy_from_slice(bytes);
-            }
-            prop_assert_eq!(copy, core::array::from_fn(|at| page[at] * (lines >> (at / LINE) & 1) as u8));
-            let span = Change::read(&room).unwrap().0.span();
-            prop_assert!((0..UNIT_BYTES).all(|at| copy[at] == 0 || span.contains(&at)));
-            prop_assert!(Changes::read(&room[..length], 7).is_err());
-            prop_assert!(Changes::read(&room[..length - 1], 8).is_err());
-        }
+    #[test]
+    fn a_change_looks_like_this() {
+        let mut mask = Mask::default();
+        let (mut room, page) = ([0; MAX_CHANGE], core::array::from_fn(|at| at as u8));
+        let mut to = Encoder::new(&mut room);
+        to_record(1, &mask, &page, &mut to);
+        mask[2][1] = 1;
+        to_record(258, &mask, &page, &mut to);
+        assert_eq!(to.finish(), Ok(21));
+        assert_eq!(room[..13], [2, 1, 0, 0, 4, 0, 1, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(room[13..21], [64, 65, 66, 67, 68, 69, 70, 71]);
+        assert_eq!(Changes::read(&room[..21], 259).unwrap().count(), 1);
+        assert!(Changes::read(&room[..21], 258).is_err());
+        assert!(Changes::read(&room[..20], 259).is_err());
     }
 }

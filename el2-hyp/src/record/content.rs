@@ -3,7 +3,6 @@
 use core::cell::RefCell;
 use core::ops::Range;
 
-use super::changes::Change;
 use super::codec::{Malformed, NoRoom, require};
 use super::section::{Kind, Writer};
 use super::units::{Batch, Content, Packer, Tally, UNIT_BYTES, Units};
@@ -139,17 +138,6 @@ pub fn put_pages(units: Units<'_>, memory: &GuestMemory) -> Result<(), Malformed
         memory.write(memory.page(first), unit).map_err(beyond)?;
     }
     Ok(())
-}
-
-/// Puts the changed lines of a page into `memory`.
-///
-/// # Errors
-/// If it has no such page.
-pub fn put_change(change: Change<'_>, memory: &GuestMemory) -> Result<(), Malformed> {
-    let beyond = |_| Malformed::Value("the number of a page");
-    memory
-        .write_runs(change.page, change.runs())
-        .map_err(beyond)
 }
 
 /// Makes a page zeros, unless it is.

@@ -65,7 +65,7 @@ kinds! {
     Watchdog = 11,
     /// The images that it was started from.
     Images = 12,
-    /// Lines of pages that have changed. Only checkpoints have them.
+    /// Words of pages that have changed. Only checkpoints have them.
     Changes = 13,
 }
 

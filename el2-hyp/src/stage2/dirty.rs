@@ -44,6 +44,7 @@ use super::table::{
 };
 use crate::addr::{BLOCK_1G, BLOCK_2M, Ipa, PAGE_SIZE, Pa};
 use crate::memory::dirty::{DirtyLog, PAGES_PER_WORD};
+use crate::memory::words::ones;
 
 /// Blocks of 2 MiB that one step of the start takes apart.
 const START_STEP: usize = 4;
@@ -202,10 +203,12 @@ impl<T: Tables> Logged<T> {
         let Some(page) = self.page(fault.ipa) else {
             return Found::NoRam;
         };
-        if self.stage2.find(fault.ipa).2 & VALID == 0 {
+        let mut found = self.stage2.find(fault.ipa);
+        if found.2 & VALID == 0 {
             self.map_reserved(fault.ipa, tlb);
+            found = self.stage2.find(fault.ipa);
         }
-        let (level, at, descriptor) = self.stage2.find(fault.ipa);
+        let (level, at, descriptor) = found;
         if descriptor & VALID == 0 {
             return Found::NoRam;
         }
@@ -271,16 +274,20 @@ impl<T: Tables> Logged<T> {
     /// Closes the pages of a word that are open.
     fn close(&mut self, first: u64, bits: u64, tlb: &mut impl Invalidate) {
         let mut closed = Vec::<Ipa, BATCH>::new();
-        let mut left = bits;
-        while left != 0 {
-            let ipa = Ipa(self.base.0 + (first + u64::from(left.trailing_zeros())) * PAGE_SIZE);
-            left &= left - 1;
-            let (level, at, descriptor) = self.stage2.find(ipa);
+        let page = |number: usize| Ipa(self.base.0 + (first + number as u64) * PAGE_SIZE);
+        let (level, at, _) = self.stage2.find(page(0));
+        assert!(
+            level.is_last(),
+            "the log is on, so one table has all of them"
+        );
+        let table = self.stage2.tables.table(at);
+        for ipa in ones(bits).map(page) {
+            let entry = &table.0[level.index(ipa)];
+            let descriptor = entry.load(RELAXED);
             // What only EL2 wrote is closed already.
             if descriptor & WRITABLE == 0 {
                 continue;
             }
-            let entry = &self.stage2.tables.table(at).0[level.index(ipa)];
             entry.store(descriptor & !WRITABLE, ORDER);
             // As many as a word has bits.
             let _ = closed.push(ipa);

@@ -71,8 +71,8 @@ fn checkpoint(mut sections: Sections) -> Sections {
     disk.extend([3, 0, 1, 0]);
     let parts = block::record::Parts::from_record(&mut Decoder::new(&disk[3..])).expect("a disk");
     is_same(&disk[3..], |to| assert!(adopt(parts, to)));
-    let lines = [&[1, 0, 0, 0][..], &[1, 0, 0, 0, 0, 0, 0, 0x80], &[7; 128]];
-    sections.insert(1, (Kind::Changes, 0, lines.concat()));
+    let words = [&[1, 0, 0, 0, 2][..], &[1, 0, 0, 0, 0, 0, 0, 0x80], &[7; 16]];
+    sections.insert(1, (Kind::Changes, 0, words.concat()));
     sections
 }
 
@@ -203,9 +203,7 @@ fuzz_target!(|input: &[u8]| {
         };
         match event {
             Event::Pages(units) | Event::Blocks(_, units) => unpack(units),
-            Event::Changes(changes) => changes.flat_map(|it| it.runs()).for_each(|(at, bytes)| {
-                assert!(at + bytes.len() <= 4096);
-            }),
+            Event::Changes(changes) => changes.for_each(|it| assert!(it.words.span().end <= 4096)),
             _ => {}
         }
         let section = Section::read(&record[at..], payloads.len() as u32)
