@@ -32,6 +32,8 @@ const LOOK_EVERY: Span = Span::millis(20);
 const IDLE_US: u64 = 1_000;
 /// A guest that wants cores for less than one of so many parts of the time is idle.
 const IDLE_SHARE: u64 = 4;
+/// A stop that comes too early wastes about one of so many parts of its time. The other pages would have been copied all the same, and are not written again.
+const WASTED_SHARE: u64 = 4;
 /// A backup may be silent for so many leases at least. If it is this board that is cut off, it is fenced before it gives the backup up.
 const SILENT_LEASES: u64 = 4;
 /// A guest's cache is at most one of so many parts of the board's memory. So all take half of what the cluster does not give to guests.
@@ -220,7 +222,7 @@ impl Protector {
             return due(Demand::Quiet);
         }
         // To wait in vain is to cost no more than to stop too early.
-        let window = ticks(IDLE_US).max(still);
+        let window = ticks(IDLE_US).max(still / WASTED_SHARE);
         if now < due(Demand::Idle) || now >= self.load.0 + window && self.is_idle(slot, now) {
             return due(Demand::Idle);
         }
