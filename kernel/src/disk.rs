@@ -6,13 +6,13 @@
 //! **Locks.** A guest's device, then the disk. Completions are first taken from the disk, and then, without its lock, to their devices.
 
 mod boot;
+mod buffer;
 mod holders;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::replication;
-use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::arch::timer;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::{
@@ -31,8 +31,9 @@ use spin::Once;
 use crate::devices::Opened;
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::volumes::moment;
-use crate::{guests, info, memory, smp, warn};
+use crate::{guests, info, smp, warn};
 use boot::{read_marks, read_now, read_sector, read_table, wait};
+pub use buffer::Buffer;
 pub use holders::{Holder, Holders};
 
 /// The journal's requests, and those at boot: no guest has such a number, so an answer that comes too late is nobody's.
@@ -41,6 +42,8 @@ const JOURNAL: Tag = Tag(u64::MAX);
 pub const UPGRADE: Tag = Tag(u64::MAX - (1 << 32));
 /// Those of volumes that are made or removed.
 pub const VOLUMES: Tag = Tag(u64::MAX - (2 << 32));
+/// Those of the checksums.
+pub const CHECKSUMS: Tag = Tag(u64::MAX - (3 << 32));
 /// All requests that guests can have at a time.
 const MOST_LATE: usize = MAX_BOARD_GUESTS * MAX_DISKS * IN_FLIGHT;
 /// Where a guest's number stands, a replica's from here on.
@@ -141,48 +144,6 @@ pub enum Purpose {
 /// The name of a request that a set of replicas makes.
 pub fn replica_tag(set: usize, purpose: Purpose, tag: u32) -> Tag {
     Tag(((REPLICAS + set) as u64) << 40 | (purpose as u64) << 32 | u64::from(tag))
-}
-
-/// Memory for what is read from the disk beside guests' requests, or written to it.
-pub struct Buffer {
-    at: Pa,
-    bytes: u32,
-}
-
-impl Buffer {
-    /// Of so many bytes, a power of two of pages. It is kept until it is [given back](Self::give_back).
-    pub fn new(bytes: u32) -> Option<Self> {
-        let at = memory::allocate((u64::from(bytes) / PAGE_SIZE) as usize)?;
-        Some(Self { at, bytes })
-    }
-
-    /// So many of its bytes. The disk is done with them.
-    pub fn bytes(&mut self, length: usize) -> &mut [u8] {
-        assert!(length <= self.bytes as usize);
-        self.part(0, length)
-    }
-
-    /// So many of its bytes from one on. The disk is done with them.
-    pub fn part(&mut self, at: usize, length: usize) -> &mut [u8] {
-        assert!(at + length <= self.bytes as usize);
-        let start = self.at.0 as usize + at;
-        // SAFETY: the frames are this buffer's. Whoever has given them to the disk waits for that.
-        unsafe { core::slice::from_raw_parts_mut(start as *mut u8, length) }
-    }
-
-    /// The same, for the disk.
-    pub fn piece(&self, at: usize, length: usize) -> Segment {
-        assert!(at + length <= self.bytes as usize);
-        Segment {
-            address: self.at.0 + at as u64,
-            bytes: length as u32,
-        }
-    }
-
-    /// Gives the memory back, with which the disk is done.
-    pub fn give_back(self) {
-        memory::free(self.at, (u64::from(self.bytes) / PAGE_SIZE) as usize);
-    }
 }
 
 /// Takes the disk and reads its table.
@@ -331,7 +292,7 @@ impl BoardDisk {
         }
         let first = platform::disk::Sector(self.at(first).0);
         let mut device = self.with_room()?;
-        // SAFETY: the set's own frames, to whose piece nobody refers until the disk has answered.
+        // SAFETY: the set's own frames, whose piece nobody changes until the disk has answered, or reads while the disk writes there.
         unsafe { device.submit(tag, operation, first, &[piece]) }?;
         drop(device);
         self.count(operation, &[piece]);
@@ -392,6 +353,11 @@ impl BoardDisk {
         let [requests, all_bytes] = &self.passed[usize::from(operation == Operation::Write)];
         requests.fetch_add(1, Ordering::Relaxed);
         all_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// It has read other bytes than it had written. How many errors that makes.
+    pub fn count_error(&self) -> u64 {
+        self.errors.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// What guests had it do until now.
@@ -474,11 +440,7 @@ impl BoardDisk {
         buffer: &mut Buffer,
         length: usize,
     ) -> Result<(), NotTaken> {
-        assert!(length <= buffer.bytes as usize);
-        let piece = Segment {
-            address: buffer.at.0,
-            bytes: length as u32,
-        };
+        let piece = buffer.piece(0, length);
         let first = platform::disk::Sector(first.0);
         let mut device = self.device.lock();
         // SAFETY: the buffer's own frames, to which nobody refers until the disk is done.
@@ -554,6 +516,7 @@ impl BoardDisk {
                 JOURNAL => served.journal = Some(batch[0].1),
                 UPGRADE => served.upgrade = Some(batch[0].1),
                 VOLUMES => served.volumes = Some(batch[0].1),
+                CHECKSUMS => crate::replication::checksums::completed(batch[0].1),
                 _ => self.complete(host, batch),
             }
         }
@@ -612,8 +575,8 @@ pub struct Served {
 /// core, and for what the board does for itself.
 #[inline]
 fn room(device: &AnyDisk) -> usize {
-    /// The journal, an upgrade, and volumes that are made.
-    const OWN: usize = 3;
+    /// The journal, an upgrade, volumes that are made, and checksums.
+    const OWN: usize = 4;
     device.room().saturating_sub(smp::running() + OWN)
 }
 

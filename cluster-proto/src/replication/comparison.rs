@@ -1,7 +1,10 @@
 //! Both copies are compared while they are in step, because somebody wants to know: disks forget, and nobody reads the other copy before it is needed.
 
-use super::owner::{Owner, Progress};
+use super::order::OnDisk;
+use super::owner::{Owner, Part, Progress};
+use super::word::Differing;
 use crate::bulk::Chunk;
+use crate::ids::Micros;
 use crate::wire::codec::record;
 
 record! {
@@ -10,8 +13,12 @@ record! {
     Comparison {
         /// How much was compared, in thousandths.
         done: u16,
-        /// Blocks of 4 KiB that differed. If that was asked for, they are the same again, as on the board that runs the guest.
+        /// Blocks of 4 KiB that differed. If that was asked for, they are the same again, as on the board that runs the guest; but for those that are wrong.
         differing: u32,
+        /// Of these, so many are as their checksums say on that board. They are the same again in any case.
+        right: u32,
+        /// So many are not, and stay as they are in any case.
+        wrong: u32,
         /// Pieces of 64 KiB, at most, that the disk of that board could not read.
         unreadable: u32,
         /// It has ended early, since the copies are no longer in step.
@@ -44,7 +51,7 @@ pub(super) struct Comparing {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has all of both copies compared while the guest writes, and what differs mended if that is wanted: nobody knows which copy is the right one, and then it is this one. How far that
+    /// Has all of both copies compared while the guest writes, and what differs mended where a checksum shows this copy to be right; also where there is none, if that is wanted. How far that
     /// is. Who asks again gives the same number. Of two who ask at the same time both hear of the first one's. None: the copies are not in step.
     pub fn compare(&mut self, id: u64, mends: bool) -> Option<Comparison> {
         if let Some(known) = &mut self.comparing {
@@ -64,6 +71,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             told: Comparison {
                 done: 0,
                 differing: 0,
+                right: 0,
+                wrong: 0,
                 unreadable: 0,
                 is_broken: false,
             },
@@ -106,17 +115,33 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Whether blocks that differ are sent: always, while the other replica is brought up to date.
-    pub(super) fn mends(&self) -> bool {
-        let mends = self.comparing.as_ref().is_some_and(|it| it.mends);
-        self.progress != Progress::InStep || mends && self.standing.unfit.is_none()
-    }
-
-    /// Blocks have turned out to differ.
-    pub(super) fn note_differing(&mut self, blocks: u32) {
+    /// The other end has compared a piece. While it is brought up to date it gets all blocks that differ.
+    pub(super) fn hear_compared(&mut self, now: Micros, compared: &Differing) {
+        let was_sent = compared.number < self.cursor;
+        let entry = self.order.get_mut(compared.number);
+        let entry = entry.filter(|it| was_sent && it.disk == OnDisk::Done);
+        let Some(Part::Compare {
+            differing: differing @ None,
+            over,
+            own,
+        }) = entry.map(|it| &mut it.part.part)
+        else {
+            return;
+        };
+        let mut sent = compared.blocks;
         if let (Progress::InStep, Some(comparing)) = (self.progress, &mut self.comparing) {
-            comparing.told.differing += blocks;
+            comparing.told.differing += sent.count_ones();
+            comparing.told.right += (sent & own.right).count_ones();
+            comparing.told.wrong += (sent & own.wrong).count_ones();
+            sent &= match (self.standing.unfit, comparing.mends) {
+                (Some(_), _) => 0,
+                (None, true) => !own.wrong,
+                (None, false) => own.right,
+            };
         }
+        *differing = Some(sent);
+        *over |= sent == 0;
+        self.stepped = now;
     }
 
     /// The disk could not read a piece. Whether that is only noted, since both copies are in step.

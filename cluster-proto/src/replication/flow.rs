@@ -6,7 +6,7 @@ use super::order::{Entry, OnDisk};
 use super::owner::{Item, Owner, Part, Progress};
 use super::record::{DIGEST, HEAD, Record};
 use super::sweep::next_repair;
-use super::{BLOCK, BLOCKS, Board, Operation, Position};
+use super::{BLOCK, BLOCKS, Board, Operation, Position, Verified};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, Key};
 use crate::ids::Micros;
@@ -72,11 +72,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 continue;
             }
             let cursor = self.cursor;
-            let mut owed = self.order.iter();
-            let Some(entry) = owed.find(|it| it.number >= cursor && it.part.owed) else {
+            let is_next = |it: &&Entry<Item>| it.number >= cursor && it.part.owed;
+            let Some(entry) = self.order.iter().find(is_next) else {
                 return;
             };
-            let thing = Thing::Entry(entry.number);
+            let (thing, number) = (Thing::Entry(entry.number), entry.number);
             // What was compared and differs is still to be sent: this is newer, and must not overtake it.
             let is_compared = |it: &Entry<Item>| {
                 it.number < entry.number
@@ -112,6 +112,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 Part::Compare { over: true, .. } => {}
                 Part::Compare { .. } if entry.disk != OnDisk::Done => return,
                 Part::Compare { .. } => {
+                    // A copy that is brought up to date becomes this one, whatever checksums say: those of the last writes before a power cut are old.
+                    let verified = match self.progress {
+                        Progress::InStep => board.verify(entry.run, entry.at),
+                        _ => board.accept(entry.run, entry.at).then(Verified::default),
+                    };
+                    let Some(verified) = verified else { return };
                     let mut digests = [[0; DIGEST]; BLOCKS];
                     let blocks = board.memory(entry.at, entry.run.bytes()).chunks(BLOCK);
                     let count = blocks.len();
@@ -124,9 +130,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     };
                     self.swept.1 += (HEAD + record.payload()) as u64;
                     link.begin(&record, digests[..count].as_flattened(), 0, thing);
+                    let part = self.order.get_mut(number).map(|it| &mut it.part.part);
+                    if let Some(Part::Compare { own, .. }) = part {
+                        *own = verified;
+                    }
                 }
             }
-            self.cursor = entry.number + 1;
+            self.cursor = number + 1;
         }
     }
 

@@ -53,6 +53,8 @@ struct Desk {
     /// The disk has not written something: the replica is of no use any more.
     has_failed: bool,
     is_renewed: bool,
+    /// It is being brought up to date, by what has come.
+    is_swept: bool,
     mark: Mark,
     word: Word,
     /// The owner is to be told the word again: it has changed, or the owner asks.
@@ -86,6 +88,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 position,
                 has_failed: false,
                 is_renewed: false,
+                is_swept: false,
                 mark,
                 word: Word::new(Standing::Ready, position, mark),
                 tells: true,
@@ -222,7 +225,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
 
 impl Desk {
     fn begin(&mut self) {
-        (self.greeted, self.fetched) = (false, None);
+        (self.greeted, self.is_swept, self.fetched) = (false, false, None);
         if core::mem::take(&mut self.is_short)
             && let Some(entry) = self.order.iter_mut().last()
         {
@@ -303,7 +306,9 @@ impl Desk {
                 Ok(())
             }
             Record::Mark => {
-                self.push(Run::NONE, 0, Part::Mark(whole(payload)?))?;
+                let mark: Mark = whole(payload)?;
+                self.push(Run::NONE, 0, Part::Mark(mark))?;
+                self.is_swept = mark.name == 0;
                 Ok(())
             }
         }
@@ -415,6 +420,10 @@ impl Desk {
                 self.fetched = Vec::from_slice(read).ok().map(|bytes| (number, bytes));
             }
             Part::Compare { number } => {
+                // What differs is written anew. If there is no room now, old checksums stay, which costs a question each.
+                if well && self.is_swept {
+                    board.accept(entry.run, entry.at);
+                }
                 let read = entry.run.bytes();
                 let all = &*board.memory(entry.at, read + read.div_ceil(BLOCK) * DIGEST);
                 let (blocks, digests) = all.split_at(read);

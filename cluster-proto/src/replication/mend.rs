@@ -1,4 +1,6 @@
 //! Sectors that the owner's disk cannot read are fetched from the other replica, and written anew: disks put a bad sector elsewhere when it is written.
+//!
+//! So is a block that is not as its checksum says, if the other replica's is.
 
 use super::order::{ENTRIES, Run};
 use super::owner::{Item, Owner, Part, Progress, Unfit};
@@ -34,6 +36,8 @@ pub(super) struct Fetch {
     missing: u16,
     /// The other disk cannot read them either.
     has_failed: bool,
+    /// They are written when they have come.
+    is_approved: bool,
     bytes: [u8; BLOCK],
 }
 
@@ -85,9 +89,30 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             ask_at: Micros(0),
             missing: u16::MAX >> (u16::BITS as usize - run.bytes() / SLICE),
             has_failed: false,
+            is_approved: true,
             bytes: [0; BLOCK],
         });
         Mend::Begun
+    }
+
+    /// As [`mend`](Self::mend), but what has come is written only if it is [approved](Self::approve) before the next turn. Else `token` is answered as a write that has failed.
+    pub fn consult(&mut self, run: Run, token: u32) -> Mend {
+        let mend = self.mend(run, token);
+        if let (Mend::Begun, Some(fetch)) = (mend, &mut self.fetch) {
+            fetch.is_approved = false;
+        }
+        mend
+    }
+
+    /// If all has come about which the other replica was [consulted](Self::consult) by that token, `is_right` says whether it is to be written.
+    pub fn approve(&mut self, token: u32, is_right: impl FnOnce(&[u8]) -> bool) {
+        let has_come = |it: &&mut Fetch| {
+            it.token == token && it.missing == 0 && !it.is_approved && !it.has_failed
+        };
+        if let Some(fetch) = self.fetch.as_mut().filter(has_come) {
+            fetch.is_approved = is_right(&fetch.bytes[..fetch.run.bytes()]);
+            fetch.has_failed = !fetch.is_approved;
+        }
     }
 
     /// The disk cannot read even what was written anew. Whether the guest goes on at the other board for that.
@@ -102,7 +127,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub(super) fn go_on_mending(&mut self, board: &mut impl Board) {
         let Some(fetch) = &self.fetch else { return };
         let (run, token) = (fetch.run, fetch.token);
-        if fetch.has_failed || self.progress != Progress::InStep {
+        let is_refused = fetch.missing == 0 && !fetch.is_approved;
+        if fetch.has_failed || is_refused || self.progress != Progress::InStep {
             // While there is no room for the answer, there are others to be taken first.
             if self.done.len() + ENTRIES - self.order.room() < self.done.capacity() {
                 self.fetch

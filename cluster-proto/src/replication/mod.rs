@@ -81,6 +81,25 @@ pub trait Board {
 
     /// Has a mark written to the disk, and made durable. False: it takes nothing more now.
     fn write_mark(&mut self, tag: Tag, mark: &Mark) -> bool;
+
+    /// The sectors that were read to the memory at `at` are to be as they are: the disk's checksums of them, if it has any, are taken anew. False: not now.
+    fn accept(&mut self, _run: Run, _at: usize) -> bool {
+        true
+    }
+
+    /// What the disk's checksums say of the blocks that were read there. None: not now.
+    fn verify(&mut self, _run: Run, _at: usize) -> Option<Verified> {
+        Some(Verified::default())
+    }
+}
+
+/// Blocks of a piece, a bit each. Those without a checksum are neither.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Verified {
+    /// They are as they were written.
+    pub right: u16,
+    /// They are not, unless their checksums are old.
+    pub wrong: u16,
 }
 
 record! {

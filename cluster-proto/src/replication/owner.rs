@@ -9,7 +9,7 @@ use super::mend::Fetch;
 use super::order::{ENTRIES, Entry, OnDisk, Order, Run};
 use super::standing::Standing;
 use super::word::{Slice, Word};
-use super::{Board, Mark, PIECE, Position, RING, Tag};
+use super::{Board, Mark, PIECE, Position, RING, Tag, Verified};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, Key};
 use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
@@ -28,8 +28,12 @@ pub(super) enum Part {
         token: Option<u32>,
         position: Position,
     },
-    /// Sectors that are compared with the other replica's; which blocks differ, once that is known.
-    Compare { differing: Option<u16>, over: bool },
+    /// Sectors that are compared with the other replica's; which blocks are still to be sent, once it is known which differ.
+    Compare {
+        differing: Option<u16>,
+        over: bool,
+        own: Verified,
+    },
     /// What the other board's disk is to say.
     Mark(Mark),
 }
@@ -299,7 +303,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// Something has come from the other board.
     pub fn hear(&mut self, now: Micros, body: &Body<'_>) {
-        let mends = self.mends();
         let Some(link) = &mut self.link else { return };
         match body {
             Body::Seen(seen) => link.hear(now, seen),
@@ -314,22 +317,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 if word.flushed > self.flushed {
                     (self.flushed, self.stepped) = (word.flushed, now);
                 }
-                let mut differing_blocks = 0;
-                for compared in word.compared.iter().filter(|it| it.number != 0) {
-                    let was_sent = compared.number < self.cursor;
-                    let entry = self.order.get_mut(compared.number);
-                    if let Some(entry) = entry.filter(|it| was_sent && it.disk == OnDisk::Done)
-                        && let Part::Compare { differing, over } = &mut entry.part.part
-                        && differing.is_none()
-                    {
-                        *differing = Some(compared.blocks);
-                        *over |= compared.blocks == 0 || !mends;
-                        differing_blocks += compared.blocks.count_ones();
-                        self.stepped = now;
-                    }
-                }
+                let compared = word.compared;
                 link.word = Some(word);
-                self.note_differing(differing_blocks);
+                for compared in compared.iter().filter(|it| it.number != 0) {
+                    self.hear_compared(now, compared);
+                }
             }
             Body::Chunk { .. } | Body::Part { .. } => {}
         }

@@ -5,7 +5,7 @@ use super::link::Thing;
 use super::order::{ENTRIES, Entry, Order, Run};
 use super::owner::{Item, Owner, Part, Progress};
 use super::record::Record;
-use super::{BLOCK, Board, COMPARES, Mark, PIECE, RING, SECTOR};
+use super::{BLOCK, Board, COMPARES, Mark, PIECE, RING, SECTOR, Verified};
 use crate::bulk::Chunk;
 use crate::ids::{Micros, Span};
 
@@ -79,6 +79,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 let part = Part::Compare {
                     differing: None,
                     over: false,
+                    own: Verified::default(),
                 };
                 let item = Item {
                     answered: true,
@@ -139,6 +140,7 @@ pub(super) fn next_repair(order: &mut Order<Item>) -> Option<(Record, usize, Thi
         let Part::Compare {
             differing: Some(blocks),
             over: false,
+            ..
         } = &mut entry.part.part
         else {
             continue;

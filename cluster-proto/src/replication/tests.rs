@@ -8,7 +8,7 @@ use super::order::{OnDisk, Order, Run};
 use super::owner::{Known, Other, Owner, Setup};
 use super::record::Record;
 use super::word::{Standing, Word};
-use super::{BLOCK, Board, Mark, Operation, Position, RING, SECTOR, Tag};
+use super::{BLOCK, Board, Mark, Operation, Position, RING, SECTOR, Tag, Verified};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, Key, Name, Secret};
 use crate::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MoveId};
@@ -25,6 +25,9 @@ struct Disk {
     is_unreadable: bool,
     /// The next slice that its board sends is lost.
     loses_slice: bool,
+    /// What its checksums say of each piece, and how many sectors it has accepted.
+    verified: Verified,
+    accepted: u64,
 }
 
 impl Disk {
@@ -39,6 +42,8 @@ impl Disk {
             ended: Vec::new(),
             is_unreadable: false,
             loses_slice: false,
+            verified: Verified::default(),
+            accepted: 0,
         }
     }
 }
@@ -74,6 +79,15 @@ impl Board for Disk {
     fn write_mark(&mut self, tag: Tag, _: &Mark) -> bool {
         self.ended.push(tag);
         true
+    }
+
+    fn accept(&mut self, run: Run, _: usize) -> bool {
+        self.accepted += u64::from(run.sectors);
+        true
+    }
+
+    fn verify(&mut self, _: Run, _: usize) -> Option<Verified> {
+        Some(self.verified)
     }
 }
 
@@ -133,6 +147,13 @@ fn no_bytes_of_the_ring_belong_to_two() {
     assert!(order.used() == 0 && order.has_room(RING));
 }
 
+/// The owner's replica.
+const OWN: Replica = Replica {
+    board: BoardId(0),
+    incarnation: Incarnation(1),
+    name: 5,
+};
+
 /// Both ends, with nothing between them.
 struct Pair {
     own: Disk,
@@ -140,6 +161,8 @@ struct Pair {
     owner: Owner<Vec<Chunk>>,
     other: Follower<Vec<Chunk>>,
     key: Key,
+    /// What is said of the sectors that come by a token.
+    verdict: Option<(u32, bool)>,
 }
 
 impl Pair {
@@ -174,6 +197,7 @@ impl Pair {
             owner: Owner::new(setup, &sizes, Micros(0)),
             other,
             key: Secret::new(&[7; 32], 9).stream(Era::BLANK, name),
+            verdict: None,
         }
     }
 
@@ -199,10 +223,14 @@ impl Pair {
             owner,
             other,
             key,
+            verdict,
         } = self;
         for now in (start..start + 100_000).step_by(100).map(Micros) {
             if owner.wants_link().is_some() {
                 owner.connect(vec![Chunk::EMPTY; 64], now, 7);
+            }
+            if let Some((token, is_right)) = *verdict {
+                owner.approve(token, |_| is_right);
             }
             let mut send = |body: &Body<'_>| other.take(its, body);
             owner.turn(now, (&known, key), own, &mut send);
@@ -230,6 +258,15 @@ impl Pair {
         }
     }
 
+    /// The other replica is brought up to date and let in, within 0.2 s. The set of both.
+    fn joins(&mut self) -> Vec<Replica> {
+        self.live(0, 1, &[OWN]);
+        let asked = self.owner.question().expect("it is to be let in");
+        let both = asked.in_sync.to_vec();
+        self.live(100_000, 2, &both);
+        both
+    }
+
     /// Blocks that were written to the other disk since this was asked last.
     fn blocks_written(&mut self) -> u32 {
         let begun = std::mem::take(&mut self.its.begun);
@@ -249,12 +286,7 @@ fn a_comparison_finds_what_differs() {
     ] {
         pair.own.volume[at] = 1;
     }
-    let replica = Replica {
-        board: BoardId(0),
-        incarnation: Incarnation(1),
-        name: 5,
-    };
-    pair.live(0, 1, &[replica]);
+    pair.live(0, 1, &[OWN]);
     assert!(pair.own.volume == pair.its.volume);
     assert_eq!(pair.blocks_written(), 3);
     assert_eq!(pair.owner.compare(1, true), None, "it is not let in yet");
@@ -267,6 +299,8 @@ fn a_comparison_finds_what_differs() {
         Some(Comparison {
             done: Comparison::DONE,
             differing,
+            right: 0,
+            wrong: 0,
             unreadable: 0,
             is_broken: false,
         })
@@ -304,20 +338,8 @@ fn what_cannot_be_read_is_written_anew_as_the_other_replica_has_it() {
         .iter_mut()
         .zip((1..=255).cycle())
         .for_each(|(byte, value)| *byte = value);
-    let own = Replica {
-        board: BoardId(0),
-        incarnation: Incarnation(1),
-        name: 5,
-    };
     assert_eq!(pair.owner.mend(run(3, 5), 1), Mend::Alone);
-    pair.live(0, 1, &[own]);
-    let both = pair
-        .owner
-        .question()
-        .expect("it is to be let in")
-        .in_sync
-        .clone();
-    pair.live(100_000, 2, &both);
+    let both = pair.joins();
 
     pair.own.volume[3 * SECTOR..8 * SECTOR].fill(0);
     pair.its.loses_slice = true;
@@ -337,8 +359,49 @@ fn what_cannot_be_read_is_written_anew_as_the_other_replica_has_it() {
 
     assert_eq!(pair.owner.mend(run(8, 8), 3), Mend::Begun);
     pair.owner.disconnect();
-    pair.live(900_000, 3, &[own]);
+    pair.live(900_000, 3, &[OWN]);
     assert_eq!(pair.owner.next_done(), Some((3, false)));
+}
+
+#[test]
+fn checksums_say_which_copy_is_right_only_while_both_are_in_step() {
+    let mut pair = Pair::new();
+    pair.own.verified = Verified {
+        right: 0b001,
+        wrong: 0b010,
+    };
+    let differ = |pair: &mut Pair| (0..3).for_each(|block| pair.own.volume[block * BLOCK] ^= 1);
+    differ(&mut pair);
+    let both = pair.joins();
+    assert!(pair.own.volume == pair.its.volume);
+    differ(&mut pair);
+    for (id, mends, found, left) in [
+        (1, false, [3, 1, 1], [false, true, true]),
+        (2, true, [2, 0, 1], [false, true, false]),
+    ] {
+        pair.owner.compare(id, mends);
+        pair.live(200_000 * id, 2, &both);
+        let told = pair.owner.take_compared().expect("it has ended");
+        assert_eq!([told.differing, told.right, told.wrong], found);
+        let differs = |block| pair.own.volume[block * BLOCK] != pair.its.volume[block * BLOCK];
+        assert_eq!([0, 1, 2].map(differs), left);
+    }
+    assert_eq!([pair.own.accepted, pair.its.accepted], [Pair::SECTORS; 2]);
+}
+
+#[test]
+fn what_the_other_replica_has_is_written_only_if_it_is_approved() {
+    let mut pair = Pair::new();
+    let both = pair.joins();
+    pair.own.volume[BLOCK] = 1;
+    for (token, verdict) in (2..).zip([None, Some(false), Some(true)]) {
+        assert_eq!(pair.owner.consult(run(8, 8), token), Mend::Begun);
+        pair.verdict = verdict.map(|it| (token, it));
+        pair.live(100_000 * u64::from(token), 2, &both);
+        let is_written = verdict == Some(true);
+        assert_eq!(pair.owner.next_done(), Some((token, is_written)));
+        assert_eq!(pair.own.volume == pair.its.volume, is_written);
+    }
 }
 
 #[test]

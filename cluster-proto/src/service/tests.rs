@@ -125,7 +125,9 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
             id: 3,
             state: Some(Comparison {
                 done: 999,
-                differing: 1,
+                differing: 9,
+                right: 4,
+                wrong: 3,
                 unreadable: 2,
                 is_broken: true,
             }),

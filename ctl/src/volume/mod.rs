@@ -96,7 +96,7 @@ enum Verb {
         #[command(flatten)]
         reach: Reach,
     },
-    /// Remove a volume. Its bytes stay until another volume is made in their place.
+    /// Remove a volume. Its bytes stay until their room is used again.
     #[command(visible_alias = "delete")]
     Remove {
         /// The disk, if its board is off; or else the volume.
@@ -154,12 +154,12 @@ enum Verb {
         #[command(flatten)]
         on: OnBoards,
     },
-    /// Compare both copies of a volume while its guest runs. Exit code 1: they differ.
+    /// Compare both copies of a volume while its guest runs, and mend the other board's where checksums show it to be wrong. Exit code 1: they differed.
     Check {
         /// The volume. All others that its guest has on two boards are compared, too.
         #[arg(value_parser = parse_name)]
         name: Label,
-        /// Make what differs as it is on the board where the guest runs.
+        /// Also make what differs and has no checksum as it is on the board where the guest runs.
         #[arg(long)]
         mend: bool,
         #[command(flatten)]

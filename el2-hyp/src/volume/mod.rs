@@ -5,7 +5,7 @@
 //! - *ephemeral*: an [`overlay`] over a read-only image, which lies in memory in [`pieces`]. What the guest writes lies in memory, and is forgotten when
 //!   the guest starts anew.
 //!
-//! What a disk says of volumes that are replicated, it says by [`marks`].
+//! What a disk says of volumes that are replicated, it says by [`marks`]. Their blocks have [`checksums`].
 //!
 //! A volume is copied as it is at one moment by [`snapshot`].
 //!
@@ -32,6 +32,7 @@
 //! }
 //! ```
 
+pub mod checksums;
 pub mod marks;
 pub mod overlay;
 pub mod pieces;

@@ -1,12 +1,13 @@
 //! Guests' volumes that are kept in step with another board's (`docs/replication.md`).
 //!
 //! How that goes is [`cluster_proto::replication`]'s. Here are the board's parts of it: the [`set`] of a guest's volumes, of which this board is the owner or which it follows; the [`requests`] of the
-//! guest's devices; the [`store`], which is memory, disk and marks.
+//! guest's devices; the [`store`], which is memory, disk and marks; the [`checksums`] of the disk.
 //!
 //! **Who works.** A guest's request is noted by the core that serves its device. All else is done by core 0.
 //!
 //! **Locks.** A guest's device, then a set, then the disk or the network. Answers are taken to devices with no set locked.
 
+pub mod checksums;
 mod requests;
 mod set;
 mod store;
@@ -363,6 +364,7 @@ pub fn completed(at: usize, purpose: Purpose, tag: u32, well: bool) {
 
 /// The disk does nothing any more. Guests' devices have been told.
 pub fn lose_disk() {
+    checksums::lose_disk();
     for place in &SETS {
         if let Some(set) = place.lock().as_mut() {
             set.lose_disk();
@@ -446,6 +448,7 @@ pub fn serve(host: &impl Host) {
             found.guest.resume_disks(host);
         }
     }
+    checksums::go_on(now());
     DUE.store(ticks_at(due), Ordering::Relaxed);
     if let Some(disk) = disk::disk() {
         disk.begin();

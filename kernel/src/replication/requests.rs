@@ -1,22 +1,24 @@
 //! What a guest's devices want of its replicated volumes, until they have it.
 
+mod reading;
+
 use alloc::boxed::Box;
+use core::ops::Range;
 
 use cluster_proto::bulk::Chunk;
 use cluster_proto::manifest::MAX_DISKS;
-use cluster_proto::replication::mend::Mend;
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::Owner;
-use cluster_proto::replication::{BLOCK, Board, PIECE, SECTOR};
+use cluster_proto::replication::{Board, PIECE, SECTOR};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::{MAX_PIECES, Operation, Piece, Refused, Tag};
 use el2_hyp::gate::Cleared;
 use el2_hyp::volume::Sector;
 
 use super::Device;
-use crate::disk::{self, Purpose};
+use crate::guests;
 use crate::protection::traffic;
-use crate::{guests, warn};
+use reading::Reading;
 
 /// Requests of one guest at once, at most.
 const MAX_REQUESTS: usize = MAX_DISKS * IN_FLIGHT;
@@ -29,21 +31,6 @@ enum Kind {
     Read,
     Write,
     Flush,
-}
-
-/// How far a read is that has failed. Writes to its sectors wait meanwhile, as they did for the disk.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Repair {
-    /// It has not failed.
-    None,
-    /// So many of its sectors were written anew.
-    At(u32),
-    /// So many are when the owner answers.
-    Until(u32),
-    /// All were, and it is tried again.
-    Done,
-    /// It has failed again.
-    InVain,
 }
 
 /// In the token of sectors that are mended, beside their request's place.
@@ -64,7 +51,7 @@ struct Request {
     has_failed: bool,
     /// The checkpoint for which a write waits. That has it as in flight, so the volumes are never ahead of the memory from which the guest may go on.
     checkpoint: u64,
-    repair: Repair,
+    reading: Reading,
 }
 
 /// The requests, the oldest first.
@@ -131,7 +118,7 @@ impl Requests {
             parts: 0,
             has_failed: false,
             checkpoint,
-            repair: Repair::None,
+            reading: Reading::First,
         })
     }
 
@@ -148,7 +135,7 @@ impl Requests {
             parts: 0,
             has_failed: false,
             checkpoint: 0,
-            repair: Repair::None,
+            reading: Reading::First,
         })
     }
 
@@ -160,7 +147,8 @@ impl Requests {
         board: &mut impl Board,
         answers: &mut Answers,
     ) {
-        let (mut is_held, mut lost) = (false, None);
+        let mut is_held = false;
+        let mut ended = heapless::Vec::<(u8, bool), MAX_REQUESTS>::new();
         for at in 0..self.order.len() {
             let place = self.order[at];
             let is_read = self.is_read(place);
@@ -169,9 +157,8 @@ impl Requests {
             };
             match request.kind {
                 Kind::Read if request.parts > 0 => {
-                    if !request.go_on_repairing(place, owner) {
-                        lost = Some(place);
-                    }
+                    let well = request.go_on_reading(MENDS | u32::from(place), owner);
+                    ended.extend(well.map(|well| (place, well)));
                 }
                 Kind::Read => {
                     let may = owner.has_room() && !owner.is_written(&request.run);
@@ -200,8 +187,12 @@ impl Requests {
                 Kind::Flush => {}
             }
         }
-        if let Some(place) = lost {
-            self.end_read(place.into(), false, answers);
+        for (place, well) in ended {
+            self.end_read(place.into(), well, answers);
+            if is_held {
+                // A write may have waited for it.
+                super::go_on();
+            }
         }
         while let Some((token, well)) = owner.next_done() {
             match token & MENDS {
@@ -223,12 +214,7 @@ impl Requests {
     pub fn has_read(&mut self, place: u32, well: bool, answers: &mut Answers) {
         match self.places.get_mut(place as usize) {
             // Of a guest that is gone nobody wants it any more.
-            Some(Some(request)) if !well && !request.has_failed => {
-                request.repair = match request.repair {
-                    Repair::None => Repair::At(0),
-                    _ => Repair::InVain,
-                };
-            }
+            Some(Some(request)) if !request.has_failed => request.has_read(well),
             _ => self.end_read(place, well, answers),
         }
     }
@@ -236,14 +222,11 @@ impl Requests {
     /// The owner has written sectors of such a request anew, or cannot.
     fn has_mended(&mut self, place: u32, well: bool, answers: &mut Answers) {
         if let Some(Some(request)) = self.places.get_mut(place as usize)
-            && let Repair::Until(done) = request.repair
+            && !request.has_mended(well)
         {
-            request.repair = Repair::At(done);
-            if !well {
-                self.end_read(place, false, answers);
-            }
-            super::go_on();
+            self.end_read(place, false, answers);
         }
+        super::go_on();
     }
 
     fn end_read(&mut self, place: u32, well: bool, answers: &mut Answers) {
@@ -251,6 +234,11 @@ impl Requests {
             request.taken = request.run.sectors;
         }
         self.answer(place, well, answers);
+    }
+
+    /// The owner is gone, and does not answer what reads have asked it. They ask the next one.
+    pub fn lose_owner(&mut self) {
+        self.places.iter_mut().flatten().for_each(Request::ask_anew);
     }
 
     /// Nobody waits for an answer any more, and nothing is under way.
@@ -307,53 +295,13 @@ impl Requests {
 impl Request {
     /// Whether an answer is to come: of the disk, or of an owner if there is one.
     fn is_under_way(&self, has_owner: bool) -> bool {
-        let is_read = matches!(self.repair, Repair::None | Repair::Done);
+        let is_read = matches!(self.reading, Reading::First | Reading::Again);
         self.parts > 0
             && if self.kind == Kind::Read {
                 is_read
             } else {
                 has_owner
             }
-    }
-
-    /// Goes on with a read that has failed, if it is one. False: it has for good.
-    fn go_on_repairing<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
-        &mut self,
-        place: u8,
-        owner: &mut Owner<R>,
-    ) -> bool {
-        match self.repair {
-            Repair::At(done) if done == self.run.sectors => {
-                warn!(
-                    "disk: {done} sectors from {} on could not be read, and were written anew from the other copy",
-                    self.at.0
-                );
-                (self.repair, self.parts) = (Repair::Done, 0);
-                super::go_on();
-            }
-            Repair::At(done) => {
-                let run = Run {
-                    first: self.run.first + u64::from(done),
-                    sectors: (self.run.sectors - done).min((BLOCK / SECTOR) as u32),
-                    ..self.run
-                };
-                match owner.mend(run, MENDS | u32::from(place)) {
-                    Mend::Begun => self.repair = Repair::Until(done + run.sectors),
-                    Mend::Later => {}
-                    Mend::Alone => return false,
-                }
-            }
-            // A guest that goes on at the other board hears of no error.
-            Repair::InVain => return owner.give_up_disk(),
-            Repair::None | Repair::Until(_) | Repair::Done => {}
-        }
-        true
-    }
-
-    /// Has the disk read to the guest's memory; whether it takes that now. It answers by the request's place.
-    fn read(&self, set: usize, place: u8) -> bool {
-        let tag = disk::replica_tag(set, Purpose::Read, place.into());
-        disk::disk().is_some_and(|disk| disk.read_for_guest(tag, self.at, &self.pieces))
     }
 
     /// Gives the owner the next part of what is to be written.
@@ -371,28 +319,50 @@ impl Request {
             sectors,
         };
         let from = self.taken as usize * SECTOR;
-        owner.write(board, run, token, |to| copy(&self.pieces, from, to));
+        owner.write(board, run, token, |to| copy_out(&self.pieces, from, to));
         self.taken += sectors;
         self.parts += 1;
     }
 }
 
-/// Copies what the pieces have from byte `from` on.
-fn copy(pieces: &[Piece], mut from: usize, mut to: &mut [u8]) {
+/// Calls `body` with the address of each part of the pieces that lies within so many bytes from byte `from` on, and with which of these bytes it is.
+fn each_part(
+    pieces: &[Piece],
+    mut from: usize,
+    length: usize,
+    mut body: impl FnMut(*mut u8, Range<usize>),
+) {
+    let mut done = 0;
     for piece in pieces {
         let bytes = piece.bytes as usize;
         if from >= bytes {
             from -= bytes;
             continue;
         }
-        let (part, rest) = to.split_at_mut(to.len().min(bytes - from));
-        let source = (piece.address.0 as usize + from) as *const u8;
-        // SAFETY: the pieces are memory of a guest whose request is in flight, so it stays the guest's, and no reference to it exists. What the guest writes there meanwhile garbles
-        // its own data.
-        unsafe { core::ptr::copy_nonoverlapping(source, part.as_mut_ptr(), part.len()) };
-        (to, from) = (rest, 0);
-        if to.is_empty() {
+        let end = length.min(done + bytes - from);
+        body((piece.address.0 as usize + from) as *mut u8, done..end);
+        (done, from) = (end, 0);
+        if done == length {
             return;
         }
     }
+}
+
+/// Copies what the pieces of a request have from byte `from` on.
+fn copy_out(pieces: &[Piece], from: usize, to: &mut [u8]) {
+    each_part(pieces, from, to.len(), |source, part| {
+        let part = &mut to[part];
+        // SAFETY: the pieces are memory of a guest whose request is in flight, so it stays the guest's, and no reference to it exists. What the guest writes there meanwhile garbles
+        // its own data.
+        unsafe { core::ptr::copy_nonoverlapping(source, part.as_mut_ptr(), part.len()) };
+    });
+}
+
+/// Copies to the pieces of a read from byte `from` on.
+fn copy_in(pieces: &[Piece], from: usize, bytes: &[u8]) {
+    each_part(pieces, from, bytes.len(), |target, part| {
+        let part = &bytes[part];
+        // SAFETY: as above. They count as written when the request ends, as if the disk had done this.
+        unsafe { core::ptr::copy_nonoverlapping(part.as_ptr(), target, part.len()) };
+    });
 }

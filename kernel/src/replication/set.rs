@@ -443,6 +443,7 @@ impl Set {
                     true => Position::UNKNOWN,
                     false => owner.stands(),
                 };
+                self.requests.lose_owner();
                 self.role = Role::None;
             }
             Role::Follower(follower) => {

@@ -2,15 +2,19 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::task::Poll;
 
 use cluster_proto::replication::changes::{Changes, Regions};
 use cluster_proto::replication::order::Run;
-use cluster_proto::replication::{Board, Mark, Operation, RING, Tag};
+use cluster_proto::replication::{BLOCK, Board, Mark, Operation, RING, Tag, Verified};
 use el2_hyp::addr::PAGE_SIZE;
+use el2_hyp::volume::checksums::Sum;
 use el2_hyp::volume::marks::{self, WORDS};
+use el2_hyp::volume::table::BLOCK_SECTORS;
 use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, NotTaken};
 
+use super::checksums;
 use crate::disk::{self, Buffer, Holder, NoVolume, Purpose};
 
 /// A replicated volume, as this board's disk has it.
@@ -80,6 +84,7 @@ impl Store {
                 .for_each(|it| holders.add(it.name.clone(), Holder::Set(at))),
         }
         drop(holders);
+        checksums::begin(disk);
         let sizes: Vec<u64> = volumes.iter().map(|it| it.extent.sectors()).collect();
         let regions = Regions::of(&sizes);
         let map = || alloc::vec![0; regions.words()].into_boxed_slice();
@@ -122,6 +127,12 @@ impl Store {
             }
         };
         marks.reduce(newest).unwrap_or(Mark::NONE)
+    }
+
+    /// Where sectors of a volume begin, if it has them.
+    fn first(&self, run: Run) -> Option<Sector> {
+        let volume = self.volumes.get(usize::from(run.volume))?;
+        Some(volume.extent.part(run.first, run.sectors.into())?.first())
     }
 
     /// Whether a request may end without the disk, and there is still a place for a mark.
@@ -213,18 +224,23 @@ impl Board for Store {
     }
 
     fn submit(&mut self, tag: Tag, operation: Operation, run: Run, at: usize) -> bool {
-        let Some(disk) = disk::disk().filter(|_| self.has_place()) else {
+        let Some(disk) = disk::disk().filter(|_| self.has_place() && checksums::has_room()) else {
             return false;
         };
-        let volume = self.volumes.get(usize::from(run.volume));
-        let place = volume.and_then(|it| it.extent.part(run.first, run.sectors.into()));
-        let Some(place) = place else {
+        let Some(first) = self.first(run) else {
             return self.ended.push_back((tag, false)).is_ok();
         };
         let piece = self.ring.piece(at, run.bytes());
         let its = disk::replica_tag(self.at, Purpose::Order, tag.0);
-        match disk.submit_piece(its, operation, place.first(), piece) {
-            Ok(()) => true,
+        match disk.submit_piece(its, operation, first, piece) {
+            Ok(()) => {
+                match operation {
+                    Operation::Write => checksums::note(first, self.ring.read(at, run.bytes())),
+                    // They are here by the time that the sectors are.
+                    Operation::Read => _ = checksums::find(first),
+                }
+                true
+            }
             Err(NotTaken::Full) => false,
             Err(_) => self.ended.push_back((tag, false)).is_ok(),
         }
@@ -256,5 +272,28 @@ impl Board for Store {
         });
         self.go_on_marking();
         true
+    }
+
+    fn accept(&mut self, run: Run, at: usize) -> bool {
+        let has_room = checksums::has_room();
+        if let Some(first) = self.first(run).filter(|_| has_room) {
+            checksums::note(first, self.ring.read(at, run.bytes()));
+        }
+        has_room
+    }
+
+    fn verify(&mut self, run: Run, at: usize) -> Option<Verified> {
+        let mut verified = Verified::default();
+        let blocks = self.ring.read(at, run.bytes()).chunks_exact(BLOCK);
+        let sectors = (self.first(run)?.0..).step_by(BLOCK_SECTORS as usize);
+        for (bit, (block, sector)) in blocks.zip(sectors).enumerate() {
+            match checksums::find(Sector(sector)) {
+                Poll::Pending => return None,
+                Poll::Ready(None) => {}
+                Poll::Ready(Some(sum)) if sum == Sum::of(block) => verified.right |= 1 << bit,
+                Poll::Ready(Some(_)) => verified.wrong |= 1 << bit,
+            }
+        }
+        Some(verified)
     }
 }

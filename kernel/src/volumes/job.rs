@@ -15,7 +15,7 @@ use platform::disk::{Flush, NotTaken, Operation};
 use super::moment;
 use super::plan::Plan;
 use crate::disk::{BoardDisk, Buffer, Holder, VOLUMES, disk};
-use crate::replication;
+use crate::replication::{self, checksums};
 
 /// How long a tool may be silent for which an order waits, seconds.
 const PATIENCE_S: u64 = 30;
@@ -259,7 +259,8 @@ impl Job {
 
     /// Gives the disk the next request.
     pub fn submit(&mut self, disk: &BoardDisk) -> Submitted {
-        if disk.holders().keeps_waiting(Holder::Order) || self.awaits_moment() {
+        let has_room = !self.changes_table() || checksums::make_room(&self.plan.table);
+        if !has_room || disk.holders().keeps_waiting(Holder::Order) || self.awaits_moment() {
             return Submitted::Later;
         }
         let taken = match self.step {

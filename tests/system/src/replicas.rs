@@ -1,6 +1,7 @@
 //! Clusters whose guest `db` has its volume `data` on two boards, and what two such copies have to be.
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use crate::cluster::{BOARDS, Cluster};
 use crate::disk::Disk;
 use crate::programs::hearth;
-use crate::{Guest, Package, paths};
+use crate::{Guest, Package, json, paths};
 
 /// The guest of these clusters.
 pub const GUEST: &str = "db";
@@ -203,6 +204,25 @@ impl Cluster {
             all += lost;
         }
         all
+    }
+
+    /// Writes over a block of 4 KiB of the volume on a board's disk, behind the back of the board that runs.
+    ///
+    /// # Panics
+    /// If the disk has no such volume.
+    #[track_caller]
+    pub fn damages(&self, board: &str, block: u64) {
+        let disk = self.disk(board).image();
+        let listed = self.good(&["volume", "list", &disk, "--json"]);
+        let [names, firsts] = ["name", "first_sector"].map(|it| json::values(&listed, it));
+        let at = names.iter().position(|name| *name == "\"data\"");
+        let first: u64 = firsts[at.expect("it is there")].parse().expect("a number");
+        let disk = File::options().write(true).open(disk);
+        let written = disk.and_then(|disk| {
+            disk.write_all_at(&[0xa5; 4096], first * 512 + block * 4096)?;
+            disk.sync_all()
+        });
+        written.expect("it is written");
     }
 
     /// Waits until both copies of the volume are up to date.

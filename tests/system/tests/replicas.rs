@@ -7,7 +7,7 @@ use system::campaign::{campaign, some};
 use system::cluster::BOARDS;
 use system::replicas::GUEST;
 use system::writer::Writer;
-use system::{Cluster, Guest, saw, seed};
+use system::{Cluster, Guest, json, saw, seed};
 
 /// Of the volume, and of a board, MiB.
 const VOLUME: u32 = 32;
@@ -225,10 +225,14 @@ fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
 }
 
 #[test]
-fn what_a_disk_cannot_read_comes_from_the_other_copy() {
+fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     /// Of the volume, and where that begins on its disks.
     const SECTOR: u64 = 4_000;
     const FIRST: u64 = 2_048;
+    /// Blocks that the guest writes as a whole, and in part, and two that it never does.
+    const WHOLE: u64 = 100;
+    const PART: u64 = 200;
+    const UNUSED: [u64; 2] = [300, 301];
     let guest = Guest::debian_on("root.ext4", GUEST, "shell").volume_on_two("data");
     let cluster = Cluster::with_volume("replicas_unread", guest, MEMORY, 4, Some(FIRST + SECTOR));
     let types = |line: &str, answer: &str| {
@@ -240,7 +244,7 @@ fn what_a_disk_cannot_read_comes_from_the_other_copy() {
     let [owner, other] = first_two(&cluster);
     cluster.said(owner, "hearth-guest: vdb has");
     // After two more rounds the block is known to be on both disks, so nobody reads it when the other board is back.
-    for (round, sector) in [(1, SECTOR), (2, 0), (3, 0)] {
+    for (round, sector) in [(1, SECTOR), (2, WHOLE * 8), (3, 0)] {
         let write = format!("echo kept $((6 * 7)) | dd of=/dev/vdb seek={sector} conv=fsync");
         types(
             &format!("{write}; echo round $(({round}))"),
@@ -262,4 +266,35 @@ fn what_a_disk_cannot_read_comes_from_the_other_copy() {
         log.contains("were written anew from the other copy") && !log.contains("I/O error"),
         "{log}"
     );
+
+    // That board has restarted since the block was written, so its disk has kept the checksum.
+    cluster.damages(other, WHOLE);
+    let reads = |block, answer: &str, wanted: &str| {
+        let line = format!(
+            "echo {answer} $(dd if=/dev/vdb bs=4096 skip={block} count=1 | tr -d '\\\\0' | wc -c)"
+        );
+        types(&line, &format!("{answer} {wanted}"));
+    };
+    reads(WHOLE, "it has", "8");
+    cluster.said(other, "is not as its checksum says, and is written anew");
+    let check = |more: &[&str]| {
+        let said = cluster.run(&[&["volume", "check", "data", "--json"], more].concat());
+        let said = String::from_utf8_lossy(&said.stdout);
+        let blocks = ["differing_blocks", "right_blocks", "wrong_blocks"];
+        blocks.map(|it| json::values(&said, it).concat())
+    };
+    assert_eq!(check(&[]), ["0", "0", "0"]);
+
+    let write = format!(
+        "dd if=/dev/zero of=/dev/vdb bs=4096 count=1 oflag=direct,seek_bytes seek={} conv=fsync",
+        PART * 4096 + 512
+    );
+    types(&format!("{write} && echo round $((4))"), "round 4");
+    cluster.damages(other, UNUSED[0]);
+    cluster.damages(owner, UNUSED[1]);
+    cluster.damages(owner, PART);
+    assert_eq!(check(&[]), ["3", "1", "1"]);
+    assert_eq!(check(&["--mend"]), ["2", "0", "1"]);
+    reads(UNUSED[0], "and that", "0");
+    assert_eq!(check(&[]), ["0", "0", "0"]);
 }

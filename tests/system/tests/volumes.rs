@@ -1,12 +1,11 @@
 //! Volumes of a cluster that runs: made of images, copied while their guest writes, written to files and back.
 
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 use std::time::Duration;
 
 use system::cluster::BOARDS;
-use system::{Cluster, Guest, Package, json, paths, saw};
+use system::{Cluster, Guest, Package, paths, saw};
 
 /// All is as it should be again within this.
 const WHOLE: Duration = Duration::from_secs(120);
@@ -33,23 +32,6 @@ fn database(volume: &str) -> Guest {
 fn is_in_step(cluster: &Cluster, board: &str) -> bool {
     let why = cluster.good(&["why", "db", "--json"]);
     why.contains(&format!("\"board\":\"{board}\",\"standing\":\"current\""))
-}
-
-/// Writes over the last block of the data on a board's disk, behind the back of the board that runs.
-fn damage(cluster: &Cluster, board: &str) {
-    let disk = format!("{board}.img");
-    let listed = cluster.good(&["volume", "list", &disk, "--json"]);
-    let [names, firsts] = ["name", "first_sector"].map(|it| json::values(&listed, it));
-    let at = names.iter().position(|name| *name == "\"data\"");
-    let first: u64 = firsts[at.expect("it is there")].parse().expect("a number");
-    let block = first * 512 + DATA - 4096;
-    let disk = File::options()
-        .write(true)
-        .open(cluster.folder().join(disk));
-    let disk = disk.expect("the board's disk");
-    disk.write_all_at(&[0xa5; 4096], block)
-        .expect("it is written");
-    disk.sync_all().expect("it is written");
 }
 
 #[test]
@@ -128,18 +110,18 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     assert!(is_whole, "{}", cluster.good(&["why", "db"]));
 
     // The other board's disk forgets a block, which shows while the guest writes.
-    let check = |more: &[&str]| {
-        let words = [&["volume", "check", "data"], more].concat();
-        cluster.run(&words).status.code()
-    };
-    assert_eq!(check(&[]), Some(0), "both copies are the same");
+    let check = || cluster.run(&["volume", "check", "data"]).status.code();
+    assert_eq!(check(), Some(0), "both copies are the same");
     let other = BOARDS
         .iter()
         .find(|it| is_in_step(&cluster, it) && **it != owner);
-    damage(&cluster, other.expect("there are two copies"));
-    assert_eq!(check(&[]), Some(1), "a block differs");
-    assert_eq!(check(&["--mend"]), Some(1), "it still does");
-    assert_eq!(check(&[]), Some(0), "it was mended");
+    cluster.damages(other.expect("there are two copies"), DATA / 4096 - 1);
+    assert_eq!(check(), Some(1), "a block differs");
+    assert_eq!(
+        check(),
+        Some(0),
+        "its checksum has shown which copy is right"
+    );
 
     // The guest goes back to the copy, which the other board lacks.
     cluster.good(&["guest", "delete", "judge"]);

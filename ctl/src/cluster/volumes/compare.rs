@@ -35,7 +35,11 @@ struct Compared {
     bytes: u64,
     /// Blocks of 4 KiB that differed.
     differing_blocks: u32,
-    /// They are the same again, as on `board`.
+    /// Of these, so many are as their checksums say on `board`, and were sent to the other one.
+    right_blocks: u32,
+    /// So many are not, and stay as they are.
+    wrong_blocks: u32,
+    /// The rest has no checksums. It is the same again, as on `board`.
     mended: bool,
     /// Pieces of 64 KiB that the disk of `board` could not read.
     unreadable_pieces: u32,
@@ -44,30 +48,36 @@ struct Compared {
 impl fmt::Display for Compared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (volumes, board, guest) = (self.volumes.join(", "), &self.board, &self.guest);
-        let differing = self.differing_blocks;
-        match (self.unreadable_pieces, differing) {
-            (0, 0) => return write!(f, "both copies of {volumes} are the same"),
-            (0, _) => {}
-            (pieces, _) => writeln!(
-                f,
-                "the disk of {board} cannot read {pieces} pieces of 64 KiB of {volumes}: `hearth migrate {guest}`, and replace that disk"
-            )?,
+        let (right, wrong, pieces) = (self.right_blocks, self.wrong_blocks, self.unreadable_pieces);
+        let unknown = self
+            .differing_blocks
+            .saturating_sub(right)
+            .saturating_sub(wrong);
+        let of = |blocks| format!("{blocks} blocks of 4 KiB of {volumes}");
+        let mut lines = Vec::new();
+        if pieces > 0 {
+            lines.push(format!("the disk of {board} cannot read {pieces} pieces of 64 KiB of {volumes}: `hearth migrate {guest}`, and replace that disk"));
         }
-        match (differing, self.mended) {
-            (0, _) => write!(f, "all else is the same on both boards"),
-            (_, true) => write!(
-                f,
-                "{differing} blocks of 4 KiB of {volumes} differed, and are as on {board} now"
-            ),
-            (_, false) => write!(
-                f,
-                "{differing} blocks of 4 KiB of {volumes} differ: one of the two disks has lost something. {guest} sees what {board} has. --mend makes the other copy the same; if that one is right, `hearth migrate {guest}` first"
-            ),
+        if right > 0 {
+            lines.push(format!(
+                "the other board's disk had lost {}: they are written anew from {board}",
+                of(right)
+            ));
         }
+        if wrong > 0 {
+            lines.push(format!("the disk of {board} has lost {}: {guest} gets the other copy's when it reads them. To mend them all now, `hearth migrate {guest}` and check again", of(wrong)));
+        }
+        match (unknown, self.mended) {
+            (0, _) if lines.is_empty() => lines.push(format!("both copies of {volumes} are the same")),
+            (0, _) => lines.push("all else is the same on both boards".into()),
+            (_, true) => lines.push(format!("{} differed, and are as on {board} now", of(unknown))),
+            (_, false) => lines.push(format!("{} differ, and have no checksums: one of the two disks has lost something. {guest} sees what {board} has. --mend makes the other copy the same; if that one is right, `hearth migrate {guest}` first", of(unknown))),
+        }
+        f.write_str(&lines.join("\n"))
     }
 }
 
-/// Has both copies of a volume compared, and of the others of its guest; what differs is as on the guest's board then, if `mend` says so.
+/// Has both copies of a volume compared, and of the others of its guest; what differs is as on the guest's board then, if its checksums say so; without any, if `mend` does.
 ///
 /// # Errors
 /// There are no two copies in step; or, as what was found, they differed.
@@ -101,12 +111,15 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
             board: look.board_name(guest.owner),
             bytes,
             differing_blocks: 0,
+            right_blocks: 0,
+            wrong_blocks: 0,
             mended: mend,
             unreadable_pieces: 0,
         };
         let question = (id, order_number()?, mend);
         let found = wait(session, guest.owner, question, &compared)?;
         compared.differing_blocks = found.differing;
+        (compared.right_blocks, compared.wrong_blocks) = (found.right, found.wrong);
         compared.unreadable_pieces = found.unreadable;
         match found.differing + found.unreadable {
             0 => Ok(compared.into()),

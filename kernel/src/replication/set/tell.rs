@@ -57,8 +57,8 @@ pub fn comparisons(guest: GuestId, owner: &mut Owner<Ring>) {
             guest
         ),
         Some(it) if it.differing + it.unreadable > 0 => warn!(
-            "guest {}: {} blocks of its volumes differ on the other board, and this one's disk could not read {} pieces",
-            guest, it.differing, it.unreadable
+            "guest {}: {} blocks of its volumes differed on the other board; by their checksums {} are right here, and {} wrong. This board's disk could not read {} pieces",
+            guest, it.differing, it.right, it.wrong, it.unreadable
         ),
         _ => {}
     }

@@ -1,0 +1,270 @@
+//! A checksum for each block of 4 KiB of a disk, and those of them that are in memory (`docs/volumes.md`, "Checksums").
+//!
+//! They lie in the last thousandth of the disk, as long as no volume does. Nobody waits for one to be written, so a checksum may be of what its block held before:
+//! it is a reason to ask the other replica, and no proof. A page of them that is not whole holds none, so the area needs no clearing.
+//!
+//! All numbers of a page are little-endian:
+//!
+//! | offset | bytes | |
+//! |---|---|---|
+//! | 0 | 4 | CRC-32C of the rest |
+//! | 4 | 4 | `HCS1` |
+//! | 8 | 8 | its number `n`, from 0 |
+//! | 16 | 1,020 times 4 | the [`Sum`] of each block from `1020 n` on; 0 if it is not known |
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::num::NonZero;
+use core::task::Poll;
+
+use super::table::{BLOCK_SECTORS, DATA_START, Table};
+use super::{Extent, SECTOR_BYTES, Sector};
+use crate::device::virtio::block::disk::Operation;
+use crate::record::checksum::checksum;
+
+/// Bytes of a block, and of a page of checksums.
+pub const BLOCK_BYTES: usize = (BLOCK_SECTORS * SECTOR_BYTES) as usize;
+/// Bytes that are [noted](Checksums::note) at once, at most.
+pub const MAX_NOTED: usize = 64 << 10;
+
+const MAGIC: [u8; 4] = *b"HCS1";
+/// Bytes of a page before its checksums.
+const HEAD: usize = 16;
+/// Checksums of a page.
+const PER_PAGE: u64 = ((BLOCK_BYTES - HEAD) / size_of::<u32>()) as u64;
+/// Wishes that wait for their pages, at most.
+const MAX_WISHES: usize = 256;
+
+/// A block's bytes.
+pub type Block = [u8; BLOCK_BYTES];
+
+/// A block's CRC-32C, with 1 for 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sum(NonZero<u32>);
+
+impl Sum {
+    /// That of these bytes.
+    pub fn of(block: &[u8]) -> Self {
+        Self(NonZero::new(checksum([block, &[]])).unwrap_or(NonZero::<u32>::MIN))
+    }
+}
+
+/// Where a disk with this table has its checksums; none if a volume lies there.
+pub fn area(table: &Table) -> Option<Extent> {
+    let blocks = table.disk_sectors() / BLOCK_SECTORS;
+    let pages = blocks.div_ceil(PER_PAGE);
+    let first = Sector((blocks - pages) * BLOCK_SECTORS);
+    let area = Extent::new(first, pages * BLOCK_SECTORS).filter(|_| first >= DATA_START)?;
+    let is_free = table
+        .volumes()
+        .iter()
+        .all(|it| !it.extent().overlaps(&area));
+    is_free.then_some(area)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wish {
+    Find,
+    Set(Option<Sum>),
+}
+
+#[derive(Clone, Copy)]
+struct Slot {
+    page: Option<u64>,
+    /// The disk has older checksums.
+    is_dirty: bool,
+}
+
+/// The checksums of a disk. A page has one slot of the memory that it can be in, and the disk gets one request at a time.
+pub struct Checksums<'a> {
+    area: Extent,
+    memory: &'a mut [Block],
+    slots: Vec<Slot>,
+    /// By the numbers of their blocks, in their order. The page of the first is not in memory.
+    wishes: VecDeque<(u64, Wish)>,
+    /// What the disk does, and with which page.
+    underway: Option<(Operation, u64)>,
+    /// Slots from this one on are written if they are dirty.
+    written: usize,
+}
+
+impl<'a> Checksums<'a> {
+    /// Those in an [`area`], with memory for some of their pages; none if that is for none, or the heap is full.
+    pub fn new(area: Extent, memory: &'a mut [Block]) -> Option<Self> {
+        let (mut slots, mut wishes) = (Vec::new(), VecDeque::new());
+        slots.try_reserve_exact(memory.len()).ok()?;
+        wishes.try_reserve_exact(MAX_WISHES).ok()?;
+        let empty = Slot {
+            page: None,
+            is_dirty: false,
+        };
+        slots.resize(memory.len(), empty);
+        (!memory.is_empty()).then_some(Self {
+            area,
+            written: slots.len(),
+            memory,
+            slots,
+            wishes,
+            underway: None,
+        })
+    }
+
+    /// Whether [`MAX_NOTED`] bytes can be noted now.
+    pub fn has_room(&self) -> bool {
+        self.wishes.len() + MAX_NOTED / BLOCK_BYTES < MAX_WISHES
+    }
+
+    /// The disk has these bytes from a sector on, or is about to. Of a block that they do not fill nothing is known any more.
+    pub fn note(&mut self, first: Sector, mut bytes: &[u8]) {
+        let mut block = first.0 / BLOCK_SECTORS;
+        let mut room = BLOCK_BYTES - (first.0 % BLOCK_SECTORS * SECTOR_BYTES) as usize;
+        while !bytes.is_empty() {
+            let (its, rest) = bytes.split_at(room.min(bytes.len()));
+            self.wish(
+                block,
+                Wish::Set((its.len() == BLOCK_BYTES).then(|| Sum::of(its))),
+            );
+            (block, room, bytes) = (block + 1, BLOCK_BYTES, rest);
+        }
+    }
+
+    /// The block with that sector has this checksum. Without [room](Self::has_room) it may keep the one that it had.
+    pub fn set(&mut self, at: Sector, sum: Sum) {
+        self.wish(at.0 / BLOCK_SECTORS, Wish::Set(Some(sum)));
+    }
+
+    /// The checksum of the block with that sector, if it has one. Who has to wait asks again when the disk has answered.
+    pub fn find(&mut self, at: Sector) -> Poll<Option<Sum>> {
+        let block = at.0 / BLOCK_SECTORS;
+        let newest = self
+            .wishes
+            .iter()
+            .rfind(|it| it.0 == block && it.1 != Wish::Find);
+        if let Some(&(_, Wish::Set(sum))) = newest {
+            return Poll::Ready(sum);
+        }
+        if let Some((_, sum)) = self.entry(block) {
+            return Poll::Ready(NonZero::new(u32::from_le_bytes(*sum)).map(Sum));
+        }
+        if self
+            .wishes
+            .iter()
+            .all(|it| it.0 / PER_PAGE != block / PER_PAGE)
+        {
+            self.wish(block, Wish::Find);
+        }
+        Poll::Pending
+    }
+
+    /// All that has changed is to be written, as the disk has time for it.
+    pub fn write_back(&mut self) {
+        if self.written == self.slots.len() {
+            self.written = 0;
+        }
+    }
+
+    /// Whether the disk has a request.
+    pub fn is_underway(&self) -> bool {
+        self.underway.is_some()
+    }
+
+    /// What the disk is to do next with the bytes of `buffer`, and at which sector. They are left alone until it is [done](Self::complete).
+    ///
+    /// # Panics
+    /// If it [has a request](Self::is_underway).
+    pub fn next_request(&mut self, buffer: &mut Block) -> Option<(Operation, Sector)> {
+        assert!(!self.is_underway(), "one request at a time");
+        let wanted = self.wishes.front().map(|it| it.0 / PER_PAGE);
+        let at = match wanted {
+            Some(page) => self.slot(page),
+            None => {
+                let clean = self.slots[self.written..]
+                    .iter()
+                    .take_while(|it| !it.is_dirty);
+                self.written += clean.count();
+                self.slots.get(self.written)?;
+                self.written += 1;
+                self.written - 1
+            }
+        };
+        let slot = &mut self.slots[at];
+        let (operation, page) = match core::mem::take(&mut slot.is_dirty) {
+            true => (Operation::Write, slot.page?),
+            false => (Operation::Read, wanted?),
+        };
+        if operation == Operation::Write {
+            *buffer = self.memory[at];
+            let head = head(page, buffer);
+            buffer[..HEAD].copy_from_slice(&head);
+        }
+        self.underway = Some((operation, page));
+        Some((
+            operation,
+            Sector(self.area.first().0 + page * BLOCK_SECTORS),
+        ))
+    }
+
+    /// The disk is done with the request. A page that it cannot read holds no checksums; of one that it cannot write it may keep the old ones.
+    pub fn complete(&mut self, well: bool, buffer: &Block) {
+        let Some((Operation::Read, page)) = self.underway.take() else {
+            return;
+        };
+        let at = self.slot(page);
+        self.slots[at].page = Some(page);
+        match well && buffer.starts_with(&head(page, buffer)) {
+            true => self.memory[at] = *buffer,
+            false => self.memory[at].fill(0),
+        }
+        self.fulfil();
+    }
+
+    fn slot(&self, page: u64) -> usize {
+        (page % self.slots.len() as u64) as usize
+    }
+
+    /// The checksum of a block and the slot that has it, if one does.
+    fn entry(&mut self, block: u64) -> Option<(&mut Slot, &mut [u8; 4])> {
+        let page = block / PER_PAGE;
+        let at = self.slot(page);
+        let sums = self.memory[at][HEAD..].as_chunks_mut().0;
+        let slot = Some(&mut self.slots[at]).filter(|it| it.page == Some(page))?;
+        Some((slot, &mut sums[(block % PER_PAGE) as usize]))
+    }
+
+    fn wish(&mut self, block: u64, wish: Wish) {
+        assert!(
+            block < self.area.first().0 / BLOCK_SECTORS,
+            "a block of a volume"
+        );
+        if self.wishes.len() < MAX_WISHES {
+            self.wishes.push_back((block, wish));
+            self.fulfil();
+        }
+    }
+
+    /// Carries wishes out, up to the first whose page is not in memory. So nothing changes in a slot to which another page is being read.
+    fn fulfil(&mut self) {
+        while let Some(&(block, wish)) = self.wishes.front()
+            && let Some((slot, entry)) = self.entry(block)
+        {
+            if let Wish::Set(sum) = wish {
+                let sum = sum.map_or(0, |it| it.0.get()).to_le_bytes();
+                slot.is_dirty |= core::mem::replace(entry, sum) != sum;
+            }
+            self.wishes.pop_front();
+        }
+    }
+}
+
+/// What the page of that number begins with when it has the checksums of `page`.
+fn head(number: u64, page: &Block) -> [u8; HEAD] {
+    let mut head = [0; HEAD];
+    head[4..8].copy_from_slice(&MAGIC);
+    head[8..].copy_from_slice(&number.to_le_bytes());
+    let crc = checksum([&head[4..], &page[HEAD..]]);
+    head[..4].copy_from_slice(&crc.to_le_bytes());
+    head
+}
+
+#[cfg(test)]
+mod tests;
