@@ -7,6 +7,7 @@
 
 mod boot;
 mod buffer;
+mod guest;
 mod holders;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,9 +16,7 @@ use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::replication;
 use el2_hyp::arch::timer;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
-use el2_hyp::device::virtio::block::disk::{
-    self as requests, Flushed, Limits, MAX_PIECES, Piece, Refused,
-};
+use el2_hyp::device::virtio::block::disk::{self as requests, Limits, MAX_PIECES, Piece};
 use el2_hyp::host::Host;
 use el2_hyp::lock::{Mutex, MutexGuard};
 use el2_hyp::volume::marks::{self, Marks, WORDS};
@@ -34,6 +33,7 @@ use crate::volumes::moment;
 use crate::{guests, info, smp, warn};
 use boot::{read_marks, read_now, read_sector, read_table, wait};
 pub use buffer::Buffer;
+pub use guest::Requests;
 pub use holders::{Holder, Holders};
 
 /// The journal's requests, and those at boot: no guest has such a number, so an answer that comes too late is nobody's.
@@ -585,112 +585,9 @@ fn owner(tag: u64) -> (usize, usize) {
     ((tag >> 40) as usize, (tag >> 32 & 0xff) as usize)
 }
 
-/// The disk for the requests of one device. They begin when this is dropped.
-pub struct Requests {
-    guest: usize,
-    slot: usize,
-    submitted: bool,
-    /// Its volume is replicated.
-    replicated: Option<crate::replication::Device>,
-}
-
-impl Requests {
-    /// For the device in a slot of a guest.
-    pub fn new(guest: usize, slot: usize) -> Self {
-        Self {
-            guest,
-            slot,
-            submitted: false,
-            replicated: crate::replication::device(guest, slot),
-        }
-    }
-
-    fn tag(&self, tag: requests::Tag) -> Tag {
-        Tag((self.guest as u64) << 40 | (self.slot as u64) << 32 | u64::from(tag.0))
-    }
-}
-
-impl requests::BoardDisk for Requests {
-    #[inline]
-    fn room(&mut self) -> usize {
-        if let Some(device) = self.replicated {
-            return device.room();
-        }
-        disk().map_or(0, |disk| room(&disk.device.lock()))
-    }
-
-    fn submit(
-        &mut self,
-        tag: requests::Tag,
-        operation: requests::Operation,
-        first: Sector,
-        pieces: &[Piece],
-    ) -> Result<(), Refused> {
-        if let Some(device) = self.replicated {
-            return device.submit(tag, operation, first, pieces);
-        }
-        let mut data: heapless::Vec<Segment, MAX_PIECES> = heapless::Vec::new();
-        for piece in pieces {
-            data.push(segment(piece)).map_err(|_| Refused)?;
-        }
-        let operation = match operation {
-            requests::Operation::Read => Operation::Read,
-            requests::Operation::Write => Operation::Write,
-        };
-        let disk = disk().ok_or(Refused)?;
-        disk.count(operation, &data);
-        if operation == Operation::Write && moment::hold(self.tag(tag), first, &data) {
-            return Ok(());
-        }
-        let first = platform::disk::Sector(disk.at(first).0);
-        let mut device = disk.device.lock();
-        // SAFETY: the pieces are a guest's memory, to which EL2 has no references, and which is not used otherwise until the request has
-        // completed: `guests` waits for that before it starts a guest anew.
-        let taken = unsafe { device.submit(self.tag(tag), operation, first, &data) };
-        drop(device);
-        self.submitted = true;
-        taken.map_err(refused)
-    }
-
-    fn flush(&mut self, tag: requests::Tag) -> Result<Flushed, Refused> {
-        if let Some(device) = self.replicated {
-            return device.flush(tag).map(|()| Flushed::Underway);
-        }
-        let disk = disk().ok_or(Refused)?;
-        let flush = disk.device.lock().flush(self.tag(tag));
-        self.submitted = true;
-        match flush {
-            Ok(Flush::Underway) => Ok(Flushed::Underway),
-            Ok(Flush::Needless) => Ok(Flushed::Needless),
-            Err(NotTaken::Full) => {
-                let kept = disk.late.lock().push_back(self.tag(tag));
-                kept.map(|()| Flushed::Underway).map_err(|_| Refused)
-            }
-            Err(_) => Err(Refused),
-        }
-    }
-}
-
 fn segment(piece: &Piece) -> Segment {
     Segment {
         address: piece.address.0,
         bytes: piece.bytes,
-    }
-}
-
-fn refused(_: NotTaken) -> Refused {
-    Refused
-}
-
-impl Drop for Requests {
-    #[inline]
-    fn drop(&mut self) {
-        if self.submitted
-            && let Some(disk) = disk()
-        {
-            let mut device = disk.device.lock();
-            device.kick();
-            disk.note_next_look(&device);
-        }
     }
 }
