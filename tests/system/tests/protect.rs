@@ -119,7 +119,7 @@ fn what_a_redis_has_acknowledged_outlives_its_board() {
             [pauses, waits].map(|it| [it[kills / 2], it[kills - 1]].map(|it| it.as_millis()));
         saw!(
             test,
-            "{kills} kills under one connection; median and worst, ms: {pause:?} to the guest's first frame, {wait:?} of this machine's for the client"
+            "{kills} kills under one connection; median and worst, ms: {pause:?} to the guest's first frame, {wait:?} for the client"
         );
         assert!(pause[1] <= WORST_PAUSE, "{pause:?}");
     }
