@@ -199,7 +199,7 @@ pub(super) fn kept(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> 
     };
     let would_move = |lasted| advise(look, loads, lasted);
     let why = if look.ledger.is_protected(id) {
-        "it is protected, and would not be during a move: `hearth migrate` moves it".into()
+        "it is to be protected, and is not during a move: `hearth migrate` moves it".into()
     } else if !look.ledger.terms.balances {
         "guests stay where they are: `hearth balance --on`".into()
     } else if !is_well(look) {

@@ -166,6 +166,8 @@ enum Verb {
         reach: Reach,
     },
     /// Make a volume larger, while its guest is stopped. It holds zeros behind what it held.
+    ///
+    /// Of two copies one is made the same as the other afterwards, so `hearth volume check` them before the guest is stopped.
     Grow {
         /// The volume.
         #[arg(value_parser = parse_name)]

@@ -276,7 +276,10 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
         types(&line, &format!("{answer} {wanted}"));
     };
     reads(WHOLE, "it has", "8");
-    cluster.said(other, "is not as its checksum says, and is written anew");
+    cluster.said(
+        other,
+        "409600 of volume data is not as its checksum says, and is written anew",
+    );
     let check = |more: &[&str]| {
         let said = cluster.run(&[&["volume", "check", "data", "--json"], more].concat());
         let said = String::from_utf8_lossy(&said.stdout);

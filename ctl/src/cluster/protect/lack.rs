@@ -122,9 +122,12 @@ pub fn notes(look: &Look, id: GuestId) -> Vec<String> {
             "move it (`hearth migrate {name}`), or protect another guest of its board no longer"
         )],
         Some(Lack::NoBoard(own)) => {
-            let help = "a backup needs a second board of the same class that may run the guest and has room for it: bring one in, or stop or move guests there";
+            let help = match look.ledger.replicas(id) {
+                Some(_) => format!("its backup is the board with the other copy of its volumes: bring that in and make room there, or give the copy to another one (`hearth volume move {name} --to BOARD`)"),
+                None => "a backup needs a second board of the same class that may run the guest and has room for it: bring one in, or stop or move guests there".into(),
+            };
             let boards = others(look, own).map(|board| obstacle(look, id, board));
-            boards.chain([help.into()]).collect()
+            boards.chain([help]).collect()
         }
         Some(_) => Vec::new(),
     };
@@ -217,6 +220,7 @@ mod tests {
         assert!(!lasts(&scene.0, WEB));
         scene.fence(BETA);
         assert!(lasts(&scene.0, WEB));
+        assert!(notes(&scene.0, WEB)[2].contains("`hearth volume move web --to"));
     }
 
     #[test]

@@ -32,6 +32,8 @@ struct Compared {
     volumes: Vec<String>,
     /// Where the guest runs.
     board: String,
+    /// Where the other copy is.
+    other_board: String,
     bytes: u64,
     /// Blocks of 4 KiB that differed.
     differing_blocks: u32,
@@ -53,25 +55,26 @@ impl fmt::Display for Compared {
             .differing_blocks
             .saturating_sub(right)
             .saturating_sub(wrong);
-        let of = |blocks| format!("{blocks} blocks of 4 KiB of {volumes}");
+        let other = &self.other_board;
+        let of = |blocks: u32| format!("{} KiB of {volumes}", 4 * u64::from(blocks));
         let mut lines = Vec::new();
         if pieces > 0 {
             lines.push(format!("the disk of {board} cannot read {pieces} pieces of 64 KiB of {volumes}: `hearth migrate {guest}`, and replace that disk"));
         }
         if right > 0 {
             lines.push(format!(
-                "the other board's disk had lost {}: they are written anew from {board}",
+                "the disk of {other} had lost {}: they are written anew from {board}",
                 of(right)
             ));
         }
         if wrong > 0 {
-            lines.push(format!("the disk of {board} has lost {}: {guest} gets the other copy's when it reads them. To mend them all now, `hearth migrate {guest}` and check again", of(wrong)));
+            lines.push(format!("the disk of {board} has lost {}: if {other} has them, {guest} gets those when it reads. To mend all now, `hearth migrate {guest} --follow` and check again. What is lost there, too, has to be written anew or restored", of(wrong)));
         }
         match (unknown, self.mended) {
             (0, _) if lines.is_empty() => lines.push(format!("both copies of {volumes} are the same")),
             (0, _) => lines.push("all else is the same on both boards".into()),
             (_, true) => lines.push(format!("{} differed, and are as on {board} now", of(unknown))),
-            (_, false) => lines.push(format!("{} differ, and have no checksums: one of the two disks has lost something. {guest} sees what {board} has. --mend makes the other copy the same; if that one is right, `hearth migrate {guest}` first", of(unknown))),
+            (_, false) => lines.push(format!("{} differ, and have no checksums: one of the two disks has lost something. {guest} sees what {board} has. --mend makes the other copy the same; if that one is right, `hearth migrate {guest} --follow` first", of(unknown))),
         }
         f.write_str(&lines.join("\n"))
     }
@@ -105,10 +108,17 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
         let sizes = disk.iter().flat_map(|it| &it.volumes);
         let sizes = sizes.filter(|it| volumes.contains(&it.name));
         let bytes = sizes.map(|it| it.bytes).sum();
+        let others = look
+            .ledger
+            .replicas(id)
+            .into_iter()
+            .flat_map(|it| it.boards.iter())
+            .filter(|it| *it != guest.owner);
         let mut compared = Compared {
             guest: look.guest_name(id),
             volumes,
             board: look.board_name(guest.owner),
+            other_board: others.map(|it| look.board_name(it)).collect(),
             bytes,
             differing_blocks: 0,
             right_blocks: 0,

@@ -1,10 +1,13 @@
 //! `hearth volume copies`: the volumes of a guest that runs get a second copy, or lose it. A guest with local volumes moves that way, too.
 
+use std::time::Duration;
+
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Operation, Phase};
+use cluster_proto::ledger::types::{Operation, Phase, Protection};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::placement::{Verdict, held_by_volume, verdict_live};
 use el2_hyp::volume::Label;
+use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::tell;
 
@@ -65,9 +68,14 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
         let known = look.ledger.replicas(guest).map(|it| it.boards);
         let boards = match (known, arguments.copies) {
             (Some(boards), 1) => {
+                if look.ledger.shelter(guest).wanted != Protection::None {
+                    return Err(Failure::Trouble(format!(
+                        "{its} is protected, and its backup needs the other copy: `hearth protect {its} --off` comes first"
+                    )));
+                }
                 would_accept(&look, &Operation::Localize { guest })?;
                 let others = boards.iter().filter(|it| *it != owner);
-                let lost = others.map(|it| format!("the copy on {} of the volumes of {its}", look.board_name(it)));
+                let lost = others.map(|it| format!("the copy on {} of the volumes of {its} is to go; `hearth volume check {name}` tells whether the one that stays is sound", look.board_name(it)));
                 if !arguments.yes && !agreed(&lost.collect::<Vec<_>>(), QUESTION)? {
                     return Ok(Done::new("nothing was changed").into());
                 }
@@ -187,20 +195,29 @@ fn replicate(
             why.iter().map(|it| format!("; {it}")).collect::<String>()
         )));
     };
+    let called_off = || {
+        Failure::Trouble(format!(
+            "called off: the volumes of {its} have one copy, as before"
+        ))
+    };
     tell([format!(
         "{} gets a copy of the volumes of {its}",
         look.board_name(to)
     )]);
     for (made, (name, mib)) in names.iter().zip(sizes).enumerate() {
-        let done = carry_out(session, look, (name, mib, Task::Make), &[to]);
-        done.inspect_err(|_| clear_up(session, look, &names[..=made], to))?;
+        let Err(failure) = carry_out(session, look, (name, mib, Task::Make), &[to]) else {
+            continue;
+        };
+        let is_called_off = Interrupt::catch()?.wait(Duration::ZERO);
+        clear_up(session, look, &names[..=made], to);
+        return Err(if is_called_off { called_off() } else { failure });
     }
     // Without an answer nobody knows whether they are in use.
     let outcome = session.order(Operation::Replicate { guest, to })?;
     accepted(outcome).inspect_err(|_| clear_up(session, look, &names, to))?;
     let failure = match wait_in_step(session, guest, to) {
         Ok(true) => return Ok(to),
-        Ok(false) => Failure::Trouble("called off".into()),
+        Ok(false) => called_off(),
         Err(failure) => failure,
     };
     go_on_alone(session, look, guest);

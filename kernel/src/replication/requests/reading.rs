@@ -178,13 +178,27 @@ impl Request {
         } else {
             "neither is the other copy's, which differs: the guest gets this board's"
         };
-        let errors = disk::disk().map_or(0, |disk| disk.count_error());
-        if errors <= ALL_TOLD || errors.is_power_of_two() {
-            warn!(
-                "disk: error {errors}: the block at sector {} is not as its checksum says, and {outcome}",
-                sector.0
-            );
-        }
+        tell(sector, outcome);
         its == should
+    }
+}
+
+/// Says what has come of the block at a sector that was not as its checksum says.
+fn tell(sector: Sector, outcome: &str) {
+    let Some(disk) = disk::disk() else { return };
+    let errors = disk.count_error();
+    let is_told = errors <= ALL_TOLD || errors.is_power_of_two();
+    let table = is_told.then(|| disk.table()).flatten();
+    let mut volumes = table.iter().flat_map(|it| it.volumes());
+    if let Some(volume) =
+        volumes.find(|it| (it.extent().first()..it.extent().end()).contains(&sector))
+    {
+        let (name, at) = (
+            volume.name(),
+            (sector.0 - volume.extent().first().0) * SECTOR as u64,
+        );
+        warn!(
+            "disk: error {errors}: the block at byte {at} of volume {name} is not as its checksum says, and {outcome}"
+        );
     }
 }
