@@ -8,8 +8,9 @@ ENTRY(_head)
 SECTIONS
 {
     . = 0;
-    .head : { _image_start = .; KEEP(*(.head)) }
-    .text : { *(.text.enter) *(.text.vectors) *(.text .text.*) . = ALIGN(4K); _text_end = .; }
+    /* Vectors begin at a multiple of 2 KiB. Other assembly fills the room before them. */
+    .head : { _image_start = .; KEEP(*(.head)) *(.text.start .text.fp .text.enter) }
+    .text : { *(.text.vectors) *(.text .text.*) . = ALIGN(4K); _text_end = .; }
 
     .rodata : { *(.rodata .rodata.*) }
     .dynamic : { *(.dynamic) }

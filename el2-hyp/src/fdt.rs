@@ -299,7 +299,7 @@ fn uart(fdt: &mut FdtWriter) -> Written<()> {
         fdt.property_string("clock-output-names", "clk24mhz")?;
         fdt.property_phandle(CLOCK)
     })?;
-    leaf(fdt, &uart_path()[1..], |fdt| {
+    leaf(fdt, uart_path().trim_start_matches('/'), |fdt| {
         texts(fdt, "compatible", &["arm,pl011", "arm,primecell"])?;
         fdt.property_array_u64("reg", &[UART_BASE, UART_BYTES])?;
         fdt.property_array_u32("interrupts", &[SHARED, UART_SPI, LEVEL_HIGH])?;

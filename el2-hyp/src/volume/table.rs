@@ -305,8 +305,14 @@ impl Table {
 
     /// The runs of whole units in which no volume lies, lowest first.
     pub fn free(&self) -> Vec<Extent> {
-        let mut taken: Vec<Extent> = self.volumes.iter().map(Volume::extent).collect();
-        taken.sort_unstable_by_key(Extent::first);
+        // There are few, and the library's sort would add kilobytes to the image.
+        let mut taken: Vec<Extent> = Vec::with_capacity(self.volumes.len());
+        for extent in self.volumes.iter().map(Volume::extent) {
+            taken.insert(
+                taken.partition_point(|it| it.first() < extent.first()),
+                extent,
+            );
+        }
         let mut runs = Vec::new();
         let mut start = DATA_START;
         let ends = taken.iter().map(|next| (next.first(), next.end()));

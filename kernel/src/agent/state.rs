@@ -137,7 +137,7 @@ impl State {
         let why = why.to_string();
         let mut cut = Unstarted::new();
         // What finds no room is left out.
-        let _ = cut.push_str(&why[..why.floor_char_boundary(cut.capacity())]);
+        let _ = why.chars().try_for_each(|it| cut.push(it));
         self.unstarted.push((guest, cut));
     }
 

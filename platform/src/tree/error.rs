@@ -141,9 +141,8 @@ impl LeftOut {
 
 /// As much of `text` as fits, cut between characters, and whether that is all.
 pub(super) fn cut<const N: usize>(text: &str) -> (String<N>, bool) {
-    let fits = text.floor_char_boundary(N);
-    (
-        String::try_from(&text[..fits]).unwrap_or_default(),
-        fits == text.len(),
-    )
+    let mut cut = String::new();
+    // An index into a text would add Unicode's tables to the image, for the message of its panic.
+    let is_all = text.chars().all(|it| cut.push(it).is_ok());
+    (cut, is_all)
 }
