@@ -3,18 +3,23 @@
 use simulator::model::Scope;
 use stateright::{Checker, Model};
 
+/// Looks at every state of three voters, of which one may be a witness.
+fn is_safe(witness: bool) {
+    let checker = Scope::whole(witness, 4).checker().spawn_dfs().join();
+    checker.assert_no_discovery("safe");
+    checker.assert_any_discovery("a guest runs");
+    let states = checker.unique_state_count();
+    assert!(states > 10_000, "{states} states");
+}
+
 #[test]
-fn three_boards_and_two_with_a_witness_are_safe() {
-    for witness in [false, true] {
-        let checker = Scope::whole(witness, 4).checker().spawn_dfs().join();
-        checker.assert_no_discovery("safe");
-        checker.assert_any_discovery("a guest runs");
-        assert!(
-            checker.unique_state_count() > 10_000,
-            "{} states",
-            checker.unique_state_count()
-        );
-    }
+fn three_boards_are_safe() {
+    is_safe(false);
+}
+
+#[test]
+fn two_boards_with_a_witness_are_safe() {
+    is_safe(true);
 }
 
 #[test]

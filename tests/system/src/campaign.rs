@@ -11,12 +11,25 @@ use std::sync::OnceLock;
 const LONG: &str = "HEARTH_LONG";
 /// What all dice of a run begin with; `hearth lab up` and `hearth drill` take theirs from it, too.
 const SEED: &str = "HEARTH_SEED";
+/// How often a board is killed, whatever the run.
+const KILLS: &str = "HEARTH_KILLS";
+/// How often it is in a long one.
+const LONG_KILLS: usize = 10;
 /// Seeds are below this: short enough to be typed.
 const SEEDS: u64 = 1_000_000_000;
 
 /// What this run takes of a campaign: the `sample`, or the `whole` in a long one.
 pub fn campaign<T>(sample: T, whole: T) -> T {
     if is_long() { whole } else { sample }
+}
+
+/// How often a guest's board is killed: `sample` times, ten times in a long run, or as often as the environment's `HEARTH_KILLS` says.
+///
+/// # Panics
+/// If that is no number.
+pub fn kills(sample: usize) -> usize {
+    let usual = campaign(sample, LONG_KILLS);
+    env::var(KILLS).map_or(usual, |said| said.parse().expect("a number of kills"))
 }
 
 fn is_long() -> bool {

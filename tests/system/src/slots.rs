@@ -19,6 +19,8 @@ use crate::paths;
 
 /// More boards than this never run at once.
 const MAX_SLOTS: usize = 8;
+/// What a lab takes that is used by programs which go by this machine's time: then it is never very slow.
+pub const HALF: usize = 3;
 /// Between two looks at slots that others hold.
 const LOOK: Duration = Duration::from_millis(50);
 

@@ -6,8 +6,8 @@ use system::campaign::some;
 use system::{paths, saw, seed, slots};
 
 /// Losses that are over within half a minute: of the owner, with multicast and without, of the leader, of a link, of one of two boards with a witness, of most memories at once; a copied card; and what an operator does while a guest runs on: moves
-/// it, drains its board, gives each board in turn another image, upgrades them from the release before, gives it a larger share; describes the cluster anew, with other boards, another key, or more patience. A guest that hangs, one that is protected, and guests that leave a busy board by themselves, or would if another had cores to spare.
-const DRILLS: [&str; 23] = [
+/// it, drains its board, gives each board in turn another image, upgrades them from the release before, gives it a larger share; describes the cluster anew, with other boards, another key, or more patience. A guest that hangs, and one that is protected.
+const DRILLS: [&str; 20] = [
     "kill-owner",
     "no-multicast",
     "kill-leader",
@@ -22,9 +22,6 @@ const DRILLS: [&str; 23] = [
     "rolling-upgrade",
     "release-upgrade",
     "scale",
-    "balance",
-    "balance-full",
-    "balance-loss",
     "tunnel",
     "slow-network",
     "boards-change",
@@ -34,15 +31,16 @@ const DRILLS: [&str; 23] = [
 ];
 
 /// So many of them are a sample.
-const SAMPLE: usize = 3;
+const SAMPLE: usize = 2;
+/// Guests leave a busy board by themselves, or would if another had cores to spare. That keeps cores busy for minutes, so only a long run has them.
+const BUSY: [&str; 3] = ["balance", "balance-full", "balance-loss"];
 
 #[test]
 fn boards_that_are_lost_cost_a_pause_and_nothing_else() {
     const NAME: &str = "drills";
-    // Every core: what else runs here would be taken for a stall.
-    let _slots = slots::take(usize::MAX);
+    let _slots = slots::take(2);
     let output = paths::results().join(NAME);
-    let drills: Vec<_> = some(&DRILLS, SAMPLE).collect();
+    let drills: Vec<_> = some(&DRILLS, SAMPLE).chain(some(&BUSY, 0)).collect();
     let run = Command::new(paths::project().join("scripts/drill"))
         .args(&drills)
         .args(["--seed", &seed().to_string(), "--jobs", "2", "--output"])

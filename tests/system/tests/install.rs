@@ -50,8 +50,7 @@ impl Place {
 
     /// Starts the cluster that `hearth` makes in an empty folder, and ends it again; gives the image that the boards ran.
     fn starts_a_cluster(&self, tool: &Path) -> Vec<u8> {
-        // Every core: boards that wait for another's lose their leases.
-        let _slots = slots::take(usize::MAX);
+        let _slots = slots::take(slots::HALF);
         let run = |words: &[&str]| {
             let folder = tool.parent().expect("a program's folder");
             let output = self.command(tool, folder).args(words).output();

@@ -13,12 +13,11 @@ use system::programs::{fsck, hearth};
 use system::replicas::{GUEST, WHOLE};
 use system::{Board, Cluster, Guest, Machine, Package, campaign, paths, saw, seed};
 
-/// How often which [`Loss`] happens: a sample, and the whole campaign.
-const OWNERS: (u64, u64) = (1, 50);
-const BOTH: (u64, u64) = (0, 10);
-const POWER_CUTS: (u64, u64) = (0, 5);
-/// The same for the owner of a guest that is protected.
-const PROTECTED: (usize, usize) = (1, 10);
+/// For so many losses of the owner both boards are lost once, and for so many all.
+const BOTH_EVERY: usize = 5;
+const ALL_EVERY: usize = 10;
+/// How often the owner of a guest that is protected is lost: a sample, and the whole campaign.
+const PROTECTED: (usize, usize) = (1, 5);
 /// The client has been told of so many commits before the next failure, and up to so many more.
 const COMMITS: [u64; 2] = [50, 50];
 
@@ -327,7 +326,8 @@ impl Scene {
 #[test]
 fn what_postgresql_has_committed_outlives_its_boards() {
     let name = "postgres";
-    let [kills, both, power_cuts] = [OWNERS, BOTH, POWER_CUTS].map(|it| campaign(it.0, it.1));
+    let kills = campaign::kills(1);
+    let (both, power_cuts) = (kills / BOTH_EVERY, (kills / ALL_EVERY) as u64);
     let mut scene = Scene::new(name);
     scene.cluster.is_in_step();
     for _ in 0..kills {

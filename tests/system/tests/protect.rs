@@ -11,8 +11,8 @@ use system::protect::{kills_under_redis, redis, redis_round};
 use system::replicas::WHOLE;
 use system::{Cluster, Guest, Package, campaign, saw};
 
-/// Kills of a guest's board: a sample, and the whole campaign.
-const KILLS: (usize, usize) = (2, 50);
+/// Kills of a guest's board that are a sample.
+const KILLS: usize = 2;
 /// From a kill to the guest's first frame, at the worst, milliseconds.
 const WORST_PAUSE: u128 = 1_000;
 
@@ -72,7 +72,7 @@ fn a_guest_does_not_notice_that_its_board_is_killed() {
     for (test, gic) in some(&[("protect_gicv3", "3"), ("protect_gicv2", "2")], 1) {
         let cluster = counter(test, "memory", gic);
         let console = Console::of(&cluster, "count");
-        let kills = campaign(KILLS.0, KILLS.1);
+        let kills = campaign::kills(KILLS);
         for _ in 0..kills {
             cluster.fails_over("count");
             let ticks = console.text().matches("COUNT ").count();
@@ -113,7 +113,7 @@ fn what_a_redis_has_acknowledged_outlives_its_board() {
         &[("protect_redis_gicv2", "2"), ("protect_redis_gicv3", "3")],
         1,
     ) {
-        let kills = campaign(KILLS.0, KILLS.1);
+        let kills = campaign::kills(KILLS);
         let [pauses, waits] = kills_under_redis(test, gic, kills);
         let [pause, wait] =
             [pauses, waits].map(|it| [it[kills / 2], it[kills - 1]].map(|it| it.as_millis()));

@@ -119,7 +119,7 @@ fn after<'t>(text: &'t str, mark: &str) -> &'t str {
 #[test]
 fn an_empty_folder_becomes_a_cluster() {
     const NAME: &str = "an_empty_folder_becomes_a_cluster";
-    let _slots = slots::take(usize::MAX);
+    let _slots = slots::take(slots::HALF);
     let newcomer = Newcomer::new(NAME);
     let begun = Instant::now();
     let said = newcomer.types("hearth up");

@@ -420,7 +420,7 @@ fn ask_redis(stream: &mut BufReader<Connection>, command: &str) -> String {
 #[test]
 fn a_client_of_this_machine_reaches_redis() {
     const NAME: &str = "a_client_of_this_machine_reaches_redis";
-    let _slots = slots::take(usize::MAX);
+    let _slots = slots::take(slots::HALF);
     output("target/hearth lab up scripts/lab.toml", &[]);
     let ends = LabEnds;
     output(

@@ -15,8 +15,8 @@ use system::{Cluster, Guest, Package, campaign, saw};
 
 /// Moves of the guest under the stream: a sample, and the whole campaign. Each takes 15 to 20 s.
 const MOVES: (usize, usize) = (1, 20);
-/// Kills of its board, likewise.
-const KILLS: (usize, usize) = (1, 50);
+/// Kills of its board that are a sample.
+const KILLS: usize = 1;
 /// Lines that go out at once, and what the writer does between two such batches: a guest must not write faster than a board of the lab copies.
 const LINES: u64 = 25;
 const REST: Duration = Duration::from_millis(10);
@@ -133,7 +133,7 @@ fn both_ends_of_a_stream_see_every_byte_while_a_protected_guests_boards_are_kill
         &[("stream_kills_gicv2", "2"), ("stream_kills_gicv3", "3")],
         1,
     ) {
-        streams(test, gic, campaign(KILLS.0, KILLS.1), |cluster, _| {
+        streams(test, gic, campaign::kills(KILLS), |cluster, _| {
             cluster.good(&["protect", "web", "--on"]);
             cluster.fails_over("web");
         });

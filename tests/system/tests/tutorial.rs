@@ -118,7 +118,7 @@ fn the_tutorial_does_what_it_says() {
     for block in &blocks {
         script += &format!("echo '{MARK}'\n{}", block.commands);
     }
-    let _slots = slots::take(usize::MAX);
+    let _slots = slots::take(slots::HALF);
     let newcomer = Newcomer::new();
     let typed = newcomer.home.join("typed");
     fs::write(&typed, script).expect("the commands written");
