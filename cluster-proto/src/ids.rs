@@ -78,10 +78,16 @@ impl MoveId {
         Self(random | Self::FILE)
     }
 
-    /// The name of the stream by which an owner's writes reach another replica of its volumes: its owner's own count, so that an older one is told from a newer.
+    /// The name of the stream by which an owner's writes reach another replica of its volumes: its owner's own count, so that an older one is told from a newer, and the board that it goes `to`.
     #[must_use]
-    pub const fn of_volumes(count: u32) -> Self {
-        Self(count as u64 | Self::VOLUMES)
+    pub const fn of_volumes(count: u32, to: BoardId) -> Self {
+        Self((count as u64) << u8::BITS | to.0 as u64 | Self::VOLUMES)
+    }
+
+    /// Whether a stream of writes to volumes is meant for that board. Its key depends on its name, so nobody can turn it to another one.
+    #[must_use]
+    pub const fn goes_to(self, board: BoardId) -> bool {
+        self.0 as u8 == board.0
     }
 
     /// Whether it names a stream of writes to volumes.
@@ -191,6 +197,27 @@ impl Index {
 pub struct BoardSet(pub u64);
 
 impl BoardSet {
+    /// Every board that there can be.
+    pub const ALL: Self = Self(u64::MAX);
+
+    /// That board alone.
+    #[must_use]
+    pub fn of(board: BoardId) -> Self {
+        Self(board.bit())
+    }
+
+    /// All of it but that board.
+    #[must_use]
+    pub fn without(self, board: BoardId) -> Self {
+        Self(self.0 & !board.bit())
+    }
+
+    /// Whether it has all of `others`.
+    #[must_use]
+    pub fn covers(self, others: Self) -> bool {
+        others.0 & !self.0 == 0
+    }
+
     /// Whether `board` belongs to it.
     #[must_use]
     pub fn has(self, board: BoardId) -> bool {
@@ -220,8 +247,21 @@ impl BoardSet {
 
     /// Them, by number.
     pub fn iter(self) -> impl Iterator<Item = BoardId> {
-        let all = (0..u64::BITS as u8).map(BoardId);
-        all.filter(move |board| self.has(*board))
+        let mut left = self.0;
+        core::iter::from_fn(move || {
+            // There are 64 bits.
+            let first = (left != 0).then(|| BoardId(left.trailing_zeros() as u8));
+            left &= left.wrapping_sub(1);
+            first
+        })
+    }
+}
+
+impl core::ops::BitOr for BoardSet {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
     }
 }
 

@@ -18,8 +18,10 @@ pub const VOLUMES: usize = 128;
 pub const IMAGES_PER_GUEST: usize = 2 + crate::manifest::MAX_DISKS;
 /// Boards that are to hold each image that a guest needs.
 pub const IMAGE_COPIES: usize = 2;
-/// Boards that have a replicated volume.
-pub const REPLICAS: usize = 2;
+/// Boards that have a replicated volume, at least.
+pub const MIN_REPLICAS: usize = 2;
+/// Boards that have a replicated volume, at most.
+pub const REPLICAS: usize = 3;
 /// Guests whose replicated volumes a board's disk has, at most.
 pub const BOARD_REPLICAS: usize = 8;
 /// Guests that a board keeps a copy of for others, at most, and so many of its own that others keep.

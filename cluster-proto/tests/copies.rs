@@ -110,6 +110,43 @@ fn only_a_copy_that_is_known_to_have_everything_becomes_the_only_one() {
 }
 
 #[test]
+fn a_third_copy_is_chosen_by_the_ledger_only_before_the_first_use() {
+    let rules = |copies, min_copies| Operation::SetRules {
+        guest: GUEST,
+        rules: ReplicaRules {
+            copies,
+            min_copies,
+            ..ReplicaRules::USUAL
+        },
+    };
+    let keep_on = |boards: &[BoardId]| Operation::Relocate {
+        guest: GUEST,
+        boards: boards.iter().copied().collect(),
+    };
+    let all = [SOURCE, DESTINATION, THIRD];
+    let mut scene = with(VolumeKind::Replicated);
+    for (copies, min_copies) in [(1, 1), (4, 1), (2, 3)] {
+        assert_eq!(
+            scene.order(rules(copies, min_copies)),
+            refused(Denied::Invalid)
+        );
+    }
+    assert_eq!(scene.order(rules(3, 3)), DONE);
+    scene.in_sync(&[SOURCE, THIRD, THIRD]);
+    assert!(scene.0.in_step(GUEST).is_empty(), "nobody counts twice");
+    scene.in_sync(&all);
+    assert_eq!(scene.0.in_step(GUEST), all.into_iter().collect());
+    assert_eq!(scene.order(rules(2, 1)), refused(Denied::Invalid));
+    assert_eq!(scene.order(keep_on(&all[1..])), refused(Denied::NoData));
+    assert_eq!(scene.order(keep_on(&all[..1])), refused(Denied::NoBoard));
+    assert_eq!(scene.order(keep_on(&all[..2])), DONE);
+    let set = scene.0.replicas(GUEST).expect("it has some");
+    assert_eq!((set.rules.copies, set.rules.min_copies), (2, 2));
+    assert_eq!(scene.order(keep_on(&all)), DONE);
+    assert_eq!(scene.0.lagging(GUEST), BoardSet::of(THIRD));
+}
+
+#[test]
 fn a_copy_is_taken_over_once_and_only_while_it_is_lost() {
     let mut scene = with(VolumeKind::Replicated);
     scene.in_sync(&[SOURCE]);
@@ -137,8 +174,8 @@ fn a_copy_is_taken_over_once_and_only_while_it_is_lost() {
     let set = scene.0.replicas(GUEST).expect("it has some");
     assert_eq!(set.boards, [SOURCE, THIRD].into_iter().collect());
     assert_eq!(
-        (set.former, set.declined),
-        (BoardSet(DESTINATION.bit()), None)
+        (set.former, set.declined.len()),
+        (BoardSet(DESTINATION.bit()), 0)
     );
 }
 
@@ -153,6 +190,7 @@ fn rules_out_of_their_range_are_refused() {
         (2, 600, true),
     ] {
         let rules = ReplicaRules {
+            copies: 2,
             min_copies,
             patience_s,
             replace_after_s: 0,

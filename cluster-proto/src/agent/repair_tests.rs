@@ -100,7 +100,12 @@ fn a_board_says_why_it_cannot_and_nobody_without_room_takes_its_place() {
     let (mut lab, [owner, other, third]) = lacking(20);
     lab.bodies[other].hindrance = Some(Hindrance::NoDisk);
     lab.bodies[third].hindrance = Some(Hindrance::NoRoom);
-    let said = |lab: &Lab| lab.agents[owner].node().ledger().hindrance(GUEST);
+    let said = |lab: &Lab| {
+        lab.agents[owner]
+            .node()
+            .ledger()
+            .hindrance(GUEST, BoardId(other as u8))
+    };
     lab.run(AFTER);
     assert_eq!(said(&lab), Some(Hindrance::NoDisk));
     assert_eq!(set(&lab, owner).boards, boards([owner, other]));

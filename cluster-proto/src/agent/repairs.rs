@@ -3,7 +3,7 @@
 //! Only a board knows what its disk has room for. So each speaks for itself: the one that is to have a copy makes its volumes or declines, and others volunteer for a copy that is vacant.
 
 use super::{Agent, Hands};
-use crate::ids::{GuestId, Micros, Span};
+use crate::ids::{BoardId, GuestId, Micros, Span};
 use crate::ledger::types::Operation;
 use crate::wire::auth::Authenticator;
 
@@ -24,8 +24,8 @@ pub enum Provision {
 /// What a board remembers between two looks.
 pub(super) struct Repairs<const G: usize> {
     looked: Micros,
-    /// Since when a copy of each guest's volumes is vacant.
-    vacant: [Option<Micros>; G],
+    /// Since when a copy of each guest's volumes is vacant, and whose.
+    vacant: [Option<(Micros, BoardId)>; G],
 }
 
 impl<const G: usize> Repairs<G> {
@@ -59,17 +59,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn repair<H: Hands<B, G, D>>(&mut self, guest: GuestId, hands: &mut H) -> Option<Operation> {
         let (ledger, board) = (self.node.ledger(), self.node.board());
         let (vacancy, since) = (ledger.vacancy(guest), &mut self.repairs.vacant[guest.at()]);
-        *since = vacancy.map(|_| since.unwrap_or(self.now));
+        *since = vacancy.map(|it| {
+            let known = since.filter(|known| known.1 == it.board);
+            known.unwrap_or((self.now, it.board))
+        });
         let set = ledger.replicas(guest)?;
         // The ledger of a board that is out may be old.
-        if ledger.lagging(guest)? == board && ledger.tenure(board).0 != 0 {
+        if ledger.lagging(guest).has(board) && ledger.tenure(board).0 != 0 {
             let why = hands
                 .provide_replica(ledger, (board, guest), Provision::Make)
                 .err();
-            let is_news = why != ledger.hindrance(guest);
+            let is_news = why != ledger.hindrance(guest, board);
             return is_news.then_some(Operation::Decline { guest, board, why });
         }
-        if self.now.since((*since)?) < vacancy?.after || !ledger.may_volunteer(guest, board) {
+        if self.now.since((*since)?.0) < vacancy?.after || !ledger.may_volunteer(guest, board) {
             return None;
         }
         let offer = match set.former.has(board) {

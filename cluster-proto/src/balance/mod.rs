@@ -417,7 +417,7 @@ pub fn is_calm<const B: usize, const G: usize, const D: usize>(ledger: &Ledger<B
         && ledger.boards().all(|(_, board)| is_there(board))
         && ledger
             .guests()
-            .all(|(id, _, guest)| is_settled(guest) && ledger.lagging(id).is_none())
+            .all(|(id, _, guest)| is_settled(guest) && ledger.lagging(id).is_empty())
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         Ok(id.0)
     }
 
-    /// Has the replicated volumes of a guest that runs kept on its board alone. The other copy leaves the set by this decree.
+    /// Has the replicated volumes of a guest that runs kept on its board alone. The other copies leave the set by this decree.
     ///
     /// # Errors
     /// `NotRunning`, `Moving`, `Invalid` for a guest without such volumes, `LocalVolume` for one that is protected, `NoData` unless its board is known to have everything.

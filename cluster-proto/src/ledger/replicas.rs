@@ -7,8 +7,9 @@ use super::events::Happening;
 use super::records::{Denied, Phase, Reason, Volume, VolumeKind};
 use super::upkeep::{Declined, ReplicaRules};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation};
-use crate::limits::{BOARD_REPLICAS, REPLICAS};
+use crate::limits::{BOARD_REPLICAS, MIN_REPLICAS, REPLICAS};
 use crate::manifest::MAX_DISKS;
+use crate::replication::PEERS;
 use crate::replication::fault::Mutation;
 use crate::wire::codec::record;
 
@@ -29,7 +30,7 @@ impl Copy for Replica {}
 /// Replicas that are in step.
 pub type InSync = Vec<Replica, REPLICAS>;
 /// How large a guest's replicated volumes are, in their order, MiB.
-pub type Sizes = Vec<u32, MAX_DISKS>;
+pub type Sizes = Vec<u32, MAX_DISKS, u8>;
 
 record! {
     /// What is agreed of a guest's replicated volumes. All of them change together.
@@ -48,8 +49,8 @@ record! {
         sizes: Sizes,
         /// What their operator says.
         rules: ReplicaRules,
-        /// The board that cannot keep its copy.
-        declined: Option<Declined>,
+        /// The boards that cannot keep their copies.
+        declined: Vec<Declined, PEERS, u8>,
         /// Boards whose copy the cluster has made elsewhere by itself. What is left of it there may be used again.
         former: BoardSet,
     }
@@ -65,7 +66,7 @@ impl Replicas {
         in_sync: Vec::new(),
         sizes: Vec::new(),
         rules: ReplicaRules::USUAL,
-        declined: None,
+        declined: Vec::new(),
         former: BoardSet(0),
     };
 
@@ -73,6 +74,12 @@ impl Replicas {
     #[must_use]
     pub fn on(&self, board: BoardId) -> Option<&Replica> {
         self.in_sync.iter().find(|replica| replica.board == board)
+    }
+
+    /// The boards of the in-sync set.
+    #[must_use]
+    pub fn members(&self) -> BoardSet {
+        self.in_sync.iter().map(|it| it.board).collect()
     }
 }
 
@@ -130,23 +137,40 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             self.outfits[id.at()].replicas.in_sync.clear();
             return Ok(());
         }
-        let may = |board: &BoardId| self.may_have(id, *board, home);
-        let has_room = |board: &BoardId| self.has_room_for_replicas(*board);
-        // B is at most 64.
-        let all = || (0..B).map(|step| BoardId(((home.at() + step) % B) as u8));
-        let boards: BoardSet = all().filter(may).filter(has_room).take(REPLICAS).collect();
-        if all().filter(may).count() < REPLICAS {
-            return Err(Denied::NoBoard);
-        }
-        if boards.iter().count() < REPLICAS || !boards.has(home) {
-            return Err(Denied::Capacity);
-        }
         self.outfits[id.at()].replicas = Replicas {
-            boards,
+            boards: self.choose_boards(id, (home, BoardSet(0)), MIN_REPLICAS)?,
             first: home,
             ..Replicas::NONE
         };
         Ok(())
+    }
+
+    /// So many boards for a guest's replicated volumes: `home`, and the next by number that may run the guest. Those of `has` have them already, and come first.
+    ///
+    /// # Errors
+    /// `NoBoard` if there are too few boards, `Capacity` if they have as many replicas as they can.
+    pub(super) fn choose_boards(
+        &self,
+        id: GuestId,
+        (home, has): (BoardId, BoardSet),
+        count: usize,
+    ) -> Result<BoardSet, Denied> {
+        let (mut boards, mut possible) = (BoardSet(0), has.len());
+        // B is at most 64.
+        for (step, board) in (0..2 * B).map(|step| (step, BoardId(((home.at() + step) % B) as u8)))
+        {
+            let is_new = step >= B && !has.has(board) && self.may_have(id, board, home);
+            possible += usize::from(is_new);
+            let fits = has.has(board) || is_new && self.has_room_for_replicas(board);
+            if fits && boards.len() < count {
+                boards.set(board, true);
+            }
+        }
+        if possible < count {
+            return Err(Denied::NoBoard);
+        }
+        let is_enough = boards.len() == count && boards.has(home);
+        is_enough.then_some(boards).ok_or(Denied::Capacity)
     }
 
     /// Whether a replica's board is in, and has been up since the replica joined the set: it has what it has not flushed, too.
@@ -170,15 +194,20 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         }
     }
 
-    /// The board that is to have all data of a guest that runs, and has not.
+    /// The boards that are to have all data of a guest that runs, and have not.
     #[must_use]
-    pub fn lagging(&self, id: GuestId) -> Option<BoardId> {
-        let (replicas, guest) = (self.replicas(id)?, self.guest(id)?);
+    pub fn lagging(&self, id: GuestId) -> BoardSet {
+        let (Some(replicas), Some(guest)) = (self.replicas(id), self.guest(id)) else {
+            return BoardSet(0);
+        };
         let in_step = self.in_step(id);
         // Until its own board is in step the guest has changed nothing.
         let runs = guest.phase == Phase::Running && in_step.has(guest.owner);
-        let mut boards = replicas.boards.iter().filter(|_| runs);
-        boards.find(|board| !in_step.has(*board))
+        BoardSet(if runs {
+            replicas.boards.0 & !in_step.0
+        } else {
+            0
+        })
     }
 
     /// Whether a guest's replicated volumes allow it to start on `board`: a replica is there that is in step, and none that is in has more than it. While the set is not known the
@@ -220,24 +249,21 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         let in_sync: InSync = sound.copied().collect();
         let is_next = change.from == known.generation && change.to > change.from;
         let fits = is_next || self.fault.is(Mutation::GenerationIgnored);
-        if !fits || !in_sync.iter().any(|it| it.board == owner) {
+        let members: BoardSet = in_sync.iter().map(|it| it.board).collect();
+        if !fits || !members.has(owner) || members.len() != in_sync.len() {
             return;
         }
-        let before = known.clone();
-        let stays = |board| in_sync.iter().any(|it| it.board == board);
-        self.outfits[id.at()].replicas = Replicas {
-            generation: change.to,
-            in_sync: in_sync.clone(),
-            forced: false,
-            sizes: change.sizes.clone(),
-            declined: before.declined.filter(|it| !stays(it.board)),
-            ..before.clone()
-        };
-        for replica in in_sync.iter().filter(|it| before.on(it.board).is_none()) {
-            self.note(Happening::InStep, Reason::None, replica.board, Some(id));
+        let before = known.members();
+        let stays = |board| members.has(board);
+        let set = &mut self.outfits[id.at()].replicas;
+        (set.generation, set.forced) = (change.to, false);
+        (set.in_sync, set.sizes) = (in_sync, change.sizes.clone());
+        set.declined.retain(|it| !stays(it.board));
+        for board in members.iter().filter(|it| !before.has(*it)) {
+            self.note(Happening::InStep, Reason::None, board, Some(id));
         }
-        for replica in before.in_sync.iter().filter(|it| !stays(it.board)) {
-            self.note(Happening::OutOfStep, Reason::None, replica.board, Some(id));
+        for board in before.iter().filter(|it| !stays(*it)) {
+            self.note(Happening::OutOfStep, Reason::None, board, Some(id));
         }
     }
 
@@ -276,7 +302,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     /// A replica that is given up leaves the set by this decree, like one that its owner goes on without. The generation grows, so that no question which is under way changes the new set.
     ///
     /// # Errors
-    /// `Invalid` for a guest without such volumes, `NoBoard` for boards that may not have them or are too few, `Capacity` for one that has as many replicas as it can, `Moving` while the guest moves, `NoData` if
+    /// `Invalid` for a guest without such volumes, `NoBoard` for boards that may not have them or are too few or too many, `Capacity` for one that has as many replicas as it can, `Moving` while the guest moves, `NoData` if
     /// none of them has everything, or the guest runs on another one.
     pub(super) fn relocate_replicas(
         &mut self,
@@ -296,7 +322,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         let is_in = |board: BoardId| self.tenure(board).0 != 0;
         // Whoever has one keeps it, though the guest may have been barred from there since.
         let may = |board: BoardId| !is_new(&board) || self.may_have(id, board, known.first);
-        if boards.iter().count() != REPLICAS || !boards.iter().all(may) {
+        if !(MIN_REPLICAS..=REPLICAS).contains(&boards.len()) || !boards.iter().all(may) {
             return Err(Denied::NoBoard);
         }
         if !boards
@@ -316,21 +342,18 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             return Err(Denied::NoData);
         }
         let first = in_sync.first().map_or(known.first, |it| it.board);
-        let next = Replicas {
-            boards,
-            first: if stays(known.first) {
-                known.first
-            } else {
-                first
-            },
-            generation: known.generation.saturating_add(1),
-            in_sync,
-            declined: None,
-            former: BoardSet(known.former.0 & !boards.0),
-            ..known.clone()
-        };
         let added = boards.iter().find(is_new);
-        self.outfits[id.at()].replicas = next;
+        let set = &mut self.outfits[id.at()].replicas;
+        if !stays(set.first) {
+            set.first = first;
+        }
+        (set.boards, set.in_sync) = (boards, in_sync);
+        set.generation = set.generation.saturating_add(1);
+        set.declined.retain(|it| stays(it.board));
+        set.former.0 &= !boards.0;
+        // There are three at most.
+        set.rules.copies = boards.len() as u8;
+        set.rules.min_copies = set.rules.min_copies.min(set.rules.copies);
         Ok(added)
     }
 

@@ -82,9 +82,9 @@ record! {
         /// Whether it has a source of random numbers.
         entropy: bool,
         /// The MAC addresses of its network cards behind the first.
-        cards: Vec<[u8; 6], { MAX_NICS - 1 }>,
+        cards: Vec<[u8; 6], { MAX_NICS - 1 }, u8>,
         /// Its disks, in the order of its volumes.
-        disks: Vec<DiskGear, MAX_DISKS>,
+        disks: Vec<DiskGear, MAX_DISKS, u8>,
         /// What its network cards may do beyond the usual, in their order; none: nothing.
         rules: Vec<NicRules, MAX_NICS>,
     }

@@ -4,16 +4,18 @@ use serde::{Deserialize, Serialize};
 
 use super::Ledger;
 use super::events::Happening;
-use super::records::{Denied, Reason};
+use super::records::{Denied, Phase, Reason};
 use crate::ids::{BoardId, BoardSet, GuestId, Span};
-use crate::limits::REPLICAS;
+use crate::limits::{MIN_REPLICAS, REPLICAS};
 use crate::wire::codec::{choice, record};
 
 record! {
     /// What an operator says of a guest's replicated volumes.
     #[derive(Copy, Serialize, Deserialize)]
     ReplicaRules {
-        /// With fewer copies in step the guest waits for its volumes: 1 to [`REPLICAS`].
+        /// On how many boards they are kept: [`MIN_REPLICAS`] to [`REPLICAS`].
+        copies: u8,
+        /// With fewer copies in step the guest waits for its volumes: 1 to `copies`.
         min_copies: u8,
         /// A copy whose board lives leaves the set after so many seconds without an answer: 1 to [`MAX_PATIENCE_S`](Self::MAX_PATIENCE_S).
         patience_s: u16,
@@ -28,6 +30,7 @@ impl ReplicaRules {
 
     /// Those of which nothing is said. An SD card's flush is slow, and a board that is restarted or upgraded is back within minutes.
     pub const USUAL: Self = Self {
+        copies: MIN_REPLICAS as u8,
         min_copies: 1,
         patience_s: 10,
         replace_after_s: 600,
@@ -36,11 +39,12 @@ impl ReplicaRules {
     /// Whether each value is within its range.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        (1..=REPLICAS).contains(&self.min_copies.into())
+        (MIN_REPLICAS..=REPLICAS).contains(&self.copies.into())
+            && (1..=self.copies).contains(&self.min_copies)
             && (1..=Self::MAX_PATIENCE_S).contains(&self.patience_s)
     }
 
-    /// How long the other copy may take for a step.
+    /// How long another copy may take for a step.
     #[must_use]
     pub const fn patience(&self) -> Span {
         Span::millis(self.patience_s as u64 * 1000)
@@ -65,9 +69,9 @@ record! {
     /// A board has said that it cannot keep its copy.
     #[derive(Copy)]
     Declined {
-        /// Which.
+        /// Its number.
         board: BoardId,
-        /// Why.
+        /// What keeps it from that.
         why: Hindrance,
     }
 }
@@ -82,40 +86,59 @@ pub struct Vacancy {
 }
 
 impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
-    /// Says how a guest's replicated volumes are kept.
+    /// Says how a guest's replicated volumes are kept. Before they were ever used that also chooses boards for their copies; later an operator does, who has looked at the disks.
     ///
     /// # Errors
-    /// `Invalid` for a guest without such volumes, and for a value out of its range.
+    /// `Invalid` for a guest without such volumes, for a value out of its range, and for another number of copies of volumes that were used; `NoBoard` or `Capacity` if there is no board for a copy.
     pub fn set_rules(&mut self, id: GuestId, rules: ReplicaRules) -> Result<u16, Denied> {
-        if self.replicas(id).is_none() || !rules.is_valid() {
-            return Err(Denied::Invalid);
+        let set = self.replicas(id).filter(|_| rules.is_valid());
+        let set = set.ok_or(Denied::Invalid)?;
+        let mut boards = set.boards;
+        if boards.len() != rules.copies.into() {
+            if set.generation != 0 || set.forced {
+                return Err(Denied::Invalid);
+            }
+            boards = self.choose_boards(id, (set.first, boards), rules.copies.into())?;
+            if self
+                .guest(id)
+                .is_some_and(|it| it.phase != Phase::Unowned && !boards.has(it.owner))
+            {
+                return Err(Denied::Running);
+            }
         }
-        self.outfits[id.at()].replicas.rules = rules;
+        let set = &mut self.outfits[id.at()].replicas;
+        (set.rules, set.boards) = (rules, boards);
         Ok(id.0)
     }
 
-    /// Why the board that lacks some of a running guest's data cannot get it, if it has said so.
+    /// Why a board that lacks some of a running guest's data cannot get it, if it has said so.
     #[must_use]
-    pub fn hindrance(&self, id: GuestId) -> Option<Hindrance> {
-        let declined = self.replicas(id)?.declined?;
-        (self.lagging(id) == Some(declined.board)).then_some(declined.why)
+    pub fn hindrance(&self, id: GuestId, board: BoardId) -> Option<Hindrance> {
+        let declined = self
+            .replicas(id)?
+            .declined
+            .iter()
+            .find(|it| it.board == board)?;
+        self.lagging(id).has(board).then_some(declined.why)
     }
 
-    /// The copy of a running guest's volumes that is lost, since its board is out or cannot keep it. None while that board is disarmed: somebody is at work there.
+    /// A copy of a running guest's volumes that is lost, since its board is out or cannot keep it; of two the one that is to be taken over first. None while that board is disarmed: somebody is
+    /// at work there.
     #[must_use]
     pub fn vacancy(&self, id: GuestId) -> Option<Vacancy> {
-        let (board, set) = (self.lagging(id)?, self.replicas(id)?);
-        let entry = self.board(board)?;
-        let after_s = match (self.hindrance(id), entry.tenure.0) {
-            (Some(_), _) => 0,
-            (None, 0) => set.rules.replace_after_s,
-            (None, _) => return None,
+        let after_s = self.replicas(id)?.rules.replace_after_s;
+        let vacancy = |board| {
+            let entry = self.board(board).filter(|it| !it.disarmed)?;
+            let after = match (self.hindrance(id, board), entry.tenure.0) {
+                (Some(_), _) => Span(0),
+                (None, 0) => Span::millis(u64::from(after_s) * 1000),
+                (None, _) => return None,
+            };
+            Some(Vacancy { board, after })
         };
-        let is_wanted = set.rules.replace_after_s != 0 && !self.disarmed && !entry.disarmed;
-        is_wanted.then(|| Vacancy {
-            board,
-            after: Span::millis(u64::from(after_s) * 1000),
-        })
+        let all = self.lagging(id).iter().filter_map(vacancy);
+        all.min_by_key(|it| it.after)
+            .filter(|_| after_s != 0 && !self.disarmed)
     }
 
     /// Whether a board may take over a copy of a guest's volumes, if its disk has room.
@@ -132,17 +155,20 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     /// A board says why it cannot keep its copy, or that it can again.
     ///
     /// # Errors
-    /// `NoBoard` if it is not the one that lacks something.
+    /// `NoBoard` if it lacks nothing.
     pub(super) fn decline(
         &mut self,
         id: GuestId,
         board: BoardId,
         why: Option<Hindrance>,
     ) -> Result<u16, Denied> {
-        if self.lagging(id) != Some(board) {
+        if !self.lagging(id).has(board) {
             return Err(Denied::NoBoard);
         }
-        self.outfits[id.at()].replicas.declined = why.map(|why| Declined { board, why });
+        let lagging = self.lagging(id);
+        let declined = &mut self.outfits[id.at()].replicas.declined;
+        declined.retain(|it| it.board != board && lagging.has(it.board));
+        declined.extend(why.map(|why| Declined { board, why }));
         Ok(id.0)
     }
 

@@ -1,14 +1,15 @@
-//! What the other replica's disk may lack, so that only that is compared when its board is back.
+//! What other replicas' disks may lack, so that only that is compared when their boards are back.
 //!
-//! Both ends note which regions are written. From time to time the owner has both disks flushed: a **turn**. When it has ended, only what was written since it began may be lacking. The
-//! owner begins the next one when both disks are done with the last, so the other end knows by a turn what the owner's disk has, too, and can take its place.
+//! All ends note which regions are written. From time to time the owner has all disks flushed: a **turn**. When it has ended, only what was written since it began may be lacking. The
+//! owner begins the next one when its disk and those of all members are done with the last, so a member knows by a turn what these have, too, and can take the owner's place.
 //!
-//! That holds because the owner's disk gets a write only when the other end has it, as long as that is in the in-sync set.
+//! That holds because the owner's disk gets a write only when all members have it. Another member may have got more than this one: it names that itself ([`Tail`](super::word::Tail)).
 
 use heapless::Vec;
 
 use super::order::Run;
-use super::{PIECE, SECTOR};
+use super::{PEERS, PIECE, SECTOR};
+use crate::ids::{BoardId, BoardSet};
 use crate::manifest::MAX_DISKS;
 
 /// Regions of all volumes, at most: larger volumes have larger ones.
@@ -63,21 +64,28 @@ impl Regions {
     }
 }
 
-/// The regions in which the other replica's disk may differ. It outlives the ends, as long as the board is up. `M` has a bit for each region.
+/// The regions in which other replicas' disks may differ. It outlives the ends, as long as the board is up. `M` has a bit for each region.
 pub struct Changes<M> {
     regions: Regions,
-    /// Written since the last turn began,
+    /// Written since the last turn began.
     newer: M,
-    /// and before, and not known to be on both disks.
-    older: M,
+    /// For each of the owner's peers, by its place.
+    older: [Older<M>; PEERS],
     /// Nothing was written since the last turn began.
     is_still: bool,
-    /// Other regions are the same on both disks.
-    is_known: bool,
-    /// The name of the other replica.
-    of: u32,
     /// How many there were in this stream, as the other end counts them.
     turns: u8,
+    /// Boards that may have got more of a former owner than this one.
+    ahead: BoardSet,
+}
+
+/// What was written before the last turn began, and is not known to be on one replica's disk.
+struct Older<M> {
+    map: M,
+    /// Other regions are the same on that disk.
+    is_known: bool,
+    /// The name of that replica.
+    of: u32,
 }
 
 fn set(map: &mut [u64], region: u64) {
@@ -92,25 +100,49 @@ fn has(map: &[u64], region: u64) -> bool {
 }
 
 impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
-    /// Nothing is known yet. The maps have as many [words](Regions::words) as it takes, all zero.
+    /// Nothing is known yet. `map` makes one of so many words, all zero.
     #[must_use]
-    pub fn new(regions: Regions, newer: M, older: M) -> Self {
+    pub fn new(regions: Regions, map: impl Fn(usize) -> M) -> Self {
+        let words = regions.words();
         Self {
             regions,
-            newer,
-            older,
+            newer: map(words),
+            older: core::array::from_fn(|_| Older {
+                map: map(words),
+                is_known: false,
+                of: 0,
+            }),
             is_still: true,
-            is_known: false,
-            of: 0,
             turns: 0,
+            ahead: BoardSet(0),
         }
     }
 
     /// Nothing is known any more.
     pub fn forget(&mut self) {
         self.newer.as_mut().fill(0);
-        self.older.as_mut().fill(0);
-        (self.is_still, self.is_known, self.of, self.turns) = (true, false, 0, 0);
+        for older in &mut self.older {
+            older.map.as_mut().fill(0);
+            (older.is_known, older.of) = (false, 0);
+        }
+        (self.is_still, self.turns) = (true, 0);
+    }
+
+    /// What is known begins with a stream of that board.
+    pub fn follow(&mut self, owner: BoardId) {
+        self.forget();
+        self.ahead = BoardSet::ALL.without(owner);
+    }
+
+    /// A board has nothing that this one has not.
+    pub fn note_level(&mut self, board: BoardId) {
+        self.ahead.set(board, false);
+    }
+
+    /// Whether a board may have writes of which this one knows nothing.
+    #[must_use]
+    pub fn may_be_ahead(&self, board: BoardId) -> bool {
+        self.ahead.has(board)
     }
 
     /// Sectors are written.
@@ -127,44 +159,48 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
         self.is_still
     }
 
-    /// The other replica in the set has that name.
-    pub fn belong_to(&mut self, name: u32) {
-        self.of = name;
+    /// The member of the set in that place has that name.
+    pub fn belong_to(&mut self, at: usize, name: u32) {
+        self.older[at].of = name;
     }
 
     /// The owner begins a turn.
     pub fn begin_turn(&mut self) {
-        let newer = self.newer.as_mut();
-        for (older, newer) in self.older.as_mut().iter_mut().zip(newer) {
-            *older |= core::mem::take(newer);
+        for older in &mut self.older {
+            for (older, newer) in older.map.as_mut().iter_mut().zip(self.newer.as_ref()) {
+                *older |= newer;
+            }
         }
+        self.newer.as_mut().fill(0);
         self.is_still = true;
     }
 
-    /// Both disks have what was written before the turn.
-    pub fn end_turn(&mut self) {
-        self.older.as_mut().fill(0);
-        self.is_known = true;
+    /// This disk and that of the peer in that place have what was written before the turn.
+    pub fn end_turn(&mut self, at: usize) {
+        self.older[at].map.as_mut().fill(0);
+        self.older[at].is_known = true;
     }
 
-    /// The other end hears that a turn begins: the one before has ended.
+    /// Another end hears that a turn begins: the one before has ended.
     pub fn hear_turn(&mut self) {
-        self.older.as_mut().fill(0);
-        core::mem::swap(&mut self.older, &mut self.newer);
         self.turns = self.turns.saturating_add(1);
-        self.is_known = self.turns >= KNOWN_AFTER;
+        for older in &mut self.older {
+            older.map.as_mut().copy_from_slice(self.newer.as_ref());
+            older.is_known = self.turns >= KNOWN_AFTER;
+        }
+        self.newer.as_mut().fill(0);
     }
 
-    /// Whether it is known how the replica of that name differs, if it is still the one that was in the set.
+    /// Whether it is known how the replica in that place differs, if its name is still that which it had in the set.
     #[must_use]
-    pub fn knows(&self, name: u32) -> bool {
-        self.is_known && name != 0 && self.of == name
+    pub fn knows(&self, at: usize, name: u32) -> bool {
+        self.older[at].is_known && name != 0 && self.older[at].of == name
     }
 
-    /// Whether the other replica may differ there, if [how it does is known](Self::knows).
+    /// Whether the replica in that place may differ there, if [how it does is known](Self::knows).
     #[must_use]
-    pub fn may_differ(&self, run: &Run) -> bool {
-        let maps = [self.newer.as_ref(), self.older.as_ref()];
+    pub fn may_differ(&self, at: usize, run: &Run) -> bool {
+        let maps = [self.newer.as_ref(), self.older[at].map.as_ref()];
         let mut touched = self.regions.touched(run);
         touched.any(|region| maps.iter().any(|map| has(map, region)))
     }
@@ -175,9 +211,7 @@ mod tests {
     use super::*;
 
     fn changes(sizes: &[u64]) -> Changes<std::vec::Vec<u64>> {
-        let regions = Regions::of(sizes);
-        let map = vec![0; regions.words()];
-        Changes::new(regions, map.clone(), map)
+        Changes::new(Regions::of(sizes), |words| vec![0; words])
     }
 
     fn run(volume: u8, first: u64, sectors: u32) -> Run {
@@ -191,39 +225,44 @@ mod tests {
     #[test]
     fn what_was_written_since_the_last_turn_may_differ() {
         let mut changes = changes(&[1_000, 1_000]);
-        changes.belong_to(7);
+        changes.belong_to(0, 7);
         changes.note(&run(1, 127, 2));
         changes.begin_turn();
         changes.note(&run(0, 999, 1));
-        assert!(!changes.knows(7), "the turn has not ended");
+        assert!(!changes.knows(0, 7), "the turn has not ended");
         let differing = |changes: &Changes<_>| {
             let pieces = (0..2).flat_map(|volume| (0..8).map(move |at| (volume, at)));
-            let differs = |&(volume, at): &(u8, u64)| changes.may_differ(&run(volume, at * 128, 1));
+            let differs =
+                |&(volume, at): &(u8, u64)| changes.may_differ(0, &run(volume, at * 128, 1));
             pieces.filter(differs).collect::<std::vec::Vec<_>>()
         };
         assert_eq!(differing(&changes), [(0, 7), (1, 0), (1, 1)]);
-        changes.end_turn();
-        assert!(changes.knows(7) && !changes.knows(8) && !changes.is_still());
+        changes.end_turn(0);
+        assert!(changes.knows(0, 7) && !changes.knows(0, 8) && !changes.is_still());
         assert_eq!(differing(&changes), [(0, 7)]);
+        assert!(
+            changes.may_differ(1, &run(1, 127, 1)),
+            "that one took no part"
+        );
         // One that never ends leaves what it was to make safe.
         changes.begin_turn();
         changes.begin_turn();
         assert_eq!(differing(&changes), [(0, 7)]);
         changes.forget();
-        assert!(!changes.knows(7) && differing(&changes).is_empty());
+        assert!(!changes.knows(0, 7) && differing(&changes).is_empty());
     }
 
     #[test]
     fn the_other_end_knows_it_after_two_turns() {
         let mut changes = changes(&[1_000]);
-        changes.belong_to(7);
+        changes.belong_to(0, 7);
         changes.note(&run(0, 0, 1));
         changes.hear_turn();
-        assert!(!changes.knows(7) && changes.may_differ(&run(0, 0, 1)));
+        assert!(!changes.knows(0, 7) && changes.may_differ(0, &run(0, 0, 1)));
         changes.note(&run(0, 300, 1));
         changes.hear_turn();
-        assert!(changes.knows(7) && !changes.may_differ(&run(0, 0, 1)));
-        assert!(changes.may_differ(&run(0, 300, 1)));
+        assert!(changes.knows(0, 7) && !changes.may_differ(0, &run(0, 0, 1)));
+        assert!(changes.may_differ(0, &run(0, 300, 1)));
     }
 
     #[test]

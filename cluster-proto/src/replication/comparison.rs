@@ -1,10 +1,11 @@
-//! Both copies are compared while they are in step, because somebody wants to know: disks forget, and nobody reads the other copy before it is needed.
+//! Copies are compared while they are in step, because somebody wants to know: disks forget, and nobody reads another copy before it is needed. The owner's is compared with one after another.
 
 use super::order::OnDisk;
-use super::owner::{Owner, Part, Progress};
+use super::owner::{Owner, Part};
+use super::peer::{Progress, Stream};
 use super::word::Differing;
 use crate::bulk::Chunk;
-use crate::ids::Micros;
+use crate::ids::{BoardId, BoardSet, Micros};
 use crate::wire::codec::record;
 
 record! {
@@ -13,7 +14,7 @@ record! {
     Comparison {
         /// How much was compared, in thousandths.
         done: u16,
-        /// Blocks of 4 KiB that differed. If that was asked for, they are the same again, as on the board that runs the guest; but for those that are wrong.
+        /// Blocks of 4 KiB that differed, in all other copies together. If that was asked for, they are the same again, as on the board that runs the guest; but for those that are wrong.
         differing: u32,
         /// Of these, so many are as their checksums say on that board. They are the same again in any case.
         right: u32,
@@ -43,16 +44,26 @@ pub(super) struct Comparing {
     joined: u64,
     /// What differs is mended.
     mends: bool,
-    /// Where it goes on: a volume, and a sector of it.
+    /// The boards whose copies are yet to be compared, of so many.
+    left: BoardSet,
+    count: usize,
+    /// Where it goes on with the first of them: a volume, and a sector of it.
     place: (u8, u64),
     told: Comparison,
     /// Its end was taken note of.
     is_known: bool,
 }
 
+impl Comparing {
+    /// Whether it is that board's turn.
+    fn is_at(&self, board: BoardId) -> bool {
+        self.told.is_under_way() && self.left.iter().next() == Some(board)
+    }
+}
+
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has all of both copies compared while the guest writes, and what differs mended where a checksum shows this copy to be right; also where there is none, if that is wanted. How far that
-    /// is. Who asks again gives the same number. Of two who ask at the same time both hear of the first one's. None: the copies are not in step.
+    /// Has all copies that are in step compared while the guest writes, and what differs mended where a checksum shows this copy to be right; also where there is none, if that is wanted. How far that
+    /// is. Who asks again gives the same number. Of two who ask at the same time both hear of the first one's. None: no other copy is in step.
     pub fn compare(&mut self, id: u64, mends: bool) -> Option<Comparison> {
         if let Some(known) = &mut self.comparing {
             if known.told.is_under_way() && known.id != id {
@@ -62,8 +73,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 return Some(known.told);
             }
         }
-        let is_in_step = self.progress == Progress::InStep && !self.is_closed;
-        self.comparing = is_in_step.then_some(Comparing {
+        let left = self.in_step();
+        self.comparing = (!left.is_empty()).then_some(Comparing {
+            left,
+            count: left.len(),
             id,
             joined: id,
             mends,
@@ -89,47 +102,53 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         Some(ended.told)
     }
 
-    /// The next sector to be compared, for whatever reason, and its volume.
-    pub(super) fn compared_next(&self) -> Option<(u8, u64)> {
-        match (self.progress, &self.comparing) {
+    /// The next sector to be compared with the replica at the end of a stream, for whatever reason, and its volume.
+    pub(super) fn compared_next(&self, stream: &Stream<R>) -> Option<(u8, u64)> {
+        match (stream.progress, &self.comparing) {
             (Progress::Sweeps { volume, next }, _) => Some((volume, next)),
             // With a copy that lacks something nothing is compared, or even mended.
-            (Progress::InStep, Some(it))
-                if it.told.is_under_way() && self.standing.unfit.is_none() =>
-            {
-                Some(it.place)
+            (Progress::InStep, Some(it)) if it.is_at(stream.board) => {
+                Some(it.place).filter(|_| self.standing.unfit.is_none())
             }
             _ => None,
         }
     }
 
-    /// It goes on there; behind the last volume it has ended.
-    pub(super) fn compare_from(&mut self, (volume, next): (u8, u64)) {
-        let done = self.part(volume, next);
-        match (&mut self.progress, &mut self.comparing) {
-            (Progress::InStep, Some(comparing)) => {
-                comparing.place = (volume, next);
-                comparing.told.done = done.min(Comparison::DONE - 1);
-            }
-            (progress, _) => *progress = Progress::Sweeps { volume, next },
+    /// It goes on there with the peer in that place; behind the last volume it has ended.
+    pub(super) fn compare_from(&mut self, at: usize, (volume, next): (u8, u64)) {
+        let stream = self.peers[at].stream.as_ref();
+        if stream.is_some_and(|it| it.progress != Progress::InStep) {
+            return self.advance(at, Progress::Sweeps { volume, next });
+        }
+        let part = usize::from(self.part(volume, next));
+        if let Some(it) = &mut self.comparing {
+            let before = (it.count - it.left.len()) * usize::from(Comparison::DONE);
+            // At most a thousand.
+            let done = ((before + part) / it.count) as u16;
+            (it.place, it.told.done) = ((volume, next), done.min(Comparison::DONE - 1));
         }
     }
 
-    /// The other end has compared a piece. While it is brought up to date it gets all blocks that differ.
-    pub(super) fn hear_compared(&mut self, now: Micros, compared: &Differing) {
-        let was_sent = compared.number < self.cursor;
-        let entry = self.order.get_mut(compared.number);
-        let entry = entry.filter(|it| was_sent && it.disk == OnDisk::Done);
+    /// The peer in that place has compared a piece. While it is brought up to date it gets all blocks that differ.
+    pub(super) fn hear_compared(&mut self, now: Micros, at: usize, compared: &Differing) {
+        let Some(stream) = &mut self.peers[at].stream else {
+            return;
+        };
+        let was_sent = compared.number < stream.cursor;
+        let entry = self.order.get_mut(compared.number).filter(|it| {
+            was_sent && it.disk == OnDisk::Done && it.part.compares_with(stream.board)
+        });
         let Some(Part::Compare {
             differing: differing @ None,
             over,
             own,
+            ..
         }) = entry.map(|it| &mut it.part.part)
         else {
             return;
         };
         let mut sent = compared.blocks;
-        if let (Progress::InStep, Some(comparing)) = (self.progress, &mut self.comparing) {
+        if let (Progress::InStep, Some(comparing)) = (stream.progress, &mut self.comparing) {
             comparing.told.differing += sent.count_ones();
             comparing.told.right += (sent & own.right).count_ones();
             comparing.told.wrong += (sent & own.wrong).count_ones();
@@ -141,32 +160,29 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         *differing = Some(sent);
         *over |= sent == 0;
-        self.stepped = now;
+        stream.stepped = now;
     }
 
-    /// The disk could not read a piece. Whether that is only noted, since both copies are in step.
-    pub(super) fn note_unreadable(&mut self) -> bool {
-        match (self.progress, &mut self.comparing) {
-            (Progress::InStep, Some(comparing)) => {
-                comparing.told.unreadable += 1;
-                true
-            }
-            _ => false,
-        }
+    /// The disk could not read a piece that was to be compared `with` a board's. Whether that is only noted, since the two are in step.
+    pub(super) fn note_unreadable(&mut self, with: BoardId) -> bool {
+        let comparing = self.comparing.as_mut().filter(|it| it.is_at(with));
+        comparing.map(|it| it.told.unreadable += 1).is_some()
     }
 
-    /// The last piece was compared.
-    pub(super) fn end_comparing(&mut self) {
+    /// The last piece was compared with that board's.
+    pub(super) fn end_comparing(&mut self, with: BoardId) {
         if let Some(comparing) = &mut self.comparing {
-            comparing.told.done = Comparison::DONE;
+            (comparing.left, comparing.place) = (comparing.left.without(with), (0, 0));
+            if comparing.left.is_empty() {
+                comparing.told.done = Comparison::DONE;
+            }
         }
     }
 
-    /// The copies are in step no more.
-    pub(super) fn break_comparing(&mut self) {
-        let comparing = self.comparing.as_mut();
-        if let Some(comparing) = comparing.filter(|it| it.told.is_under_way()) {
-            comparing.told.is_broken = true;
+    /// That board's copy is in step no more.
+    pub(super) fn break_comparing(&mut self, board: BoardId) {
+        if let Some(comparing) = &mut self.comparing {
+            comparing.told.is_broken |= comparing.left.has(board);
         }
     }
 

@@ -37,6 +37,12 @@ pub enum Mutation {
     BackupOutOfStep,
     /// A guest goes on with fewer copies than its operator allows.
     TooFewCopies,
+    /// Of three copies any two are enough for a write.
+    AnyCopySuffices,
+    /// The owner acts on a set before the disks of the other members say so.
+    MembersUnmarked,
+    /// A new owner takes it that no member has got more of the former one than itself.
+    TailIgnored,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is compiled away.

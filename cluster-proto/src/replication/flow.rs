@@ -1,179 +1,196 @@
-//! What goes to the owner's disk, to the other replica, and back to the guest.
+//! What goes to the owner's disk, to the other replicas, and back to the guest.
 
-use super::fault::Mutation;
+use super::fault::{Fault, Mutation};
 use super::link::Thing;
-use super::order::{Entry, OnDisk};
-use super::owner::{Item, Owner, Part, Progress};
+use super::order::{Entry, OnDisk, Order};
+use super::owner::{Item, Owner, Part, Send};
+use super::peer::{Progress, Stream};
 use super::record::{DIGEST, HEAD, Record};
 use super::sweep::next_repair;
-use super::{BLOCK, BLOCKS, Board, Operation, Position, Verified};
+use super::{BLOCK, BLOCKS, Board, Mark, Operation, Position, Verified};
 use crate::bulk::Chunk;
-use crate::bulk::frame::{Body, Key};
-use crate::ids::Micros;
+use crate::bulk::frame::Body;
+use crate::ids::{BoardSet, Epoch, Micros};
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub(super) fn give_to_disk(&mut self, board: &mut impl Board) {
         // A flush makes everything before it durable.
-        let mut lacks = false;
         for entry in self.order.iter_mut() {
-            let is_flush = matches!(entry.part.part, Part::Flush { .. });
-            lacks |= matches!(entry.part.part, Part::Write { .. }) && !entry.is_settled();
-            if is_flush && entry.disk == OnDisk::Waits && !lacks && board.flush(entry.tag()) {
-                entry.disk = OnDisk::Underway;
+            match entry.part.part {
+                Part::Write { .. } if !entry.is_settled() => break,
+                Part::Flush { .. } if entry.disk == OnDisk::Waits && board.flush(entry.tag()) => {
+                    entry.disk = OnDisk::Underway;
+                }
+                _ => {}
             }
         }
-        // What the other replica may never get is not on this disk either: so it knows where the two may differ.
+        // What a member may never get is not on this disk either: so each knows where this one may differ.
         let fault = self.order.fault;
         let is_early = fault.is(Mutation::OwnDiskFirst) || fault.is(Mutation::WriteAnsweredEarly);
-        let waits = self.standing.waits && !is_early;
+        let waits = self.standing.waits;
         let operation = |entry: &Entry<Item>| match entry.part.part {
-            Part::Write { .. } if waits && !entry.part.seen => None,
-            Part::Write { .. } => Some(Operation::Write),
+            Part::Write { .. } if is_early || is_there(&entry.part, waits, fault) => {
+                Some(Operation::Write)
+            }
             Part::Compare { over: false, .. } => Some(Operation::Read),
             _ => None,
         };
-        let holds = !self.order.fault.is(Mutation::ComparisonHoldsNothing);
-        let keeps = |entry: &Entry<Item>| {
-            holds && matches!(entry.part.part, Part::Compare { over: false, .. })
-        };
+        let holds = !fault.is(Mutation::ComparisonHoldsNothing);
+        let keeps = |entry: &Entry<Item>| holds && entry.part.compares();
         self.order.submit(board, operation, keeps);
     }
 
-    /// Sends what the other replica is to have: first what was found to differ, then the order.
-    pub(super) fn give_to_other(
+    /// Sends what the peer in that place is to have: first what is urgent or was found to differ, then the order.
+    pub(super) fn give_to_peer(
         &mut self,
+        at: usize,
         now: Micros,
-        key: &Key,
         board: &mut impl Board,
-        send: &mut dyn FnMut(&Body<'_>),
+        send: &mut Send<'_>,
     ) {
-        let Some(link) = &mut self.link else { return };
-        let mut budget = link.send_again(now, send);
+        let Some(stream) = &mut self.peers[at].stream else {
+            return;
+        };
+        let to = stream.board;
+        let mut budget = (stream.link).send_again(now, &mut |body| send(to, &stream.key, body));
         loop {
-            budget = link.send(now, board, budget, send);
-            if !link.is_free() {
+            let mut send = |body: &Body<'_>| send(to, &stream.key, body);
+            budget = stream.link.send(now, board, budget, &mut send);
+            if !stream.link.is_free() {
                 return;
             }
-            self.copying = None;
+            if let Some(entry) = stream.copying.take().and_then(|it| self.order.get_mut(it)) {
+                entry.part.owed.set(to, false);
+            }
             if budget == 0 {
                 return;
             }
-            if let Some(record) = self.fetch.as_mut().and_then(|it| it.question(now)) {
-                link.begin(&record, &[], 0, Thing::Other);
-                continue;
-            }
-            if let Some((record, at, thing)) = next_repair(&mut self.order) {
-                if let (Progress::InStep, Record::Write { run, .. }) = (self.progress, &record) {
-                    // The next turn has the other disk flush it.
+            if core::mem::take(&mut stream.is_mark_due) {
+                stream.begin_mark(stream.mark);
+            } else if let Some(record) = self.fetch.as_mut().and_then(|it| it.question(to, now)) {
+                stream.link.begin(&record, &[], 0, Thing::Other);
+            } else if let Some((record, at, thing)) = next_repair(&mut self.order, to) {
+                if let (Progress::InStep, Record::Write { run, .. }) = (stream.progress, &record) {
+                    // The next turn has that disk flush it.
                     board.changes().note(run);
                 }
-                self.swept.1 += (HEAD + record.payload()) as u64;
-                link.begin(&record, &[], at, thing);
-                continue;
-            }
-            let cursor = self.cursor;
-            let is_next = |it: &&Entry<Item>| it.number >= cursor && it.part.owed;
-            let Some(entry) = self.order.iter().find(is_next) else {
-                return;
-            };
-            let (thing, number) = (Thing::Entry(entry.number), entry.number);
-            // What was compared and differs is still to be sent: this is newer, and must not overtake it.
-            let is_compared = |it: &Entry<Item>| {
-                it.number < entry.number
-                    && matches!(it.part.part, Part::Compare { over: false, .. })
-            };
-            let holds = !self.order.fault.is(Mutation::ComparisonHoldsNothing);
-            match entry.part.part {
-                Part::Write { .. } if holds && self.order.overlaps(&entry.run, is_compared) => {
+                stream.swept.1 += (HEAD + record.payload()) as u64;
+                stream.link.begin(&record, &[], at, thing);
+            } else {
+                let turn = self.turning.filter(|it| it.with.has(to));
+                let (epoch, turn) = (self.setup.epoch, turn.map(|it| it.flush));
+                if !stream.begin_next(&mut self.order, (epoch, turn), board) {
                     return;
                 }
-                Part::Write { .. } => {
-                    let position = Position {
-                        epoch: self.setup.epoch,
-                        number: entry.number,
-                    };
-                    let record = Record::Write {
-                        run: entry.run,
-                        position: Some(position),
-                    };
-                    link.begin(&record, &[], entry.at, thing);
-                    self.copying = Some(entry.number);
-                }
-                Part::Flush { position, .. } => {
-                    let turns = self.turning.is_some_and(|it| it.0 == entry.number);
-                    let record = Record::Flush {
-                        number: entry.number,
-                        position,
-                        turns,
-                    };
-                    link.begin(&record, &[], 0, thing);
-                }
-                Part::Mark(mark) => link.begin(&Record::Mark, &mark.to_bytes(), 0, thing),
-                Part::Compare { over: true, .. } => {}
-                Part::Compare { .. } if entry.disk != OnDisk::Done => return,
-                Part::Compare { .. } => {
-                    // A copy that is brought up to date becomes this one, whatever checksums say: those of the last writes before a power cut are old.
-                    let verified = match self.progress {
-                        Progress::InStep => board.verify(entry.run, entry.at),
-                        _ => board.accept(entry.run, entry.at).then(Verified::default),
-                    };
-                    let Some(verified) = verified else { return };
-                    let mut digests = [[0; DIGEST]; BLOCKS];
-                    let blocks = board.memory(entry.at, entry.run.bytes()).chunks(BLOCK);
-                    let count = blocks.len();
-                    for (to, block) in digests.iter_mut().zip(blocks) {
-                        *to = key.digest(block).to_le_bytes();
-                    }
-                    let record = Record::Compare {
-                        number: entry.number,
-                        run: entry.run,
-                    };
-                    self.swept.1 += (HEAD + record.payload()) as u64;
-                    link.begin(&record, digests[..count].as_flattened(), 0, thing);
-                    let part = self.order.get_mut(number).map(|it| &mut it.part.part);
-                    if let Some(Part::Compare { own, .. }) = part {
-                        *own = verified;
-                    }
-                }
             }
-            self.cursor = number + 1;
         }
     }
 
     /// Answers what has ended everywhere where it must.
     pub(super) fn answer(&mut self) {
-        let waits = self.standing.waits && !self.is_closed;
-        let fault = self.order.fault;
-        for entry in self.order.iter_mut().filter(|it| !it.part.answered) {
-            if !entry.is_settled() {
+        let (waits, fault) = (self.standing.waits, self.order.fault);
+        for entry in self.order.iter_mut() {
+            if entry.part.answered || !entry.is_settled() {
                 continue;
             }
-            let (token, is_there) = match entry.part.part {
-                Part::Write { token } => {
-                    let is_early = fault.is(Mutation::WriteAnsweredEarly);
-                    (Some(token), entry.part.seen || is_early)
-                }
+            let is_there = is_there(&entry.part, waits, fault);
+            let token = match entry.part.part {
+                Part::Write { token, .. } if fault.is(Mutation::WriteAnsweredEarly) => Some(token),
+                _ if !is_there && !self.is_closed => continue,
+                Part::Write { token, .. } => Some(token),
                 Part::Flush { token, .. } => {
-                    let is_early = fault.is(Mutation::FlushAnsweredEarly) && entry.part.seen;
-                    (token, self.flushed >= entry.number || is_early)
+                    self.confirmed = self.confirmed.max(entry.number);
+                    let turn = self.turning.as_mut().filter(|it| it.flush == entry.number);
+                    if let Some(turn) = turn.filter(|_| is_there && entry.disk == OnDisk::Done) {
+                        turn.ended_by = Some(entry.part.had);
+                    }
+                    token
                 }
                 Part::Compare { .. } | Part::Mark(_) => continue,
             };
-            if waits && !is_there {
-                continue;
-            }
             entry.part.answered = true;
-            if let Some((number, has_ended)) = &mut self.turning
-                && *number == entry.number
-            {
-                // Only both disks end it.
-                *has_ended = is_there && entry.disk == OnDisk::Done;
-            }
             let well = entry.disk == OnDisk::Done && !self.is_closed;
             if let Some(token) = token {
                 let room = self.done.push_back((token, well)).is_ok();
                 assert!(room, "there are no more answers than entries");
             }
         }
+    }
+}
+
+/// Whether all have it who are waited for.
+fn is_there(item: &Item, waits: BoardSet, fault: Fault) -> bool {
+    item.had.covers(waits) || fault.is(Mutation::AnyCopySuffices) && !item.had.is_empty()
+}
+
+impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
+    fn begin_mark(&mut self, mark: Mark) {
+        self.marks_sent += 1;
+        (self.link).begin(&Record::Mark, &mark.to_bytes(), 0, Thing::Other);
+    }
+
+    /// Begins the next entry that is owed to it, of an owner in `epoch`; the flush of the number `turn` begins a turn. False: there is none, or it has to wait.
+    fn begin_next(
+        &mut self,
+        order: &mut Order<Item>,
+        (epoch, turn): (Epoch, Option<u64>),
+        board: &mut impl Board,
+    ) -> bool {
+        let to = self.board;
+        let Some(entry) = order.from(self.cursor).find(|it| it.part.owed.has(to)) else {
+            return false;
+        };
+        let (number, run, at) = (entry.number, entry.run, entry.at);
+        let thing = Thing::Entry(number);
+        match entry.part.part {
+            Part::Write { mended, .. } => {
+                // What was compared and differs is still to be sent: this is newer, and must not overtake it.
+                let holds = |it: &Entry<Item>| it.number < number && it.part.compares_with(to);
+                if !order.fault.is(Mutation::ComparisonHoldsNothing) && order.overlaps(&run, holds)
+                {
+                    return false;
+                }
+                let position = (!mended).then_some(Position { epoch, number });
+                (self.link).begin(&Record::Write { run, position }, &[], at, thing);
+            }
+            Part::Flush { position, .. } => {
+                let record = Record::Flush {
+                    number,
+                    position,
+                    turns: turn == Some(number),
+                };
+                self.flush_sent = number;
+                self.link.begin(&record, &[], 0, thing);
+            }
+            Part::Mark(mark) => self.begin_mark(mark),
+            Part::Compare { over: true, .. } => {}
+            Part::Compare { .. } if entry.disk != OnDisk::Done => return false,
+            Part::Compare { .. } => {
+                // A copy that is brought up to date becomes this one, whatever checksums say: those of the last writes before a power cut are old.
+                let verified = match self.progress {
+                    Progress::InStep => board.verify(run, at),
+                    _ => board.accept(run, at).then(Verified::default),
+                };
+                let Some(verified) = verified else {
+                    return false;
+                };
+                let mut digests = [[0; DIGEST]; BLOCKS];
+                let blocks = board.memory(at, run.bytes()).chunks(BLOCK);
+                let count = blocks.len();
+                for (to, block) in digests.iter_mut().zip(blocks) {
+                    *to = self.key.digest(block).to_le_bytes();
+                }
+                let record = Record::Compare { number, run };
+                self.compare_sent = number;
+                self.swept.1 += (HEAD + record.payload()) as u64;
+                (self.link).begin(&record, digests[..count].as_flattened(), 0, thing);
+                let part = order.get_mut(number).map(|it| &mut it.part.part);
+                if let Some(Part::Compare { own, .. }) = part {
+                    *own = verified;
+                }
+            }
+        }
+        (self.cursor, self.copying) = (number + 1, Some(number));
+        true
     }
 }

@@ -2,23 +2,23 @@
 //!
 //! What has come and is not on the disk yet outlives the stream that brought it, and is written before anything else is done with the volumes.
 
-use heapless::Vec;
+use heapless::{Deque, Vec};
 
 use super::fault::Fault;
-use super::order::{OnDisk, Order, Run};
+use super::order::{ENTRIES, OnDisk, Order, Run};
 use super::record::{DIGEST, HEAD, Record};
-use super::word::{Differing, SLICE, Slice, Standing, Word};
+use super::word::{Differing, SLICE, Slice, Standing, Tail, Word};
 use super::{BLOCK, Board, Mark, Operation, Position, RING, Tag};
 use crate::bulk::frame::{Body, Key, MAX_WORD, Name};
 use crate::bulk::{Chunk, Incoming, MAX_RING, Seen, Verdict};
-use crate::ids::Incarnation;
+use crate::ids::{BoardId, Incarnation};
 use crate::manifest::MAX_DISKS;
 use crate::wire::codec::{Malformed, whole};
 
-/// Whether the board that has heard `newest` last may take the stream `name` in its place: it is of the owner that the ledger names, in its epoch, and no older one that somebody sends again.
+/// Whether the board `own`, which has heard `newest` last, may take the stream `name` in its place: that is meant for it, and no older one that somebody sends again.
 #[must_use]
-pub fn is_newer(name: Name, newest: Option<Name>) -> bool {
-    newest.is_none_or(|newest| (name.epoch, name.id) > (newest.epoch, newest.id))
+pub fn may_follow(own: BoardId, name: Name, newest: Option<Name>) -> bool {
+    name.id.goes_to(own) && newest.is_none_or(|it| (name.epoch, name.id) > (it.epoch, it.id))
 }
 
 /// Frames of one record after which the owner is told what has come.
@@ -33,8 +33,8 @@ enum Part {
     Flush { number: u64 },
     /// Sectors to be compared. The digests lie behind the room for them.
     Compare { number: u64 },
-    /// What the disk is to say.
-    Mark(Mark),
+    /// What the disk is to say; whether the owner counts it, since it came by the present stream.
+    Mark { mark: Mark, counts: bool },
     /// Sectors to be read for the owner.
     Fetch { number: u64 },
 }
@@ -43,6 +43,8 @@ enum Part {
 struct Desk {
     order: Order<Part>,
     own: Incarnation,
+    /// Whose stream it is.
+    owner: BoardId,
     /// The sectors of each volume.
     sizes: Vec<u64, MAX_DISKS>,
     greeted: bool,
@@ -55,6 +57,9 @@ struct Desk {
     is_renewed: bool,
     /// It is being brought up to date, by what has come.
     is_swept: bool,
+    /// Its [`Tail`], and whether that is whole. An owner has no more writes under way than that holds.
+    tail: Deque<Run, ENTRIES>,
+    has_tail: bool,
     mark: Mark,
     word: Word,
     /// The owner is to be told the word again: it has changed, or the owner asks.
@@ -81,6 +86,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
             desk: Desk {
                 order: Order::new(),
                 own,
+                owner: BoardId(0),
                 sizes: sizes.iter().take(MAX_DISKS).copied().collect(),
                 greeted: false,
                 is_short: false,
@@ -89,6 +95,8 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 has_failed: false,
                 is_renewed: false,
                 is_swept: false,
+                tail: Deque::new(),
+                has_tail: false,
                 mark,
                 word: Word::new(Standing::Ready, position, mark),
                 tells: true,
@@ -102,8 +110,9 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         self.desk.order.fault = fault;
     }
 
-    /// Another stream begins, whose chunks `ring` keeps; what the one before brought is written all the same.
-    pub fn begin(&mut self, ring: R) {
+    /// Another stream begins, of the board `owner`, whose chunks `ring` keeps; what the one before brought is written all the same.
+    pub fn begin(&mut self, owner: BoardId, ring: R) {
+        self.desk.owner = owner;
         self.incoming = Some(Incoming::new(ring));
         self.desk.begin();
     }
@@ -225,6 +234,8 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
 
 impl Desk {
     fn begin(&mut self) {
+        // What has left the tail may not have been mended.
+        self.has_tail &= !self.is_swept;
         (self.greeted, self.is_swept, self.fetched) = (false, false, None);
         if core::mem::take(&mut self.is_short)
             && let Some(entry) = self.order.iter_mut().last()
@@ -238,10 +249,12 @@ impl Desk {
         }
         for entry in self.order.iter_mut() {
             // Nobody waits for the answer any more.
-            if let Part::Flush { number } | Part::Compare { number } | Part::Fetch { number } =
-                &mut entry.part
-            {
-                *number = 0;
+            match &mut entry.part {
+                Part::Flush { number } | Part::Compare { number } | Part::Fetch { number } => {
+                    *number = 0;
+                }
+                Part::Mark { counts, .. } => *counts = false,
+                Part::Write { .. } => {}
             }
         }
         let standing = match self.has_failed {
@@ -249,7 +262,16 @@ impl Desk {
             false => Standing::Ready,
         };
         self.word = Word::new(standing, self.position, self.mark);
+        self.tell_tail();
         self.tells = true;
+    }
+
+    fn tell_tail(&mut self) {
+        self.word.tail = match self.tail.front() {
+            _ if !self.has_tail => Tail::Unknown,
+            Some(run) => Tail::Next(*run),
+            None => Tail::Empty,
+        };
     }
 
     /// Takes the next chunk of the stream.
@@ -271,7 +293,7 @@ impl Desk {
                 return Err(Malformed::Range);
             };
             // What is known of the owner's disk begins with this stream.
-            board.changes().forget();
+            board.changes().follow(self.owner);
             return self.greet(incarnation, payload);
         }
         match record {
@@ -279,6 +301,13 @@ impl Desk {
             Record::Write { run, position } => {
                 self.push(run, run.bytes(), Part::Write { come: 0 })?;
                 board.changes().note(&run);
+                // One that is brought up to date joins the set only when all members have what it has.
+                if position.is_some() && !self.is_swept {
+                    if self.tail.is_full() {
+                        self.tail.pop_front();
+                    }
+                    self.tail.extend([run]);
+                }
                 (self.is_short, self.next) = (true, position);
                 self.fill(board, payload)
             }
@@ -291,6 +320,7 @@ impl Desk {
                 if turns {
                     board.changes().hear_turn();
                 }
+                self.has_tail |= !self.is_swept;
                 self.position = position;
                 Ok(())
             }
@@ -299,6 +329,12 @@ impl Desk {
                 let at = self.push(run, bytes, Part::Compare { number })?;
                 let digests = board.memory(at + run.bytes(), payload.len());
                 digests.copy_from_slice(payload);
+                if self.is_swept {
+                    while self.tail.front() == Some(&run) {
+                        self.tail.pop_front();
+                    }
+                    self.tell_tail();
+                }
                 Ok(())
             }
             Record::Fetch { number, run } => {
@@ -307,7 +343,10 @@ impl Desk {
             }
             Record::Mark => {
                 let mark: Mark = whole(payload)?;
-                self.push(Run::NONE, 0, Part::Mark(mark))?;
+                self.push(Run::NONE, 0, Part::Mark { mark, counts: true })?;
+                if self.is_swept {
+                    self.tail.clear();
+                }
                 self.is_swept = mark.name == 0;
                 Ok(())
             }
@@ -329,9 +368,7 @@ impl Desk {
     }
 
     fn push(&mut self, run: Run, bytes: usize, part: Part) -> Result<usize, Malformed> {
-        let end = run.first + u64::from(run.sectors);
-        let is_within = run.sectors == 0
-            || (self.sizes.get(usize::from(run.volume))).is_some_and(|sectors| end <= *sectors);
+        let is_within = run.sectors == 0 || run.is_within(&self.sizes);
         let entry = is_within.then(|| self.order.push(run, bytes, part));
         let entry = entry.flatten().ok_or(Malformed::Range)?;
         Ok(entry.at)
@@ -362,14 +399,14 @@ impl Desk {
         let operation = |entry: &super::order::Entry<Part>| match entry.part {
             Part::Write { come } => (come == entry.run.bytes()).then_some(Operation::Write),
             Part::Compare { .. } | Part::Fetch { .. } => Some(Operation::Read),
-            Part::Flush { .. } | Part::Mark(_) => None,
+            Part::Flush { .. } | Part::Mark { .. } => None,
         };
         self.order.submit(board, operation, |_| false);
         for entry in self.order.iter_mut() {
             if entry.disk == OnDisk::Waits {
                 let begun = match entry.part {
                     Part::Flush { .. } => board.flush(entry.tag()),
-                    Part::Mark(mark) => board.write_mark(entry.tag(), &mark),
+                    Part::Mark { mark, .. } => board.write_mark(entry.tag(), &mark),
                     Part::Write { .. } | Part::Compare { .. } | Part::Fetch { .. } => false,
                 };
                 if begun {
@@ -388,7 +425,7 @@ impl Desk {
         (self.word.standing, self.has_failed) = (Standing::DiskFailed, true);
         (self.position, self.mark) = (Position::UNKNOWN, Mark::NONE);
         for entry in self.order.iter_mut() {
-            if let Part::Flush { .. } | Part::Mark(_) = entry.part
+            if let Part::Flush { .. } | Part::Mark { .. } = entry.part
                 && entry.disk == OnDisk::Waits
             {
                 entry.disk = OnDisk::Done;
@@ -409,7 +446,8 @@ impl Desk {
         match entry.part {
             Part::Write { .. } => {}
             Part::Flush { number } => self.word.flushed = self.word.flushed.max(number),
-            Part::Mark(mark) => {
+            Part::Mark { mark, counts } => {
+                self.word.marked = self.word.marked.saturating_add(counts.into());
                 // While it is compared it has no name.
                 self.is_renewed |= self.mark.name == 0 && mark.name != 0;
                 self.mark = mark;

@@ -1,10 +1,9 @@
-//! The owner's end of the stream to the other replica: records in chunks, and what of them has come.
+//! The owner's end of the stream to another replica: records in chunks, and what of them has come.
 
 use heapless::Deque;
 
 use super::order::ENTRIES;
 use super::record::{HEAD, Record};
-use super::word::Word;
 use super::{BLOCKS, Board};
 use crate::bulk::frame::Body;
 use crate::bulk::{Chunk, Outgoing, SHORT, Seen};
@@ -42,15 +41,13 @@ struct Sending {
     thing: Thing,
 }
 
-/// The stream to a life of the other replica's board.
+/// The stream to a life of another replica's board.
 pub(super) struct Link<R> {
     pub to: Incarnation,
     out: Outgoing<R>,
     sending: Option<Sending>,
     /// What is on its way, with the number of its first chunk.
     sent: Deque<(u32, Thing), { ENTRIES + BLOCKS }>,
-    /// What was heard last.
-    pub word: Option<Word>,
     asked: Micros,
 }
 
@@ -62,7 +59,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
             out: Outgoing::new(ring, now),
             sending: None,
             sent: Deque::new(),
-            word: None,
             asked: now,
         };
         let mut payload = [0; MAX_SHORT];
@@ -82,6 +78,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
     /// Whether it has to end before its chunks run out of numbers.
     pub fn is_worn(&self) -> bool {
         self.out.next() >= LAST_CHUNK
+    }
+
+    /// Whether all has come that was sent.
+    pub fn is_all_seen(&self) -> bool {
+        self.out.is_all_seen()
     }
 
     /// Whether the next record may begin.

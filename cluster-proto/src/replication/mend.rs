@@ -1,14 +1,15 @@
-//! Sectors that the owner's disk cannot read are fetched from the other replica, and written anew: disks put a bad sector elsewhere when it is written.
+//! Sectors that the owner's disk cannot read are fetched from another replica, and written anew: disks put a bad sector elsewhere when it is written.
 //!
-//! So is a block that is not as its checksum says, if the other replica's is.
+//! So is a block that is not as its checksum says, if another replica's is.
 
 use super::order::{ENTRIES, Run};
-use super::owner::{Item, Owner, Part, Progress, Unfit};
+use super::owner::{Item, Owner, Part, Unfit};
+use super::peer::Progress;
 use super::record::Record;
 use super::word::{SLICE, Slice};
 use super::{BLOCK, Board};
 use crate::bulk::Chunk;
-use crate::ids::{Micros, Span};
+use crate::ids::{BoardId, BoardSet, Micros, Span};
 
 /// Slices are not acknowledged. They are asked for again after so long.
 const ASK_AGAIN: Span = Span::millis(500);
@@ -19,32 +20,64 @@ const _: () = assert!(BLOCK / SLICE <= u16::BITS as usize);
 pub enum Mend {
     /// It is answered like a write.
     Begun,
-    /// Others are mended just now, or the other replica is brought up to date.
+    /// Others are mended just now, or another replica is brought up to date.
     Later,
     /// There is no other replica that has everything.
     Alone,
+}
+
+/// What is to become of sectors that are fetched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    /// They are written when they have come.
+    Approved,
+    /// Somebody is to look at them first.
+    Open,
+    /// They are not the right ones.
+    Refused,
+    /// That disk cannot read them either.
+    Unreadable,
 }
 
 /// Sectors that are fetched.
 pub(super) struct Fetch {
     run: Run,
     token: u32,
+    /// Whether they are written unseen.
+    is_trusted: bool,
+    /// Who is asked, and who has been.
+    from: BoardId,
+    tried: BoardSet,
+    /// The number of the question.
     number: u64,
-    /// When they are to be asked for next.
+    /// When it is to be put next.
     ask_at: Micros,
     /// Slices that have not come, a bit each.
     missing: u16,
-    /// The other disk cannot read them either.
-    has_failed: bool,
-    /// They are written when they have come.
-    is_approved: bool,
+    verdict: Verdict,
     bytes: [u8; BLOCK],
 }
 
 impl Fetch {
-    /// The record that asks for them, if that is due.
-    pub fn question(&mut self, now: Micros) -> Option<Record> {
-        if now < self.ask_at || self.missing == 0 {
+    /// Turns to a board, with a question of that number.
+    fn ask(&mut self, from: BoardId, number: u64) {
+        self.tried.set(from, true);
+        (self.from, self.number, self.ask_at) = (from, number, Micros(0));
+        self.missing = u16::MAX >> (u16::BITS as usize - self.run.bytes() / SLICE);
+        self.verdict = match self.is_trusted {
+            true => Verdict::Approved,
+            false => Verdict::Open,
+        };
+    }
+
+    /// Whether that board has yet to send some of them.
+    pub fn awaits(&self, board: BoardId) -> bool {
+        self.from == board && self.missing != 0 && self.verdict != Verdict::Unreadable
+    }
+
+    /// The record that asks a board for them, if that is due.
+    pub fn question(&mut self, to: BoardId, now: Micros) -> Option<Record> {
+        if !self.awaits(to) || now < self.ask_at {
             return None;
         }
         self.ask_at = now.after(ASK_AGAIN);
@@ -52,70 +85,76 @@ impl Fetch {
         Some(Record::Fetch { number, run })
     }
 
-    /// Something has come.
-    pub fn hear(&mut self, slice: &Slice<'_>) {
-        let bit = 1_u16.checked_shl(slice.index.into()).unwrap_or(0);
-        if slice.number != self.number || self.missing & bit == 0 {
+    /// Something has come from a board.
+    pub fn hear(&mut self, from: BoardId, slice: Option<Slice<'_>>) {
+        let Some(slice) = slice.filter(|it| (from, it.number) == (self.from, self.number)) else {
             return;
-        }
+        };
+        let bit = 1_u16.checked_shl(slice.index.into()).unwrap_or(0);
         match slice.bytes {
+            _ if self.missing & bit == 0 => {}
             Some(bytes) => {
                 self.bytes[usize::from(slice.index) * SLICE..][..SLICE].copy_from_slice(bytes);
                 self.missing &= !bit;
             }
-            None => self.has_failed = true,
+            None => self.verdict = Verdict::Unreadable,
         }
     }
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has at most a [`BLOCK`] written anew as the other replica has it. No write to these sectors is under way, and none begins before [`next_done`](Self::next_done) has answered by `token`.
+    /// Has at most a [`BLOCK`] written anew as another replica has it. No write to these sectors is under way, and none begins before [`next_done`](Self::next_done) has answered by `token`.
     ///
     /// # Panics
     /// If there are no sectors, or too many.
     pub fn mend(&mut self, run: Run, token: u32) -> Mend {
-        assert!((1..=BLOCK).contains(&run.bytes()), "a block at a time");
-        if self.progress == Progress::None {
-            return Mend::Alone;
-        }
-        if self.progress != Progress::InStep || self.fetch.is_some() || !self.has_room() {
-            return Mend::Later;
-        }
-        self.fetches += 1;
-        self.fetch = Some(Fetch {
-            run,
-            token,
-            number: self.fetches,
-            ask_at: Micros(0),
-            missing: u16::MAX >> (u16::BITS as usize - run.bytes() / SLICE),
-            has_failed: false,
-            is_approved: true,
-            bytes: [0; BLOCK],
-        });
-        Mend::Begun
+        self.fetch(run, token, true)
     }
 
     /// As [`mend`](Self::mend), but what has come is written only if it is [approved](Self::approve) before the next turn. Else `token` is answered as a write that has failed.
     pub fn consult(&mut self, run: Run, token: u32) -> Mend {
-        let mend = self.mend(run, token);
-        if let (Mend::Begun, Some(fetch)) = (mend, &mut self.fetch) {
-            fetch.is_approved = false;
-        }
-        mend
+        self.fetch(run, token, false)
     }
 
-    /// If all has come about which the other replica was [consulted](Self::consult) by that token, `is_right` says whether it is to be written.
-    pub fn approve(&mut self, token: u32, is_right: impl FnOnce(&[u8]) -> bool) {
-        let has_come = |it: &&mut Fetch| {
-            it.token == token && it.missing == 0 && !it.is_approved && !it.has_failed
+    fn fetch(&mut self, run: Run, token: u32, is_trusted: bool) -> Mend {
+        assert!((1..=BLOCK).contains(&run.bytes()), "a block at a time");
+        if self.those(|it| it != Progress::None).is_empty() {
+            return Mend::Alone;
+        }
+        let from = self.in_step().iter().next();
+        let Some(from) = from.filter(|_| self.fetch.is_none() && self.has_room()) else {
+            return Mend::Later;
         };
+        let fetch = self.fetch.insert(Fetch {
+            run,
+            token,
+            is_trusted,
+            from,
+            tried: BoardSet(0),
+            number: 0,
+            ask_at: Micros(0),
+            missing: 0,
+            verdict: Verdict::Open,
+            bytes: [0; BLOCK],
+        });
+        self.fetches += 1;
+        fetch.ask(from, self.fetches);
+        Mend::Begun
+    }
+
+    /// If all has come about which a replica was [consulted](Self::consult) by that token, `is_right` says whether it is to be written.
+    pub fn approve(&mut self, token: u32, is_right: impl FnOnce(&[u8]) -> bool) {
+        let has_come =
+            |it: &&mut Fetch| (it.token, it.missing, it.verdict) == (token, 0, Verdict::Open);
         if let Some(fetch) = self.fetch.as_mut().filter(has_come) {
-            fetch.is_approved = is_right(&fetch.bytes[..fetch.run.bytes()]);
-            fetch.has_failed = !fetch.is_approved;
+            fetch.verdict = match is_right(&fetch.bytes[..fetch.run.bytes()]) {
+                true => Verdict::Approved,
+                false => Verdict::Refused,
+            };
         }
     }
 
-    /// The disk cannot read even what was written anew. Whether the guest goes on at the other board for that.
+    /// The disk cannot read even what was written anew. Whether the guest goes on at another board for that.
     pub fn give_up_disk(&mut self) -> bool {
         if self.standing.may_leave {
             self.standing.unfit = Some(Unfit::DiskFailed);
@@ -123,30 +162,46 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.standing.may_leave
     }
 
-    /// What has come whole is a write that the other replica has already.
+    /// What has come whole is a write that the replicas in step have already.
     pub(super) fn go_on_mending(&mut self, board: &mut impl Board) {
-        let Some(fetch) = &self.fetch else { return };
+        if self.fetch.is_none() {
+            return;
+        }
+        let in_step = self.in_step();
+        // These may have been compared with what was wrong.
+        let owed = self.those(|it| matches!(it, Progress::Sweeps { .. } | Progress::Ends { .. }));
+        let Some(fetch) = &mut self.fetch else { return };
         let (run, token) = (fetch.run, fetch.token);
-        let is_refused = fetch.missing == 0 && !fetch.is_approved;
-        if fetch.has_failed || is_refused || self.progress != Progress::InStep {
-            // While there is no room for the answer, there are others to be taken first.
-            if self.done.len() + ENTRIES - self.order.room() < self.done.capacity() {
-                self.fetch
-                    .take_if(|_| self.done.push_back((token, false)).is_ok());
+        match (fetch.verdict, fetch.missing) {
+            (Verdict::Approved, 0) => {
+                let mended = true;
+                let item = Item {
+                    part: Part::Write { token, mended },
+                    answered: false,
+                    owed,
+                    had: BoardSet::ALL,
+                };
+                if let Some(entry) = self.order.push(run, run.bytes(), item) {
+                    let room = board.memory(entry.at, run.bytes());
+                    room.copy_from_slice(&fetch.bytes[..run.bytes()]);
+                    board.changes().note(&run);
+                    self.fetch = None;
+                }
+                return;
             }
-        } else if fetch.missing == 0 {
-            let item = Item {
-                part: Part::Write { token },
-                answered: false,
-                owed: false,
-                seen: true,
-            };
-            if let Some(entry) = self.order.push(run, run.bytes(), item) {
-                let room = board.memory(entry.at, run.bytes());
-                room.copy_from_slice(&fetch.bytes[..run.bytes()]);
-                board.changes().note(&run);
-                self.fetch = None;
+            (Verdict::Refused, _) | (Verdict::Open, 0) => {}
+            (Verdict::Approved | Verdict::Open, _) if in_step.has(fetch.from) => return,
+            _ => {
+                if let Some(next) = in_step.iter().find(|it| !fetch.tried.has(*it)) {
+                    self.fetches += 1;
+                    return fetch.ask(next, self.fetches);
+                }
             }
+        }
+        // While there is no room for the answer, there are others to be taken first.
+        if self.done.len() + ENTRIES - self.order.room() < self.done.capacity() {
+            self.fetch
+                .take_if(|_| self.done.push_back((token, false)).is_ok());
         }
     }
 }

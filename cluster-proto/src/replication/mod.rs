@@ -1,9 +1,11 @@
-//! A guest's volumes on the disks of two boards, in step (`docs/replication.md`).
+//! A guest's volumes on the disks of two or three boards, in step (`docs/replication.md`).
 //!
 //! - [`order`]: writes in their order, in a ring of memory, and which of them may be under way at the same time.
-//! - [`record`]: what the owner sends, and [`word`] what the other board says.
-//! - [`changes`]: which parts of the volumes the other replica may lack.
-//! - [`owner`]: the board that runs the guest; [`link`] is its end of the stream, [`standing`] what it makes of the ledger, [`flow`] how writes go their way, [`sweep`] how the other replica is brought up to date, [`comparison`] how both are compared, and [`mend`] how what cannot be read is fetched. [`follower`]: the other board.
+//! - [`record`]: what the owner sends, and [`word`] what another board says.
+//! - [`changes`]: which parts of the volumes another replica may lack.
+//! - [`owner`]: the board that runs the guest. [`peer`] is what it has of each other board, and [`link`] its end of the stream there; [`standing`] what it makes of the ledger, and [`newest`] of
+//!   the disks' marks; [`flow`] how writes go their way, [`sweep`] how a replica is brought up to date, [`comparison`] how replicas are compared, and [`mend`] how what cannot be read is fetched.
+//! - [`follower`]: each other board.
 //!
 //! [`fault`] has the deliberate faults that the simulator has to find.
 //!
@@ -16,8 +18,10 @@ mod flow;
 pub mod follower;
 mod link;
 pub mod mend;
+mod newest;
 pub mod order;
 pub mod owner;
+mod peer;
 pub mod record;
 mod standing;
 mod sweep;
@@ -26,10 +30,14 @@ mod tests;
 pub mod word;
 
 use crate::ids::{BoardSet, Epoch};
+use crate::limits::REPLICAS;
 use crate::wire::codec::record;
 use changes::Changes;
 use order::Run;
+pub use sweep::Swept;
 
+/// Other boards with a replica, at most.
+pub const PEERS: usize = REPLICAS - 1;
 /// Bytes of a volume that are written, or compared, as one, at most.
 pub const PIECE: usize = 64 << 10;
 /// Bytes of a block: the least that is compared.
@@ -67,7 +75,7 @@ pub trait Board {
     /// Memory for a map of the volumes' regions.
     type Map: AsRef<[u64]> + AsMut<[u64]>;
 
-    /// What is known of how the other replica's disk differs.
+    /// What is known of how other replicas' disks differ.
     fn changes(&mut self) -> &mut Changes<Self::Map>;
 
     /// So many bytes of the ring's memory, which the disk does not have.

@@ -1,11 +1,12 @@
 //! What is under way, in its order, with its bytes in a ring of memory.
 //!
-//! Of two entries that overlap, the later one reaches the disk when the earlier one has ended. So both boards' disks have the same bytes, whatever they do at the same time.
+//! Of two entries that overlap, the later one reaches the disk when the earlier one has ended. So all boards' disks have the same bytes, whatever they do at the same time.
 
 use heapless::Deque;
 
 use super::fault::{Fault, Mutation};
-use super::{Board, Operation, RING, SECTOR, Tag};
+use super::{Board, Operation, PIECE, RING, SECTOR, Tag};
+use crate::manifest::MAX_DISKS;
 
 /// Entries at once, at most.
 pub const ENTRIES: usize = 128;
@@ -35,7 +36,23 @@ impl Run {
         self.sectors as usize * SECTOR
     }
 
+    /// Whether volumes with so many sectors have all of it.
+    #[must_use]
+    pub fn is_within(&self, sizes: &[u64]) -> bool {
+        let end = self.first.saturating_add(self.sectors.into());
+        let size = sizes.get(usize::from(self.volume));
+        size.is_some_and(|sectors| end <= *sectors)
+    }
+
+    /// Whether a record may be of it: it has sectors, at most a [`PIECE`], of a volume that a guest can have.
+    pub(super) fn is_piece(&self) -> bool {
+        (1..=PIECE / SECTOR).contains(&(self.sectors as usize))
+            && usize::from(self.volume) < MAX_DISKS
+            && self.first.checked_add(self.sectors.into()).is_some()
+    }
+
     /// Whether the two share a sector.
+    #[inline]
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         let ends_behind = |a: &Self, b: &Self| a.first + u64::from(a.sectors) > b.first;
@@ -70,6 +87,8 @@ pub struct Entry<T> {
     /// What else is to be known of it.
     pub part: T,
     bytes: usize,
+    /// No entry from that number on keeps it from its sectors, so none is looked at twice.
+    clear_from: u64,
 }
 
 impl<T> Entry<T> {
@@ -159,6 +178,7 @@ impl<T> Order<T> {
             disk: OnDisk::Waits,
             part,
             bytes,
+            clear_from: self.next,
         };
         self.entries.push_back(entry).ok()?;
         self.next += 1;
@@ -169,6 +189,14 @@ impl<T> Order<T> {
     /// All, the oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Entry<T>> {
         self.entries.iter()
+    }
+
+    /// Those from that number on.
+    pub fn from(&self, number: u64) -> impl Iterator<Item = &Entry<T>> {
+        let first = self.next - self.entries.len() as u64;
+        // There are few entries.
+        let skipped = (number.clamp(first, self.next) - first) as usize;
+        (skipped..self.entries.len()).filter_map(|at| self.entries.get(at))
     }
 
     /// All, the oldest first, to be changed.
@@ -191,32 +219,39 @@ impl<T> Order<T> {
     }
 
     /// Gives the disk what waits for it and may go. `operation` says what is to be done with an entry, if anything; `keeps` whether one that the disk is done with still keeps others from
-    /// its sectors. False when the disk takes nothing more.
+    /// its sectors, which it never begins to do again. False when the disk takes nothing more.
     pub fn submit(
         &mut self,
         board: &mut impl Board,
         operation: impl Fn(&Entry<T>) -> Option<Operation>,
         keeps: impl Fn(&Entry<T>) -> bool,
     ) -> bool {
-        if self.entries.iter().all(|it| it.disk != OnDisk::Waits) {
-            return true;
-        }
+        let oldest = self.next - self.entries.len() as u64;
         let is_free = self.fault.is(Mutation::OrderIgnored);
-        for at in 0..self.entries.len() {
-            let mut earlier = self.entries.iter().take(at);
-            let waiting = self.entries.get(at).filter(|it| it.disk == OnDisk::Waits);
-            let Some((entry, operation)) = waiting.and_then(|it| Some((it, operation(it)?))) else {
+        let (front, back) = self.entries.as_mut_slices();
+        for at in 0..front.len() + back.len() {
+            let get = |at: usize| front.get(at).unwrap_or_else(|| &back[at - front.len()]);
+            let entry = get(at);
+            if entry.disk != OnDisk::Waits {
+                continue;
+            }
+            let Some(operation) = operation(entry) else {
                 continue;
             };
-            let mut holds =
+            let holds =
                 |it: &Entry<T>| it.run.overlaps(&entry.run) && (!it.is_settled() || keeps(it));
-            if !is_free && earlier.any(&mut holds) {
-                continue;
-            }
-            if !board.submit(entry.tag(), operation, entry.run, entry.at) {
-                return false;
-            }
-            if let Some(entry) = self.entries.get_mut(at) {
+            // There are few entries.
+            let unseen = entry.clear_from.saturating_sub(oldest) as usize;
+            let holder = (0..unseen).rfind(|at| !is_free && holds(get(*at)));
+            let entry = match at.checked_sub(front.len()) {
+                Some(at) => &mut back[at],
+                None => &mut front[at],
+            };
+            entry.clear_from = holder.map_or(0, |at| oldest + at as u64 + 1);
+            if holder.is_none() {
+                if !board.submit(entry.tag(), operation, entry.run, entry.at) {
+                    return false;
+                }
                 entry.disk = OnDisk::Underway;
             }
         }

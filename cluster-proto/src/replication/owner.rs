@@ -1,40 +1,46 @@
-//! The board that runs the guest: its writes reach its own disk and the other replica in one order, and are answered when all have them that must.
+//! The board that runs the guest: its writes reach its own disk and the other replicas in one order, and are answered when all have them that must.
 
 use heapless::{Deque, Vec};
 
 use super::comparison::Comparing;
-use super::fault::Fault;
+use super::fault::{Fault, Mutation};
 use super::link::{Link, Thing};
 use super::mend::Fetch;
 use super::order::{ENTRIES, Entry, OnDisk, Order, Run};
+use super::peer::{Peer, Progress, Stream};
 use super::standing::Standing;
+use super::sweep::Turn;
 use super::word::{Slice, Word};
-use super::{Board, Mark, PIECE, Position, RING, Tag, Verified};
+use super::{Board, Mark, PEERS, PIECE, Position, RING, Tag, Verified};
 use crate::bulk::Chunk;
-use crate::bulk::frame::{Body, Key};
+use crate::bulk::frame::{Body, Key, Name};
 use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
 use crate::ledger::types::{Replica, SetChange};
 use crate::manifest::MAX_DISKS;
 
-pub use super::standing::{Known, Other, Unfit};
+pub use super::standing::{Known, Other, Others, Unfit};
+
+/// How frames leave: to which board, under which key.
+pub type Send<'a> = dyn FnMut(BoardId, &Key, &Body<'_>) + 'a;
 
 /// What an entry of the order is.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Part {
-    /// Sectors that the guest writes.
-    Write { token: u32 },
+    /// Sectors that the guest writes, or that are `mended` with what they should have had.
+    Write { token: u32, mended: bool },
     /// What the guest, or this end, wants durable.
     Flush {
         token: Option<u32>,
         position: Position,
     },
-    /// Sectors that are compared with the other replica's; which blocks are still to be sent, once it is known which differ.
+    /// Sectors that are compared `with` a replica's; which blocks are still to be sent, once it is known which differ.
     Compare {
+        with: BoardId,
         differing: Option<u16>,
         over: bool,
         own: Verified,
     },
-    /// What the other board's disk is to say.
+    /// What another board's disk is to say.
     Mark(Mark),
 }
 
@@ -44,23 +50,22 @@ pub(super) struct Item {
     pub part: Part,
     /// Nobody waits for it any more.
     pub answered: bool,
-    /// The other replica is to have it, and
-    pub owed: bool,
-    /// has it.
-    pub seen: bool,
+    /// The boards to whose streams it is yet to be copied.
+    pub owed: BoardSet,
+    /// Those that have it: a write in their memory, a flush done.
+    pub had: BoardSet,
 }
 
-/// How far the other replica is brought up to date.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
-    /// Not at all.
-    None,
-    /// So far it was compared: a volume, and the next sector of it.
-    Sweeps { volume: u8, next: u64 },
-    /// It has everything, when it has flushed that.
-    Ends { flush: u64 },
-    /// It has everything that this board has.
-    InStep,
+impl Item {
+    /// Whether it is a comparison that has not ended.
+    pub fn compares(&self) -> bool {
+        matches!(self.part, Part::Compare { over: false, .. })
+    }
+
+    /// Whether it is one with that board.
+    pub fn compares_with(&self, board: BoardId) -> bool {
+        matches!(self.part, Part::Compare { with, over: false, .. } if with == board)
+    }
 }
 
 /// What an owner begins with.
@@ -87,38 +92,26 @@ pub struct Owner<R> {
     pub(super) setup: Setup,
     pub(super) sizes: Vec<u64, MAX_DISKS>,
     pub(super) order: Order<Item>,
-    /// The next entry that the other replica is to get, and the one that is being copied to the stream.
-    pub(super) cursor: u64,
-    pub(super) copying: Option<u64>,
-    pub(super) link: Option<Link<R>>,
-    /// The random name that the other replica gets.
-    pub(super) other_name: u32,
-    /// The newest flush that the other replica has done.
-    pub(super) flushed: u64,
-    pub(super) progress: Progress,
+    /// A board keeps its place for as long as it is to have a replica.
+    pub(super) peers: [Peer<R>; PEERS],
     pub(super) position: Position,
     pub(super) mark: Mark,
     /// A mark that the disk is to have: it has not begun, or has.
     pub(super) marking: Option<(Mark, bool)>,
     pub(super) standing: Standing,
-    /// When the last stream began.
-    pub(super) connected: Micros,
-    /// When the other replica took its last step, or owed none.
-    pub(super) stepped: Micros,
-    /// The flush of the [turn](super::changes) that is under way, and whether both disks are done with it.
-    pub(super) turning: Option<(u64, bool)>,
-    /// When the last turn began, and how many have in this stream.
-    pub(super) turned: (Micros, u32),
-    /// Whether all of the volumes are compared, or only what may differ.
-    pub(super) sweeps_all: bool,
+    /// The newest flush that all have done who were waited for.
+    pub(super) confirmed: u64,
+    /// The [turn](super::changes) that is under way, and when the last one began.
+    pub(super) turning: Option<Turn>,
+    pub(super) turned: Micros,
     /// There may be more to compare at once.
     pub(super) looks_on: bool,
-    /// Bytes that were compared since the stream began, and that had to be sent for that.
-    pub(super) swept: (u64, u64),
+    /// The last turn has found no room for entries of its own.
+    pub(super) wants_room: bool,
     pub(super) done: Deque<(u32, bool), ENTRIES>,
     pub(super) is_closed: bool,
     pub(super) comparing: Option<Comparing>,
-    /// What is fetched from the other replica, and how often something was.
+    /// What is fetched from another replica, and how often something was.
     pub(super) fetch: Option<Fetch>,
     pub(super) fetches: u64,
 }
@@ -131,23 +124,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             setup,
             sizes: sizes.iter().take(MAX_DISKS).copied().collect(),
             order: Order::new(),
-            cursor: 0,
-            copying: None,
-            link: None,
-            other_name: 0,
-            flushed: 0,
-            progress: Progress::None,
+            peers: [const { Peer::VACANT }; PEERS],
             position: setup.position,
             mark: setup.mark,
             marking: None,
             standing: Standing::new(now, setup.has_failed),
-            connected: now,
-            stepped: now,
+            confirmed: 0,
             turning: None,
-            turned: (now, 0),
-            sweeps_all: true,
+            turned: now,
             looks_on: false,
-            swept: (0, 0),
+            wants_room: false,
             done: Deque::new(),
             is_closed: false,
             comparing: None,
@@ -161,13 +147,35 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.order.fault = fault;
     }
 
+    pub(super) fn streams(&self) -> impl Iterator<Item = &Stream<R>> {
+        self.peers.iter().filter_map(|it| it.stream.as_ref())
+    }
+
+    /// The place of a board among the peers.
+    pub(super) fn place(&self, board: BoardId) -> Option<usize> {
+        self.peers.iter().position(|it| it.board == Some(board))
+    }
+
+    /// The boards with a stream whose replicas are that far.
+    pub(super) fn those(&self, is_so: fn(Progress) -> bool) -> BoardSet {
+        let streams = self.streams().filter(|it| is_so(it.progress));
+        streams.map(|it| it.board).collect()
+    }
+
+    /// The other replicas that have everything that this one has, and get everything that is written.
+    #[must_use]
+    pub fn in_step(&self) -> BoardSet {
+        self.those(|it| it == Progress::InStep)
+    }
+
     /// Whether the guest may read, and write a piece, now. Who asks before the volumes are open wants them to be.
     pub fn has_room(&mut self) -> bool {
         self.standing.is_wanted = true;
-        // While the two replicas are compared, a part of the memory is for that.
-        let (most, least) = match self.compared_next() {
-            Some(_) => (RING / 2, ENTRIES / 4),
-            None => (RING, 1),
+        // While replicas are compared, a part of the memory is for that.
+        let compares = self.streams().any(|it| self.compared_next(it).is_some());
+        let (most, least) = match compares || self.wants_room {
+            true => (RING / 2, ENTRIES / 4),
+            false => (RING, 1),
         };
         let has_part = self.order.used() < most && self.order.room() > least;
         let is_open = self.standing.is_open && !self.standing.is_short && !self.is_closed;
@@ -185,7 +193,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         token: u32,
         fill: impl FnOnce(&mut [u8]),
     ) {
-        let item = self.item(Part::Write { token });
+        let mended = false;
+        let item = self.item(Part::Write { token, mended });
         let entry = self.order.push(run, run.bytes(), item);
         let entry = entry.expect("who writes has asked for room");
         fill(board.memory(entry.at, run.bytes()));
@@ -205,13 +214,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         assert!(pushed.is_some(), "who flushes has asked for room");
     }
 
-    pub(super) fn item(&self, part: Part) -> Item {
+    /// An entry for all replicas that get what is written.
+    fn item(&self, part: Part) -> Item {
         Item {
             part,
             answered: false,
-            owed: self.link.as_ref().is_some_and(|link| link.word.is_some())
-                && self.progress != Progress::None,
-            seen: false,
+            owed: self.those(|it| it != Progress::None),
+            had: BoardSet(0),
         }
     }
 
@@ -221,7 +230,24 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         Some(self.order.push(Run::NONE, 0, item)?.number)
     }
 
-    /// Whether these sectors are being written: whoever reads them waits, or could see what the other replica never gets.
+    /// Adds an entry for one board, for which nobody waits; whether there was room.
+    pub(super) fn push_for(&mut self, board: BoardId, run: Run, part: Part) -> bool {
+        let item = Item {
+            part,
+            answered: true,
+            owed: BoardSet::of(board),
+            had: BoardSet(0),
+        };
+        let Some(entry) = self.order.push(run, run.bytes(), item) else {
+            return false;
+        };
+        if let Part::Mark(_) = part {
+            entry.disk = OnDisk::Done;
+        }
+        true
+    }
+
+    /// Whether these sectors are being written: whoever reads them waits, or could see what another replica never gets.
     #[must_use]
     pub fn is_written(&self, run: &Run) -> bool {
         let is_write = |entry: &Entry<Item>| {
@@ -256,16 +282,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         };
         match &mut entry.part.part {
-            Part::Compare { over, .. } => {
+            Part::Compare { with, over, .. } => {
                 *over = true;
-                // What cannot be read cannot be brought to the other one.
-                self.standing.unreadable |= !self.note_unreadable();
+                let with = *with;
+                // What cannot be read cannot be brought to another one.
+                if !self.note_unreadable(with) {
+                    self.standing.given_up.set(with, true);
+                }
             }
-            // The guest goes on there, where all of it is.
+            // The guest goes on elsewhere, where all of it is.
             _ if self.standing.may_leave => self.standing.unfit = Some(Unfit::DiskFailed),
             // It hears of the failure. What differs now may have been compared already, and this replica has not what it stands for.
             _ => {
-                self.standing.unreadable |= self.link.is_some();
+                self.standing.given_up = self.those(|_| true);
                 self.position = Position::UNKNOWN;
             }
         }
@@ -278,97 +307,114 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.standing.unfit = Some(Unfit::DiskFailed);
     }
 
-    /// The life of the other board to which a stream is wanted.
-    #[must_use]
-    pub fn wants_link(&self) -> Option<Incarnation> {
-        let connects = self.standing.connects;
-        connects.filter(|_| self.link.is_none() && !self.is_closed)
+    /// The place of a board to which a stream is wanted, and to which life of it.
+    fn wanted_link(&self, to: BoardId) -> Option<(usize, Incarnation)> {
+        let at = self.place(to).filter(|_| !self.is_closed)?;
+        let peer = &self.peers[at];
+        Some((at, peer.connects.filter(|_| peer.stream.is_none())?))
     }
 
-    /// A stream begins to the board for which it was [wanted](Self::wants_link). `name` is random.
-    pub fn connect(&mut self, ring: R, now: Micros, name: u32) {
-        if let Some(to) = self.wants_link() {
-            self.link = Some(Link::new(ring, now, to, &self.sizes));
-            (self.other_name, self.flushed, self.stepped) = (name, 0, now);
-            (self.connected, self.turned, self.swept) = (now, (now, 0), (0, 0));
-            self.progress = Progress::None;
+    /// Whether a stream to that board is wanted.
+    #[must_use]
+    pub fn wants_link(&self, to: BoardId) -> bool {
+        self.wanted_link(to).is_some()
+    }
+
+    /// A stream begins to a board for which it was [wanted](Self::wants_link). No other has its key. `name` is random.
+    pub fn connect(&mut self, to: BoardId, (key, ring): (Key, R), now: Micros, name: u32) {
+        if let Some((at, life)) = self.wanted_link(to) {
+            let link = Link::new(ring, now, life, &self.sizes);
+            self.peers[at].stream = Some(Stream::new(to, link, key, name, now));
         }
     }
 
-    /// Whether the way to the other board seems to have lost something.
+    /// Whether the way to that board seems to have lost something.
     #[must_use]
-    pub fn has_lost(&self, now: Micros) -> bool {
-        self.link.as_ref().is_some_and(|link| link.has_lost(now))
+    pub fn has_lost(&self, to: BoardId, now: Micros) -> bool {
+        let mut streams = self.streams();
+        streams.any(|it| it.board == to && it.link.has_lost(now))
     }
 
-    /// Something has come from the other board.
-    pub fn hear(&mut self, now: Micros, body: &Body<'_>) {
-        let Some(link) = &mut self.link else { return };
+    /// A frame has come that claims to be an answer in the stream of that name.
+    pub fn receive(&mut self, now: Micros, name: Name, frame: &[u8]) {
+        let stream = self.streams().find(|it| it.key.name() == name);
+        if let Some((from, body)) = stream.and_then(|it| Some((it.board, it.key.read(frame)?))) {
+            self.hear(now, from, &body);
+        }
+    }
+
+    /// Something authentic has come from a board.
+    pub fn hear(&mut self, now: Micros, from: BoardId, body: &Body<'_>) {
+        let Some(at) = self.place(from) else { return };
         match body {
-            Body::Seen(seen) => link.hear(now, seen),
-            Body::Word(bytes) => {
-                let Ok(word) = Word::from_bytes(bytes) else {
-                    if let Some((fetch, slice)) = self.fetch.as_mut().zip(Slice::from_bytes(bytes))
-                    {
-                        fetch.hear(&slice);
-                    }
+            Body::Seen(seen) => {
+                let Some(stream) = &mut self.peers[at].stream else {
                     return;
                 };
-                if word.flushed > self.flushed {
-                    (self.flushed, self.stepped) = (word.flushed, now);
-                }
-                let compared = word.compared;
-                link.word = Some(word);
-                for compared in compared.iter().filter(|it| it.number != 0) {
-                    self.hear_compared(now, compared);
+                stream.link.hear(now, seen);
+                while let Some(thing) = stream.link.next_seen() {
+                    stream.stepped = now;
+                    note_seen(&mut self.order, from, thing);
                 }
             }
+            Body::Word(bytes) => match (Word::from_bytes(bytes), &mut self.fetch) {
+                (Ok(word), _) => self.hear_word(now, at, word),
+                (Err(_), Some(fetch)) => fetch.hear(from, Slice::from_bytes(bytes)),
+                (Err(_), None) => {}
+            },
             Body::Chunk { .. } | Body::Part { .. } => {}
         }
-        while let Some(thing) = self.link.as_mut().and_then(Link::next_seen) {
-            self.stepped = now;
-            match thing {
-                Thing::Entry(number) => {
-                    if let Some(entry) = self.order.get_mut(number) {
-                        entry.part.seen = true;
-                    }
+    }
+
+    /// Words may overtake one another.
+    fn hear_word(&mut self, now: Micros, at: usize, word: Word) {
+        let Some(stream) = &mut self.peers[at].stream else {
+            return;
+        };
+        if word.marked > stream.marked {
+            (stream.marked, stream.stepped) = (word.marked, now);
+        }
+        if word.flushed > stream.flushed {
+            (stream.flushed, stream.stepped) = (word.flushed, now);
+            for entry in self.order.iter_mut() {
+                if entry.number <= word.flushed && matches!(entry.part.part, Part::Flush { .. }) {
+                    entry.part.had.set(stream.board, true);
                 }
-                Thing::Repair(number, true) => self.end_comparison(number),
-                Thing::Repair(_, false) | Thing::Other => {}
             }
         }
-    }
-
-    fn end_comparison(&mut self, number: u64) {
-        if let Some(entry) = self.order.get_mut(number)
-            && let Part::Compare { over, .. } = &mut entry.part.part
-        {
-            *over = true;
+        let compared = word.compared;
+        stream.word = Some(word);
+        for compared in compared.iter().filter(|it| it.number != 0) {
+            self.hear_compared(now, at, compared);
         }
     }
 
-    /// The stream ends. What the other replica has not got it does not get by this one.
-    pub(super) fn disconnect(&mut self) {
-        (self.link, self.copying, self.progress) = (None, None, Progress::None);
-        self.break_comparing();
-        self.turning = None;
+    /// The stream to the peer in that place ends. What its replica has not got it does not get by this one.
+    pub(super) fn disconnect(&mut self, at: usize) {
+        let peer = &mut self.peers[at];
+        let Some(board) = peer.stream.as_ref().map(|it| it.board) else {
+            return;
+        };
+        (peer.stream, self.standing.whole_in) = (None, None);
+        self.break_comparing(board);
+        self.leave_turn(board);
         for entry in self.order.iter_mut() {
-            entry.part.owed = false;
-            if let Part::Compare { over, .. } = &mut entry.part.part {
-                *over = true;
+            entry.part.owed.set(board, false);
+            if let Part::Compare { with, over, .. } = &mut entry.part.part {
+                *over |= *with == board;
             }
         }
     }
 
-    /// Goes on with everything. `key` is the stream's, and `known` what the ledger says now. When it has to be called again if nothing happens.
+    /// Goes on with everything. `known` is what the ledger says now. When it has to be called again if nothing happens.
     pub fn turn(
         &mut self,
         now: Micros,
-        (known, key): (&Known<'_>, &Key),
+        known: &Known<'_>,
         board: &mut impl Board,
-        send: &mut dyn FnMut(&Body<'_>),
+        send: &mut Send<'_>,
     ) -> Micros {
-        self.looks_on = false;
+        (self.looks_on, self.wants_room) = (false, false);
         self.decide(now, known, board);
         if let Some((mark, begun)) = &mut self.marking
             && !*begun
@@ -376,71 +422,67 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             *begun = board.write_mark(Tag::OWN, mark);
         }
         self.go_on_mending(board);
-        self.go_on_comparing(board);
+        for at in 0..PEERS {
+            self.go_on_comparing(at, board);
+        }
         self.go_on_turning(now, board);
         self.give_to_disk(board);
-        self.give_to_other(now, key, board, send);
+        for at in 0..PEERS {
+            self.give_to_peer(at, now, board, send);
+        }
         self.answer();
-        let copying = self.copying;
-        let keeps_link = |entry: &Entry<Item>| entry.part.owed && entry.number >= self.cursor;
-        let is_over = |entry: &Entry<Item>| {
-            let is_copied = copying != Some(entry.number) && !keeps_link(entry);
+        self.order.release(|entry| {
             let is_over = match entry.part.part {
                 Part::Compare { over, .. } => over && entry.disk != OnDisk::Underway,
                 _ => entry.part.answered,
             };
-            is_over && is_copied
-        };
-        self.order.release(is_over);
+            is_over && entry.part.owed.is_empty()
+        });
         self.deadline(now)
     }
 
+    /// Whether the board at the end of a stream has yet to answer something.
+    pub(super) fn awaits(&self, stream: &Stream<R>) -> bool {
+        let is_compared = |it: &Entry<Item>| it.part.compares_with(stream.board);
+        let entries = self.order.iter();
+        stream.owes()
+            || (self.fetch.as_ref()).is_some_and(|it| it.awaits(stream.board))
+            || entries
+                .take_while(|it| it.number <= stream.compare_sent)
+                .any(is_compared)
+    }
+
     fn deadline(&self, now: Micros) -> Micros {
-        let asks =
-            !self.order.is_empty() || self.progress != Progress::InStep || self.fetch.is_some();
-        let link = self.link.as_ref().map(|link| link.deadline(asks));
-        let next = link.unwrap_or(Micros(u64::MAX));
-        match self.looks_on {
-            true => now,
-            false => next.min(self.standing.deadline(now)),
+        if self.looks_on {
+            return now;
         }
-    }
-
-    /// The other replica turned out to have every write: what is under way is there, but for flushes.
-    pub(super) fn owe_flushes(&mut self) {
-        self.cursor = 0;
-        for entry in self.order.iter_mut() {
-            let is_flush = matches!(entry.part.part, Part::Flush { .. });
-            entry.part.owed = is_flush && !entry.part.answered;
-            entry.part.seen = !is_flush;
+        let mut next = self.standing.deadline(now);
+        for peer in &self.peers {
+            if let Some(stream) = &peer.stream {
+                next = next.min(stream.link.deadline(self.awaits(stream)));
+            } else if peer.rest_until > now {
+                next = next.min(peer.rest_until);
+            }
         }
-    }
-
-    /// Has the other board's disk say that of its replica.
-    pub(super) fn push_mark(&mut self, mark: Mark) {
-        let item = Item {
-            answered: true,
-            ..self.item(Part::Mark(mark))
-        };
-        if let Some(entry) = self.order.push(Run::NONE, 0, item) {
-            entry.disk = OnDisk::Done;
-        }
+        next
     }
 
     /// The guest is gone: what it has under way is answered as soon as this board's disk is done with it, and nothing more is taken.
     pub fn close(&mut self) {
-        if !self.is_closed && self.standing.waits {
-            for entry in self.order.iter_mut() {
-                let is_write = matches!(entry.part.part, Part::Write { .. });
-                if is_write && entry.disk == OnDisk::Waits && !entry.part.seen {
-                    // The other replica may never have it, and this disk has not.
-                    entry.disk = OnDisk::Failed;
-                    self.position = Position::UNKNOWN;
-                }
+        if self.is_closed {
+            return;
+        }
+        for entry in self.order.iter_mut() {
+            let is_write = matches!(entry.part.part, Part::Write { .. });
+            let lacks = !entry.part.had.covers(self.standing.waits);
+            if is_write && entry.disk == OnDisk::Waits && lacks {
+                // Another replica may never have it, and this disk has not.
+                entry.disk = OnDisk::Failed;
+                self.position = Position::UNKNOWN;
             }
         }
         self.is_closed = true;
-        self.disconnect();
+        (0..PEERS).for_each(|at| self.disconnect(at));
     }
 
     /// Whether the disk has nothing more to do for it.
@@ -461,16 +503,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.standing.asked.as_ref()
     }
 
-    /// Whether the other replica has everything that this one has, and gets everything that is written.
-    #[must_use]
-    pub fn has_both_in_step(&self) -> bool {
-        self.progress == Progress::InStep
-    }
-
     /// Whether the disk says that this replica is the only one of that generation.
     #[must_use]
     pub fn is_alone(&self, generation: u32) -> bool {
-        let alone = BoardSet(self.setup.board.bit());
+        let alone = BoardSet::of(self.setup.board);
         (self.mark.generation, self.mark.members) == (generation, alone) && self.marking.is_none()
     }
 
@@ -492,5 +528,22 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             incarnation: self.setup.incarnation,
             name: self.mark.name,
         }
+    }
+}
+
+/// All of a record has reached a board.
+fn note_seen(order: &mut Order<Item>, board: BoardId, thing: Thing) {
+    let is_early = order.fault.is(Mutation::FlushAnsweredEarly);
+    let (Thing::Entry(number) | Thing::Repair(number, true)) = thing else {
+        return;
+    };
+    let Some(Entry { part: item, .. }) = order.get_mut(number) else {
+        return;
+    };
+    match (&mut item.part, thing) {
+        (Part::Compare { over, .. }, Thing::Repair(..)) => *over = true,
+        (Part::Write { .. }, _) => item.had.set(board, true),
+        (Part::Flush { .. }, _) if is_early => item.had.set(board, true),
+        _ => {}
     }
 }

@@ -9,7 +9,7 @@
 //! Little-endian. What a kind has no use for is zero.
 
 use super::order::Run;
-use super::{BLOCK, Mark, PIECE, Position, SECTOR};
+use super::{BLOCK, Mark, Position};
 use crate::ids::{Epoch, Incarnation};
 use crate::manifest::MAX_DISKS;
 use crate::wire::codec::{Malformed, Reader, Wire, Writer, whole};
@@ -121,7 +121,7 @@ impl Record {
     /// Reads the head of a record.
     ///
     /// # Errors
-    /// [`Malformed`] if it is none, or of more than a [`PIECE`] or [`MAX_DISKS`] volumes.
+    /// [`Malformed`] if it is none, or of more than a [`PIECE`](super::PIECE) or [`MAX_DISKS`] volumes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
         let [kind, volume, 0, 0] = from.array()? else {
@@ -139,10 +139,7 @@ impl Record {
             first,
             sectors,
         };
-        let is_piece = sectors > 0
-            && sectors as usize <= PIECE / SECTOR
-            && usize::from(volume) < MAX_DISKS
-            && first.checked_add(u64::from(sectors)).is_some();
+        let is_piece = run.is_piece();
         Ok(match kind {
             0 if usize::from(volume) <= MAX_DISKS => Self::Hello {
                 incarnation: Incarnation(first),

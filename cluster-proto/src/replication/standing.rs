@@ -1,18 +1,23 @@
 //! What an owner makes of the ledger: when its volumes open, for whom its writes wait, and for which in-sync set it asks.
 //!
-//! It acts on a set when its own disk says so, too ([`Mark`]). It never takes back a question that could still be carried out: whoever was to be let in is waited for until the generation
-//! has changed.
+//! It acts on a set when the disks of all members say so, too ([`Mark`]). It never takes back a question that could still be carried out: whoever was to be let in is waited for until the
+//! generation has changed.
+
+use heapless::Vec;
 
 use super::fault::Mutation;
-use super::owner::{Owner, Progress};
-use super::word::{Standing as Takes, Word};
-use super::{Board, Mark, SECTOR};
+use super::order::Entry;
+use super::owner::{Owner, Part};
+use super::peer::{Peer, Progress, Scope};
+use super::word::{Standing as Takes, Tail};
+use super::{Board, Mark, PEERS, SECTOR};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
-use crate::ledger::types::{InSync, Replica, ReplicaRules, Replicas, SetChange};
+use crate::ledger::Ledger;
+use crate::ledger::types::{Replica, ReplicaRules, Replicas, SetChange};
 
-/// How long a guest that starts waits for the other replica to say that it has the same bytes. Without that it is brought up to date anew.
-const GREETING: Span = Span::millis(1_000);
+/// How long a guest that starts waits for another replica to say that it has the same bytes. Without that it is brought up to date anew.
+pub(super) const GREETING: Span = Span::millis(1_000);
 /// After so long another stream is tried where one was refused.
 const REST: Span = Span::millis(10_000);
 
@@ -21,25 +26,57 @@ const REST: Span = Span::millis(10_000);
 pub struct Known<'a> {
     /// What the ledger says of the guest's replicas.
     pub replicas: &'a Replicas,
-    /// The board that has the other one, or is to; none if there is no such board.
-    pub other: Option<Other>,
+    /// The boards that have the other ones, or are to.
+    pub others: &'a [Other],
 }
 
-/// The other replica's board.
+/// Another replica's board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Other {
-    /// Which.
+    /// Its number.
     pub board: BoardId,
     /// Its newest life that was let in.
     pub incarnation: Incarnation,
-    /// Whether it is in.
+    /// Whether it is in the cluster.
     pub is_in: bool,
+}
+
+/// The boards of all other replicas.
+pub type Others = Vec<Other, PEERS>;
+
+impl Other {
+    /// All that have these replicas beside `own`, which is one of their boards.
+    #[must_use]
+    pub fn all<const B: usize, const G: usize, const D: usize>(
+        ledger: &Ledger<B, G, D>,
+        replicas: &Replicas,
+        own: BoardId,
+    ) -> Others {
+        let other = |board| {
+            let entry = ledger.board(board)?;
+            Some(Self {
+                board,
+                incarnation: entry.incarnation,
+                is_in: entry.tenure.0 != 0,
+            })
+        };
+        let boards = replicas.boards.without(own).iter();
+        boards.filter_map(other).take(PEERS).collect()
+    }
+}
+
+impl Known<'_> {
+    /// The life in which a board is in the cluster.
+    fn life(&self, board: BoardId) -> Option<Incarnation> {
+        let other = self.others.iter().find(|it| it.board == board && it.is_in);
+        other.map(|it| it.incarnation)
+    }
 }
 
 /// Why a guest cannot go on with the volumes of this board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfit {
-    /// The other replica has more.
+    /// Another replica has more.
     Older,
     /// The disk is not the one that was in step.
     Lost,
@@ -61,27 +98,27 @@ pub(super) struct Standing {
     pub is_wanted: bool,
     /// It may use them.
     pub is_open: bool,
-    /// Writes wait for the other replica.
-    pub waits: bool,
+    /// The boards for which writes wait.
+    pub waits: BoardSet,
     /// The set has fewer members than the guest may go on with: it is answered nothing, and nothing more is taken.
     pub is_short: bool,
-    /// How long the other replica may take for a step.
+    /// How long another replica may take for a step.
     patience: Span,
     /// Another member of the set is there, on which the guest can go on.
     pub may_leave: bool,
     /// For which set it asks.
     pub asked: Option<SetChange>,
-    /// In which generation it has asked for the other replica to be let in.
-    lets_in: Option<u32>,
+    /// In which generation it has asked for these boards to be let in.
+    lets_in: (u32, BoardSet),
     pub unfit: Option<Unfit>,
-    /// A piece of its own volumes could not be read, or written.
-    pub unreadable: bool,
-    /// To which life of the other board it wants a stream.
-    pub connects: Option<Incarnation>,
-    /// From when on.
-    rest_until: Micros,
+    /// Boards whose streams are to end, since a piece of its own volumes could not be read, or written.
+    pub given_up: BoardSet,
+    /// In which generation all replicas were found in step, with their disks saying so. Nothing is to be decided until that changes, or a stream ends.
+    pub whole_in: Option<(u32, ReplicaRules)>,
+    /// Those for which the peers have places.
+    seated: BoardSet,
     /// Since when the volumes are wanted.
-    since: Option<Micros>,
+    pub since: Option<Micros>,
     began: Micros,
 }
 
@@ -90,16 +127,17 @@ impl Standing {
         Self {
             is_wanted: false,
             is_open: false,
-            waits: true,
+            // A former owner may have asked to go on without anybody.
+            waits: BoardSet::ALL,
             is_short: false,
             patience: ReplicaRules::USUAL.patience(),
             may_leave: false,
             asked: None,
-            lets_in: None,
+            lets_in: (0, BoardSet(0)),
             unfit: has_failed.then_some(Unfit::DiskFailed),
-            unreadable: false,
-            connects: None,
-            rest_until: Micros(0),
+            given_up: BoardSet(0),
+            whole_in: None,
+            seated: BoardSet(0),
             since: None,
             began: now,
         }
@@ -108,10 +146,26 @@ impl Standing {
     /// When it is to be looked at again, if nothing happens.
     pub fn deadline(&self, now: Micros) -> Micros {
         let greeted = self.since.unwrap_or(self.began).after(GREETING);
-        let moments = [greeted, self.rest_until, now.after(self.patience)];
-        let next = moments.into_iter().filter(|at| *at > now).min();
-        next.unwrap_or(Micros(u64::MAX))
+        let patience = now.after(self.patience);
+        if greeted > now {
+            greeted.min(patience)
+        } else {
+            patience
+        }
     }
+}
+
+/// How the other members of the set stand to the owner.
+#[derive(Default)]
+struct Members {
+    /// Those that have the same bytes.
+    in_step: Vec<Replica, PEERS>,
+    /// One has not, or is not known to.
+    lack: bool,
+    /// One may yet turn out to have them.
+    may_answer: bool,
+    /// The disk of one does not say yet what the owner's does.
+    are_unmarked: bool,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
@@ -120,46 +174,63 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let set = known.replicas;
         let standing = &mut self.standing;
         standing.patience = set.rules.patience();
-        // An operator waits for the other copy, also if the guest does not use its volumes.
+        // An operator waits for the other copies, also if the guest does not use its volumes.
         standing.is_wanted |= set.forced;
         if standing.is_wanted && standing.since.is_none() {
             standing.since = Some(now);
         }
-        let is_old = |asked: &SetChange| asked.from != set.generation;
-        if standing.asked.as_ref().is_some_and(is_old) {
-            standing.asked = None;
+        standing.asked.take_if(|it| it.from != set.generation);
+        if standing.lets_in.0 != set.generation {
+            standing.lets_in = (set.generation, BoardSet(0));
         }
         if self.is_closed {
             return;
         }
-        self.look_at_link(now, known);
+        self.seat(set.boards.without(self.setup.board));
+        (0..PEERS).for_each(|at| self.look_at_stream(at, now, known));
+        self.standing.given_up = BoardSet(0);
         if self.standing.unfit.is_some() || self.marking.is_some() {
             return;
         }
         if set.in_sync.is_empty() {
             // Another may have gone on without this one.
-            board.changes().belong_to(0);
-            return self.find_newest(now, known);
+            (0..PEERS).for_each(|at| board.changes().belong_to(at, 0));
+            return self.find_newest(now, set);
         }
-        let Some(own) = set.on(self.setup.board) else {
-            self.standing.unfit = Some(Unfit::Older);
-            return;
-        };
-        let fault = self.order.fault;
-        if own.name != self.mark.name && !fault.is(Mutation::BlankDiskCounts) {
-            self.standing.unfit = Some(Unfit::Lost);
+        if self.standing.whole_in == Some((set.generation, set.rules)) {
             return;
         }
+        match set.on(self.setup.board) {
+            None => self.standing.unfit = Some(Unfit::Older),
+            Some(own)
+                if own.name != self.mark.name
+                    && !self.order.fault.is(Mutation::BlankDiskCounts) =>
+            {
+                self.standing.unfit = Some(Unfit::Lost);
+            }
+            Some(own) => self.act_on_set(now, own, known, board),
+        }
+    }
+
+    /// The set is known, and has this board's replica, `own`.
+    fn act_on_set(
+        &mut self,
+        now: Micros,
+        own: &Replica,
+        known: &Known<'_>,
+        board: &mut impl Board,
+    ) {
+        let (set, fault) = (known.replicas, self.order.fault);
+        let (members, mut lets_in) = (set.members(), self.standing.lets_in.1);
+        if fault.is(Mutation::LateQuestionForgotten) {
+            lets_in.0 &= self.those(|_| true).0;
+        }
+        let ready = BoardSet(self.ready().0 & !members.0);
         // Whoever is to be let in counts as a member: from then on it may go on alone.
-        let has_all = matches!(self.progress, Progress::Ends { flush } if self.flushed >= flush);
-        let next = known
-            .other
-            .filter(|_| has_all || self.standing.lets_in == Some(set.generation));
-        let members = set.in_sync.iter().map(|it| it.board);
         let mark = Mark {
             name: own.name,
             generation: set.generation,
-            members: members.chain(next.map(|it| it.board)).collect(),
+            members: members | ready | lets_in,
         };
         if mark != self.mark {
             self.marking = Some((mark, false));
@@ -167,231 +238,247 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 return;
             }
         }
-        let other = set.in_sync.iter().find(|it| it.board != self.setup.board);
-        if let Some(other) = other {
-            board.changes().belong_to(other.name);
-        }
-        let is_there = |replica: &Replica| {
-            let its = known.other.filter(|it| it.board == replica.board);
-            its.is_some_and(|it| it.is_in && it.incarnation == replica.incarnation)
-        };
-        self.standing.may_leave = other.is_some_and(is_there);
-        let may_let_in = self.standing.lets_in == Some(set.generation)
-            && !(self.link.is_none() && fault.is(Mutation::LateQuestionForgotten));
-        let ends = matches!(self.progress, Progress::Ends { .. });
-        let goes_on = self.standing.asked.is_some() && fault.is(Mutation::GoesOnUnasked);
-        self.standing.waits = (other.is_some() && !goes_on) || may_let_in || ends;
-        self.standing.is_short =
-            set.in_sync.len() < set.rules.min_copies.into() && !fault.is(Mutation::TooFewCopies);
         let is_own_life = own.incarnation == self.setup.incarnation;
-        match other {
-            // It may have been let in, and is waited for until the ledger says.
-            None if is_own_life && may_let_in && self.link.is_none() => self.ask(set, &[]),
-            None if is_own_life && may_let_in => {}
-            None if is_own_life => {
-                self.standing.is_open = true;
-                let mut sizes = self.sizes.iter().zip(&set.sizes);
-                // The other board learns from the ledger that the volumes have grown.
-                match sizes.any(|(own, known)| mib(*own) > *known) {
-                    true => self.ask(set, &[]),
-                    false => self.bring_up_to_date(now, known, board),
-                }
+        let others = self.look_at_members(now, known, (mark, is_own_life), board);
+        let is_marked = !others.are_unmarked || fault.is(Mutation::MembersUnmarked);
+        let ends = self.those(|it| matches!(it, Progress::Ends { .. }));
+        let standing = &mut self.standing;
+        let waits = (members | lets_in | ends).without(own.board);
+        standing.waits = match &standing.asked {
+            Some(_) if fault.is(Mutation::GoesOnUnasked) => {
+                others
+                    .in_step
+                    .iter()
+                    .map(|it| it.board)
+                    .collect::<BoardSet>()
+                    | lets_in
+                    | ends
             }
-            Some(replica) if is_own_life && self.is_in_step(replica, set) => {
-                self.standing.is_open = true;
+            _ if is_marked => waits,
+            _ => standing.waits | waits,
+        };
+        standing.is_short =
+            set.in_sync.len() < set.rules.min_copies.into() && !fault.is(Mutation::TooFewCopies);
+        if others.lack || !is_own_life {
+            // Without a guest that uses them nothing happens to the volumes, and any member is as good.
+            if standing.is_wanted && !others.may_answer {
+                standing.is_open |= fault.is(Mutation::OpensUnasked);
+                self.ask(set, &others.in_step);
             }
-            Some(replica) if is_own_life && self.may_be_in_step(now, replica) => {}
-            // Without a guest that uses them nothing happens to the volumes, and either replica is as good.
-            _ if self.standing.is_wanted => {
-                self.standing.is_open |= fault.is(Mutation::OpensUnasked);
-                self.ask(set, &[]);
+            return;
+        }
+        standing.is_open = true;
+        let mut sizes = self.sizes.iter().zip(&set.sizes);
+        // Other boards learn from the ledger that the volumes have grown.
+        let have_grown = sizes.any(|(own, known)| mib(*own) > *known);
+        // Whoever was to be let in, and has lost its stream, is waited for until the generation has changed.
+        if have_grown || !ready.covers(lets_in) {
+            self.ask(set, &others.in_step);
+        } else if !ready.is_empty() && is_marked {
+            self.let_in(set, others.in_step, ready);
+        } else if members == set.boards && !others.are_unmarked {
+            self.standing.whole_in = Some((set.generation, set.rules));
+        }
+        for at in 0..PEERS {
+            if self.peers[at].board.is_some_and(|it| !mark.members.has(it)) {
+                self.bring_up_to_date(at, now, (set, have_grown), board);
             }
-            _ => {}
         }
     }
 
-    /// Looks whether the stream is of use, and whether one is wanted.
-    fn look_at_link(&mut self, now: Micros, known: &Known<'_>) {
-        let other = known.other.filter(|it| it.is_in);
-        if let Some(link) = &self.link {
-            let takes = link
-                .word
-                .as_ref()
-                .is_none_or(|it| it.standing == Takes::Ready);
-            let is_there = other.is_some_and(|it| it.incarnation == link.to);
-            let owes =
-                !self.order.is_empty() || self.progress != Progress::InStep || self.fetch.is_some();
-            if !owes {
-                self.stepped = now;
-            }
-            let is_slow = now.since(self.stepped) >= self.standing.patience;
-            let is_worn = link.is_worn();
-            if !takes || !is_there || is_slow || is_worn || self.standing.unreadable {
-                if is_there {
-                    self.standing.rest_until = now.after(REST);
-                }
-                self.standing.unreadable = false;
-                self.disconnect();
+    /// Gives these boards a place each, and no other.
+    fn seat(&mut self, boards: BoardSet) {
+        if core::mem::replace(&mut self.standing.seated, boards) == boards {
+            return;
+        }
+        self.standing.whole_in = None;
+        for at in 0..PEERS {
+            if self.peers[at].board.is_some_and(|it| !boards.has(it)) {
+                self.disconnect(at);
+                let peer = &mut self.peers[at];
+                (peer.board, peer.rest_until) = (None, Micros(0));
             }
         }
-        let may = now >= self.standing.rest_until;
-        self.standing.connects = other.filter(|_| may).map(|it| it.incarnation);
+        for board in boards.iter() {
+            if self.place(board).is_none()
+                && let Some(peer) = self.peers.iter_mut().find(|it| it.board.is_none())
+            {
+                peer.board = Some(board);
+            }
+        }
     }
 
-    fn word(&self) -> Option<&Word> {
-        self.link.as_ref()?.word.as_ref()
+    /// Looks whether the stream to the peer in that place is of use, and whether one is wanted.
+    fn look_at_stream(&mut self, at: usize, now: Micros, known: &Known<'_>) {
+        let life = self.peers[at].board.and_then(|it| known.life(it));
+        let owes = self.peers[at].stream.as_ref().map(|it| self.awaits(it));
+        let Peer {
+            stream, rest_until, ..
+        } = &mut self.peers[at];
+        if let Some(stream) = stream {
+            if owes == Some(false) {
+                stream.stepped = now;
+            }
+            let takes = (stream.word.as_ref()).is_none_or(|it| it.standing == Takes::Ready);
+            let is_there = life == Some(stream.link.to);
+            let is_slow = now.since(stream.stepped) >= self.standing.patience;
+            let is_over = stream.link.is_worn() || self.standing.given_up.has(stream.board);
+            if !takes || !is_there || is_slow || is_over {
+                // One that has answered, and was sent nothing since, is only asked anew: two have to be heard at the same time.
+                let is_idle = takes && stream.word.is_some() && stream.progress == Progress::None;
+                if is_there && !is_idle {
+                    *rest_until = now.after(REST);
+                }
+                self.disconnect(at);
+            }
+        }
+        let peer = &mut self.peers[at];
+        peer.connects = life.filter(|_| now >= peer.rest_until);
     }
 
-    /// Whether a member of the set has the same bytes as this board. When that turns out, everything goes there from then on.
-    fn is_in_step(&mut self, replica: &Replica, set: &Replicas) -> bool {
-        let Some(link) = self.link.as_ref().filter(|it| it.to == replica.incarnation) else {
+    /// The replicas that were brought up to date and have flushed that. So have all members: none of these has less than such a one.
+    fn ready(&self) -> BoardSet {
+        let streams = self.streams().filter(|it| {
+            matches!(it.progress, Progress::Ends { flush } if it.flushed.min(self.confirmed) >= flush)
+        });
+        streams.map(|it| it.board).collect()
+    }
+
+    /// Finds out how the other members stand, and has their disks say what `mark` does. None is in step with a board that has restarted.
+    fn look_at_members(
+        &mut self,
+        now: Micros,
+        known: &Known<'_>,
+        (mark, is_own_life): (Mark, bool),
+        board: &mut impl Board,
+    ) -> Members {
+        let (set, mut members) = (known.replicas, Members::default());
+        let since = self.standing.since.unwrap_or(now).max(self.standing.began);
+        let is_late = self.standing.is_open || now.since(since) >= GREETING;
+        self.standing.may_leave = false;
+        for replica in &set.in_sync {
+            let Some(at) = self.place(replica.board) else {
+                continue;
+            };
+            board.changes().belong_to(at, replica.name);
+            self.standing.may_leave |= known.life(replica.board) == Some(replica.incarnation);
+            let is_in_step = is_own_life && self.is_in_step(at, replica, set, board);
+            let peer = &mut self.peers[at];
+            if let Some(stream) = peer.stream.as_mut().filter(|_| is_in_step) {
+                let name = replica.name;
+                members.are_unmarked |= !stream.keep_marked(Mark { name, ..mark });
+                members.in_step.extend([*replica]);
+            } else {
+                let is_heard = peer.stream.as_ref().is_some_and(|it| it.word.is_some());
+                let is_there = is_own_life && peer.connects == Some(replica.incarnation);
+                members.may_answer |= is_there && !is_heard && !is_late;
+                (members.lack, members.are_unmarked) = (true, true);
+            }
+        }
+        members
+    }
+
+    /// Whether the member in that place has the same bytes as this board. When that turns out, everything goes there from then on.
+    fn is_in_step(
+        &mut self,
+        at: usize,
+        replica: &Replica,
+        set: &Replicas,
+        board: &mut impl Board,
+    ) -> bool {
+        let stream = self.peers[at].stream.as_mut();
+        let Some(stream) = stream.filter(|it| it.link.to == replica.incarnation) else {
             return false;
         };
-        match self.progress {
+        let fault = self.order.fault;
+        let is_its = |name| name == replica.name || fault.is(Mutation::BlankDiskCounts);
+        match stream.progress {
             Progress::InStep => return true,
             // It was let in just now.
-            Progress::Ends { .. } if replica.name == self.other_name => {
-                self.progress = Progress::InStep;
-                let mark = Mark {
-                    name: replica.name,
-                    generation: set.generation,
-                    members: self.mark.members,
-                };
-                self.push_mark(mark);
-                return true;
+            Progress::Ends { .. } if replica.name == stream.name => {}
+            Progress::None if stream.had(&self.position, is_its) => {
+                // A mark that names more boards may be about to give way to one that a former stream has brought.
+                let mark = stream.word.as_ref().map(|it| it.mark);
+                stream.mark = mark
+                    .filter(|it| it.members == set.members())
+                    .unwrap_or(Mark::NONE);
+                // What is under way is there, but for flushes.
+                for Entry { part: item, .. } in self.order.iter_mut() {
+                    match item.part {
+                        Part::Flush { .. } => item.owed.set(replica.board, !item.answered),
+                        _ => item.had.set(replica.board, true),
+                    }
+                }
             }
-            _ => {}
+            _ => return false,
         }
-        let fault = self.order.fault;
-        let has_all = |word: &Word| {
-            let is_its = word.mark.name == replica.name || fault.is(Mutation::BlankDiskCounts);
-            word.position.is_that_of(&self.position) && is_its
-        };
-        if !link.word.as_ref().is_some_and(has_all) {
-            return false;
-        }
-        self.progress = Progress::InStep;
-        self.owe_flushes();
+        stream.progress = Progress::InStep;
+        board.changes().note_level(replica.board);
         true
     }
 
-    /// Whether a member of the set may yet turn out to have the same bytes.
-    fn may_be_in_step(&self, now: Micros, replica: &Replica) -> bool {
-        let is_heard = self.word().is_some();
-        let since = self.standing.since.unwrap_or(now).max(self.standing.began);
-        let is_late = self.standing.is_open || now.since(since) >= GREETING;
-        self.standing.connects == Some(replica.incarnation) && !is_heard && !is_late
-    }
-
     /// Asks for a set of this board and `others`.
-    fn ask(&mut self, set: &Replicas, others: &[Replica]) {
-        let its = self.word().map_or(0, |word| word.mark.generation);
-        let mut in_sync = InSync::new();
-        let all = [self.own_replica()];
-        for replica in all.iter().chain(others) {
-            let fits = in_sync.push(*replica).is_ok();
-            debug_assert!(fits, "there are two replicas");
-        }
+    pub(super) fn ask(&mut self, set: &Replicas, others: &[Replica]) {
+        let words = self.streams().filter_map(|it| it.word.as_ref());
+        let known = words.map(|it| it.mark.generation);
+        let newest = known.fold(set.generation.max(self.mark.generation), u32::max);
+        let own = [self.own_replica()];
         self.standing.asked = Some(SetChange {
             from: set.generation,
             // With the highest number there is none that the ledger takes.
-            to: set
-                .generation
-                .max(self.mark.generation)
-                .max(its)
-                .saturating_add(1),
-            in_sync,
+            to: newest.saturating_add(1),
+            in_sync: own.iter().chain(others).copied().collect(),
             sizes: self.sizes.iter().map(|sectors| mib(*sectors)).collect(),
         });
     }
 
-    /// The set has this board alone: the other one is brought up to date, and let in.
-    fn bring_up_to_date(&mut self, now: Micros, known: &Known<'_>, board: &mut impl Board) {
-        let set = known.replicas;
-        let Some(other) = known.other else { return };
-        let Some(mark) = self.word().map(|word| word.mark) else {
+    /// Asks for a set that has the replicas of these boards, too.
+    fn let_in(&mut self, set: &Replicas, mut others: Vec<Replica, PEERS>, boards: BoardSet) {
+        let streams = self.streams().filter(|it| boards.has(it.board));
+        others.extend(streams.map(|it| Replica {
+            board: it.board,
+            incarnation: it.link.to,
+            name: it.name,
+        }));
+        self.standing.lets_in.1 = boards;
+        self.ask(set, &others);
+    }
+
+    /// The peer in that place is no member: it is brought up to date, once the ledger knows that the volumes `have_grown`.
+    fn bring_up_to_date(
+        &mut self,
+        at: usize,
+        now: Micros,
+        (set, have_grown): (&Replicas, bool),
+        board: &mut impl Board,
+    ) {
+        let Some(stream) = &mut self.peers[at].stream else {
             return;
         };
-        match self.progress {
+        let Some((mark, tail)) = stream.word.as_ref().map(|it| (it.mark, it.tail)) else {
+            return;
+        };
+        match stream.progress {
+            Progress::None if have_grown => {}
             Progress::None if mark.generation > set.generation => {
                 // It knows more than the ledger: it is not overwritten.
-                self.standing.rest_until = now.after(REST);
-                self.disconnect();
+                self.peers[at].rest_until = now.after(REST);
+                self.disconnect(at);
             }
             Progress::None => {
-                self.progress = Progress::Sweeps { volume: 0, next: 0 };
-                self.sweeps_all = !board.changes().knows(mark.name);
-                self.push_mark(Mark {
-                    name: 0,
-                    generation: mark.generation,
-                    members: BoardSet(0),
-                });
+                let changes = board.changes();
+                let may_be_ahead = changes.may_be_ahead(stream.board)
+                    && !self.order.fault.is(Mutation::TailIgnored);
+                stream.scope = match (changes.knows(at, mark.name), may_be_ahead) {
+                    (true, false) => Scope::Changes,
+                    (true, true) if tail != Tail::Unknown => Scope::ChangesAndTail,
+                    _ => Scope::All,
+                };
+                self.begin_sweep(at, mark.generation);
             }
             // It was left out, and has everything all the same.
-            Progress::InStep => self.end_sweep(),
-            Progress::Ends { flush } if self.flushed >= flush => {
-                let to = self.link.as_ref().map(|link| link.to);
-                let replica = Replica {
-                    board: other.board,
-                    incarnation: to.unwrap_or(other.incarnation),
-                    name: self.other_name,
-                };
-                self.standing.lets_in = Some(set.generation);
-                self.ask(set, &[replica]);
-            }
-            _ => {}
-        }
-    }
-
-    /// What this board has is what counts. Its replica has a name on its disk before the ledger knows that.
-    fn found(&mut self, set: &Replicas) {
-        if self.mark.name != 0 {
-            return self.ask(set, &[]);
-        }
-        let name = self.setup.name;
-        self.marking = Some((Mark { name, ..self.mark }, false));
-    }
-
-    /// The ledger does not know who is in step: the marks on both disks have to say it.
-    fn find_newest(&mut self, now: Micros, known: &Known<'_>) {
-        if !self.standing.is_wanted {
-            return;
-        }
-        let (set, own, board) = (known.replicas, self.mark, self.setup.board);
-        let is_first = set.first == board;
-        if set.forced && is_first {
-            // The other replica may have a higher generation, and is to be overwritten all the same.
-            let since = self.standing.since.unwrap_or(now);
-            let may_say = self.standing.connects.is_some() && now.since(since) < GREETING;
-            if self.word().is_some() || !may_say {
-                self.found(set);
-            }
-            return;
-        }
-        let is_member = own.name != 0 && own.members.has(board);
-        if is_member && own.members == BoardSet(board.bit()) {
-            return self.ask(set, &[]);
-        }
-        let (Some(other), Some(word)) = (known.other, self.word()) else {
-            return;
-        };
-        let its = word.mark;
-        let is_new = own.generation == 0 && its.generation == 0;
-        if is_new && is_first {
-            return self.found(set);
-        }
-        // This disk knows more than the ledger: a member whose replica was on a third board then may have the newest.
-        let mut others = own.members.iter().filter(|it| *it != board);
-        let is_elsewhere = own.generation > set.generation && others.any(|it| it != other.board);
-        // A member whose disk says nothing of it has lost its replica, which may have been the newest.
-        let has_answered = !is_elsewhere
-            && (!own.members.has(other.board) || its.name != 0 || its.generation >= own.generation);
-        if is_member && own.generation >= its.generation {
-            if has_answered {
-                self.ask(set, &[]);
-            }
-        } else if is_new || its.generation >= own.generation {
-            self.standing.unfit = Some(Unfit::Older);
+            Progress::InStep => self.end_sweep(at),
+            Progress::Sweeps { .. } | Progress::Ends { .. } => {}
         }
     }
 }

@@ -1,13 +1,15 @@
-//! The owner's work beside the guest's writes: it brings the other replica up to date, and has both disks flushed now and then, so that little has to be compared the next time.
+//! The owner's work beside the guest's writes: it brings other replicas up to date, and has all disks flushed now and then, so that little has to be compared the next time.
 
 use super::fault::Mutation;
 use super::link::Thing;
-use super::order::{ENTRIES, Entry, Order, Run};
-use super::owner::{Item, Owner, Part, Progress};
+use super::order::{ENTRIES, Order, Run};
+use super::owner::{Item, Owner, Part};
+use super::peer::{Progress, Scope};
 use super::record::Record;
+use super::word::Tail;
 use super::{BLOCK, Board, COMPARES, Mark, PIECE, RING, SECTOR, Verified};
 use crate::bulk::Chunk;
-use crate::ids::{Micros, Span};
+use crate::ids::{BoardId, BoardSet, Micros, Span};
 
 /// How often a [turn](super::changes) begins while the guest writes.
 const TURN_EVERY: Span = Span::millis(5_000);
@@ -16,128 +18,248 @@ const LOOKS: usize = 1_024;
 /// Turns of a stream that follow one another at once: then the other end knows what this disk may lack.
 const FIRST_TURNS: u32 = 2;
 
+/// A turn that is under way.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Turn {
+    /// The number of its flush.
+    pub flush: u64,
+    /// The boards that take part.
+    pub with: BoardSet,
+    /// Who had flushed when this board's disk and all members had.
+    pub ended_by: Option<BoardSet>,
+}
+
+/// What it took to bring a replica up to date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Swept {
+    /// Whose.
+    pub board: BoardId,
+    /// Bytes that were compared.
+    pub compared: u64,
+    /// Bytes that were sent, digests included.
+    pub sent: u64,
+}
+
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has everything flushed on both disks now and then, if something was written.
+    /// Has everything flushed on all disks that are in step now and then, if something was written.
     pub(super) fn go_on_turning(&mut self, now: Micros, board: &mut impl Board) {
         // After a write that has failed a flush says nothing of it.
-        if self.progress != Progress::InStep || self.standing.unfit.is_some() {
+        if self.standing.unfit.is_some() {
             return;
         }
         let changes = board.changes();
-        if let Some((_, true)) = self.turning.take_if(|turning| turning.1) {
-            changes.end_turn();
+        if let Some(Turn { with, ended_by, .. }) = self.turning {
+            let Some(flushed) = ended_by else { return };
+            for (at, peer) in self.peers.iter().enumerate() {
+                if peer.board.is_some_and(|it| with.has(it) && flushed.has(it)) {
+                    changes.end_turn(at);
+                }
+            }
+            self.turning = None;
         }
-        let (began, count) = self.turned;
-        let is_first = count < FIRST_TURNS;
-        let is_due = is_first || now.since(began) >= TURN_EVERY && !changes.is_still();
-        if !is_due || self.turning.is_some() || self.order.room() < ENTRIES / 4 {
+        let is_time = now.since(self.turned) >= TURN_EVERY && !changes.is_still();
+        let is_due = (self.streams())
+            .any(|it| it.progress == Progress::InStep && (is_time || it.turns < FIRST_TURNS));
+        if !is_due || self.order.room() < ENTRIES / 4 {
             return;
         }
-        if let Some(number) = self.push_flush(None) {
-            changes.begin_turn();
-            if self.order.fault.is(Mutation::TurnEndsAtOnce) {
-                changes.end_turn();
+        let Some(flush) = self.push_flush(None) else {
+            return;
+        };
+        changes.begin_turn();
+        let (with, ended_by) = (self.in_step(), None);
+        (self.turning, self.turned) = (
+            Some(Turn {
+                flush,
+                with,
+                ended_by,
+            }),
+            now,
+        );
+        for (at, peer) in self.peers.iter_mut().enumerate() {
+            if let Some(stream) = peer.stream.as_mut().filter(|it| with.has(it.board)) {
+                stream.turns += 1;
+                if self.order.fault.is(Mutation::TurnEndsAtOnce) {
+                    changes.end_turn(at);
+                }
             }
-            (self.turning, self.turned) = (Some((number, false)), (now, count + 1));
         }
     }
 
-    /// Has more of the volumes compared, while that is due.
-    pub(super) fn go_on_comparing(&mut self, board: &mut impl Board) {
-        // Most turns have nothing to compare, and need not look through the order.
-        if self.compared_next().is_none() {
-            return;
+    /// The stream to a board has ended. A turn goes on while anybody takes part: the next one tells that this one has ended.
+    pub(super) fn leave_turn(&mut self, board: BoardId) {
+        self.turning.take_if(|turn| {
+            turn.with.set(board, false);
+            turn.with.is_empty()
+        });
+    }
+
+    /// The replica of the peer in that place loses its name, and is compared. Its disk has said that `generation`.
+    pub(super) fn begin_sweep(&mut self, at: usize, generation: u32) {
+        let mark = Mark {
+            generation,
+            ..Mark::NONE
+        };
+        if self.push_mark(at, mark) {
+            self.advance(at, Progress::Sweeps { volume: 0, next: 0 });
         }
-        let is_sweep = self.progress != Progress::InStep;
-        let is_compare =
-            |entry: &&Entry<Item>| matches!(entry.part.part, Part::Compare { over: false, .. });
-        let mut under_way = self.order.iter().filter(is_compare).count();
+    }
+
+    /// It has everything. From now on all waits for it, and when it has flushed what it has it may be let in.
+    pub(super) fn end_sweep(&mut self, at: usize) {
+        let Some(stream) = &self.peers[at].stream else {
+            return;
+        };
+        let board = stream.board;
+        // It is no member before the ledger says so.
+        let mark = Mark {
+            name: stream.name,
+            generation: self.mark.generation,
+            members: self.mark.members.without(board),
+        };
+        self.standing.waits.set(board, true);
+        // A write that waits for a third board may be older than this stream. What this disk has was compared, or comes before the flush.
+        for entry in self.order.iter_mut() {
+            if matches!(entry.part.part, Part::Write { .. }) && entry.is_settled() {
+                entry.part.had.set(board, true);
+            }
+        }
+        if self.order.room() > 2
+            && self.push_mark(at, mark)
+            && let Some(flush) = self.push_flush(None)
+        {
+            self.advance(at, Progress::Ends { flush });
+        } else {
+            self.wants_room = true;
+        }
+    }
+
+    /// Has the disk of the peer in that place say that, behind all that is under way; whether there was room.
+    fn push_mark(&mut self, at: usize, mark: Mark) -> bool {
+        let Some(stream) = &mut self.peers[at].stream else {
+            return false;
+        };
+        (stream.mark, stream.is_mark_due) = (mark, false);
+        let board = stream.board;
+        self.push_for(board, Run::NONE, Part::Mark(mark))
+    }
+
+    pub(super) fn advance(&mut self, at: usize, progress: Progress) {
+        if let Some(stream) = &mut self.peers[at].stream {
+            stream.progress = progress;
+        }
+    }
+
+    /// Has more of the volumes compared with the replica of the peer in that place, while that is due.
+    pub(super) fn go_on_comparing(&mut self, at: usize, board: &mut impl Board) {
+        // Most turns have nothing to compare, and need not look through the order.
+        let stream = self.peers[at].stream.as_ref();
+        let Some((stream, mut place)) = stream.and_then(|it| Some((it, self.compared_next(it)?)))
+        else {
+            return;
+        };
+        let (with, is_sweep) = (stream.board, stream.progress != Progress::InStep);
+        let is_all = !is_sweep || stream.scope == Scope::All;
+        let entries = self.order.iter();
+        let mut under_way = entries.filter(|it| it.part.compares_with(with)).count();
         // Others wait while this looks for what may differ.
         for _ in 0..LOOKS {
-            let Some((volume, next)) = self.compared_next() else {
-                return;
-            };
+            let (volume, first) = place;
             let Some(&sectors) = self.sizes.get(usize::from(volume)) else {
-                let is_over = under_way == 0 && self.order.room() > 2;
-                if is_over && is_sweep {
-                    self.end_sweep();
-                } else if is_over {
-                    self.end_comparing();
+                match (under_way, is_sweep) {
+                    (0, true) => self.compare_tail(at),
+                    (0, false) => self.end_comparing(with),
+                    _ => {}
                 }
                 return;
             };
-            let has_room = self.order.room() > COMPARES && self.order.used() < RING / 4 * 3;
-            if under_way == COMPARES || !has_room {
-                return;
-            }
             let run = Run {
                 volume,
-                first: next,
-                sectors: (sectors - next).min((PIECE / SECTOR) as u64) as u32,
+                first,
+                sectors: (sectors - first).min((PIECE / SECTOR) as u64) as u32,
             };
-            if !is_sweep || self.sweeps_all || board.changes().may_differ(&run) {
-                let part = Part::Compare {
-                    differing: None,
-                    over: false,
-                    own: Verified::default(),
-                };
-                let item = Item {
-                    answered: true,
-                    ..self.item(part)
-                };
-                if self.order.push(run, run.bytes(), item).is_none() {
+            if is_all || board.changes().may_differ(at, &run) {
+                if under_way == COMPARES || !self.push_compare(at, run) {
                     return;
                 }
                 under_way += 1;
-                if is_sweep {
-                    self.swept.0 += run.bytes() as u64;
-                }
             }
-            let next = next + u64::from(run.sectors);
-            self.compare_from(match next < sectors {
+            let next = first + u64::from(run.sectors);
+            place = match next < sectors {
                 true => (volume, next),
                 false => (volume + 1, 0),
-            });
+            };
+            self.compare_from(at, place);
         }
         self.looks_on = true;
     }
 
-    /// The other replica has everything. From now on all waits for it, and when it has flushed what it has it may be let in.
-    pub(super) fn end_sweep(&mut self) {
-        let mark = Mark {
-            name: self.other_name,
-            ..self.mark
+    /// All was compared that this board knows of. What is left of the replica's tail comes next, and then the end.
+    fn compare_tail(&mut self, at: usize) {
+        let Some(stream) = &self.peers[at].stream else {
+            return;
         };
-        self.push_mark(mark);
-        if let Some(flush) = self.push_flush(None) {
-            self.progress = Progress::Ends { flush };
-            self.standing.waits = true;
+        match stream.word.as_ref().map(|it| it.tail) {
+            _ if stream.scope != Scope::ChangesAndTail => self.end_sweep(at),
+            Some(Tail::Empty) => self.end_sweep(at),
+            Some(Tail::Next(run)) if run.is_within(&self.sizes) => _ = self.push_compare(at, run),
+            _ => self.standing.given_up.set(stream.board, true),
         }
     }
 
-    /// How far the other replica is brought up to date, in thousandths, and how long the rest takes at that pace; none if nothing is under way for that.
-    #[must_use]
-    pub fn brought(&self, now: Micros) -> Option<(u16, Span)> {
-        let done = match self.progress {
-            Progress::None | Progress::InStep => return None,
-            Progress::Ends { .. } => 1000,
-            Progress::Sweeps { volume, next } => self.part(volume, next),
+    /// Has sectors compared with the replica of the peer in that place; whether there was room.
+    fn push_compare(&mut self, at: usize, run: Run) -> bool {
+        let has_room = self.order.room() > COMPARES && self.order.used() < RING / 4 * 3;
+        let Some(with) = self.peers[at].board.filter(|_| has_room) else {
+            return false;
         };
-        let (took, part) = (now.since(self.connected).0, u64::from(done));
-        Some((done, Span(took * (1000 - part) / part.max(1))))
+        let part = Part::Compare {
+            with,
+            differing: None,
+            over: false,
+            own: Verified::default(),
+        };
+        let is_pushed = self.push_for(with, run, part);
+        let stream = self.peers[at].stream.as_mut();
+        if let Some(stream) = stream.filter(|it| is_pushed && it.progress != Progress::InStep) {
+            stream.swept.0 += run.bytes() as u64;
+        }
+        is_pushed
     }
 
-    /// Once, when the other replica has been brought up to date: how many bytes were compared for that, and how many sent.
-    pub fn take_swept(&mut self) -> Option<(u64, u64)> {
-        let has_ended = self.progress == Progress::InStep && self.swept.0 > 0;
-        has_ended.then(|| core::mem::take(&mut self.swept))
+    /// How far the replica that is furthest behind is brought up to date, in thousandths, and how long the rest takes at that pace; none if nothing is under way for that.
+    #[must_use]
+    pub fn brought(&self, now: Micros) -> Option<(u16, Span)> {
+        let all = self.streams().filter_map(|stream| {
+            let done = match stream.progress {
+                Progress::None | Progress::InStep => return None,
+                Progress::Ends { .. } => 1000,
+                Progress::Sweeps { volume, next } => self.part(volume, next),
+            };
+            let (took, part) = (now.since(stream.began).0, u64::from(done));
+            Some((done, Span(took * (1000 - part) / part.max(1))))
+        });
+        all.min_by_key(|it| it.0)
+    }
+
+    /// Once, when a replica has been brought up to date.
+    pub fn take_swept(&mut self) -> Option<Swept> {
+        let mut streams = self.peers.iter_mut().filter_map(|it| it.stream.as_mut());
+        let stream = streams.find(|it| it.progress == Progress::InStep && it.swept.0 > 0)?;
+        let (compared, sent) = core::mem::take(&mut stream.swept);
+        Some(Swept {
+            board: stream.board,
+            compared,
+            sent,
+        })
     }
 }
 
-/// The next blocks that were found to differ, as a record that writes them, and where their bytes are.
-pub(super) fn next_repair(order: &mut Order<Item>) -> Option<(Record, usize, Thing)> {
+/// The next blocks that were found to differ on a board, as a record that writes them, and where their bytes are.
+pub(super) fn next_repair(order: &mut Order<Item>, on: BoardId) -> Option<(Record, usize, Thing)> {
     for entry in order.iter_mut() {
         let Part::Compare {
+            with,
             differing: Some(blocks),
             over: false,
             ..
@@ -145,8 +267,8 @@ pub(super) fn next_repair(order: &mut Order<Item>) -> Option<(Record, usize, Thi
         else {
             continue;
         };
-        if *blocks == 0 {
-            // They are on their way.
+        // None is left when all are on their way.
+        if *with != on || *blocks == 0 {
             continue;
         }
         let first = blocks.trailing_zeros();

@@ -2,12 +2,12 @@
 
 use super::changes::{Changes, Regions};
 use super::comparison::Comparison;
-use super::follower::Follower;
+use super::follower::{Follower, may_follow};
 use super::mend::Mend;
 use super::order::{OnDisk, Order, Run};
 use super::owner::{Known, Other, Owner, Setup};
 use super::record::Record;
-use super::word::{Standing, Word};
+use super::word::{Standing, Tail, Word};
 use super::{BLOCK, Board, Mark, Operation, Position, RING, SECTOR, Tag, Verified};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, Key, Name, Secret};
@@ -32,10 +32,8 @@ struct Disk {
 
 impl Disk {
     fn new(sectors: u64) -> Self {
-        let regions = Regions::of(&[sectors]);
-        let map = vec![0; regions.words()];
         Self {
-            changes: Changes::new(regions, map.clone(), map),
+            changes: Changes::new(Regions::of(&[sectors]), |words| vec![0; words]),
             memory: vec![0; RING],
             volume: vec![0; sectors as usize * SECTOR],
             begun: Vec::new(),
@@ -154,6 +152,9 @@ const OWN: Replica = Replica {
     name: 5,
 };
 
+/// The other one's board.
+const OTHER: BoardId = BoardId(1);
+
 /// Both ends, with nothing between them.
 struct Pair {
     own: Disk,
@@ -186,11 +187,11 @@ impl Pair {
         let name = Name {
             guest: GuestId(0),
             epoch: Epoch(1),
-            id: MoveId::of_volumes(1),
+            id: MoveId::of_volumes(1, OTHER),
         };
         let sizes = [Self::SECTORS];
         let mut other = Follower::new(Incarnation(3), &sizes, Mark::NONE, Position::UNKNOWN);
-        other.begin(vec![Chunk::EMPTY; 64]);
+        other.begin(OWN.board, vec![Chunk::EMPTY; 64]);
         Self {
             own: Disk::new(Self::SECTORS),
             its: Disk::new(Self::SECTORS),
@@ -211,11 +212,11 @@ impl Pair {
         };
         let known = Known {
             replicas: &replicas,
-            other: Some(Other {
-                board: BoardId(1),
+            others: &[Other {
+                board: OTHER,
                 incarnation: Incarnation(3),
                 is_in: true,
-            }),
+            }],
         };
         let Self {
             own,
@@ -226,14 +227,14 @@ impl Pair {
             verdict,
         } = self;
         for now in (start..start + 100_000).step_by(100).map(Micros) {
-            if owner.wants_link().is_some() {
-                owner.connect(vec![Chunk::EMPTY; 64], now, 7);
+            if owner.wants_link(OTHER) {
+                owner.connect(OTHER, (key.clone(), vec![Chunk::EMPTY; 64]), now, 7);
             }
             if let Some((token, is_right)) = *verdict {
                 owner.approve(token, |_| is_right);
             }
-            let mut send = |body: &Body<'_>| other.take(its, body);
-            owner.turn(now, (&known, key), own, &mut send);
+            let mut send = |_, _: &Key, body: &Body<'_>| other.take(its, body);
+            owner.turn(now, &known, own, &mut send);
             for tag in std::mem::take(&mut own.ended) {
                 owner.complete(tag, true);
             }
@@ -246,13 +247,13 @@ impl Pair {
             }
             other.send_fetched(&mut |body| {
                 if !std::mem::take(&mut its.loses_slice) {
-                    owner.hear(now, body);
+                    owner.hear(now, OTHER, body);
                 }
             });
             if let Some((seen, word)) = other.says() {
-                owner.hear(now, &Body::Seen(seen));
+                owner.hear(now, OTHER, &Body::Seen(seen));
                 if let Some(word) = word {
-                    owner.hear(now, &Body::Word(&word.to_bytes()));
+                    owner.hear(now, OTHER, &Body::Word(&word.to_bytes()));
                 }
             }
         }
@@ -326,7 +327,7 @@ fn a_comparison_finds_what_differs() {
     assert!(pair.own.volume == pair.its.volume);
     // Its board is lost in the middle.
     assert!(pair.owner.compare(5, true).is_some());
-    pair.owner.disconnect();
+    pair.owner.disconnect(0);
     assert!(pair.owner.compare(5, true).is_some_and(|it| it.is_broken));
 }
 
@@ -355,10 +356,10 @@ fn what_cannot_be_read_is_written_anew_as_the_other_replica_has_it() {
     assert_eq!(pair.owner.mend(run(8, 8), 2), Mend::Begun);
     pair.live(800_000, 2, &both);
     assert_eq!(pair.owner.next_done(), Some((2, false)));
-    assert!(pair.own.volume == pair.its.volume && pair.owner.has_both_in_step());
+    assert!(pair.own.volume == pair.its.volume && pair.owner.in_step().has(OTHER));
 
     assert_eq!(pair.owner.mend(run(8, 8), 3), Mend::Begun);
-    pair.owner.disconnect();
+    pair.owner.disconnect(0);
     pair.live(900_000, 3, &[OWN]);
     assert_eq!(pair.owner.next_done(), Some((3, false)));
 }
@@ -440,8 +441,11 @@ fn records_and_words_are_read_as_they_were_written() {
     }
     let mut word = Word::new(Standing::DiskFailed, position, Mark::NONE);
     (word.flushed, word.compared[2].blocks) = (77, 0x8001);
+    (word.marked, word.tail) = (3, Tail::Next(run(9, 128)));
     let mut bytes = word.to_bytes();
-    assert_eq!(Word::from_bytes(&bytes), Ok(word));
+    assert_eq!(Word::from_bytes(&bytes), Ok(word.clone()));
+    word.tail = Tail::Next(run(9, 129));
+    assert!(Word::from_bytes(&word.to_bytes()).is_err());
     bytes[0] = 200;
     assert!(Word::from_bytes(&bytes).is_err());
 }
@@ -458,4 +462,18 @@ fn what_is_no_record_is_refused() {
     let mut bytes = write(run(0, 1));
     bytes[0] = 6;
     assert!(Record::from_bytes(&bytes).is_err());
+}
+
+#[test]
+fn a_board_follows_only_newer_streams_that_are_meant_for_it() {
+    let name = |count, to| Name {
+        guest: GuestId(0),
+        epoch: Epoch(1),
+        id: MoveId::of_volumes(count, to),
+    };
+    let newest = Some(name(2, OTHER));
+    assert!(may_follow(OTHER, name(3, OTHER), newest));
+    for wrong in [name(1, OTHER), name(2, OTHER), name(3, BoardId(2))] {
+        assert!(!may_follow(OTHER, wrong, newest), "{wrong:?}");
+    }
 }

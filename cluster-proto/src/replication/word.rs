@@ -1,8 +1,9 @@
-//! What the other board says of its replica. A later word has all that an earlier one had, so that none has to arrive.
+//! What another board says of its replica. A later word has all that an earlier one had, so that none has to arrive.
 
+use super::order::Run;
 use super::{COMPARES, Mark, Position};
 use crate::bulk::frame::MAX_WORD;
-use crate::wire::codec::{Malformed, Reader, Wire, Writer, choice, record};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 
 choice! {
     /// How the other board stands to what it is sent.
@@ -37,6 +38,46 @@ impl Differing {
     };
 }
 
+/// The last writes that a replica has got. The owner that sent them may have been lost before the third replica had them, and if that is the next owner it does not know where to compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tail {
+    /// It does not know them: its board has restarted, say.
+    Unknown,
+    /// This is the first that was not compared yet.
+    Next(Run),
+    /// All were.
+    Empty,
+}
+
+impl Wire for Tail {
+    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+        let (kind, run) = match *self {
+            Self::Unknown => (0_u8, Run::NONE),
+            Self::Next(run) => (1, run),
+            Self::Empty => (2, Run::NONE),
+        };
+        kind.put(to)?;
+        run.volume.put(to)?;
+        run.first.put(to)?;
+        run.sectors.put(to)
+    }
+
+    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let kind = u8::get(from)?;
+        let run = Run {
+            volume: Wire::get(from)?,
+            first: Wire::get(from)?,
+            sectors: Wire::get(from)?,
+        };
+        match kind {
+            0 => Ok(Self::Unknown),
+            1 if run.is_piece() => Ok(Self::Next(run)),
+            2 => Ok(Self::Empty),
+            _ => Err(Malformed::Range),
+        }
+    }
+}
+
 /// What the other board says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Word {
@@ -48,6 +89,10 @@ pub struct Word {
     pub mark: Mark,
     /// The last flush that is done.
     pub flushed: u64,
+    /// How many marks of this stream its disk has.
+    pub marked: u32,
+    /// What it had got last when the stream began, as far as that was not compared since.
+    pub tail: Tail,
     /// The last comparisons.
     pub compared: [Differing; COMPARES],
 }
@@ -101,7 +146,7 @@ impl<'a> Slice<'a> {
 }
 
 /// Bytes of a word.
-pub const WORD: usize = 1 + 16 + Mark::BYTES + 8 + COMPARES * 10;
+pub const WORD: usize = 1 + 16 + Mark::BYTES + 8 + 4 + 14 + COMPARES * 10;
 const _: () = assert!(WORD <= MAX_WORD);
 
 impl Word {
@@ -113,6 +158,8 @@ impl Word {
             position,
             mark,
             flushed: 0,
+            marked: 0,
+            tail: Tail::Unknown,
             compared: [Differing::NONE; COMPARES],
         }
     }
@@ -128,6 +175,8 @@ impl Word {
             .and(self.position.put(&mut to))
             .and(self.mark.put(&mut to))
             .and(self.flushed.put(&mut to))
+            .and(self.marked.put(&mut to))
+            .and(self.tail.put(&mut to))
             .and(self.compared.iter().try_for_each(|it| it.put(&mut to)));
         debug_assert!(fits.is_ok(), "a word is as long");
         bytes
@@ -145,6 +194,8 @@ impl Word {
             Wire::get(&mut from)?,
         );
         word.flushed = Wire::get(&mut from)?;
+        word.marked = Wire::get(&mut from)?;
+        word.tail = Wire::get(&mut from)?;
         for compared in &mut word.compared {
             *compared = Wire::get(&mut from)?;
         }

@@ -95,8 +95,8 @@ pub fn is_tag(life: &LifeKey, bytes: &[u8], its: &[u8; TAG]) -> bool {
 }
 
 fn is_same(right: &[u8; TAG], its: &[u8; TAG]) -> bool {
-    let differences = right.iter().zip(its).map(|(a, b)| a ^ b);
-    differences.fold(0, |all, one| all | one) == 0
+    let differences = u128::from_ne_bytes(*right) ^ u128::from_ne_bytes(*its);
+    core::hint::black_box(differences) == 0
 }
 
 /// Makes and checks tags. There is one for boards; a simulation may bring a cheaper one, since what it tests is not the cipher.

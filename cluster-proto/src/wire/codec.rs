@@ -277,7 +277,7 @@ impl<T: Wire> Wire for Option<T> {
     }
 }
 
-impl<T: Wire, const N: usize> Wire for heapless::Vec<T, N> {
+impl<T: Wire, const N: usize, L: heapless::LenType> Wire for heapless::Vec<T, N, L> {
     fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
         u16::try_from(self.len()).map_err(|_| Full)?.put(to)?;
         self.iter().try_for_each(|item| item.put(to))

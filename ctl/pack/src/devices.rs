@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::ReplicaRules;
 use cluster_proto::manifest::{Backing, Guest, Image, Nic};
 use serde::Serialize;
@@ -114,7 +113,7 @@ impl Devices {
                     serial,
                     read_only,
                     volume: volume.to_string(),
-                    copies: REPLICAS,
+                    copies: rules.copies.into(),
                     rules: *rules,
                 },
             }

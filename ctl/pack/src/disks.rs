@@ -50,7 +50,7 @@ pub struct Owner<'o> {
     pub guest: &'o Name,
     /// Where it starts.
     pub board: BoardNumber,
-    /// The boards that have its replicated volumes; fewer than [`REPLICAS`] if no more may run it.
+    /// The boards that can have its replicated volumes, in the order in which they get them; fewer than [`REPLICAS`] if no more may run it.
     pub replicas: &'o [BoardNumber],
     /// Where paths start.
     pub folder: &'o Path,
@@ -76,37 +76,44 @@ pub fn read_disks(
         let mut keys = Keys::new(table.value, table.span.clone(), "[[guest.disk]]", problems);
         let disk = read_disk(&mut keys, owner, images, volumes, &mut names);
         // Of a disk that is not sound that is not known.
-        let is_replicated =
-            |it: &PlannedDisk| matches!(it.disk.backing, Backing::Replicated { .. });
-        said.read(&mut keys, disk.as_ref().is_none_or(is_replicated));
+        let copies = disk.as_ref().map_or(Some(REPLICAS as u8), copies_of);
+        said.read(&mut keys, copies.unwrap_or(1));
         keys.finish();
         disks.extend(disk);
     }
     for planned in &mut disks {
         if let Backing::Replicated { rules, .. } = &mut planned.disk.backing {
-            *rules = said.rules();
+            *rules = said.rules(rules.copies);
         }
     }
     let all = (disks.len() == tables.len()).then_some(disks)?;
-    check_kinds(tables, &all, problems);
+    check_copies(tables, &all, problems);
     Some(all)
 }
 
-/// Notes a volume on one board beside replicated ones: it would keep the guest on that board, and the others' copies would be of no use.
-fn check_kinds(
+/// On how many boards a disk is kept, if it is a volume.
+fn copies_of(planned: &PlannedDisk) -> Option<u8> {
+    match planned.disk.backing {
+        Backing::Replicated { rules, .. } => Some(rules.copies),
+        Backing::Local { .. } => Some(1),
+        _ => None,
+    }
+}
+
+/// Notes a volume on fewer boards than another: it would keep the guest on those, and the other's further copies would be of no use.
+fn check_copies(
     tables: &[Placed<&DeTable<'_>>],
     disks: &[PlannedDisk],
     problems: &mut Vec<Problem>,
 ) {
-    let backings = || disks.iter().map(|disk| &disk.disk.backing);
-    let is_replicated = |backing: &Backing| matches!(backing, Backing::Replicated { .. });
-    let local = backings().position(|backing| matches!(backing, Backing::Local { .. }));
-    if let Some(table) = local.and_then(|at| tables.get(at))
-        && backings().any(is_replicated)
-    {
-        let message = "this volume is on one board, and others of the guest are on two";
+    let most = disks.iter().filter_map(copies_of).max().unwrap_or(1);
+    let mut volumes = tables.iter().zip(disks.iter().map(copies_of));
+    if let Some((table, Some(fewer))) = volumes.find(|it| it.1.is_some_and(|it| it < most)) {
+        let boards = ["one board", "two boards", "three boards"];
+        let [fewer, others] = [fewer, most].map(|it| boards[usize::from(it) - 1]);
+        let message = format!("this volume is on {fewer}, and others of the guest are on {others}");
         let help = format!(
-            "write {EXAMPLE_COPIES} for each volume of the guest or for none: the one would keep it on its board"
+            "write copies = {most} for each volume of the guest: all of them change together"
         );
         problems.push(Problem::at(table.span.clone(), message, help));
     }
@@ -356,13 +363,13 @@ fn read_volume(
         }
     };
     if let Some(copies) = &copies
-        && let Some((message, help)) = not_replicated(owner, read_only)
+        && let Some((message, help)) = not_replicated(owner, read_only, copies.value as usize)
     {
         keys.problem(copies.span.clone(), message, help);
         return None;
     }
-    let boards = match copies {
-        Some(_) => owner.replicas,
+    let boards = match &copies {
+        Some(copies) => &owner.replicas[..copies.value as usize],
         None => &[owner.board],
     };
     // Two who only read agree; one who writes is alone.
@@ -376,16 +383,24 @@ fn read_volume(
         keys.problem(text.span.clone(), message, help);
     }
     Some(match copies {
-        Some(_) => Backing::Replicated {
+        Some(copies) => Backing::Replicated {
             volume,
-            rules: ReplicaRules::USUAL,
+            rules: ReplicaRules {
+                // It was read within its range.
+                copies: copies.value as u8,
+                ..ReplicaRules::USUAL
+            },
         },
         None => Backing::Local { volume },
     })
 }
 
-/// Why a volume of a guest cannot be kept on several boards, and what to do.
-fn not_replicated(owner: &Owner<'_>, read_only: bool) -> Option<(&'static str, &'static str)> {
+/// Why a volume of a guest cannot be kept on so many boards, and what to do.
+fn not_replicated(
+    owner: &Owner<'_>,
+    read_only: bool,
+    copies: usize,
+) -> Option<(&'static str, &'static str)> {
     if read_only {
         return Some((
             "a volume with several `copies` cannot be `read_only`",
@@ -398,9 +413,12 @@ fn not_replicated(owner: &Owner<'_>, read_only: bool) -> Option<(&'static str, &
             "name a `board` for the guest that is among its `allowed`",
         ));
     }
-    (owner.replicas.len() < REPLICAS).then_some((
-        "there is no second board for a copy of this volume",
-        "copies are on boards that may run the guest: add a board, or the guest's `allowed` another one, or remove `copies`",
+    (owner.replicas.len() < copies).then_some((
+        match owner.replicas.len() {
+            ..2 => "there is no second board for a copy of this volume",
+            _ => "there is no third board for a copy of this volume",
+        },
+        "copies are on boards that may run the guest: add a board, or the guest's `allowed` another one, or ask for fewer `copies`",
     ))
 }
 

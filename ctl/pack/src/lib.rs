@@ -123,7 +123,7 @@ const FORMAT: &str = r#"The description, cluster.toml:
   [[guest.disk]]             # up to 4
   image = "root.ext4"        # raw or qcow2, fresh at every start of the guest, or:
   volume = "web-data"        # a volume of the board's disk; with an image, too, it is made of that where there is none
-  copies = 2                 # on how many boards the volume is kept; default 1
+  copies = 2                 # on how many boards the volume is kept: 1 to 3; default 1
   size = 1024                # MiB, with an image; default the image's size
   overlay = 256              # MiB that can be written over an image; default all of it
   read_only = true           # default false

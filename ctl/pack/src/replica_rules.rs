@@ -30,16 +30,19 @@ const KEYS: [(&str, u32, u32, &str); 3] = [
 pub struct Said([Option<u32>; KEYS.len()]);
 
 impl Said {
-    /// Reads the keys of one more disk.
-    pub fn read(&mut self, keys: &mut Keys<'_, '_, '_>, is_replicated: bool) {
+    /// Reads the keys of one more disk, which has so many copies.
+    pub fn read(&mut self, keys: &mut Keys<'_, '_, '_>, copies: u8) {
         for ((key, least, most, example), said) in KEYS.into_iter().zip(&mut self.0) {
             let Some(given) = keys.number(key, least..=most, example) else {
                 continue;
             };
             let first = *said.get_or_insert(given.value);
-            if !is_replicated {
+            if copies == 1 {
                 let message = format!("`{key}` is for a volume with several `copies`");
                 keys.problem(given.span, message, "add copies = 2, or remove it");
+            } else if key == KEYS[0].0 && given.value > copies.into() {
+                let message = format!("this volume has only {copies} `copies`");
+                keys.problem(given.span, message, "ask for no more than there are");
             } else if first != given.value {
                 let message = format!("another disk of this guest has {key} = {first}");
                 let help = "say it once: it counts for all volumes of the guest";
@@ -48,11 +51,12 @@ impl Said {
         }
     }
 
-    /// That, and the usual where nothing was said.
-    pub fn rules(&self) -> ReplicaRules {
+    /// That, and the usual where nothing was said, for so many copies.
+    pub fn rules(&self, copies: u8) -> ReplicaRules {
         let ([min_copies, patience, replace_after], usual) = (self.0, ReplicaRules::USUAL);
         // Each was read within its range.
         ReplicaRules {
+            copies,
             min_copies: min_copies.map_or(usual.min_copies, |it| it as u8),
             patience_s: patience.map_or(usual.patience_s, |it| it as u16),
             replace_after_s: replace_after.unwrap_or(usual.replace_after_s),

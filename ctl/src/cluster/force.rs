@@ -14,7 +14,7 @@ use super::when::Local;
 use super::words::{self, listed};
 
 const ABOUT: &str = "\
-A guest whose volumes are kept in step on two boards starts only on a board that has all of its data, and waits for one if need be. If that is gone for good,
+A guest whose volumes are kept in step on several boards starts only on a board that has all of its data, and waits for one if need be. If that is gone for good,
 this has the guest go on from the copy on BOARD, whatever others may have. What was written since BOARD was last in step is lost, also on the other
 board: that is brought to the state of BOARD when it is back.
 
@@ -73,7 +73,7 @@ fn in_the_way(look: &Look, id: GuestId, board: BoardId) -> Option<String> {
     let (name, on) = (&guest.spec.name, look.board_name(board));
     let Some(known) = look.ledger.replicas(id) else {
         return Some(format!(
-            "{name} has no volume that is kept in step on two boards (`copies = 2` in its description)"
+            "{name} has no volume that is kept in step on several boards (`copies = 2` in its description)"
         ));
     };
     if !known.boards.has(board) {

@@ -1,4 +1,4 @@
-//! `hearth volume move`: another board gets a copy of a guest's replicated volumes, instead of one that has it.
+//! `hearth volume move`: another board gets a copy of a guest's replicated volumes, instead of one that has it. A third copy comes and goes in the same way.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::ledger::types::{Guest, Operation, Phase, Replicas};
@@ -12,14 +12,20 @@ use super::reach::Reach;
 use super::replicas;
 use super::session::{Look, Session};
 use super::volumes::disks::{Disk, disks};
-use super::volumes::make;
+use super::volumes::{clear_up, make, names_of};
 use super::words::listed;
 
 const ABOUT: &str = "\
-The volumes of a guest with copies = 2 are on two boards. This has one of the two copies made on another board, while the guest runs: because its board is gone for good, or because the guest is to
-go there (`hearth migrate`). Until the new copy has everything, only one board has all of the guest's data; `hearth status` tells how far it is.
+The volumes of a guest with copies = 2 or 3 are on so many boards. This has one of the copies made on another board, while the guest runs: because its board is gone for good, or because the guest is to
+go there (`hearth migrate`). Until the new copy has everything, one board fewer has all of the guest's data; `hearth status` tells how far it is.
 
 The volumes on the board that is given up stay there, and are nobody's: `hearth volume remove` gives their room back.";
+
+/// Before a copy is removed.
+pub const REMOVAL: Question = Question {
+    asks: "Remove it?",
+    nobody: "--yes carries it out",
+};
 
 const QUESTION: Question = Question {
     asks: "Use it?",
@@ -63,7 +69,8 @@ fn relocate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Fail
     let guest = look.guest_called(&arguments.guest)?;
     let board = |name: &Option<String>| name.as_ref().map(|it| session.board(it)).transpose();
     let (to, from) = (board(&arguments.to)?, board(&arguments.from)?);
-    let change = Change::plan(session, &look, guest, (from, to))?;
+    let from = choose_from(&look, guest, from)?;
+    let change = Change::plan(session, &look, guest, (Some(from), to))?;
     if arguments.wait && !look.ledger.guest(guest).is_some_and(runs) {
         return Err(Failure::Trouble(format!(
             "{} does not run, and the new copy gets its data when it does: leave --wait out",
@@ -77,10 +84,10 @@ fn relocate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Fail
         change.wait(session, &look)?;
     }
     let is_done = if arguments.wait { "is" } else { "will be" };
-    Ok(Done::new(change.told(&look, is_done)).into())
+    Ok(Done::new(change.told(&look, from, is_done)).into())
 }
 
-/// Has a copy of the volumes of a guest that runs made on the board to which it is to move, if they are on two others, and waits until that has everything.
+/// Has a copy of the volumes of a guest that runs made on the board to which it is to move, if they are on others, and waits until that has everything.
 ///
 /// # Errors
 /// Why that cannot be, or which board has failed.
@@ -94,8 +101,13 @@ pub fn bring(
     if !is_elsewhere || !look.ledger.guest(guest).is_some_and(runs) {
         return Ok(());
     }
-    let change = Change::plan(session, look, guest, (None, Some(to)));
-    let change = change.map_err(|failure| match failure {
+    let change = choose_from(look, guest, None).and_then(|from| {
+        Ok((
+            from,
+            Change::plan(session, look, guest, (Some(from), Some(to)))?,
+        ))
+    });
+    let (from, change) = change.map_err(|failure| match failure {
         Failure::Trouble(why) => {
             let boards = look.ledger.with_data(guest);
             let boards: Vec<_> = boards.iter().map(|it| look.board_name(it)).collect();
@@ -112,12 +124,81 @@ pub fn bring(
         "{} gets a copy of the volumes of {} first, instead of {}",
         look.board_name(to),
         look.guest_name(guest),
-        look.board_name(change.from)
+        look.board_name(from)
     )]);
     if !change.order(session, look, false)? {
         return Err(Failure::Trouble("nothing was changed".into()));
     }
     change.wait(session, look)
+}
+
+/// Gives the replicated volumes of a guest a third copy, on the board `to` or on the one with the most room. If the guest runs, this waits until that has everything. False if somebody said no.
+///
+/// # Errors
+/// Why that cannot be, or which board has failed.
+pub fn add(
+    session: &mut Session,
+    look: &Look,
+    (guest, to): (GuestId, Option<BoardId>),
+    is_agreed: bool,
+) -> Result<bool, Failure> {
+    let change = Change::plan(session, look, guest, (None, to))?;
+    let is_ordered = change.order(session, look, is_agreed)?;
+    if is_ordered && look.ledger.guest(guest).is_some_and(runs) {
+        change.wait(session, look)?;
+    }
+    Ok(is_ordered)
+}
+
+/// Takes one of three copies away, that of the board `from` or the one that is worth least, and gives its room back. False if somebody said no.
+///
+/// # Errors
+/// Why that cannot be.
+pub fn take_away(
+    session: &mut Session,
+    look: &Look,
+    (guest, from): (GuestId, Option<BoardId>),
+    is_agreed: bool,
+) -> Result<bool, Failure> {
+    let from = choose_from(look, guest, from)?;
+    let boards = replicas_of(look, guest)?.boards.without(from);
+    let relocate = Operation::Relocate { guest, boards };
+    would_accept(look, &relocate)?;
+    let (name, on) = (look.guest_name(guest), look.board_name(from));
+    let lost = format!("the copy on {on} of the volumes of {name} is to go");
+    if !is_agreed && !agreed(&[lost], REMOVAL)? {
+        return Ok(false);
+    }
+    order(session, relocate)?;
+    let look = session.look()?;
+    clear_up(session, &look, &names_of(&look.ledger, guest), from);
+    Ok(true)
+}
+
+fn replicas_of(look: &Look, guest: GuestId) -> Result<&Replicas, Failure> {
+    look.ledger.replicas(guest).ok_or_else(|| {
+        Failure::Trouble(format!(
+            "{} has no volume that is kept in step on several boards (`copies = 2` in its description)",
+            look.guest_name(guest)
+        ))
+    })
+}
+
+/// The board whose copy is given up: `from`, if somebody has said it.
+///
+/// # Errors
+/// Why it cannot be, and what to do.
+fn choose_from(look: &Look, guest: GuestId, from: Option<BoardId>) -> Result<BoardId, Failure> {
+    let known = replicas_of(look, guest)?;
+    let from = from
+        .or_else(|| given_up(look, guest, known))
+        .ok_or_else(|| {
+            Failure::Trouble(format!(
+                "{} does not run, and both copies are there: say by --from which one is given up",
+                look.guest_name(guest)
+            ))
+        })?;
+    in_the_way(look, guest, known, from).map_or(Ok(from), |why| Err(Failure::Trouble(why)))
 }
 
 fn runs(guest: &Guest) -> bool {
@@ -127,7 +208,6 @@ fn runs(guest: &Guest) -> bool {
 /// A copy that is to be on another board.
 struct Change {
     guest: GuestId,
-    from: BoardId,
     to: BoardId,
     /// All boards that have one then.
     boards: BoardSet,
@@ -136,7 +216,7 @@ struct Change {
 }
 
 impl Change {
-    /// Works out what is to be done.
+    /// Works out what is to be done, if the copy of `from` is given up for it, or none.
     ///
     /// # Errors
     /// Why that cannot be: nothing was changed.
@@ -147,19 +227,7 @@ impl Change {
         (from, to): (Option<BoardId>, Option<BoardId>),
     ) -> Result<Self, Failure> {
         let name = look.guest_name(guest);
-        let known = look.ledger.replicas(guest).ok_or_else(|| {
-            Failure::Trouble(format!(
-                "{name} has no volume that is kept in step on two boards (`copies = 2` in its description)"
-            ))
-        })?;
-        let from = from.or_else(|| given_up(look, guest, known)).ok_or_else(|| {
-            Failure::Trouble(format!(
-                "{name} does not run, and both copies are there: say by --from which one is given up"
-            ))
-        })?;
-        if let Some(why) = in_the_way(look, guest, known, from) {
-            return Err(Failure::Trouble(why));
-        }
+        let known = replicas_of(look, guest)?;
         let disks = disks(session, look, &[])?;
         let to = to.or_else(|| roomiest(look, guest, known, &disks)).ok_or_else(|| {
             Failure::Trouble(format!(
@@ -170,9 +238,7 @@ impl Change {
         if known.boards.has(to) {
             return Err(Failure::Trouble(format!("{new} has a copy already")));
         }
-        let mut boards = known.boards;
-        boards.set(from, false);
-        boards.set(to, true);
+        let boards = from.map_or(known.boards, |it| known.boards.without(it)) | BoardSet::of(to);
         would_accept(look, &Operation::Relocate { guest, boards })?;
         let volumes = volumes(look, guest, (known, from), &disks).ok_or_else(|| {
             Failure::Trouble(format!(
@@ -189,7 +255,6 @@ impl Change {
         });
         Ok(Self {
             guest,
-            from,
             to,
             boards,
             volumes: volumes.collect::<Result<_, _>>()?,
@@ -198,7 +263,7 @@ impl Change {
 
     /// Makes the volumes, and has the cluster use them; false if somebody said no.
     fn order(&self, session: &mut Session, look: &Look, is_agreed: bool) -> Result<bool, Failure> {
-        let (new, old) = (look.board_name(self.to), look.board_name(self.from));
+        let new = look.board_name(self.to);
         let there = self.volumes.iter().filter(|it| it.2);
         let lost = there.map(|it| format!("whatever is on volume {} of {new} is lost", it.0));
         let lost: Vec<_> = lost.collect();
@@ -208,7 +273,7 @@ impl Change {
         for (volume, bytes, _) in self.volumes.iter().filter(|it| !it.2) {
             make(session, volume, *bytes, self.to).map_err(|failure| match failure {
                 Failure::Trouble(why) => Failure::Trouble(format!(
-                    "{why}. The copy is still on {old}: give this order again"
+                    "{why}. The copies are where they were: give this order again"
                 )),
                 other => other,
             })?;
@@ -229,8 +294,8 @@ impl Change {
         }
     }
 
-    fn told(&self, look: &Look, is_done: &str) -> String {
-        let (new, old) = (look.board_name(self.to), look.board_name(self.from));
+    fn told(&self, look: &Look, from: BoardId, is_done: &str) -> String {
+        let (new, old) = (look.board_name(self.to), look.board_name(from));
         let names = self.volumes.iter().map(|it| it.0.to_string());
         let names: Vec<_> = names.collect();
         let remove = names
@@ -244,19 +309,27 @@ impl Change {
     }
 }
 
-/// Whose copy is given up if nobody says it: that of a board that is out or lacks something, or else one that does not run the guest. None if nothing tells them apart.
+/// Whose copy is given up if nobody says it: that of a board that is out or lacks something, or else one that neither runs the guest nor is its backup. None if nothing tells two apart; of three the last.
 fn given_up(look: &Look, id: GuestId, known: &Replicas) -> Option<BoardId> {
     let guest = look.ledger.guest(id)?;
     let owner = (guest.phase != Phase::Unowned).then_some(guest.owner);
     let is_out = |board: &BoardId| look.ledger.tenure(*board).0 == 0;
     let lacks = |board: &BoardId| !look.ledger.in_step(id).has(*board);
-    let mut boards: Vec<_> = known.boards.iter().collect();
-    let worth = |it: &BoardId| (!is_out(it), !lacks(it), Some(*it) == owner);
-    boards.sort_by_key(worth);
-    let [least, other] = boards[..] else {
-        return None;
+    let backup = look.ledger.shelter(id).backup.as_ref().map(|it| it.board);
+    let worth = |it: &BoardId| {
+        (
+            !is_out(it),
+            !lacks(it),
+            Some(*it) == owner,
+            Some(*it) == backup,
+        )
     };
-    (worth(&least) != worth(&other)).then_some(least)
+    let mut boards: Vec<_> = known.boards.iter().collect();
+    boards.sort_by_key(|it| (worth(it), std::cmp::Reverse(*it)));
+    match boards[..] {
+        [least, other] if worth(&least) == worth(&other) => None,
+        _ => boards.first().copied(),
+    }
 }
 
 /// Why a copy cannot be given up, and what to do.
@@ -293,15 +366,15 @@ fn in_the_way(look: &Look, id: GuestId, known: &Replicas, from: BoardId) -> Opti
     })
 }
 
-/// A guest's replicated volumes and their bytes, as a board has them that answers: the one that stays, if it does.
+/// A guest's replicated volumes and their bytes, as a board has them that answers: one that stays, if it does.
 fn volumes(
     look: &Look,
     id: GuestId,
-    (known, from): (&Replicas, BoardId),
+    (known, from): (&Replicas, Option<BoardId>),
     disks: &[(BoardId, Disk)],
 ) -> Option<Vec<(Label, u64)>> {
     let mut holders: Vec<_> = disks.iter().filter(|it| known.boards.has(it.0)).collect();
-    holders.sort_by_key(|it| it.0 == from);
+    holders.sort_by_key(|it| Some(it.0) == from);
     let mut all = holders.into_iter().map(|(_, disk)| {
         let volumes = look.ledger.replicated(id).map(|volume| {
             let mut its = disk.volumes.iter();

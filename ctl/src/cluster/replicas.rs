@@ -90,7 +90,7 @@ impl fmt::Display for Replicas {
     }
 }
 
-/// How far the other copy of a guest's volumes is brought up to date.
+/// How far a copy of a guest's volumes is brought up to date; of two the one that is further behind.
 #[derive(Debug, Serialize)]
 pub struct Renewing {
     percent: u16,
@@ -171,19 +171,22 @@ fn unopened(look: &Look, id: GuestId) -> Option<String> {
     ))
 }
 
-/// That only one board has all data of a guest that runs, and how the other copy stands.
+/// That not all boards have all data of a guest that runs which are to, and how the other copies stand.
 pub fn alone(look: &Look, id: GuestId) -> Option<String> {
     if let Some(why) = unopened(look, id) {
         return Some(why);
     }
-    let lagging = look.ledger.lagging(id)?;
-    let here = look.board_name(look.ledger.guest(id)?.owner);
-    let other = look.board_name(lagging);
-    let other = match (look.ledger.hindrance(id), is_in(look, lagging)) {
-        (_, false) => format!("{other}, which is to have it, too, is out of the cluster"),
-        (Some(why), true) => format!("{other} cannot keep a copy, since {}", hindrance(why)),
-        (None, true) => format!("{other} is being brought up to date"),
+    let lagging = Some(look.ledger.lagging(id)).filter(|it| !it.is_empty())?;
+    let in_step = names(look, look.ledger.in_step(id), |_| true);
+    let stands = |board| {
+        let other = look.board_name(board);
+        match (look.ledger.hindrance(id, board), is_in(look, board)) {
+            (_, false) => format!("{other}, which is to have it, too, is out of the cluster"),
+            (Some(why), true) => format!("{other} cannot keep a copy, since {}", hindrance(why)),
+            (None, true) => format!("{other} is being brought up to date"),
+        }
     };
+    let others = lagging.iter().map(stands).collect::<Vec<_>>().join("; ");
     let next = look.ledger.vacancy(id).map(|it| {
         let mut boards = look.ledger.boards();
         match it.after.0 / 1_000_000 {
@@ -197,11 +200,13 @@ pub fn alone(look: &Look, id: GuestId) -> Option<String> {
         }
     });
     let least = look.ledger.replicas(id)?.rules.min_copies;
-    let waits =
-        (least > 1).then(|| format!(". Until then it waits for its disks (min_copies = {least})"));
+    let waits = (in_step.len() < least.into())
+        .then(|| format!(". Until then it waits for its disks (min_copies = {least})"));
     let (next, waits) = (next.unwrap_or_default(), waits.unwrap_or_default());
+    let have = if in_step.len() == 1 { "has" } else { "have" };
+    let in_step = listed(&in_step, "and");
     Some(format!(
-        "only {here} has all of its data: {other}{next}{waits}"
+        "only {in_step} {have} all of its data: {others}{next}{waits}"
     ))
 }
 
@@ -230,7 +235,7 @@ pub fn wait_in_step(session: &mut Session, id: GuestId, board: BoardId) -> Resul
             .ledger
             .guest(id)
             .filter(|it| it.wanted == Wanted::Running);
-        let why = match (known, guest, look.ledger.hindrance(id)) {
+        let why = match (known, guest, look.ledger.hindrance(id, board)) {
             (Some(_), ..) if look.ledger.in_step(id).has(board) => return Ok(true),
             (_, None, _) => "the guest was stopped",
             (None, ..) if is_known => "its copy was given up (`hearth events`)",
@@ -254,12 +259,11 @@ pub fn wait_in_step(session: &mut Session, id: GuestId, board: BoardId) -> Resul
     Ok(false)
 }
 
-/// Guests of whose data a board that is in the cluster is getting a copy: each, and who has it alone till then.
+/// Guests of whose data a board that is in the cluster is getting a copy: each, and who has it till then.
 pub fn catching_up(look: &Look) -> Vec<String> {
     let waits = |id| {
-        look.ledger
-            .lagging(id)
-            .filter(|board| is_in(look, *board) && look.ledger.hindrance(id).is_none())?;
+        let mut lagging = look.ledger.lagging(id).iter();
+        lagging.find(|board| is_in(look, *board) && look.ledger.hindrance(id, *board).is_none())?;
         Some(format!(
             "guest {}: {}",
             look.guest_name(id),
@@ -333,9 +337,9 @@ pub fn lacks_data(look: &Look, id: GuestId, board: BoardId) -> bool {
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::{Incarnation, Tenure};
-    use cluster_proto::ledger::types::Observation;
+    use cluster_proto::ledger::types::{Observation, Operation};
 
-    use super::super::scene::{ALPHA, BETA, Scene, WEB};
+    use super::super::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
     use super::super::view::View;
     use super::super::why;
     use super::*;
@@ -397,6 +401,24 @@ mod tests {
             { "board": "beta", "standing": "behind" },
         ]);
         assert_eq!((&json["boards"], &json["generation"]), (&boards, &2.into()));
+    }
+
+    #[test]
+    fn of_three_copies_each_that_lacks_something_is_told() {
+        let mut scene = Scene::new();
+        scene.pack([1; 3]);
+        scene.replicate();
+        scene.in_step(&[ALPHA, BETA]);
+        let boards = [ALPHA, BETA, GAMMA].into_iter().collect();
+        scene.order(Operation::Relocate { guest: WEB, boards });
+        let two = "only alpha and beta have all of its data: gamma is being brought up to date";
+        let (why, trouble) = told(&mut scene);
+        assert_eq!(trouble, two);
+        assert!(why.contains("it is started elsewhere"), "{why}");
+        scene.fence(BETA);
+        let one = "only alpha has all of its data: beta, which is to have it, too, is out of the cluster; gamma is being";
+        let trouble = told(&mut scene).1;
+        assert!(trouble.starts_with(one), "{trouble}");
     }
 
     #[test]

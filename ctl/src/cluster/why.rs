@@ -4,7 +4,6 @@ use std::fmt;
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId};
 use cluster_proto::ledger::types::{Guest, Happening, Phase, Reason, Wanted};
-use cluster_proto::limits::REPLICAS;
 use cluster_proto::placement::{self, Choice, Verdict};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use serde::Serialize;
@@ -378,10 +377,10 @@ impl fmt::Display for Explained {
     }
 }
 
-/// Whether the guest's volumes are to be in step on two boards, and are not.
+/// Whether the guest's volumes are to be in step on several boards, and are on one at most.
 fn has_one_copy(look: &Look, id: GuestId) -> bool {
     let is_replicated = look.ledger.replicas(id).is_some();
-    is_replicated && look.ledger.in_step(id).iter().count() < REPLICAS
+    is_replicated && look.ledger.in_step(id).len() <= 1
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ const ABOUT: &str = "\
 A guest of cluster.toml has a volume as a disk by
   [[guest.disk]]
   volume = \"web-data\"
-and with copies = 2 below it on two boards, each of which needs a volume of that name and size.
+and with copies = 2 or 3 below it on so many boards, each of which needs a volume of that name and size.
 
 Without a DISK the verbs are for the boards of a cluster that runs. With one they work on that disk alone, while its board is off.
 
@@ -154,9 +154,9 @@ enum Verb {
         #[command(flatten)]
         on: OnBoards,
     },
-    /// Compare both copies of a volume while its guest runs, and mend the other board's where checksums show it to be wrong. Exit code 1: they differed.
+    /// Compare the copies of a volume while its guest runs, and mend other boards' where checksums show them to be wrong. Exit code 1: they differed.
     Check {
-        /// The volume. All others that its guest has on two boards are compared, too.
+        /// The volume. All others that its guest has on several boards are compared, too.
         #[arg(value_parser = parse_name)]
         name: Label,
         /// Also make what differs and has no checksum as it is on the board where the guest runs.
@@ -167,7 +167,7 @@ enum Verb {
     },
     /// Make a volume larger, while its guest is stopped. It holds zeros behind what it held.
     ///
-    /// Of two copies one is made the same as the other afterwards, so `hearth volume check` them before the guest is stopped.
+    /// Other copies are made the same as one of them afterwards, so `hearth volume check` them before the guest is stopped.
     Grow {
         /// The volume.
         #[arg(value_parser = parse_name)]

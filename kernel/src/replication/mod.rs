@@ -1,4 +1,4 @@
-//! Guests' volumes that are kept in step with another board's (`docs/replication.md`).
+//! Guests' volumes that are kept in step with other boards' (`docs/replication.md`).
 //!
 //! How that goes is [`cluster_proto::replication`]'s. Here are the board's parts of it: the [`set`] of a guest's volumes, of which this board is the owner or which it follows; the [`requests`] of the
 //! guest's devices; the [`store`], which is memory, disk and marks; the [`checksums`] of the disk.
@@ -13,7 +13,7 @@ mod set;
 mod store;
 
 use alloc::boxed::Box;
-use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use cluster_proto::agent::book::{Destination, Endpoint};
 use cluster_proto::bulk::frame::{Secret, claim};
@@ -44,6 +44,8 @@ const MAX_SETS: usize = BOARD_REPLICAS;
 const PASSAGE_GAP: Span = Span::millis(1);
 
 static SETS: [Mutex<Option<Box<Set>>>; MAX_SETS] = [const { Mutex::new(None) }; MAX_SETS];
+/// How many of these places have ever had a set. Most boards have few, and each turn looks at all.
+static USED: AtomicUsize = AtomicUsize::new(0);
 /// Which volume of which set each device of a guest has: their numbers, the set's plus one; zero for none.
 static DEVICES: [[AtomicU8; VIRTIO_SLOTS as usize]; MAX_BOARD_GUESTS] =
     [const { [const { AtomicU8::new(0) }; VIRTIO_SLOTS as usize] }; MAX_BOARD_GUESTS];
@@ -55,6 +57,10 @@ static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
 static TOLD: AtomicU64 = AtomicU64::new(u64::MAX);
 /// For which ledger the sets were brought in line last.
 static FOLLOWED: AtomicU64 = AtomicU64::new(u64::MAX);
+
+fn sets() -> &'static [Mutex<Option<Box<Set>>>] {
+    &SETS[..USED.load(Ordering::SeqCst)]
+}
 
 /// The disk takes again what it had no room for.
 pub fn go_on() {
@@ -206,7 +212,7 @@ pub fn follow(ledger: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Opt
             }
         }
     }
-    for place in &SETS {
+    for place in sets() {
         let mut place = place.lock();
         let Some(set) = place.as_mut() else { continue };
         let is_same = set.has_names(volumes(ledger, set.guest));
@@ -216,7 +222,10 @@ pub fn follow(ledger: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Opt
             _ if matches!(set.passage, Some(Passage::Parts | Passage::Leaves)) => {}
             None if is_local && set.passage == Some(Passage::Joins) => {}
             Some(known) => {
-                again |= known.at.is_none() && known.other.is_some_and(|it| it.is_in);
+                again |= known
+                    .others
+                    .iter()
+                    .any(|it| it.is_in && known.at(it.board).is_none());
                 set.follow(known);
             }
             None if is_local && set.part(ledger.epoch(set.guest)) => {}
@@ -253,26 +262,18 @@ fn known(
     let is_here = |it: &&Replicas| it.boards.has(own.board) && !ledger.is_successor(id);
     let replicas = ledger.replicas(id).filter(is_here)?;
     let guest = ledger.guest(id)?;
-    let other = replicas.boards.iter().find(|board| *board != own.board);
-    let other = other.and_then(|board| {
-        let entry = ledger.board(board)?;
-        Some(Other {
-            board,
-            incarnation: entry.incarnation,
-            is_in: entry.tenure.0 != 0,
-        })
-    });
-    let at = other.and_then(|other| find(other.board));
+    let others = Other::all(ledger, replicas, own.board);
+    let endpoint = |other: &Other| {
+        let Destination::One(at) = find(other.board)? else {
+            return None;
+        };
+        let port = net::datagram::BULK_PORT;
+        Some((other.board, Endpoint { port, ..at }))
+    };
     Some(Known {
         replicas: replicas.clone(),
-        other,
-        at: match at {
-            Some(Destination::One(at)) => Some(Endpoint {
-                port: net::datagram::BULK_PORT,
-                ..at
-            }),
-            _ => None,
-        },
+        endpoints: others.iter().filter_map(endpoint).collect(),
+        others,
         epoch: ledger.epoch(id),
         owner: (guest.phase != Phase::Unowned).then_some(guest.owner),
         board: own.board,
@@ -322,6 +323,7 @@ pub fn prepare(ledger: &BoardLedger, id: GuestId, place: Option<usize>) -> Resul
     let extents = set.extents();
     // It is yet to know what the ledger says.
     FOLLOWED.store(u64::MAX, Ordering::Relaxed);
+    USED.fetch_max(at + 1, Ordering::SeqCst);
     *SETS[at].lock() = Some(set);
     for (volume, extent) in (0..).zip(extents) {
         if let Some(device) = guest.and_then(|it| Some((it.id, it.slot_of(extent)?))) {
@@ -337,7 +339,7 @@ pub fn may_count(ledger: &BoardLedger, id: GuestId) -> bool {
         Some(place.lock().as_ref().filter(|it| it.guest == id)?.mark())
     };
     let known = ledger.replicas(id).zip(ledger.guest(id));
-    let known = known.zip(SETS.iter().find_map(mark));
+    let known = known.zip(sets().iter().find_map(mark));
     known.is_none_or(|((set, guest), mark)| mark.may_count(set, guest.owner))
 }
 
@@ -346,7 +348,7 @@ pub fn receive(frame: &[u8]) {
     let Some((name, chunk)) = claim(frame) else {
         return;
     };
-    for place in &SETS {
+    for place in sets() {
         if let Some(set) = place.lock().as_mut().filter(|it| it.guest == name.guest) {
             set.receive(name, chunk, frame);
             call();
@@ -365,7 +367,7 @@ pub fn completed(at: usize, purpose: Purpose, tag: u32, well: bool) {
 /// The disk does nothing any more. Guests' devices have been told.
 pub fn lose_disk() {
     checksums::lose_disk();
-    for place in &SETS {
+    for place in sets() {
         if let Some(set) = place.lock().as_mut() {
             set.lose_disk();
         }
@@ -376,22 +378,23 @@ pub fn lose_disk() {
 /// For which in-sync sets owners here ask.
 pub fn questions() -> heapless::Vec<(GuestId, Epoch, SetChange), MAX_SETS> {
     let asks = |place: &Mutex<Option<Box<Set>>>| place.lock().as_ref()?.question();
-    SETS.iter().filter_map(asks).collect()
+    sets().iter().filter_map(asks).collect()
 }
 
 /// The place of a guest that cannot go on with the volumes that this board has, if there is one.
 pub fn next_unfit() -> Option<usize> {
-    SETS.iter()
+    sets()
+        .iter()
         .find_map(|place| place.lock().as_mut()?.take_unfit())
 }
 
 /// How far other boards' copies of volumes are brought up to date.
 pub fn renewals() -> Renewals {
     let renewal = |place: &Mutex<Option<Box<Set>>>| place.lock().as_ref()?.renewal(now());
-    SETS.iter().filter_map(renewal).collect()
+    sets().iter().filter_map(renewal).collect()
 }
 
-/// Has both copies of the volumes of a guest that runs here compared, for that number, and what differs mended if that is wanted; how far that is. None if they are not in step.
+/// Has the copies of the volumes of a guest that runs here compared, for that number, and what differs mended if that is wanted; how far that is. None if they are not in step.
 pub fn compare(guest: GuestId, id: u64, mends: bool) -> Option<Comparison> {
     let find = |place: &Mutex<Option<Box<Set>>>| {
         let mut place = place.lock();
@@ -400,14 +403,14 @@ pub fn compare(guest: GuestId, id: u64, mends: bool) -> Option<Comparison> {
             .filter(|it| it.guest == guest)?
             .compare(id, mends)
     };
-    let state = SETS.iter().find_map(find);
+    let state = sets().iter().find_map(find);
     call();
     state
 }
 
 /// Tells the operator at the console how the sets stand.
 pub fn tell_status() {
-    for place in &SETS {
+    for place in sets() {
         if let Some(set) = place.lock().as_ref() {
             set.tell_status();
         }
@@ -421,7 +424,7 @@ pub fn serve(host: &impl Host) {
         return;
     };
     let mut due = Micros(u64::MAX);
-    for place in &SETS {
+    for place in sets() {
         let Some(is_passing) = place.lock().as_ref().map(|set| set.passage.is_some()) else {
             continue;
         };

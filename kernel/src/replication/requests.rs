@@ -3,6 +3,7 @@
 mod reading;
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use core::ops::Range;
 
 use cluster_proto::bulk::Chunk;
@@ -22,6 +23,7 @@ use reading::Reading;
 
 /// Requests of one guest at once, at most.
 const MAX_REQUESTS: usize = MAX_DISKS * IN_FLIGHT;
+const _: () = assert!(MAX_REQUESTS <= u64::BITS as usize);
 
 /// Slots and tags of requests that have ended, and whether that was well.
 pub type Answers = heapless::Vec<(usize, Tag, bool), MAX_REQUESTS>;
@@ -36,6 +38,9 @@ enum Kind {
 /// In the token of sectors that are mended, beside their request's place.
 const MENDS: u32 = 1 << 8;
 
+/// Where the bytes of a request are. On the heap, since a request would take long to move with them.
+type Pieces = Box<heapless::Vec<Piece, MAX_PIECES>>;
+
 struct Request {
     device: Device,
     tag: Tag,
@@ -43,7 +48,7 @@ struct Request {
     run: Run,
     /// Where on the disk it begins.
     at: Sector,
-    pieces: heapless::Vec<Piece, MAX_PIECES>,
+    pieces: Pieces,
     /// Sectors that were taken over.
     taken: u32,
     /// Parts that have not been answered. Of a read that is one, while the disk has it.
@@ -60,6 +65,8 @@ pub struct Requests {
     places: Box<[Option<Request>]>,
     /// The places of those that are there, in their order.
     order: heapless::Vec<u8, MAX_REQUESTS>,
+    /// For each place that is free.
+    spare: Vec<Pieces>,
 }
 
 impl Requests {
@@ -69,6 +76,7 @@ impl Requests {
         Self {
             places: (0..places).map(|_| None).collect(),
             order: heapless::Vec::new(),
+            spare: (0..places).map(|_| Box::default()).collect(),
         }
     }
 
@@ -84,12 +92,34 @@ impl Requests {
         self.order.is_empty()
     }
 
-    fn put(&mut self, request: Request) -> Result<(), Refused> {
-        let at = self.places.iter().position(Option::is_none);
-        let at = at.ok_or(Refused)?;
-        self.places[at] = Some(request);
+    fn put(
+        &mut self,
+        (device, tag, kind): (Device, Tag, Kind),
+        (run, at, pieces): (Run, Sector, &[Piece]),
+        checkpoint: u64,
+    ) -> Result<(), Refused> {
+        let place = self.places.iter().position(Option::is_none);
+        let place = place
+            .filter(|_| pieces.len() <= MAX_PIECES)
+            .ok_or(Refused)?;
+        let mut own = self.spare.pop().ok_or(Refused)?;
+        own.clear();
+        own.extend(pieces.iter().copied());
+        self.places[place] = Some(Request {
+            device,
+            tag,
+            kind,
+            run,
+            at,
+            pieces: own,
+            taken: 0,
+            parts: 0,
+            has_failed: false,
+            checkpoint,
+            reading: Reading::First,
+        });
         // There are as many places as that holds, and less than 256.
-        self.order.push(at as u8).map_err(|_| Refused)
+        self.order.push(place as u8).map_err(|_| Refused)
     }
 
     /// Takes a transfer.
@@ -104,43 +134,20 @@ impl Requests {
         if checkpoint != 0 && operation == Operation::Write {
             traffic::note_waiting(device.guest);
         }
-        self.put(Request {
-            device,
-            tag,
-            kind: match operation {
-                Operation::Read => Kind::Read,
-                Operation::Write => Kind::Write,
-            },
-            run,
-            at,
-            pieces: heapless::Vec::from_slice(pieces).map_err(|_| Refused)?,
-            taken: 0,
-            parts: 0,
-            has_failed: false,
-            checkpoint,
-            reading: Reading::First,
-        })
+        let kind = match operation {
+            Operation::Read => Kind::Read,
+            Operation::Write => Kind::Write,
+        };
+        self.put((device, tag, kind), (run, at, pieces), checkpoint)
     }
 
     /// Takes a wish to flush.
     pub fn flush(&mut self, device: Device, tag: Tag) -> Result<(), Refused> {
-        self.put(Request {
-            device,
-            tag,
-            kind: Kind::Flush,
-            run: Run::NONE,
-            at: Sector(0),
-            pieces: heapless::Vec::new(),
-            taken: 0,
-            parts: 0,
-            has_failed: false,
-            checkpoint: 0,
-            reading: Reading::First,
-        })
+        self.put((device, tag, Kind::Flush), (Run::NONE, Sector(0), &[]), 0)
     }
 
-    /// Gives the owner what it takes now. Writes and flushes keep their order, but that a flush, which is for writes that were answered, waits for no checkpoint. Reads go to the disk when nobody writes there, and writes wait for reads: what the guest finds is what the
-    /// other replica has, too.
+    /// Gives the owner what it takes now. Writes and flushes keep their order, but that a flush, which is for writes that were answered, waits for no checkpoint. Reads go to the disk when nobody writes there, and writes wait for reads: what the guest finds is what
+    /// other replicas have, too.
     pub fn go_on<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
         &mut self,
         (set, owner): (usize, &mut Owner<R>),
@@ -148,7 +155,8 @@ impl Requests {
         answers: &mut Answers,
     ) {
         let mut is_held = false;
-        let mut ended = heapless::Vec::<(u8, bool), MAX_REQUESTS>::new();
+        // Places of reads that have ended, and of those that have failed.
+        let (mut ended, mut failed) = (0_u64, 0_u64);
         for at in 0..self.order.len() {
             let place = self.order[at];
             let is_read = self.is_read(place);
@@ -158,12 +166,14 @@ impl Requests {
             match request.kind {
                 Kind::Read if request.parts > 0 => {
                     let well = request.go_on_reading(MENDS | u32::from(place), owner);
-                    ended.extend(well.map(|well| (place, well)));
+                    ended |= u64::from(well.is_some()) << place;
+                    failed |= u64::from(well == Some(false)) << place;
                 }
                 Kind::Read => {
                     let may = owner.has_room() && !owner.is_written(&request.run);
                     request.parts = u32::from(may && request.read(set, place));
                 }
+                Kind::Write if request.taken >= request.run.sectors => {}
                 Kind::Write => {
                     let gate = guests::gate(request.device.guest);
                     let Some(cleared) = gate.clear_before(request.checkpoint) else {
@@ -187,8 +197,10 @@ impl Requests {
                 Kind::Flush => {}
             }
         }
-        for (place, well) in ended {
-            self.end_read(place.into(), well, answers);
+        while ended != 0 {
+            let place = ended.trailing_zeros();
+            ended &= ended - 1;
+            self.end_read(place, failed >> place & 1 == 0, answers);
             if is_held {
                 // A write may have waited for it.
                 super::go_on();
@@ -202,12 +214,15 @@ impl Requests {
         }
     }
 
-    /// Whether the disk reads what the request of a place writes.
+    /// Whether the request of a place has yet to write what the disk reads.
     fn is_read(&self, place: u8) -> bool {
-        let run = self.places[usize::from(place)].as_ref().map(|it| it.run);
-        let mut others = self.places.iter().flatten();
-        let reads = |it: &Request| it.kind == Kind::Read && it.parts > 0;
-        run.is_some_and(|run| others.any(|it| reads(it) && it.run.overlaps(&run)))
+        let get = |place: &u8| self.places[usize::from(*place)].as_ref();
+        let waits = |it: &&Request| it.kind == Kind::Write && it.taken < it.run.sectors;
+        let reads = |it: &&Request| it.kind == Kind::Read && it.parts > 0;
+        get(&place).filter(waits).is_some_and(|write| {
+            let mut reads = self.order.iter().filter_map(get).filter(reads);
+            reads.any(|it| it.run.overlaps(&write.run))
+        })
     }
 
     /// The disk has read what the request of a place wants.
@@ -243,7 +258,8 @@ impl Requests {
 
     /// Nobody waits for an answer any more, and nothing is under way.
     pub fn clear(&mut self) {
-        self.places.iter_mut().for_each(|place| *place = None);
+        let requests = self.places.iter_mut().filter_map(Option::take);
+        self.spare.extend(requests.map(|it| it.pieces));
         self.order.clear();
     }
 
@@ -262,14 +278,13 @@ impl Requests {
     }
 
     fn end(&mut self, at: usize, answers: &mut Answers) {
-        let place = usize::from(self.order[at]);
-        if let Some(request) = &self.places[place] {
+        let place = usize::from(self.order.remove(at));
+        if let Some(request) = self.places[place].take() {
             let answer = (request.device.slot, request.tag, !request.has_failed);
             // There are no more answers than requests.
             let _ = answers.push(answer);
+            self.spare.push(request.pieces);
         }
-        self.order.remove(at);
-        self.places[place] = None;
     }
 
     /// The guest is gone: what nobody has taken over fails. Without an owner that is all but what the disk reads.

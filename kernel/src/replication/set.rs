@@ -13,10 +13,10 @@ use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, Move
 use cluster_proto::ledger::types::{Replicas, SetChange};
 use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::replication::comparison::Comparison;
-use cluster_proto::replication::follower::{Follower, is_newer};
+use cluster_proto::replication::follower::{Follower, may_follow};
 use cluster_proto::replication::order::Run;
-use cluster_proto::replication::owner::{self, Other, Owner, Setup};
-use cluster_proto::replication::{Mark, Position, Tag};
+use cluster_proto::replication::owner::{self, Others, Owner, Setup};
+use cluster_proto::replication::{Mark, PEERS, Position, Tag};
 use cluster_proto::service::volumes::Renewal;
 use el2_hyp::device::virtio::block::disk::{self, Operation, Piece, Refused};
 use el2_hyp::volume::{Extent, Sector};
@@ -34,7 +34,7 @@ const CHUNKS: usize = 64;
 /// How often a set is looked at that nobody calls.
 const LOOK_EVERY: Span = Span::millis(100);
 
-/// How long the writes that a guest leaves behind have to reach both copies. If they do, nothing has to be compared at its next start.
+/// How long the writes that a guest leaves behind have to reach all copies. If they do, nothing has to be compared at its next start.
 const LAST_WRITES: Span = Span::millis(1_000);
 
 /// The number of the board's last stream. A guest may have several sets in one epoch, one after another, and no two of their streams have the same key.
@@ -45,15 +45,25 @@ type Ring = Box<[Chunk]>;
 /// What a set knows of the cluster.
 pub struct Known {
     pub replicas: Replicas,
-    pub other: Option<Other>,
-    /// Where the other board is.
-    pub at: Option<Endpoint>,
+    pub others: Others,
+    /// Where these boards are, as far as that is known.
+    pub endpoints: heapless::Vec<(BoardId, Endpoint), PEERS>,
     pub epoch: Epoch,
     pub owner: Option<BoardId>,
     pub board: BoardId,
     pub incarnation: Incarnation,
     pub era: Era,
     pub secret: Secret,
+}
+
+impl Known {
+    /// Where another board with a replica is.
+    pub fn at(&self, board: BoardId) -> Option<Endpoint> {
+        self.endpoints
+            .iter()
+            .find(|it| it.0 == board)
+            .map(|it| it.1)
+    }
 }
 
 enum Role {
@@ -80,8 +90,8 @@ pub struct Set {
     /// The epoch of the last owner here.
     epoch: Epoch,
     position: Position,
-    /// The stream that there is, or was.
-    key: Option<Key>,
+    /// The stream that it follows, or has last, and whose that is.
+    stream: Option<(Key, BoardId)>,
     /// Its volumes become replicated, or local, while the guest runs.
     pub passage: Option<Passage>,
     /// Since when requests are under way of a guest that is gone.
@@ -123,7 +133,7 @@ impl Set {
             role: Role::None,
             epoch: Epoch(0),
             position: Position::UNKNOWN,
-            key: None,
+            stream: None,
             passage: from.map(|_| Passage::Joins),
             left_at: None,
             is_unfit: false,
@@ -232,28 +242,27 @@ impl Set {
     /// A frame of a stream has come that names this guest.
     pub fn receive(&mut self, name: Name, chunk: Option<u32>, frame: &[u8]) {
         let Some(known) = &self.known else { return };
-        let is_current = self.key.as_ref().is_some_and(|key| key.name() == name);
         match &mut self.role {
-            Role::Owner(owner) if chunk.is_none() && is_current => {
-                if let Some(body) = self.key.as_ref().and_then(|key| key.read(frame)) {
-                    owner.hear(crate::clock::now(), &body);
-                }
+            Role::Owner(owner) if chunk.is_none() => {
+                owner.receive(crate::clock::now(), name, frame);
             }
             Role::Follower(follower) if chunk.is_some() => {
-                let other = known.other.map(|other| other.board);
-                let is_owners = known.owner.is_some() && known.owner == other;
-                if !is_owners || name.epoch != known.epoch || !follower.has_room() {
+                let Some(owner) = known.owner.filter(|it| *it != known.board) else {
+                    return;
+                };
+                if name.epoch != known.epoch || !follower.has_room() {
                     return;
                 }
-                if chunk == Some(0) && is_newer(name, self.key.as_ref().map(Key::name)) {
+                let newest = self.stream.as_ref().map(|it| it.0.name());
+                if chunk == Some(0) && may_follow(known.board, name, newest) {
                     let key = known.secret.stream(known.era, name);
                     if key.read(frame).is_none() {
                         return;
                     }
-                    follower.begin(ring());
-                    self.key = Some(key);
+                    follower.begin(owner, ring());
+                    self.stream = Some((key, owner));
                 }
-                let key = self.key.as_ref().filter(|key| key.name() == name);
+                let key = self.stream.as_ref().map(|it| &it.0);
                 if let Some(body) = key.and_then(|key| key.read(frame)) {
                     follower.take(&mut self.store, &body);
                 }
@@ -280,7 +289,7 @@ impl Set {
                     epoch: Epoch(0),
                     id: MoveId(0),
                 });
-                let key = self.key.as_ref().unwrap_or(&none);
+                let key = self.stream.as_ref().map_or(&none, |it| &it.0);
                 follower.complete(&mut self.store, key, tag, well);
             }
             Role::None => {}
@@ -302,7 +311,7 @@ impl Set {
             .flatten()
     }
 
-    /// How far the other copy is brought up to date.
+    /// How far other copies are brought up to date.
     pub fn renewal(&self, now: Micros) -> Option<Renewal> {
         let Role::Owner(owner) = &self.role else {
             return None;
@@ -315,7 +324,7 @@ impl Set {
         })
     }
 
-    /// Has both copies compared for that number; how far that is.
+    /// Has the copies compared for that number; how far that is.
     pub fn compare(&mut self, id: u64, mends: bool) -> Option<Comparison> {
         match &mut self.role {
             Role::Owner(owner) => owner.compare(id, mends),
@@ -338,7 +347,7 @@ impl Set {
         let is_left = !self.requests.is_empty() && self.is_guest_gone();
         self.left_at = is_left.then(|| self.left_at.unwrap_or(now));
         if let Some(since) = self.left_at {
-            // Nobody waits for long for an answer of the other board, which may never come.
+            // Nobody waits for long for an answer of another board, which may never come.
             if let Role::Owner(owner) = &mut self.role
                 && (now.since(since) >= LAST_WRITES || owner.unfit().is_some())
             {
@@ -354,37 +363,39 @@ impl Set {
         match &mut self.role {
             Role::None => {}
             Role::Owner(owner) => {
-                if owner.wants_link().is_some() && known.at.is_some() {
-                    let name = Name {
-                        guest: self.guest,
-                        epoch: self.epoch,
-                        id: MoveId::of_volumes(STREAMS.fetch_add(1, Ordering::Relaxed) + 1),
-                    };
-                    self.key = Some(known.secret.stream(known.era, name));
-                    owner.connect(ring(), now, name_of_replica());
-                }
-                let its = owner::Known {
-                    replicas: &known.replicas,
-                    other: known.other,
-                };
-                self.requests
-                    .go_on((self.at, owner), &mut self.store, answers);
-                if let Some(key) = &self.key {
-                    let (room, at) = (&mut self.room, known.at);
-                    let mut send = |body: &Body<'_>| {
-                        if let Some(at) = at {
-                            send(at, (key, body), room);
-                        }
-                    };
-                    if let (Some(at), Some(network)) = (at, net::network())
+                for &(board, at) in &known.endpoints {
+                    if owner.wants_link(board) {
+                        let name = Name {
+                            guest: self.guest,
+                            epoch: self.epoch,
+                            id: MoveId::of_volumes(
+                                STREAMS.fetch_add(1, Ordering::Relaxed) + 1,
+                                board,
+                            ),
+                        };
+                        let key = known.secret.stream(known.era, name);
+                        owner.connect(board, (key, ring()), now, name_of_replica());
+                    }
+                    if let Some(network) = net::network()
                         && network.has_link()
-                        && owner.has_lost(now)
+                        && owner.has_lost(board, now)
                     {
                         network.doubt_link(at.address);
                     }
-                    let next = owner.turn(now, (&its, key), &mut self.store, &mut send);
-                    due = due.min(next);
                 }
+                let its = owner::Known {
+                    replicas: &known.replicas,
+                    others: &known.others,
+                };
+                self.requests
+                    .go_on((self.at, owner), &mut self.store, answers);
+                let room = &mut self.room;
+                let next = owner.turn(now, &its, &mut self.store, &mut |to, key, body| {
+                    if let Some(at) = known.at(to) {
+                        send(at, (key, body), room);
+                    }
+                });
+                due = due.min(next);
                 self.requests
                     .go_on((self.at, owner), &mut self.store, answers);
                 tell::comparisons(self.guest, owner);
@@ -402,11 +413,12 @@ impl Set {
                 if let Some(disk) = crate::disk::disk().filter(|_| follower.has_failed()) {
                     disk.note_failure();
                 }
-                if let (Some(key), Some(at)) = (&self.key, known.at) {
-                    follower.send_fetched(&mut |body| send(at, (key, body), &mut self.room));
-                }
+                let stream = self.stream.as_ref();
+                let Some((key, at)) = stream.and_then(|it| Some((&it.0, known.at(it.1)?))) else {
+                    return due;
+                };
+                follower.send_fetched(&mut |body| send(at, (key, body), &mut self.room));
                 if follower.tells()
-                    && let (Some(key), Some(at)) = (&self.key, known.at)
                     && let Some((seen, word)) = follower.says()
                 {
                     send(at, (key, &Body::Seen(seen)), &mut self.room);
@@ -464,7 +476,7 @@ impl Set {
         }
         if core::mem::take(&mut self.is_foreign) {
             // Of the new history it looks at the next turn.
-            (self.epoch, self.position, self.key) = (Epoch(0), Position::UNKNOWN, None);
+            (self.epoch, self.position, self.stream) = (Epoch(0), Position::UNKNOWN, None);
             return;
         }
         let Some(known) = known else { return };
@@ -487,12 +499,6 @@ impl Set {
                     has_failed: self.has_failed,
                 };
                 info!("guest {}: this board owns its volumes", self.guest);
-                let name = Name {
-                    guest: self.guest,
-                    epoch: known.epoch,
-                    id: MoveId::of_volumes(0),
-                };
-                self.key = Some(known.secret.stream(known.era, name));
                 self.role = Role::Owner(Box::new(Owner::new(setup, &sizes, now)));
             }
             Some(_) => {}

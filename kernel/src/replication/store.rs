@@ -86,12 +86,10 @@ impl Store {
         drop(holders);
         checksums::begin(disk);
         let sizes: Vec<u64> = volumes.iter().map(|it| it.extent.sectors()).collect();
-        let regions = Regions::of(&sizes);
-        let map = || alloc::vec![0; regions.words()].into_boxed_slice();
-        let (newer, older) = (map(), map());
+        let map = |words| alloc::vec![0; words].into_boxed_slice();
         Ok(Self {
             at,
-            changes: Changes::new(regions, newer, older),
+            changes: Changes::new(Regions::of(&sizes), map),
             volumes,
             ring,
             sectors,

@@ -1,4 +1,4 @@
-//! What another board sends about a guest's replicated volumes: records to the board that follows, and words to the one that owns them.
+//! What other boards send about a guest's replicated volumes: records to the board that follows, and words to the one that owns them.
 #![no_main]
 
 use cluster_proto::bulk::Chunk;
@@ -11,6 +11,7 @@ use cluster_proto::replication::follower::Follower;
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::{Known, Other, Owner, Setup};
 use cluster_proto::replication::record::Record;
+use cluster_proto::replication::word::{Standing, Tail, Word};
 use cluster_proto::replication::{Board, Mark, Operation, Position, RING, Tag};
 use libfuzzer_sys::arbitrary::{self, Arbitrary, Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
@@ -28,10 +29,8 @@ struct Disk {
 
 impl Disk {
     fn new() -> Self {
-        let regions = Regions::of(&SIZES);
-        let map = vec![0; regions.words()];
         Self {
-            changes: Changes::new(regions, map.clone(), map),
+            changes: Changes::new(Regions::of(&SIZES), |words| vec![0; words]),
             memory: vec![0; RING],
             under_way: Vec::new(),
         }
@@ -94,8 +93,19 @@ enum Step<'a> {
         which: u8,
         well: bool,
     },
-    Word(&'a [u8]),
+    /// Of the second other board, or of the first.
+    Word(bool, &'a [u8]),
+    /// One that is well formed.
+    Says {
+        second: bool,
+        name: u8,
+        flushed: u8,
+        marked: u8,
+        tail: Option<(u16, u8)>,
+        compared: (u8, u16),
+    },
     Seen {
+        second: bool,
         next: u8,
         beyond: u16,
     },
@@ -108,7 +118,8 @@ enum Step<'a> {
     Ledger {
         generation: u8,
         members: u8,
-        is_in: bool,
+        boards: u8,
+        are_in: u8,
     },
 }
 
@@ -116,7 +127,7 @@ fn follow(steps: &[Step], key: &Key) {
     let (mut disk, mut next) = (Disk::new(), 0);
     let mut follower = Follower::new(LIFE, &SIZES, Mark::NONE, Position::UNKNOWN);
     let ring = || vec![Chunk::EMPTY; CHUNKS];
-    follower.begin(ring());
+    follower.begin(BoardId(0), ring());
     let hello = Record::Hello {
         incarnation: LIFE,
         volumes: 2,
@@ -140,7 +151,7 @@ fn follow(steps: &[Step], key: &Key) {
                 chunks.push(chunk);
             }
             Step::Begin => {
-                follower.begin(ring());
+                follower.begin(BoardId(0), ring());
                 next = 0;
             }
             Step::Answer { which, well } => {
@@ -195,20 +206,50 @@ fn own(steps: &[Step], key: &Key) {
         name: 1 + u32::from(board),
     };
     let mut set = Replicas {
-        boards: BoardSet(3),
+        boards: BoardSet(7),
         generation: 1,
         ..Replicas::NONE
     };
     set.in_sync.push(member(0)).expect("room");
-    let (mut is_in, mut token) = (true, 0);
+    let (mut are_in, mut token) = (BoardSet::ALL, 0);
+    let from = |second: &bool| BoardId(1 + u8::from(*second));
     for step in steps {
         match step {
-            Step::Word(bytes) => {
+            Step::Word(second, bytes) => {
                 let bytes = &bytes[..bytes.len().min(MAX_WORD)];
-                owner.hear(now, &Body::Word(bytes));
+                owner.hear(now, from(second), &Body::Word(bytes));
             }
-            Step::Seen { next, beyond } => owner.hear(
+            Step::Says {
+                second,
+                name,
+                flushed,
+                marked,
+                tail,
+                compared,
+            } => {
+                let mark = Mark {
+                    name: u32::from(name % 4),
+                    ..setup.mark
+                };
+                let mut word = Word::new(Standing::Ready, owner.stands(), mark);
+                (word.flushed, word.marked) = ((*flushed).into(), (*marked).into());
+                word.tail = tail.map_or(Tail::Empty, |(first, sectors)| {
+                    Tail::Next(Run {
+                        volume: 0,
+                        first: first.into(),
+                        sectors: sectors.into(),
+                    })
+                });
+                (word.compared[0].number, word.compared[0].blocks) = (compared.0.into(), compared.1);
+                owner.hear(now, from(second), &Body::Word(&word.to_bytes()));
+            }
+            Step::Seen {
+                second,
+                next,
+                beyond,
+            } => owner.hear(
                 now,
+                from(second),
                 &Body::Seen(Seen {
                     next: u32::from(*next),
                     beyond: u128::from(*beyond),
@@ -241,28 +282,34 @@ fn own(steps: &[Step], key: &Key) {
             Step::Ledger {
                 generation,
                 members,
-                is_in: others,
+                boards,
+                are_in: those,
             } => {
                 set.generation += u32::from(generation % 2);
-                is_in = *others;
-                set.in_sync.clear();
-                let boards = (0..2).filter(|board| members >> board & 1 != 0);
-                set.in_sync.extend(boards.map(member));
+                set.boards = BoardSet([0b0011, 0b0111, 0b1011, 0b1101][usize::from(boards % 4)]);
+                are_in = BoardSet((*those).into());
+                let members = BoardSet(set.boards.0 & u64::from(*members));
+                set.in_sync = members.iter().map(|it| member(it.0)).collect();
             }
             _ => {}
         }
+        let other = |board| Other {
+            board,
+            incarnation: LIFE,
+            is_in: are_in.has(board),
+        };
+        let others: Vec<_> = set.boards.without(setup.board).iter().map(other).collect();
+        for board in others.iter().map(|it| it.board) {
+            if owner.wants_link(board) {
+                let ring = vec![Chunk::EMPTY; CHUNKS];
+                owner.connect(board, (key.clone(), ring), now, member(board.0).name);
+            }
+        }
         let known = Known {
             replicas: &set,
-            other: Some(Other {
-                board: BoardId(1),
-                incarnation: LIFE,
-                is_in,
-            }),
+            others: &others,
         };
-        if owner.wants_link().is_some() {
-            owner.connect(vec![Chunk::EMPTY; CHUNKS], now, 2);
-        }
-        owner.turn(now, (&known, key), &mut disk, &mut |_| {});
+        owner.turn(now, &known, &mut disk, &mut |_, _, _| {});
         while owner.next_done().is_some() {}
     }
 }
@@ -277,7 +324,7 @@ fuzz_target!(|input: &[u8]| {
         let name = Name {
             guest: GuestId(1),
             epoch: Epoch(2),
-            id: MoveId::of_volumes(1),
+            id: MoveId::of_volumes(1, BoardId(1)),
         };
         let key = Secret::new(&[7; 32], 9).stream(Era::BLANK, name);
         follow(&steps, &key);

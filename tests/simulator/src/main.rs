@@ -15,7 +15,7 @@ const USAGE: &str =
   --hours N   run seeds for so long
   --seed S    begin with this seed (default 1)
   --once      run that seed alone: what a failure tells you to do
-  --volumes   run replicated volumes on two boards instead, and measure nothing
+  --volumes   run replicated volumes instead, and measure nothing
   --growth    also measure what a board pays in clusters of 3 to 64 boards
   --json      print one object at the end, and nothing else";
 

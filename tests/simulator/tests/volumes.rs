@@ -6,14 +6,15 @@ use std::thread;
 use cluster_proto::replication::fault::Mutation;
 use simulator::dice::Dice;
 use simulator::stats::Stats;
-use simulator::volumes::{
-    Plan, RARE, design, given_up, late_questions, outage, run, run_seed, silence,
-    silent_destination, slow_flush, too_few, unheard, unmarked,
+use simulator::volumes::scenes::{
+    design, given_up, late_questions, outage, silence, silent_destination, slow_flush,
+    third_unmarked, too_few, uneven, unheard, unmarked,
 };
+use simulator::volumes::{Plan, RARE, Strikes, run, run_seed};
 use system::{campaign, seed};
 
 /// Seeds that are enough for a change, and the whole campaign.
-const SEEDS: (u64, u64) = (60, 4_000);
+const SEEDS: (u64, u64) = (150, 10_000);
 /// Seeds after which a fault that was not seen counts as missed.
 const FAULT_SEEDS: u64 = 3_000;
 
@@ -50,10 +51,15 @@ fn what_was_acknowledged_outlives_whatever_happens() {
     );
 }
 
-/// Something is lost, or differs, with a fault, where the worst happens to which `plan` leads. Replicas that never come in step do not count: that alone could be slowness.
-fn demand(mutation: Mutation, plan: fn(&mut Dice) -> Plan) {
+/// Something is lost, or differs, with a fault, where the worst happens to so many copies to which `scene` leads. Replicas that never come in step do not count: that alone could be slowness.
+fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
     let seen = (1..FAULT_SEEDS).find_map(|seed| {
-        let plan = plan(&mut Dice::new(seed));
+        let strikes = scene(&mut Dice::new(seed));
+        let plan = Plan {
+            copies,
+            leisure: 1,
+            strikes,
+        };
         let violation = run(seed, &plan, Some(mutation)).1.err()?;
         (violation.property != "wholeness").then_some((seed, violation))
     });
@@ -62,86 +68,103 @@ fn demand(mutation: Mutation, plan: fn(&mut Dice) -> Plan) {
 }
 
 /// Anything may happen.
-fn anything(dice: &mut Dice) -> Plan {
-    design(dice.roll())
+fn anything(dice: &mut Dice) -> Strikes {
+    let plans = std::iter::repeat_with(|| design(dice.roll()));
+    let mut of_two = plans.filter(|it| it.copies == 2);
+    of_two.next().expect("there is no end of them").strikes
 }
 
 #[test]
 fn volumes_write_answered_early_is_seen() {
-    demand(Mutation::WriteAnsweredEarly, anything);
+    demand(Mutation::WriteAnsweredEarly, 2, anything);
 }
 
 #[test]
 fn volumes_flush_answered_early_is_seen() {
-    demand(Mutation::FlushAnsweredEarly, outage);
+    demand(Mutation::FlushAnsweredEarly, 2, outage);
 }
 
 #[test]
 fn volumes_goes_on_unasked_is_seen() {
-    demand(Mutation::GoesOnUnasked, silence);
+    demand(Mutation::GoesOnUnasked, 2, silence);
 }
 
 #[test]
 fn volumes_opens_unasked_is_seen() {
-    demand(Mutation::OpensUnasked, anything);
+    demand(Mutation::OpensUnasked, 2, anything);
 }
 
 #[test]
 fn volumes_late_question_forgotten_is_seen() {
-    demand(Mutation::LateQuestionForgotten, late_questions);
+    demand(Mutation::LateQuestionForgotten, 2, late_questions);
 }
 
 #[test]
 fn volumes_mark_later_is_seen() {
-    demand(Mutation::MarkLater, unmarked);
+    demand(Mutation::MarkLater, 2, unmarked);
 }
 
 #[test]
 fn volumes_blank_disk_counts_is_seen() {
-    demand(Mutation::BlankDiskCounts, anything);
+    demand(Mutation::BlankDiskCounts, 2, anything);
 }
 
 #[test]
 fn volumes_order_ignored_is_seen() {
-    demand(Mutation::OrderIgnored, anything);
+    demand(Mutation::OrderIgnored, 2, anything);
 }
 
 #[test]
 fn volumes_comparison_holds_nothing_is_seen() {
-    demand(Mutation::ComparisonHoldsNothing, anything);
+    demand(Mutation::ComparisonHoldsNothing, 2, anything);
 }
 
 #[test]
 fn volumes_rebooted_is_sound_is_seen() {
-    demand(Mutation::RebootedIsSound, late_questions);
+    demand(Mutation::RebootedIsSound, 2, late_questions);
 }
 
 #[test]
 fn volumes_generation_ignored_is_seen() {
-    demand(Mutation::GenerationIgnored, late_questions);
+    demand(Mutation::GenerationIgnored, 2, late_questions);
 }
 
 #[test]
 fn volumes_last_given_up_is_seen() {
-    demand(Mutation::LastGivenUp, given_up);
+    demand(Mutation::LastGivenUp, 2, given_up);
 }
 
 #[test]
 fn volumes_handed_to_any_is_seen() {
-    demand(Mutation::HandedToAny, silent_destination);
+    demand(Mutation::HandedToAny, 2, silent_destination);
 }
 
 #[test]
 fn volumes_own_disk_first_is_seen() {
-    demand(Mutation::OwnDiskFirst, unheard);
+    demand(Mutation::OwnDiskFirst, 2, unheard);
 }
 
 #[test]
 fn volumes_turn_ends_at_once_is_seen() {
-    demand(Mutation::TurnEndsAtOnce, slow_flush);
+    demand(Mutation::TurnEndsAtOnce, 2, slow_flush);
 }
 
 #[test]
 fn volumes_too_few_copies_is_seen() {
-    demand(Mutation::TooFewCopies, too_few);
+    demand(Mutation::TooFewCopies, 2, too_few);
+}
+
+#[test]
+fn volumes_any_copy_suffices_is_seen() {
+    demand(Mutation::AnyCopySuffices, 3, uneven);
+}
+
+#[test]
+fn volumes_members_unmarked_is_seen() {
+    demand(Mutation::MembersUnmarked, 3, third_unmarked);
+}
+
+#[test]
+fn volumes_tail_ignored_is_seen() {
+    demand(Mutation::TailIgnored, 3, uneven);
 }

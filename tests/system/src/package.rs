@@ -122,7 +122,12 @@ impl Guest {
 
     /// With a volume of that name on the disks of two boards.
     pub fn volume_on_two(self, name: &str) -> Self {
-        self.device("disk", &format!("volume = {name:?}\ncopies = 2"))
+        self.volume_on(name, 2)
+    }
+
+    /// With a volume of that name on the disks of so many boards.
+    pub fn volume_on(self, name: &str, copies: u8) -> Self {
+        self.device("disk", &format!("volume = {name:?}\ncopies = {copies}"))
     }
 
     /// With a disk over this image, as it is packed at every start.

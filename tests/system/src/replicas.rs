@@ -1,4 +1,4 @@
-//! Clusters whose guest `db` has its volume `data` on two boards, and what two such copies have to be.
+//! Clusters whose guest `db` has its volume `data` on several boards, and what such copies have to be.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -225,7 +225,7 @@ impl Cluster {
         written.expect("it is written");
     }
 
-    /// Waits until both copies of the volume are up to date.
+    /// Waits until all copies of the volume are up to date.
     ///
     /// # Panics
     /// If that takes too long.
@@ -233,7 +233,8 @@ impl Cluster {
     pub fn is_in_step(&self) {
         let is_whole = self.until(WHOLE, || {
             let why = self.good(&["why", GUEST, "--json"]);
-            why.matches("\"standing\":\"current\"").count() == 2
+            let standings = json::values(&why, "standing");
+            standings.len() > 1 && standings.iter().all(|it| *it == "\"current\"")
         });
         assert!(is_whole, "{}", self.good(&["why", GUEST]));
     }
@@ -258,7 +259,7 @@ impl Cluster {
         assert_eq!(wrong, none, "e2fsck said {checked:?}");
     }
 
-    /// Ends the guest and its boards; both copies of the volume are the same. Gives one of them, which is the caller's to remove.
+    /// Ends the guest and its boards; all copies of the volume are the same. Gives one of them, which is the caller's to remove.
     ///
     /// # Panics
     /// If they differ.
@@ -268,10 +269,9 @@ impl Cluster {
         let has_copy =
             |board: &&str| why.contains(&format!("{{\"board\":\"{board}\",\"standing\""));
         let boards: Vec<_> = BOARDS.into_iter().filter(has_copy).collect();
-        let boards: [&str; 2] = boards.try_into().expect("two boards");
         self.good(&["guest", "stop", GUEST, "--wait"]);
         self.sleep(LAST_WRITE);
-        let copies = boards.map(|board| {
+        let copies = boards.into_iter().map(|board| {
             self.good(&["lab", "kill", board]);
             let copy = self.folder().join(board).with_extension("volume");
             let file = copy.display().to_string();
@@ -279,11 +279,17 @@ impl Cluster {
             self.good(&[&export[..], &["--force"]].concat());
             copy
         });
-        let same = Command::new("cmp").args(&copies).output();
-        let same = same.expect("cmp started");
-        assert!(same.status.success(), "{same:?}");
-        let [copy, other] = copies;
-        fs::remove_file(other).expect("it was made");
-        copy
+        let copies: Vec<_> = copies.collect();
+        let [copy, others @ ..] = &copies[..] else {
+            panic!("no board has it: {why}");
+        };
+        assert!(!others.is_empty(), "one board has it: {why}");
+        for other in others {
+            let same = Command::new("cmp").args([copy, other]).output();
+            let same = same.expect("cmp started");
+            assert!(same.status.success(), "{same:?}");
+            fs::remove_file(other).expect("it was made");
+        }
+        copy.clone()
     }
 }

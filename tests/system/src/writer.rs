@@ -38,7 +38,7 @@ impl Writer {
         assert!(writes, "{}", self.cluster.good(&["why", GUEST]));
     }
 
-    /// Both copies have the same, and the guest has written for a while.
+    /// All copies have the same, and the guest has written for a while.
     ///
     /// # Panics
     /// If that does not come.

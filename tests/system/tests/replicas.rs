@@ -1,9 +1,9 @@
-//! A guest's volume on two boards: whatever board is lost, and when all are, what the guest was told to be on its disk is there.
+//! A guest's volume on two or three boards: whatever board is lost, and when all are, what the guest was told to be on its disk is there.
 
 use std::fs;
 use std::time::Duration;
 
-use system::campaign::{campaign, some};
+use system::campaign::{campaign, kills, some};
 use system::cluster::BOARDS;
 use system::replicas::GUEST;
 use system::writer::Writer;
@@ -40,7 +40,7 @@ fn a_volume_on_two_boards_outlives_each_of_them_and_a_power_cut() {
     let name = "replicas";
     let cluster = Cluster::with_replicas(name, Writer::guest(), MEMORY, VOLUME);
     let writer = Writer { cluster };
-    let (kills, seed) = (campaign(0, 50), seed());
+    let (kills, seed) = (kills(0), seed());
     for _ in 0..2 {
         writer.settles();
         let [_, other] = first_two(&writer.cluster);
@@ -65,6 +65,62 @@ fn a_volume_on_two_boards_outlives_each_of_them_and_a_power_cut() {
     saw!(
         name,
         "{kills} owners lost their power, and then all boards, with {lost} sectors that were not flushed: {files} files on the disk, and both copies are the same"
+    );
+}
+
+/// The two that stay may have got different parts of the owner's last writes. Neither is compared as a whole for that.
+#[test]
+fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
+    let name = "replicas_three";
+    let guest = Writer::guest().volume_on("data", 3);
+    let guest = guest.key_of_device("min_copies = 2");
+    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, None);
+    let (writer, kills) = (Writer { cluster }, kills(1));
+    let cluster = &writer.cluster;
+    let compared = || cluster.said_by_guest(" KiB that were sent, and ");
+    for seed in (seed()..).take(kills) {
+        writer.settles();
+        let (owner, before) = (cluster.owner(GUEST), compared());
+        let whole = |all: &[u64]| {
+            all.iter()
+                .filter(|kib| **kib >= u64::from(VOLUME) << 10)
+                .count()
+        };
+        writer.outlives(|cluster| {
+            let behind = BOARDS
+                .into_iter()
+                .filter(|it| *it != owner)
+                .nth(seed as usize % 2);
+            let behind = behind.expect("there are two");
+            cluster.good(&["lab", "faults", behind, "--to", "--delay", "30ms"]);
+            writer.writes();
+            cluster.loses_power(&[owner], seed);
+            cluster.good(&["lab", "heal"]);
+        });
+        cluster.tells(" have all of its data");
+        writer.writes();
+        cluster.good(&["lab", "restart", owner]);
+        cluster.is_in_step();
+        assert_eq!(whole(&compared()), whole(&before), "{:?}", compared());
+    }
+    let checked = cluster.good(&["volume", "check", "data"]);
+    assert!(
+        checked.contains("all three copies of data are the same"),
+        "{checked}"
+    );
+    writer.bears(|cluster| {
+        cluster.good(&["volume", "copies", "data", "2", "--yes"]);
+        assert_eq!(cluster.good(&["volume", "list"]).matches("data").count(), 2);
+        let found = cluster.good(&["apply", "--dry-run"]);
+        assert!(found.contains("copies 2 -> 3"), "{found}");
+        cluster.good(&["apply", "--yes"]);
+        cluster.tells("in step on alpha, beta and gamma");
+    });
+    ends(&writer);
+    saw!(
+        name,
+        "{kills} owners were lost; KiB compared: {:?}",
+        compared()
     );
 }
 

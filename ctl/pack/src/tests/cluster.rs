@@ -198,6 +198,7 @@ fn a_volume_is_kept_on_two_boards() {
     let mut ledger = Box::new(FullLedger::new());
     first_ledger(Package::parse(&archive).unwrap().manifest(), &mut ledger).unwrap();
     let rules = ReplicaRules {
+        copies: 2,
         min_copies: 2,
         patience_s: 30,
         replace_after_s: 0,
@@ -219,7 +220,9 @@ fn mistakes_of_copies_have_their_line() {
     let two = "[[guest.disk]]\nvolume = 'a'\ncopies = 2\n";
     let elsewhere = "[[guest]]\nname = 'db'\nmemory = 64\nkernel = 'flat.bin'\nboard = 'beta'\n";
     for (lines, line, message) in [
-        (two.replace('2', "3"), 16, "`copies` is out of range"),
+        (two.replace('2', "4"), 16, "`copies` is out of range"),
+        (two.replace('2', "3"), 16, "there is no third board"),
+        (format!("{two}min_copies = 3"), 17, "this volume has only 2"),
         (two.replace('2', "'2'"), 16, "`copies` is a whole number"),
         (
             format!("{two}patience = 0"),

@@ -198,6 +198,7 @@ fn other_rules(
 ) -> Option<Change> {
     let has = now.replicas(guest)?.rules;
     let says = [
+        differ("copies", (has.copies, rules.copies)),
         differ("min_copies", (has.min_copies, rules.min_copies)),
         differ("patience", (has.patience_s, rules.patience_s)),
         differ(

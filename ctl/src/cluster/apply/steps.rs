@@ -1,10 +1,11 @@
 //! The changes, made one by one. Each may be made already: whoever was interrupted begins anew.
 
+use std::cmp::Ordering;
 use std::io::Write as _;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Operation, Phase, Wanted};
+use cluster_proto::ledger::types::{Operation, Phase, ReplicaRules, Wanted};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
 use hearth_pack::{FullLedger, Plan};
@@ -15,6 +16,7 @@ use super::starting;
 use crate::cluster::create::bring;
 use crate::cluster::maintain::staying;
 use crate::cluster::orders::{Waited, order, wait_for};
+use crate::cluster::relocate;
 use crate::cluster::session::{Look, Session};
 
 /// What a guest is called that waits to take another's place. No guest of a description has a dot in its name.
@@ -72,9 +74,7 @@ impl Carrying<'_> {
             Step::Protect { guest, wanted } => {
                 order(self.session, Operation::Protect { guest, wanted }).map(|_| ())
             }
-            Step::SetRules { guest, rules } => {
-                order(self.session, Operation::SetRules { guest, rules }).map(|_| ())
-            }
+            Step::SetRules { guest, rules } => self.set_rules(guest, rules),
             Step::Replace { guest, by } => self.replace(guest, by, name),
             Step::Forget { by, .. } => {
                 order(self.session, Operation::DeleteGuest { guest: by }).map(|_| ())
@@ -124,6 +124,23 @@ impl Carrying<'_> {
         let files = files.ok_or_else(|| Failure::Trouble(format!("guest {name} has no files")))?;
         let look = self.session.look()?;
         bring(self.session, &look, &files, (made_as, false))
+    }
+
+    /// A third copy of volumes that were used comes and goes as by `hearth volume copies`.
+    fn set_rules(&mut self, guest: GuestId, rules: ReplicaRules) -> Result<(), Failure> {
+        let look = self.session.look()?;
+        let used = look.ledger.replicas(guest).filter(|it| it.generation != 0);
+        let is_agreed = match used.map(|it| it.rules.copies.cmp(&rules.copies)) {
+            Some(Ordering::Less) => relocate::add(self.session, &look, (guest, None), false)?,
+            Some(Ordering::Greater) => {
+                relocate::take_away(self.session, &look, (guest, None), true)?
+            }
+            _ => true,
+        };
+        if !is_agreed {
+            return Err(Failure::Trouble("it has no third copy".into()));
+        }
+        order(self.session, Operation::SetRules { guest, rules }).map(|_| ())
     }
 
     fn revise(&mut self, guest: GuestId, name: &str) -> Result<(), Failure> {

@@ -34,7 +34,7 @@ It is refused if
     that the guest is not allowed on; without --to: if that is so of every other board. No other guest is displaced for it;
   - it is on that board already, or on its way to another.
 
-With volumes that are kept in step on two boards it goes from the one to the other, or with --to to a third one, which gets a copy first. Local volumes move with their guest: they are copied
+With volumes that are kept in step on several boards it goes from one of these to another, or with --to to a further one, which gets a copy first. Local volumes move with their guest: they are copied
 while it runs, and removed from its former board afterwards. Such a move is always followed.
 
 With --follow, Ctrl-C ends the waiting only: the move goes on until it is done, given up, or called off with --cancel.";

@@ -1,4 +1,4 @@
-//! `hearth volume check`: whether both copies of a volume hold the same, while its guest runs.
+//! `hearth volume check`: whether all copies of a volume hold the same, while its guest runs.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,11 +11,13 @@ use el2_hyp::volume::Label;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
 use hearth_common::report::{Answer, Failure};
+use hearth_pack::tell;
 use lab_clock::Instant;
 use serde::Serialize;
 
 use super::super::reach::Reach;
 use super::super::session::Session;
+use super::super::words::listed;
 use super::carry_out::order_number;
 use super::disks::disk;
 
@@ -28,12 +30,12 @@ const PATIENCE: Duration = Duration::from_secs(10);
 #[derive(Debug, Serialize)]
 struct Compared {
     guest: String,
-    /// All volumes of the guest that are kept on two boards: they are compared together.
+    /// All volumes of the guest that are kept on several boards: they are compared together.
     volumes: Vec<String>,
     /// Where the guest runs.
     board: String,
-    /// Where the other copy is.
-    other_board: String,
+    /// Where the other copies are that were compared: those in step.
+    other_boards: Vec<String>,
     bytes: u64,
     /// Blocks of 4 KiB that differed.
     differing_blocks: u32,
@@ -55,7 +57,11 @@ impl fmt::Display for Compared {
             .differing_blocks
             .saturating_sub(right)
             .saturating_sub(wrong);
-        let other = &self.other_board;
+        let other = listed(&self.other_boards, "or");
+        let (both, copy) = match self.other_boards.len() {
+            1 => ("both", "copy"),
+            _ => ("all three", "copies"),
+        };
         let of = |blocks: u32| format!("{} KiB of {volumes}", 4 * u64::from(blocks));
         let mut lines = Vec::new();
         if pieces > 0 {
@@ -71,16 +77,16 @@ impl fmt::Display for Compared {
             lines.push(format!("the disk of {board} has lost {}: if {other} has them, {guest} gets those when it reads. To mend all now, `hearth migrate {guest} --follow` and check again. What is lost there, too, has to be written anew or restored", of(wrong)));
         }
         match (unknown, self.mended) {
-            (0, _) if lines.is_empty() => lines.push(format!("both copies of {volumes} are the same")),
-            (0, _) => lines.push("all else is the same on both boards".into()),
+            (0, _) if lines.is_empty() => lines.push(format!("{both} copies of {volumes} are the same")),
+            (0, _) => lines.push(format!("all else is the same on {both} boards")),
             (_, true) => lines.push(format!("{} differed, and are as on {board} now", of(unknown))),
-            (_, false) => lines.push(format!("{} differ, and have no checksums: one of the two disks has lost something. {guest} sees what {board} has. --mend makes the other copy the same; if that one is right, `hearth migrate {guest} --follow` first", of(unknown))),
+            (_, false) => lines.push(format!("{} differ, and have no checksums: one of the disks has lost something. {guest} sees what {board} has. --mend makes the other {copy} the same; if another one is right, `hearth migrate {guest} --follow` first", of(unknown))),
         }
         f.write_str(&lines.join("\n"))
     }
 }
 
-/// Has both copies of a volume compared, and of the others of its guest; what differs is as on the guest's board then, if its checksums say so; without any, if `mend` does.
+/// Has the copies of a volume compared, and of the others of its guest; what differs is as on the guest's board then, if its checksums say so; without any, if `mend` does.
 ///
 /// # Errors
 /// There are no two copies in step; or, as what was found, they differed.
@@ -93,7 +99,7 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
         };
         let Some((id, _, guest)) = look.ledger.guests().find(|it| has_it(it.0)) else {
             return Err(Failure::Trouble(format!(
-                "no guest has a volume {name} on two boards: there is nothing to compare it with"
+                "no guest has a volume {name} on several boards: there is nothing to compare it with"
             )));
         };
         if guest.phase != Phase::Running {
@@ -108,17 +114,14 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
         let sizes = disk.iter().flat_map(|it| &it.volumes);
         let sizes = sizes.filter(|it| volumes.contains(&it.name));
         let bytes = sizes.map(|it| it.bytes).sum();
-        let others = look
-            .ledger
-            .replicas(id)
-            .into_iter()
-            .flat_map(|it| it.boards.iter())
-            .filter(|it| *it != guest.owner);
+        let others = look.ledger.in_step(id).without(guest.owner).iter();
+        let left_out = look.ledger.lagging(id).iter().map(|it| look.board_name(it));
+        tell(left_out.map(|it| format!("the copy on {it} is not in step, and is not compared")));
         let mut compared = Compared {
             guest: look.guest_name(id),
             volumes,
             board: look.board_name(guest.owner),
-            other_board: others.map(|it| look.board_name(it)).collect(),
+            other_boards: others.map(|it| look.board_name(it)).collect(),
             bytes,
             differing_blocks: 0,
             right_blocks: 0,
@@ -164,7 +167,7 @@ fn wait(
             Some(_) => {
                 let guest = &what.guest;
                 return Err(Failure::Trouble(format!(
-                    "the two copies are not in step: `hearth why {guest}` says more. Try again when they are"
+                    "the copies are not in step: `hearth why {guest}` says more. Try again when they are"
                 )));
             }
             None if heard.elapsed() > PATIENCE => {

@@ -1,4 +1,4 @@
-//! `hearth volume copies`: the volumes of a guest that runs get a second copy, or lose it. A guest with local volumes moves that way, too.
+//! `hearth volume copies`: the volumes of a guest that runs get more copies, or fewer. A guest with local volumes moves that way, too.
 
 use std::time::Duration;
 
@@ -11,9 +11,10 @@ use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::tell;
 
-use super::super::agreed::{Question, agreed};
+use super::super::agreed::agreed;
 use super::super::orders::{Done, accepted, order, would_accept};
 use super::super::reach::Reach;
+use super::super::relocate::{self, REMOVAL};
 use super::super::replicas::wait_in_step;
 use super::super::session::{Look, Session};
 use super::super::words::listed;
@@ -23,13 +24,8 @@ use super::disks::{Disk, disks, hosts};
 use super::{clear_up, in_the_way, mib, names_of, silent};
 
 const ABOUT: &str = "\
-With 2, another board gets a copy while the guest runs. From then on the guest can move there, and starts there when its board is lost. With 1, the copy on the guest's board stays, and the other one is
-removed. All volumes of a guest have as many copies. Write the same into its description afterwards (copies = 2), or `hearth apply` wants to change it back.";
-
-const QUESTION: Question = Question {
-    asks: "Remove it?",
-    nobody: "--yes carries it out",
-};
+With more than now, other boards get a copy while the guest runs. From then on the guest can move there, and starts there when its board is lost. With fewer, the copy on the guest's board stays, and
+others are removed. All volumes of a guest have as many copies. Write the same into its description afterwards (copies = 2), or `hearth apply` wants to change it back.";
 
 /// Change on how many boards the volumes of a guest are kept, while it runs.
 #[derive(clap::Args)]
@@ -38,13 +34,16 @@ pub struct Arguments {
     /// A volume of the guest.
     #[arg(value_parser = crate::volume::parse_name)]
     name: Label,
-    /// On how many boards: 1 or 2.
+    /// On how many boards: 1, 2 or 3.
     #[arg(value_parser = clap::value_parser!(u8).range(1..=REPLICAS as i64))]
     copies: u8,
-    /// The board that gets the second copy; otherwise the one with the most room on its disk.
+    /// The board that gets the next copy; otherwise the one with the most room on its disk.
     #[arg(long, value_name = "BOARD")]
     to: Option<String>,
-    /// Do not ask before a copy is removed.
+    /// Of three boards the one whose copy is removed; otherwise one that is out of the cluster or lacks something, or the last.
+    #[arg(long, value_name = "BOARD", conflicts_with = "to")]
+    from: Option<String>,
+    /// Do not ask before a copy is removed, or an unused volume of the same name overwritten.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -58,41 +57,68 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     arguments.reach.order(|session| {
         let (look, name) = (session.look()?, &arguments.name);
-        let to = arguments.to.as_ref().map(|it| session.board(it)).transpose()?;
+        let board = |name: &Option<String>| name.as_ref().map(|it| session.board(it)).transpose();
+        let (mut to, from) = (board(&arguments.to)?, board(&arguments.from)?);
         let (guest, ..) = guests(&look, name).next().ok_or_else(|| {
             Failure::Trouble(format!(
                 "no guest has a volume {name}: `hearth volume list` shows what there is"
             ))
         })?;
-        let (owner, its) = (owner(&look, guest)?, look.guest_name(guest));
-        let known = look.ledger.replicas(guest).map(|it| it.boards);
-        let boards = match (known, arguments.copies) {
-            (Some(boards), 1) => {
-                if look.ledger.shelter(guest).wanted != Protection::None {
-                    return Err(Failure::Trouble(format!(
-                        "{its} is protected, and its backup needs the other copy: `hearth protect {its} --off` comes first"
-                    )));
-                }
-                would_accept(&look, &Operation::Localize { guest })?;
-                let others = boards.iter().filter(|it| *it != owner);
-                let lost = others.map(|it| format!("the copy on {} of the volumes of {its} is to go; `hearth volume check {name}` tells whether the one that stays is sound", look.board_name(it)));
-                if !arguments.yes && !agreed(&lost.collect::<Vec<_>>(), QUESTION)? {
-                    return Ok(Done::new("nothing was changed").into());
-                }
-                localize(session, guest)?;
-                vec![owner]
-            }
-            (Some(boards), _) => boards.iter().collect(),
-            (None, 1) => vec![owner],
-            (None, _) => vec![owner, replicate(session, &look, guest, (to, &|_| None))?],
+        let (its, copies) = (look.guest_name(guest), arguments.copies);
+        let mut has = look.ledger.replicas(guest).map_or(1, |it| it.rules.copies);
+        let mut look = look;
+        if has == 1 && copies > 1 {
+            replicate(session, &look, guest, (to.take(), &|_| None))?;
+            (look, has) = (session.look()?, 2);
+        }
+        let is_agreed = match (has, copies) {
+            (2.., 1) => keep_one(session, &look, (guest, name), arguments.yes)?,
+            (2, 3) => relocate::add(session, &look, (guest, to), arguments.yes)?,
+            (3, 2) => relocate::take_away(session, &look, (guest, from), arguments.yes)?,
+            _ => true,
         };
-        let boards: Vec<_> = boards.iter().map(|it| look.board_name(*it)).collect();
-        let (boards, copies) = (listed(&boards, "and"), arguments.copies);
+        if !is_agreed {
+            return Ok(Done::new(format!("the volumes of {its} keep the copies that they have")).into());
+        }
+        let look = session.look()?;
+        let volume = look.ledger.volumes.iter().flatten().find(|it| it.guest == guest && it.name == name.as_str());
+        let boards = volume.into_iter().flat_map(|it| look.ledger.boards_of(it).iter());
+        let boards = listed(&boards.map(|it| look.board_name(it)).collect::<Vec<_>>(), "and");
         Ok(Done::new(format!(
             "the volumes of {its} are kept on {boards}; its description is to say copies = {copies} for each"
         ))
         .into())
     })
+}
+
+/// Removes all copies of a guest's volumes but that on its board. False if somebody said no.
+fn keep_one(
+    session: &mut Session,
+    look: &Look,
+    (guest, name): (GuestId, &Label),
+    is_agreed: bool,
+) -> Result<bool, Failure> {
+    let (owner, its) = (owner(look, guest)?, look.guest_name(guest));
+    if look.ledger.shelter(guest).wanted != Protection::None {
+        return Err(Failure::Trouble(format!(
+            "{its} is protected, and its backup needs another copy: `hearth protect {its} --off` comes first"
+        )));
+    }
+    would_accept(look, &Operation::Localize { guest })?;
+    let boards = look
+        .ledger
+        .replicas(guest)
+        .map(|it| it.boards.without(owner));
+    let others = boards.into_iter().flat_map(|it| it.iter());
+    let others: Vec<_> = others.map(|it| look.board_name(it)).collect();
+    let lost = format!(
+        "the copy on {} of the volumes of {its} is to go; `hearth volume check {name}` tells whether the one that stays is sound",
+        listed(&others, "and")
+    );
+    if !is_agreed && !agreed(&[lost], REMOVAL)? {
+        return Ok(false);
+    }
+    localize(session, guest).map(|()| true)
 }
 
 /// The board of a guest that runs.
@@ -236,7 +262,7 @@ fn sizes(disk: &Disk, names: &[Label]) -> Result<Vec<u32>, Failure> {
     names.iter().map(size).collect()
 }
 
-/// Has a guest that runs keep the copy on its board, and removes the other one.
+/// Has a guest that runs keep the copy on its board, and removes the others.
 fn localize(session: &mut Session, guest: GuestId) -> Result<(), Failure> {
     let before = session.look()?;
     order(session, Operation::Localize { guest })?;

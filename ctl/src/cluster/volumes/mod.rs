@@ -283,7 +283,7 @@ pub fn names_of(ledger: &FullLedger, guest: GuestId) -> Vec<Label> {
 }
 
 /// Removes what an order has made that came to nothing, also after Ctrl-C. What stays is told.
-fn clear_up(session: &mut Session, look: &Look, names: &[Label], board: BoardId) {
+pub fn clear_up(session: &mut Session, look: &Look, names: &[Label], board: BoardId) {
     if let Ok(interrupt) = Interrupt::catch() {
         interrupt.forget();
     }

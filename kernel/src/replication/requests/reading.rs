@@ -1,4 +1,4 @@
-//! What a guest reads, until it may have it: what the disk cannot read, or reads otherwise than it was written, comes from the other replica.
+//! What a guest reads, until it may have it: what the disk cannot read, or reads otherwise than it was written, comes from another replica.
 
 use core::task::Poll;
 
@@ -34,7 +34,7 @@ pub enum Reading {
     InVain,
     /// It was read, and blocks are compared with their checksums from this one on.
     Verifies(u32),
-    /// The block there has another checksum than it should have, and the other replica is asked.
+    /// The block there has another checksum than it should have, and another replica is asked.
     Doubts { at: u32, has: Sum, should: Sum },
 }
 
@@ -102,10 +102,10 @@ impl Request {
                     Mend::Alone => return Some(false),
                 }
             }
-            // A guest that goes on at the other board hears of no error.
+            // A guest that goes on at another board hears of no error.
             Reading::InVain if !owner.give_up_disk() => return Some(false),
             // A checksum proves nothing by itself: it may be old.
-            Reading::Verifies(_) if !owner.has_both_in_step() => return Some(true),
+            Reading::Verifies(_) if owner.in_step().is_empty() => return Some(true),
             Reading::Verifies(from) => return self.verify(from, token, owner).then_some(true),
             Reading::Doubts { at, has, should } => {
                 owner.approve(token, |other| self.takes(at, other, [has, should]));
@@ -164,7 +164,7 @@ impl Request {
         false
     }
 
-    /// The other replica has this for a block that is in doubt. Whether that is the right one; the guest has it then.
+    /// Another replica has this for a block that is in doubt. Whether that is the right one; the guest has it then.
     fn takes(&self, at: u32, other: &[u8], [has, should]: [Sum; 2]) -> bool {
         let (its, sector) = (Sum::of(other), self.sector(at));
         if its == has {

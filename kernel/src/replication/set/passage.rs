@@ -20,7 +20,7 @@ use crate::{guests, info};
 pub enum Passage {
     /// The disk ends what the guest has given it directly.
     Joins,
-    /// The disk is to say that this is the only copy, so that the other one never passes for as new.
+    /// The disk is to say that this is the only copy, so that no other one passes for as new.
     Parts,
     /// The set ends what it has under way.
     Leaves,
@@ -41,7 +41,7 @@ impl Set {
             name: mark.name,
         };
         known.replicas = Replicas {
-            boards: BoardSet(own.board.bit()),
+            boards: BoardSet::of(own.board),
             generation: known
                 .replicas
                 .generation
@@ -50,7 +50,8 @@ impl Set {
             in_sync: [own].into_iter().collect(),
             ..Replicas::NONE
         };
-        (known.other, known.at) = (None, None);
+        known.others.clear();
+        known.endpoints.clear();
         self.passage = Some(Passage::Parts);
         true
     }

@@ -26,38 +26,37 @@ impl Set {
                 info!(
                     "status: volumes of guest {guest}: this board's, {entries} writes of {bytes} bytes are under way"
                 );
-                match owner.brought(crate::clock::now()) {
-                    Some((part, _)) => info!(
-                        "status: volumes of guest {guest}: the other copy is brought up to date, {} %",
+                let others = owner.in_step().len();
+                info!("status: volumes of guest {guest}: other copies in step: {others}");
+                if let Some((part, _)) = owner.brought(crate::clock::now()) {
+                    info!(
+                        "status: volumes of guest {guest}: another copy is brought up to date, {} %",
                         part / 10
-                    ),
-                    None if owner.has_both_in_step() => {
-                        info!("status: volumes of guest {guest}: both copies are in step");
-                    }
-                    None => info!("status: volumes of guest {guest}: nothing goes to another copy"),
+                    );
                 }
             }
         }
     }
 }
 
-/// What came of comparing both copies, if that has just ended.
+/// What came of comparing copies, if that has just ended.
 pub fn comparisons(guest: GuestId, owner: &mut Owner<Ring>) {
-    if let Some((compared, sent)) = owner.take_swept() {
+    while let Some(swept) = owner.take_swept() {
         info!(
-            "guest {}: both copies of its volumes are in step again, for {} KiB that were sent, and {} compared",
+            "guest {}: the copy of its volumes on board {} is in step again, for {} KiB that were sent, and {} compared",
             guest,
-            sent >> 10,
-            compared >> 10
+            swept.board,
+            swept.sent >> 10,
+            swept.compared >> 10
         );
     }
     match owner.take_compared() {
         Some(it) if it.is_broken => info!(
-            "guest {}: its volumes are not compared any more, since both copies are not in step",
+            "guest {}: its volumes are not compared any more, since a copy is not in step",
             guest
         ),
         Some(it) if it.differing + it.unreadable > 0 => warn!(
-            "guest {}: {} blocks of its volumes differed on the other board; by their checksums {} are right here, and {} wrong. This board's disk could not read {} pieces",
+            "guest {}: {} blocks of its volumes differed on other boards; by their checksums {} are right here, and {} wrong. This board's disk could not read {} pieces",
             guest, it.differing, it.right, it.wrong, it.unreadable
         ),
         _ => {}

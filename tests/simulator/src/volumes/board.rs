@@ -4,17 +4,17 @@ use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name, Secret, claim};
 use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation, Micros, MoveId};
 use cluster_proto::ledger::types::{Guest, Phase, SetChange};
-use cluster_proto::replication::Position;
 use cluster_proto::replication::fault::Fault;
-use cluster_proto::replication::follower::{Follower, is_newer};
+use cluster_proto::replication::follower::{Follower, may_follow};
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::{Known, Other, Owner, Setup, Unfit};
+use cluster_proto::replication::{Position, Swept};
 
 use super::disk::Disk;
 use super::world::{Agreed, GUEST, SIZES};
 use crate::dice::Dice;
 
-/// In how many of a million turns an operator has both copies compared.
+/// In how many of a million turns an operator has the copies compared.
 const COMPARISONS: u32 = 500;
 /// The token of sectors that are mended: none of the guest's.
 pub const MENDED: u32 = 0;
@@ -27,13 +27,15 @@ pub struct Running {
     pub it: Owner<Vec<Chunk>>,
     /// In which epoch.
     pub epoch: Epoch,
-    key: Key,
     streams: u32,
     /// The guest uses them.
     pub has_started: bool,
-    /// Sectors that are written anew as the other board has them, as if they could not be read.
+    /// Sectors that are written anew as another board has them, as if they could not be read.
     pub mended: Option<Run>,
 }
+
+/// The key of a stream that is followed, and whose that is.
+type Followed = (Key, BoardId);
 
 /// A board with a replica.
 pub struct Board {
@@ -49,8 +51,8 @@ pub struct Board {
     pub sees: usize,
     /// What it has as the owner,
     pub owner: Option<Running>,
-    /// or as the other board.
-    pub follower: Option<(Follower<Vec<Chunk>>, Option<Key>)>,
+    /// or as another board.
+    pub follower: Option<(Follower<Vec<Chunk>>, Option<Followed>)>,
     stands: Position,
     has_failed: bool,
     /// It is told that its guest has no effects any more.
@@ -61,19 +63,24 @@ pub struct Board {
     fault: Fault,
 }
 
+/// Frames, each with the board for which it is.
+pub type Frames = Vec<(BoardId, Vec<u8>)>;
+
 /// What a turn leads to.
 #[derive(Default)]
 pub struct Turn {
-    /// Frames for the other board.
-    pub frames: Vec<Vec<u8>>,
+    /// What it sends.
+    pub frames: Frames,
     /// A set for which the owner asks.
     pub question: Option<(Epoch, SetChange)>,
     /// The guest's copy of that epoch has ended.
     pub ended: Option<Epoch>,
     /// The guest cannot go on here.
     pub unfit: Option<(Epoch, Unfit)>,
-    /// How many blocks differed of two copies in step.
+    /// How many blocks differed of copies in step.
     pub differing: u32,
+    /// What it took to bring replicas up to date.
+    pub swept: Vec<Swept>,
     /// What the guest asked for and has got, and whether it went well.
     pub done: Vec<(u32, bool)>,
 }
@@ -111,7 +118,7 @@ impl Board {
         owner && (self.follower.as_ref()).is_none_or(|it| it.0.is_drained())
     }
 
-    /// Whether it has the other replica, and has not just lost part of it.
+    /// Whether it follows an owner with its replica, and has not just lost part of it.
     pub fn follows_well(&self) -> bool {
         let follower = self.follower.as_ref();
         follower.is_some_and(|it| it.0.is_followed() && !it.0.has_failed())
@@ -122,65 +129,54 @@ impl Board {
         self.has_failed || self.follower.as_ref().is_some_and(|it| it.0.has_failed())
     }
 
-    fn stream(&self, epoch: Epoch, number: u32) -> Key {
-        let id = MoveId::of_volumes(number);
-        let guest = GUEST;
-        self.secret.stream(Era::BLANK, Name { guest, epoch, id })
-    }
-
     /// A frame has come; what it answers.
-    pub fn receive(&mut self, now: Micros, ledger: &Agreed, bytes: &[u8]) -> Vec<Vec<u8>> {
+    pub fn receive(&mut self, now: Micros, ledger: &Agreed, bytes: &[u8]) -> Frames {
         let Some((name, chunk)) = claim(bytes) else {
             return Vec::new();
         };
         if chunk.is_none() {
-            if let Some(owner) = &mut self.owner
-                && owner.key.name() == name
-                && let Some(body) = owner.key.read(bytes)
-            {
-                owner.it.hear(now, &body);
+            if let Some(owner) = &mut self.owner {
+                owner.it.receive(now, name, bytes);
             }
             return Vec::new();
         }
-        let owner = ledger.guest(GUEST).filter(|it| it.phase != Phase::Unowned);
-        let is_owners = owner.is_some_and(|it| it.owner != self.id);
-        let new = self.secret.stream(Era::BLANK, name);
-        let Some((follower, key)) = &mut self.follower else {
+        let guest = ledger.guest(GUEST).filter(|it| it.phase != Phase::Unowned);
+        let owner = guest.map(|it| it.owner).filter(|it| *it != self.id);
+        let (Some(owner), Some((follower, stream))) = (owner, &mut self.follower) else {
             return Vec::new();
         };
-        if !is_owners || name.epoch != ledger.epoch(GUEST) || !follower.has_room() {
+        if name.epoch != ledger.epoch(GUEST) || !follower.has_room() {
             return Vec::new();
         }
-        let newest = key.as_ref().map(Key::name);
-        if is_newer(name, newest) && chunk == Some(0) && new.read(bytes).is_some() {
-            follower.begin(vec![Chunk::EMPTY; RING]);
-            *key = Some(new);
+        if chunk == Some(0) && may_follow(self.id, name, stream.as_ref().map(|it| it.0.name())) {
+            let key = self.secret.stream(Era::BLANK, name);
+            if key.read(bytes).is_some() {
+                follower.begin(owner, vec![Chunk::EMPTY; RING]);
+                *stream = Some((key, owner));
+            }
         }
-        if let Some(key) = key.as_ref().filter(|key| key.name() == name)
-            && let Some(body) = key.read(bytes)
-        {
+        if let Some(body) = stream.as_ref().and_then(|it| it.0.read(bytes)) {
             follower.take(&mut self.disk, &body);
             return self.answer();
         }
         Vec::new()
     }
 
-    fn answer(&mut self) -> Vec<Vec<u8>> {
-        let Some((follower, Some(key))) = &mut self.follower else {
+    fn answer(&mut self) -> Frames {
+        let Some((follower, Some((key, owner)))) = &mut self.follower else {
             return Vec::new();
         };
         let mut frames = Vec::new();
-        follower.send_fetched(&mut |body| frames.push(frame(key, body)));
-        if !follower.tells() {
-            return frames;
+        let mut send = |body: &Body<'_>| frames.push((*owner, frame(key, body)));
+        follower.send_fetched(&mut send);
+        if follower.tells()
+            && let Some((seen, word)) = follower.says()
+        {
+            send(&Body::Seen(seen));
+            if let Some(word) = word {
+                send(&Body::Word(&word.to_bytes()));
+            }
         }
-        let Some((seen, word)) = follower.says() else {
-            return frames;
-        };
-        let word = word.map(|word| word.to_bytes());
-        let word = word.as_ref().map(|word| Body::Word(word));
-        let bodies = [Body::Seen(seen)].into_iter().chain(word);
-        frames.extend(bodies.map(|body| frame(key, &body)));
         frames
     }
 
@@ -199,7 +195,7 @@ impl Board {
                     epoch: Epoch(0),
                     id: MoveId(0),
                 });
-                let key = key.as_ref().unwrap_or(&none);
+                let key = key.as_ref().map_or(&none, |it| &it.0);
                 follower.complete(&mut self.disk, key, tag, well);
                 says = true;
             }
@@ -220,31 +216,30 @@ impl Board {
         let Some(replicas) = ledger.replicas(GUEST) else {
             return;
         };
-        let other = replicas.boards.iter().find(|it| *it != self.id);
-        let other = other.and_then(|board| {
-            let entry = ledger.board(board)?;
-            Some(Other {
-                board,
-                incarnation: entry.incarnation,
-                is_in: entry.tenure.0 != 0,
-            })
-        });
-        let known = Known { replicas, other };
-        let wants = |it: &Running| it.it.wants_link().map(|_| (it.epoch, it.streams + 1));
-        let new = self.owner.as_ref().and_then(wants);
-        let new = new.map(|(epoch, number)| self.stream(epoch, number));
         let Some(owner) = &mut self.owner else {
             return;
         };
-        if let Some(key) = new {
-            owner.streams += 1;
-            owner.key = key;
-            let ring = vec![Chunk::EMPTY; RING];
-            owner.it.connect(ring, now, dice.roll() as u32 | 1);
+        let others = &Other::all(ledger, replicas, self.id);
+        for other in others {
+            if owner.it.wants_link(other.board) {
+                owner.streams += 1;
+                let name = Name {
+                    guest: GUEST,
+                    epoch: owner.epoch,
+                    id: MoveId::of_volumes(owner.streams, other.board),
+                };
+                let stream = (
+                    self.secret.stream(Era::BLANK, name),
+                    vec![Chunk::EMPTY; RING],
+                );
+                (owner.it).connect(other.board, stream, now, dice.roll() as u32 | 1);
+            }
         }
-        let key = &owner.key;
-        let mut send = |body: &Body<'_>| turn.frames.push(frame(key, body));
-        self.due = (owner.it).turn(now, (&known, key), &mut self.disk, &mut send);
+        let known = Known { replicas, others };
+        let mut send = |to, key: &Key, body: &Body<'_>| turn.frames.push((to, frame(key, body)));
+        self.due = owner.it.turn(now, &known, &mut self.disk, &mut send);
+        turn.swept
+            .extend(std::iter::from_fn(|| owner.it.take_swept()));
         // The scenes in which a deliberate fault shows stay as they are.
         if self.fault == Fault::NONE && dice.chance(COMPARISONS) {
             owner.it.compare(dice.roll(), dice.chance(500_000));
@@ -315,7 +310,6 @@ impl Board {
             self.owner = Some(Running {
                 it,
                 epoch,
-                key: self.stream(epoch, 0),
                 streams: 0,
                 has_started: false,
                 mended: None,

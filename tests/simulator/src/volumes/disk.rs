@@ -36,6 +36,8 @@ pub struct Disk {
     pub slowness: u64,
     /// Of so many requests in a hundred it says that they have failed.
     pub failures: u64,
+    /// One of those was a read.
+    pub has_failed_to_read: bool,
     changes: Changes<Vec<u64>>,
     /// What an end of the replication has done that no disk allows.
     pub wrong: Option<Violation>,
@@ -56,7 +58,8 @@ impl Disk {
             dice: Dice::new(seed),
             slowness: 500,
             failures: 0,
-            changes: changes(sizes),
+            has_failed_to_read: false,
+            changes: Changes::new(Regions::of(sizes), |words| vec![0; words]),
             wrong: None,
         }
     }
@@ -93,7 +96,7 @@ impl Disk {
         for (to, bytes) in volume[run.first as usize..].iter_mut().zip(sectors) {
             let (words, _) = bytes.as_chunks();
             let number = u64::from_le_bytes(words[0]);
-            if words.iter().any(|it| *it != words[0]) {
+            if words[1..] != words[..words.len() - 1] {
                 let detail = format!("a sector of {run:?} has bytes of several writes");
                 self.wrong.get_or_insert(Violation {
                     property: "whole sectors",
@@ -142,6 +145,7 @@ impl Disk {
         let at = self.under_way.iter().position(|it| it.1 <= clock)?;
         let (tag, _, request) = self.under_way.swap_remove(at);
         if self.dice.below(100) < self.failures {
+            self.has_failed_to_read |= matches!(request, Request::Transfer(Operation::Read, ..));
             if let Request::Transfer(Operation::Write, run, at) = request {
                 self.write(&run, at, 2);
             }
@@ -193,13 +197,6 @@ impl Disk {
 /// Fills sectors with a number.
 pub fn fill(bytes: &mut [u8], number: u64) {
     bytes.as_chunks_mut().0.fill(number.to_le_bytes());
-}
-
-/// Of volumes with so many sectors.
-fn changes(sizes: &[u64]) -> Changes<Vec<u64>> {
-    let regions = Regions::of(sizes);
-    let map = vec![0; regions.words()];
-    Changes::new(regions, map.clone(), map)
 }
 
 impl Board for Disk {

@@ -89,7 +89,13 @@ impl Guest {
         if let Some(at) = self.flushes.iter().position(|it| it.0 == token) {
             let (_, before) = self.flushes.swap_remove(at);
             if well {
-                for history in self.sectors.iter_mut().flatten() {
+                let is_settled = |it: &[(u64, Told)]| matches!(it, [(_, Told::Durable)]);
+                for history in self
+                    .sectors
+                    .iter_mut()
+                    .flatten()
+                    .filter(|it| !is_settled(it))
+                {
                     let written = history.iter_mut();
                     for its in written.filter(|it| it.0 < before && it.1 == Told::Written) {
                         its.1 = Told::Durable;

@@ -3,7 +3,7 @@
 use cluster_proto::ids::BoardId;
 use cluster_proto::ledger::types::{Capacity, Decree, Phase, Reason, Replica};
 
-use super::world::{GUEST, World, place};
+use super::world::{GUEST, World};
 
 impl World {
     /// A board that is up loses its tenure.
@@ -32,7 +32,7 @@ impl World {
 
     /// What a leader does, on the newest ledger.
     pub fn lead(&mut self) {
-        for at in 0..2 {
+        for at in 0..self.boards.len() {
             let id = self.boards[at].id;
             let is_noticed = self.dice.below(100) == 0;
             let (entry, board) = (self.newest().board(id).expect("known"), &self.boards[at]);
@@ -56,19 +56,19 @@ impl World {
                 self.boards[at].sees = self.ledgers.len() - 1;
             }
         }
-        let (is_time, first) = (self.dice.below(20) == 0, self.dice.below(2));
+        let (is_time, first) = (self.dice.below(20) == 0, self.dice.pick(self.boards.len()));
         if is_time && self.newest().guest(GUEST).expect("known").phase == Phase::Unowned {
-            self.place(first as usize);
+            self.start(first);
         }
     }
 
-    /// Has the guest start, on that board if either would do.
-    fn place(&mut self, first: usize) {
+    /// Has the guest start, on that board if any would do.
+    fn start(&mut self, first: usize) {
         let ledger = self.newest();
         // A sound replica whose board is out for a moment is waited for.
         let set = ledger.replicas(GUEST).expect("it has some");
         let is_away = |board: BoardId| {
-            let own = &self.boards[place(board)];
+            let own = &self.boards[self.place(board)];
             let its = set.on(board);
             ledger.tenure(board).0 == 0
                 && own.is_up
@@ -77,14 +77,13 @@ impl World {
         if self.boards.iter().any(|it| is_away(it.id)) {
             return;
         }
-        let choice = [first, 1 - first]
-            .map(|at| self.boards[at].id)
-            .into_iter()
+        let choice = (first..first + self.boards.len())
+            .map(|at| self.boards[at % self.boards.len()].id)
             .find(|board| ledger.has_data_on(GUEST, *board) && ledger.tenure(*board).0 != 0);
         let Some(board) = choice else { return };
         // This follows from what has happened, and not from what the ledger makes of it.
         let has_all = |it: &Replica| {
-            let own = &self.boards[place(it.board)];
+            let own = &self.boards[self.place(it.board)];
             own.is_up && own.incarnation == it.incarnation
         };
         let is_weak = !set.in_sync.iter().any(has_all);

@@ -1,4 +1,4 @@
-//! Three boards, of which two have a guest's volumes, a network between these, and the ledger that they see later than it is agreed.
+//! Boards of which two or three have a guest's volumes, a network between these, and the ledger that they see later than it is agreed.
 
 use cluster_proto::bulk::frame::{Name, claim};
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MoveId, Term};
@@ -7,13 +7,15 @@ use cluster_proto::ledger::types::{
     Decree, Entry, GuestSpec, Observation, Operation, Origin, Phase, Reason, Replica, ReplicaRules,
     Replicas, RequestId, SetChange, Volume, VolumeKind,
 };
+use cluster_proto::limits::REPLICAS;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::mend::Mend;
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::Unfit;
 use cluster_proto::replication::{PIECE, SECTOR};
 
-use super::board::{Board, MENDED, Turn};
+use super::Plan;
+use super::board::{Board, Frames, MENDED, Turn};
 use super::disk::Disk;
 use super::guest::Guest;
 use crate::dice::Dice;
@@ -32,15 +34,9 @@ const UNREADABLE: u64 = 200;
 /// The guest.
 pub const GUEST: GuestId = GuestId(0);
 /// A board without a replica.
-pub const WITHOUT: BoardId = BoardId(4);
+pub const WITHOUT: BoardId = BoardId(2 * REPLICAS as u8);
 /// The ledger that is agreed.
-pub type Agreed = Ledger<5, 1, 4>;
-
-/// Which of the two replicas a board has, or can get.
-#[must_use]
-pub fn place(board: BoardId) -> usize {
-    board.at() % 2
-}
+pub type Agreed = Ledger<{ 2 * REPLICAS + 1 }, 1, 4>;
 
 /// The least time between two steps, and the most, in microseconds.
 const STEP: u64 = 100;
@@ -52,8 +48,10 @@ const STREAMS: usize = 4;
 /// What the network and the leader are like.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
-    /// Whose frames do not reach the other board.
-    pub cut: [bool; 2],
+    /// Whose frames reach no other board.
+    pub cut: [bool; REPLICAS],
+    /// Whom no frames reach.
+    pub deaf: [bool; REPLICAS],
     /// Of so many frames in a hundred nothing is heard.
     pub loss: u64,
     /// A change of the set is agreed within so many microseconds.
@@ -62,14 +60,18 @@ pub struct Weather {
 
 /// That of a healed world.
 pub const FAIR: Weather = Weather {
-    cut: [false; 2],
+    cut: [false; REPLICAS],
+    deaf: [false; REPLICAS],
     loss: 0,
     late: 20_000,
 };
 
+#[derive(Clone)]
 struct Frame {
     due: Micros,
+    /// The places of both boards.
     from: usize,
+    to: usize,
     bytes: Vec<u8>,
 }
 
@@ -86,7 +88,7 @@ pub struct World {
     pub boards: Vec<Board>,
     frames: Vec<Frame>,
     /// The newest streams, as somebody has recorded them.
-    recorded: Vec<(Name, usize, Vec<Vec<u8>>)>,
+    recorded: Vec<(Name, Vec<Frame>)>,
     /// Changes of the set that are on their way to be agreed.
     questions: Vec<(Micros, Epoch, SetChange)>,
     /// The guest.
@@ -101,6 +103,8 @@ pub struct World {
     pub is_weak: bool,
     /// Where it writes now: a volume, and the first sector.
     writes_at: (u8, u64),
+    /// As its [`Plan`] says.
+    leisure: u64,
     /// It writes nothing for a while.
     is_idle: bool,
     /// It could do something in the last step.
@@ -110,9 +114,9 @@ pub struct World {
 }
 
 impl World {
-    /// One in which everything is new.
+    /// One in which everything is new, for that plan.
     #[must_use]
-    pub fn new(seed: u64, fault: Fault) -> Self {
+    pub fn new(seed: u64, plan: &Plan, fault: Fault) -> Self {
         let mut first = Agreed::new();
         first.fault = fault;
         let mut world = Self {
@@ -120,7 +124,7 @@ impl World {
             dice: Dice::new(seed),
             stats: Stats::default(),
             ledgers: vec![Box::new(first)],
-            boards: (0..2)
+            boards: (0..plan.copies)
                 .map(|at| Board::new(BoardId(at), seed ^ (u64::from(at) + 1) << 32, fault))
                 .collect(),
             frames: Vec::new(),
@@ -132,6 +136,7 @@ impl World {
             is_trapped: None,
             is_weak: false,
             writes_at: (0, 0),
+            leisure: plan.leisure,
             is_idle: false,
             is_busy: false,
             told: None,
@@ -141,7 +146,7 @@ impl World {
     }
 
     fn found(&mut self) {
-        for (at, name) in ["a", "b", "c", "d", "e"].into_iter().enumerate() {
+        for (at, name) in ["a", "b", "c", "d", "e", "f", "g"].into_iter().enumerate() {
             self.order(Operation::Admit {
                 board: BoardId(at as u8),
                 name: name.try_into().expect("short"),
@@ -150,7 +155,7 @@ impl World {
             });
         }
         let spec = GuestSpec {
-            allowed: BoardSet(0b1111),
+            allowed: BoardSet((1 << (2 * self.boards.len())) - 1),
             kernel: [1; 32],
             ..GuestSpec::new("db".try_into().expect("short"), 2)
         };
@@ -167,6 +172,25 @@ impl World {
                 },
             });
         }
+        let copies = self.boards.len() as u8;
+        self.rule(|rules| rules.copies = copies);
+    }
+
+    /// Which of the replicas a board has, or can get.
+    #[must_use]
+    pub fn place(&self, board: BoardId) -> usize {
+        board.at() % self.boards.len()
+    }
+
+    /// The boards that are to have a replica, by the ledger. One fewer than there are while the last has to do without.
+    fn keepers(&self) -> BoardSet {
+        self.newest().replicas(GUEST).expect("it has some").boards
+    }
+
+    /// These boards.
+    pub fn keeping(&self) -> impl Iterator<Item = &Board> {
+        let keepers = self.keepers();
+        self.boards.iter().filter(move |it| keepers.has(it.id))
     }
 
     /// An operator's order.
@@ -178,12 +202,10 @@ impl World {
         self.decree(Decree::Operate { id, operation });
     }
 
-    /// The guest is to wait while it has fewer copies than that.
-    pub fn demand_copies(&mut self, min_copies: u8) {
-        let rules = ReplicaRules {
-            min_copies,
-            ..ReplicaRules::USUAL
-        };
+    /// An operator changes how the volumes are kept.
+    pub fn rule(&mut self, change: impl FnOnce(&mut ReplicaRules)) {
+        let mut rules = self.newest().replicas(GUEST).expect("it has some").rules;
+        change(&mut rules);
         self.order(Operation::SetRules {
             guest: GUEST,
             rules,
@@ -224,14 +246,14 @@ impl World {
 
     fn owner(&self) -> Option<usize> {
         let guest = self.newest().guest(GUEST)?;
-        (guest.phase != Phase::Unowned).then(|| place(guest.owner))
+        (guest.phase != Phase::Unowned).then(|| self.place(guest.owner))
     }
 
-    /// Whether the guest runs with two replicas that have everything.
+    /// Whether the guest runs, and all of its replicas have everything.
     #[must_use]
     pub fn are_in_step(&self) -> bool {
         let is_sound = |it: &Replica| {
-            let board = &self.boards[place(it.board)];
+            let board = &self.boards[self.place(it.board)];
             let is_same = board.id == it.board && board.incarnation == it.incarnation;
             self.newest().is_sound(it) && board.is_up && is_same
         };
@@ -246,14 +268,14 @@ impl World {
         let set = self.newest().replicas(GUEST).map(|it| &it.in_sync);
         goes_on
             && self.boards.iter().any(has_started)
-            && set.is_some_and(|set| set.len() == 2 && set.iter().all(is_sound))
+            && set.is_some_and(|set| set.len() == self.keepers().len() && set.iter().all(is_sound))
     }
 
     /// Whether nothing is under way, once the guest writes nothing for a while.
     pub fn is_quiet(&mut self) -> bool {
         let is_quiet = self.frames.is_empty()
-            && self.boards.iter().all(Board::is_drained)
-            && self.boards.iter().any(Board::follows_well);
+            && self.keeping().all(Board::is_drained)
+            && self.keeping().filter(|it| !it.follows_well()).count() == 1;
         self.is_idle = !is_quiet;
         is_quiet
     }
@@ -261,7 +283,7 @@ impl World {
     /// A board loses its power, and what it has sent and nobody has.
     pub fn kill(&mut self, at: usize) {
         self.boards[at].lose_power();
-        self.frames.clear();
+        self.frames.retain(|it| it.from != at && it.to != at);
         self.shared = self.guest.newest();
     }
 
@@ -280,31 +302,39 @@ impl World {
         !self.boards.iter().any(|it| it.disk.is_new())
     }
 
-    /// Whether the replica on the other board has everything.
-    #[must_use]
-    pub fn may_replace(&self, at: usize) -> bool {
+    /// How many members beside the board in that place there are, and how many of them have the disk that the cluster thinks they have.
+    fn other_members(&self, at: usize) -> (usize, usize) {
         let set = self.newest().replicas(GUEST).expect("it has some");
-        let other = &self.boards[1 - at];
-        set.on(other.id)
-            .is_some_and(|it| it.name == other.disk.mark.name)
+        let others = self.boards.iter().filter(|it| it.id != self.boards[at].id);
+        let names = others.filter_map(|it| Some((set.on(it.id)?.name, it.disk.mark.name)));
+        let names: Vec<_> = names.collect();
+        (names.len(), names.iter().filter(|it| it.0 == it.1).count())
     }
 
-    /// An operator has a replica kept on another board, which is new, since its own is gone for good. Whether the cluster does: it refuses if nobody else has everything.
-    pub fn relocate(&mut self, at: usize) -> bool {
-        let (id, new) = (self.boards[at].id, BoardId((self.boards[at].id.0 + 2) % 4));
-        let other = &self.boards[1 - at];
-        let set = self.newest().replicas(GUEST).expect("it has some");
-        if set
-            .on(other.id)
-            .is_some_and(|it| it.name != other.disk.mark.name)
-        {
-            // Its disk was changed, which the cluster does not know yet.
+    /// Whether the replica on another board has everything.
+    #[must_use]
+    pub fn may_replace(&self, at: usize) -> bool {
+        let (members, whole) = self.other_members(at);
+        members > 0 && whole == members
+    }
+
+    /// An operator has the replicas kept on these boards instead, without that in the place `at`. Whether the cluster does: it refuses if nobody else has everything.
+    fn keep_on(&mut self, at: usize, boards: BoardSet) -> bool {
+        let (members, whole) = self.other_members(at);
+        if whole < members {
+            // A disk was changed, which the cluster does not know yet.
             return false;
         }
-        let boards = [self.boards[1 - at].id, new].into_iter().collect();
         let guest = GUEST;
         self.order(Operation::Relocate { guest, boards });
-        let is_done = (self.newest().replicas(GUEST)).is_some_and(|it| it.boards == boards);
+        self.keepers() == boards
+    }
+
+    /// An operator has a replica kept on another board, which is new, since its own is gone for good. Whether the cluster does.
+    pub fn relocate(&mut self, at: usize) -> bool {
+        let (id, copies) = (self.boards[at].id, self.boards.len() as u8);
+        let new = BoardId((id.0 + copies) % (2 * copies));
+        let is_done = self.keep_on(at, self.keepers().without(id) | BoardSet::of(new));
         if is_done {
             self.kill(at);
             let seed = self.dice.roll();
@@ -313,6 +343,12 @@ impl World {
             self.fence_gone(id);
         }
         is_done
+    }
+
+    /// An operator takes the replica of the board in that place away, which keeps its disk; or gives it back. Whether the cluster does.
+    pub fn resize(&mut self, at: usize) -> bool {
+        let boards = BoardSet(self.keepers().0 ^ self.boards[at].id.bit());
+        self.keep_on(at, boards)
     }
 
     /// A board is switched off, and gets a new disk. What it has asked for is lost with it.
@@ -327,12 +363,11 @@ impl World {
         if self.recorded.is_empty() {
             return;
         }
-        let (_, from, frames) = &self.recorded[self.dice.pick(self.recorded.len())];
+        let (_, frames) = &self.recorded[self.dice.pick(self.recorded.len())];
         let now = self.now.0;
-        let again = frames.iter().zip(1..).map(|(bytes, at)| Frame {
+        let again = frames.iter().zip(1..).map(|(frame, at)| Frame {
             due: Micros(now + at * STEP),
-            from: *from,
-            bytes: bytes.clone(),
+            ..frame.clone()
         });
         self.frames.extend(again);
     }
@@ -368,15 +403,20 @@ impl World {
                 seen: Observation::Replicated { change },
             });
         }
-        while let Some(at) = self.frames.iter().position(|it| it.due <= self.now) {
-            let Frame { from, bytes, .. } = self.frames.swap_remove(at);
-            let board = &mut self.boards[1 - from];
+        let mut at = 0;
+        while let Some(frame) = self.frames.get(at) {
+            if frame.due > self.now {
+                at += 1;
+                continue;
+            }
+            let Frame { to, bytes, .. } = self.frames.swap_remove(at);
+            let board = &mut self.boards[to];
             if board.is_up {
                 let answers = board.receive(self.now, &self.ledgers[board.sees], &bytes);
-                self.send(1 - from, answers);
+                self.send(to, answers);
             }
         }
-        for at in 0..2 {
+        for at in 0..self.boards.len() {
             if self.boards[at].is_up {
                 self.turn(at)?;
             }
@@ -387,32 +427,38 @@ impl World {
         Ok(())
     }
 
-    fn send(&mut self, from: usize, frames: Vec<Vec<u8>>) {
-        for bytes in frames {
+    fn send(&mut self, from: usize, frames: Frames) {
+        for (board, bytes) in frames {
             self.stats.frames += 1;
             self.stats.bytes += bytes.len() as u64;
-            if let Some((name, Some(_))) = claim(&bytes) {
-                self.record(name, from, &bytes);
+            let (to, due) = (self.place(board), self.now.0 + STEP + self.dice.below(400));
+            let frame = Frame {
+                due: Micros(due),
+                from,
+                to,
+                bytes,
+            };
+            if let Some((name, Some(_))) = claim(&frame.bytes) {
+                self.record(name, &frame);
             }
-            if self.weather.cut[from] || self.dice.below(100) < self.weather.loss {
-                continue;
+            let is_cut = self.weather.cut[from] || self.weather.deaf[to];
+            let is_lost = is_cut || self.dice.below(100) < self.weather.loss;
+            if !is_lost && self.boards[to].id == board {
+                self.frames.push(frame);
             }
-            let due = Micros(self.now.0 + STEP + self.dice.below(400));
-            self.frames.push(Frame { due, from, bytes });
         }
     }
 
-    fn record(&mut self, name: Name, from: usize, bytes: &[u8]) {
-        if self.recorded.last().is_none_or(|it| it.0 != name) {
-            if self.recorded.len() == STREAMS {
-                self.recorded.remove(0);
+    fn record(&mut self, name: Name, frame: &Frame) {
+        match self.recorded.iter_mut().rfind(|it| it.0 == name) {
+            Some((_, frames)) if frames.len() < RECORDED => frames.push(frame.clone()),
+            Some(_) => {}
+            None => {
+                if self.recorded.len() == STREAMS {
+                    self.recorded.remove(0);
+                }
+                self.recorded.push((name, vec![frame.clone()]));
             }
-            self.recorded.push((name, from, Vec::new()));
-        }
-        if let Some((_, _, frames)) = self.recorded.last_mut()
-            && frames.len() < RECORDED
-        {
-            frames.push(bytes.to_vec());
         }
     }
 
@@ -429,16 +475,23 @@ impl World {
             unfit,
             done,
             differing,
+            swept,
         } = board.turn(self.now, &self.ledgers[board.sees], &mut self.dice);
         let set = self.ledgers[board.sees].replicas(GUEST);
         let is_short = |it: &&Replicas| (1..it.rules.min_copies.into()).contains(&it.in_sync.len());
         // Until its disk has the set's mark, the owner goes by the one before.
-        let is_alone = board.disk.mark.members.len() == 1;
+        let is_marked = |set: &&Replicas| board.disk.mark.generation == set.generation;
         if let Some(set) = set
             .filter(is_short)
-            .filter(|_| is_alone && done.iter().any(|it| it.1))
+            .filter(is_marked)
+            .filter(|_| done.iter().any(|it| it.1))
         {
             return violation("enough copies", format!("board {at} answers with {set:?}"));
+        }
+        for swept in swept {
+            let all = SIZES.iter().sum::<u64>() * SECTOR as u64;
+            self.stats
+                .see(["swept_in_part", "swept"][usize::from(swept.compared == all)]);
         }
         done.into_iter()
             .for_each(|(token, well)| self.guest.hear(token, well));
@@ -456,7 +509,8 @@ impl World {
             let due = Micros(self.now.0 + self.dice.below(self.weather.late));
             self.questions.push((due, epoch, change));
         }
-        if differing > 0 {
+        // What a disk could not read counts as different.
+        if differing > 0 && !self.boards.iter().any(|it| it.disk.has_failed_to_read) {
             let detail = format!("board {at}: {differing} blocks differ");
             return violation("copies in step are the same", detail);
         }
@@ -466,7 +520,7 @@ impl World {
             let owner = self.boards[at].owner.take();
             let has_started = owner.is_some_and(|it| it.has_started);
             let runs = has_started || self.has_come();
-            // With a broken disk it goes on at the other board.
+            // With a broken disk it goes on at another board.
             if runs && self.owner() == Some(at) && why != Unfit::DiskFailed {
                 let detail = format!("a guest that runs loses its volumes: {why:?}");
                 return violation("what runs goes on", detail);
@@ -491,7 +545,7 @@ impl World {
         guest.phase != Phase::Unowned && guest.origin != Origin::Fresh {}
     }
 
-    /// The guest stands still, since it moves: when nothing is under way at its volumes the other board is to have it.
+    /// The guest stands still, since it moves: when nothing is under way at its volumes another board is to have it.
     fn hand_over(&mut self, id: MoveId) {
         if self.guest.is_at_rest() {
             self.decree(Decree::Hand {
@@ -551,6 +605,9 @@ impl World {
                 return Ok(());
             }
             self.is_busy = true;
+            if self.leisure > 1 && self.dice.below(self.leisure) != 0 {
+                continue;
+            }
             let run = any_run(&mut self.dice, &mut self.writes_at);
             if owner.mended.is_some_and(|it| it.overlaps(&run)) {
                 continue;

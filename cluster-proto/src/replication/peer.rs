@@ -1,0 +1,135 @@
+//! Another board with a replica, as the owner has it: the stream there, and how far that replica is.
+
+use super::link::Link;
+use super::word::Word;
+use super::{Mark, Position};
+use crate::bulk::Chunk;
+use crate::bulk::frame::Key;
+use crate::ids::{BoardId, Incarnation, Micros};
+
+/// How far a replica is brought up to date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// Not at all: nothing is sent to it.
+    None,
+    /// So far it was compared: a volume, and the next sector of it.
+    Sweeps { volume: u8, next: u64 },
+    /// It has everything, when it has done the flush of that number.
+    Ends { flush: u64 },
+    /// It has everything that this board has.
+    InStep,
+}
+
+/// What is compared to bring a replica up to date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// All of the volumes.
+    All,
+    /// What this board knows to have [changed](super::changes).
+    Changes,
+    /// That, and the replica's [tail](super::word::Tail): it may have got more of a former owner than this board.
+    ChangesAndTail,
+}
+
+/// A place for another board.
+pub(super) struct Peer<R> {
+    /// None: the guest has fewer copies.
+    pub board: Option<BoardId>,
+    pub stream: Option<Stream<R>>,
+    /// To which life of the board a stream is wanted.
+    pub connects: Option<Incarnation>,
+    /// From when on.
+    pub rest_until: Micros,
+}
+
+impl<R> Peer<R> {
+    pub const VACANT: Self = Self {
+        board: None,
+        stream: None,
+        connects: None,
+        rest_until: Micros(0),
+    };
+}
+
+/// All that begins and ends with one stream to a board.
+pub(super) struct Stream<R> {
+    pub board: BoardId,
+    pub link: Link<R>,
+    pub key: Key,
+    /// What the board has said last.
+    pub word: Option<Word>,
+    /// The random name that its replica gets when it joins the set.
+    pub name: u32,
+    pub progress: Progress,
+    pub scope: Scope,
+    /// The next entry of the order that it is to get, and the one that is being copied to the link.
+    pub cursor: u64,
+    pub copying: Option<u64>,
+    /// The newest flush that it was sent, and that it has done.
+    pub flush_sent: u64,
+    pub flushed: u64,
+    /// The newest comparison that it was sent.
+    pub compare_sent: u64,
+    /// What its disk is to say, and whether that is yet to be sent.
+    pub mark: Mark,
+    pub is_mark_due: bool,
+    /// How many marks it was sent, and how many of them its disk has.
+    pub marks_sent: u32,
+    pub marked: u32,
+    /// [Turns](super::changes) in which it has taken part.
+    pub turns: u32,
+    pub began: Micros,
+    /// When it took its last step, or owed none.
+    pub stepped: Micros,
+    /// Bytes that were compared to bring it up to date, and that had to be sent for that.
+    pub swept: (u64, u64),
+}
+
+impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
+    pub fn new(board: BoardId, link: Link<R>, key: Key, name: u32, now: Micros) -> Self {
+        Self {
+            board,
+            link,
+            key,
+            word: None,
+            name,
+            progress: Progress::None,
+            scope: Scope::All,
+            cursor: 0,
+            copying: None,
+            flush_sent: 0,
+            flushed: 0,
+            compare_sent: 0,
+            mark: Mark::NONE,
+            is_mark_due: false,
+            marks_sent: 0,
+            marked: 0,
+            turns: 0,
+            began: now,
+            stepped: now,
+            swept: (0, 0),
+        }
+    }
+
+    /// Whether its replica had this name and this last write when the stream began.
+    pub fn had(&self, position: &Position, is_its: impl FnOnce(u32) -> bool) -> bool {
+        let word = self.word.as_ref();
+        word.is_some_and(|it| it.position.is_that_of(position) && is_its(it.mark.name))
+    }
+
+    /// Has its disk say that, ahead of whatever waits in the order; whether it does.
+    pub fn keep_marked(&mut self, mark: Mark) -> bool {
+        if self.mark != mark {
+            (self.mark, self.is_mark_due) = (mark, true);
+        }
+        !self.is_mark_due && self.marked >= self.marks_sent
+    }
+
+    /// Whether it has yet to answer something that it was sent, comparisons and fetches aside.
+    pub fn owes(&self) -> bool {
+        self.progress == Progress::None
+            || !self.link.is_all_seen()
+            || self.flushed < self.flush_sent
+            || self.marked < self.marks_sent
+    }
+}

@@ -1,0 +1,256 @@
+//! What goes wrong in a run: scenes that lead to where one rule matters, and then anything. A scene strikes the first two boards, or all three.
+
+use cluster_proto::ids::Span;
+use cluster_proto::ledger::types::ReplicaRules;
+
+use super::{Plan, Strike, Strikes};
+use crate::dice::Dice;
+
+/// How long an owner waits for a board that is not heard.
+const PATIENCE: Span = ReplicaRules::USUAL.patience();
+/// Strikes of a run, at most, beside those of its scene.
+const STRIKES: u64 = 16;
+/// How seldom guests write. With a lazy one replicas are often level when something strikes, and a life takes little time.
+const LEISURES: [u64; 8] = [1, 4, 4, 16, 16, 16, 64, 64];
+
+fn any_strike(dice: &mut Dice, copies: u8) -> Strike {
+    let at = dice.pick(copies.into());
+    match dice.below(26) {
+        25 => Strike::Resize(at),
+        24 => Strike::Deaf(at, dice.below(2) == 0),
+        23 => Strike::Relocate(at),
+        20.. => Strike::Move,
+        0..4 => Strike::Kill(at),
+        4 => Strike::Outage,
+        5..9 => Strike::Boot(at),
+        9 | 10 => Strike::Cut(at, dice.below(2) == 0),
+        11 => Strike::Loss(dice.below(30)),
+        12 => Strike::Late([20_000, 300_000, 3_000_000][dice.pick(3)]),
+        13 => Strike::Slow(at, [500, 500, 20_000, 200_000][dice.pick(4)]),
+        14 | 15 => Strike::Restart,
+        16 => Strike::Fence(at),
+        17 => Strike::Reform,
+        18 => Strike::Replace(at),
+        _ => Strike::Replay,
+    }
+}
+
+/// What goes wrong beside a disk that fails. No board is lost then: one trouble at a time is what two replicas are for.
+fn any_strike_with_all_boards(dice: &mut Dice, broken: usize) -> Strike {
+    let failures = [0, 1, 30][dice.pick(3)];
+    match dice.below(9) {
+        8 => Strike::Move,
+        0..3 => Strike::Fail(broken, failures),
+        3..6 => Strike::Restart,
+        6 => Strike::Late([20_000, 300_000][dice.pick(2)]),
+        _ => Strike::Loss(dice.below(30)),
+    }
+}
+
+/// A board is lost and let in again by a ledger that is slow, and goes in the middle of that; so does the other one.
+#[must_use]
+pub fn late_questions(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    let late = [400_000, 2_000_000][dice.pick(2)];
+    let second = [Strike::Fence(at), Strike::Cut(at, true)][dice.pick(2)];
+    vec![
+        (1, Strike::Late(late)),
+        (dice.below(20_000), Strike::Kill(at)),
+        (dice.below(20_000), Strike::Boot(at)),
+        (dice.below(3 * late), second),
+        (dice.below(late), Strike::Kill(1 - at)),
+        (dice.below(late), Strike::Cut(at, false)),
+    ]
+}
+
+/// A board is not heard for so long that the other one asks to go on without it, and is lost before that is agreed.
+#[must_use]
+pub fn silence(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (1, Strike::Late(400_000)),
+        (dice.below(20_000), Strike::Cut(at, true)),
+        (PATIENCE.0 + dice.below(400_000), Strike::Kill(1 - at)),
+        (dice.below(100_000), Strike::Cut(at, false)),
+    ]
+}
+
+/// A guest is to move to a board that is not heard, and has left the set by the time at which it could.
+#[must_use]
+pub fn silent_destination(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (dice.below(20_000), Strike::Cut(at, true)),
+        (dice.below(PATIENCE.0), Strike::Move),
+        (PATIENCE.0 + dice.below(400_000), Strike::Cut(at, false)),
+    ]
+}
+
+/// A board is lost while its slow disk flushes what it got before it was in step, or soon after.
+#[must_use]
+pub fn slow_flush(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (1, Strike::Slow(at, 200_000)),
+        (dice.below(20_000), Strike::Restart),
+        (dice.below(400_000), Strike::Kill(at)),
+        (dice.below(100_000), Strike::Boot(at)),
+    ]
+}
+
+/// All power is lost, and one board is back long before the other.
+#[must_use]
+pub fn outage(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (1, Strike::Slow(at, 5_000)),
+        (dice.below(100_000), Strike::Outage),
+        (dice.below(100_000), Strike::Boot(at)),
+        (2_000_000, Strike::Boot(1 - at)),
+    ]
+}
+
+/// A guest's board is not heard any more, and lost soon after.
+#[must_use]
+pub fn unheard(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (dice.below(100_000), Strike::Cut(at, true)),
+        (dice.below(20_000), Strike::Kill(at)),
+        (dice.below(200_000), Strike::Boot(at)),
+        (1, Strike::Cut(at, false)),
+    ]
+}
+
+/// A board goes on alone, and is lost while its disk has yet to say so; then the ledger is lost, too.
+#[must_use]
+pub fn unmarked(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (1, Strike::Slow(1 - at, 100_000)),
+        (1, Strike::Trap(1 - at)),
+        (dice.below(20_000), Strike::Kill(at)),
+        (1_000_000 + dice.below(1_000_000), Strike::Kill(1 - at)),
+        (dice.below(5_000), Strike::Boot(at)),
+        (dice.below(5_000), Strike::Reform),
+        (dice.below(5_000), Strike::Boot(1 - at)),
+    ]
+}
+
+/// A board is lost, and the other one given up that has gone on alone.
+#[must_use]
+pub fn given_up(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (dice.below(100_000), Strike::Kill(at)),
+        (1_000_000, Strike::Outage),
+        (1, Strike::Boot(at)),
+        (dice.below(20_000), Strike::Relocate(1 - at)),
+    ]
+}
+
+/// A board is lost of a guest that may not go on with one copy.
+#[must_use]
+pub fn too_few(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (1, Strike::MinCopies(2)),
+        (100_000, Strike::Kill(at)),
+        (1_000_000, Strike::Boot(at)),
+    ]
+}
+
+/// Three boards in some order.
+fn three(dice: &mut Dice) -> [usize; 3] {
+    let (first, step) = (dice.pick(3), 1 + dice.pick(2));
+    [0, 1, 2].map(|at| (first + at * step) % 3)
+}
+
+/// Of three boards one gets nothing for a moment, and another one is lost in that: the third has more than the first.
+#[must_use]
+pub fn uneven(dice: &mut Dice) -> Strikes {
+    let [deaf, lost, _] = three(dice);
+    vec![
+        (dice.below(200_000), Strike::Deaf(deaf, true)),
+        (dice.below(20_000), Strike::Kill(lost)),
+        (1, Strike::Deaf(deaf, false)),
+    ]
+}
+
+/// Of three boards one is lost, and then a second one, while the slow disk of the third has yet to say that the first is out. The second is given up, and the ledger is lost.
+#[must_use]
+pub fn third_unmarked(dice: &mut Dice) -> Strikes {
+    let [first, second, third] = three(dice);
+    vec![
+        (1, Strike::Slow(third, 200_000)),
+        (dice.below(20_000), Strike::Kill(first)),
+        (1, Strike::Trap(third)),
+        (2_000_000, Strike::Kill(second)),
+        (1, Strike::Boot(third)),
+        (500_000, Strike::Resize(second)),
+        (1, Strike::Boot(first)),
+        (dice.below(5_000), Strike::Reform),
+    ]
+}
+
+/// Of three boards two are lost, and come back one after the other. The first stalls just as it is up to date, and the second becomes so meanwhile.
+#[must_use]
+pub fn two_return(dice: &mut Dice) -> Strikes {
+    let [first, second, _] = three(dice);
+    vec![
+        (dice.below(100_000), Strike::Kill(first)),
+        (dice.below(5_000), Strike::Kill(second)),
+        (dice.below(300_000), Strike::Boot(first)),
+        (dice.below(20_000), Strike::Boot(second)),
+        (dice.below(300_000), Strike::Deaf(first, true)),
+        (dice.below(300_000), Strike::Deaf(first, false)),
+    ]
+}
+
+/// What goes wrong in the run of a seed: sometimes at once, sometimes after a second.
+#[must_use]
+pub fn design(seed: u64) -> Plan {
+    let mut dice = Dice::new(seed ^ 0x0d15c);
+    let (count, copies) = (1 + dice.below(STRIKES), 2 + dice.below(2) as u8);
+    let broken = dice.pick(copies.into());
+    let mut strikes = match seed % 4 {
+        1 => late_questions(&mut dice),
+        2 if seed % 16 == 2 => silence(&mut dice),
+        2 if seed % 16 == 10 => silent_destination(&mut dice),
+        2 if seed % 32 == 6 => slow_flush(&mut dice),
+        2 if seed % 32 == 22 => unheard(&mut dice),
+        2 if seed % 64 == 30 => outage(&mut dice),
+        2 if seed % 64 == 62 => given_up(&mut dice),
+        2 => unmarked(&mut dice),
+        3 if copies == 3 && seed % 8 == 3 => uneven(&mut dice),
+        3 if copies == 3 && seed % 16 == 7 => third_unmarked(&mut dice),
+        3 if copies == 3 && seed % 32 == 15 => two_return(&mut dice),
+        _ => Strikes::new(),
+    };
+    if seed % 7 == 4 {
+        strikes.insert(0, (1, Strike::Patience(2)));
+    }
+    if seed % 5 == 3 {
+        strikes.insert(
+            0,
+            (
+                1,
+                Strike::MinCopies(2 + dice.below(u64::from(copies) - 1) as u8),
+            ),
+        );
+    }
+    for _ in 0..count {
+        let pause = 1 + dice.roll() % (2 << dice.between(6, 19));
+        let strike = match seed % 4 {
+            0 => any_strike_with_all_boards(&mut dice, broken),
+            _ => any_strike(&mut dice, copies),
+        };
+        strikes.push((pause, strike));
+    }
+    let leisure = LEISURES[dice.pick(LEISURES.len())];
+    Plan {
+        copies,
+        leisure,
+        strikes,
+    }
+}
