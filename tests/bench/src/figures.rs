@@ -127,12 +127,21 @@ pub const IO: [Figure; 16] = [
 ];
 
 /// The figures of `bench volumes`: what EL2 spends on a write of 4 KiB to a volume on two boards, on the guest's and on the other one; and what is sent to one that was away, by what was written
-/// meanwhile.
-pub const VOLUMES: [Figure; 3] = [
+/// meanwhile. Then what two boards with DRBD retire for a write or a transaction, by what two with Hearth do.
+pub const VOLUMES: [Figure; 6] = [
     figure("replicated_write_instructions", 11_000.0, 0),
     figure("replica_instructions", 11_000.0, 0),
     figure("resync_ratio", 1.05, 3),
+    at_least("drbd_rand_write", 1.0),
+    at_least("drbd_seq_write", 1.0),
+    at_least("drbd_pgbench", 1.0),
 ];
+
+/// Those of [`VOLUMES`] that are Hearth's alone.
+pub const REPLICAS: &[Figure] = VOLUMES.split_at(3).0;
+
+/// Those of [`VOLUMES`] that compare it with DRBD.
+pub const DRBD: &[Figure] = VOLUMES.split_at(3).1;
 
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth, counted on the same emulated board: the busy guest's.
 pub const MIGRATE: [Figure; 10] = [

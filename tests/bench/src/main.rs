@@ -1,13 +1,14 @@
-//! Counts what Hearth costs: `bench boot|traps|io|migrate|protect|checkpoints|volumes|wall [--json] [--runs N]`, which `scripts/bench` runs.
+//! Counts what Hearth costs: `bench boot|traps|io|migrate|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N]`, which `scripts/bench` runs.
 //!
 //! Everything is counted under QEMU's `-icount shift=0,sleep=off`, where a nanosecond of the board's time is one instruction. So
 //! figures are the same on every machine, and say nothing about caches, memory or the host. [`figures`] has what is counted, with
-//! budgets and peers; [`measure`] boots the boards of `boot`, [`io`] those of `io`, [`migrate`] those of `migrate`, [`protect`] those of `protect`, [`volumes`] those of `volumes`; [`bare`] boots Debian without a hypervisor, for the ratios.
+//! budgets and peers; [`measure`] boots the boards of `boot`, [`io`] those of `io`, [`migrate`] those of `migrate`, [`protect`] those of `protect`, [`volumes`] and [`drbd`] those of `volumes`; [`bare`] boots Debian without a hypervisor, for the ratios.
 //!
 //! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and only the ratio is a figure:
 //! the network by this machine's clock, which whatever else it does disturbs, and the disks by their board's, which passes with instructions.
 
 mod bare;
+mod drbd;
 mod figures;
 mod io;
 mod io_linux;
@@ -21,11 +22,13 @@ use std::any::Any;
 use std::panic;
 use std::process::ExitCode;
 
-use figures::{BOOT, CHECKPOINTS, Figure, IO, MIGRATE, PROTECT, RATIOS, TRAPS, VOLUMES};
+use figures::{
+    BOOT, CHECKPOINTS, DRBD, Figure, IO, MIGRATE, PROTECT, RATIOS, REPLICAS, TRAPS, VOLUMES,
+};
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|protect|checkpoints|volumes|wall [--json] [--runs N]; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N]; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -34,7 +37,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 8] = [
+const SUBJECTS: [Subject; 10] = [
     Subject {
         verb: "boot",
         figures: &BOOT,
@@ -68,7 +71,17 @@ const SUBJECTS: [Subject; 8] = [
     Subject {
         verb: "volumes",
         figures: &VOLUMES,
+        measure: || volumes::all().and(drbd::all()),
+    },
+    Subject {
+        verb: "replicas",
+        figures: REPLICAS,
         measure: volumes::all,
+    },
+    Subject {
+        verb: "drbd",
+        figures: DRBD,
+        measure: drbd::all,
     },
     Subject {
         verb: "wall",

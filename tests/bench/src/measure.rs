@@ -33,6 +33,15 @@ pub struct Measured {
     pub extra: Vec<(&'static str, String)>,
 }
 
+impl Measured {
+    /// With what else was measured.
+    pub fn and(mut self, more: Self) -> Self {
+        self.values.extend(more.values);
+        self.extra.extend(more.extra);
+        self
+    }
+}
+
 impl From<Vec<Value>> for Measured {
     fn from(values: Vec<Value>) -> Self {
         let extra = Vec::new();

@@ -1,0 +1,138 @@
+//! What a replicated volume costs, beside DRBD with protocol C on the same boards without Hearth.
+//!
+//! The same Debian does the same work on both. All instructions of both boards count: with Hearth the guest's and EL2's. Each load runs three
+//! times: to warm up, short, and long. The long run less the short one counts, so a program's start and end do not.
+//!
+//! [`pair`] starts the boards and gives them orders; [`counter`] asks QEMU what they have retired.
+
+mod counter;
+mod pair;
+
+use crate::measure::Measured;
+use pair::{Cost, Keeper, Pair};
+
+/// Work that is counted.
+struct Load {
+    /// Its figure, and the key of what stands beside that.
+    keys: [&'static str; 2],
+    /// The order for N operations, as `scripts/lib/root-init` has it.
+    order: &'static str,
+    /// Operations of a short run, and of a long one.
+    runs: [u32; 2],
+}
+
+/// Loads that one start of the boards serves.
+struct Session {
+    /// The image of Debian's root.
+    root: &'static str,
+    /// The order that comes before them.
+    first: Option<&'static str>,
+    loads: &'static [Load],
+}
+
+const SESSIONS: [Session; 2] = [
+    Session {
+        root: "fio.ext4",
+        first: None,
+        loads: &[
+            Load {
+                keys: ["drbd_rand_write", "rand_write"],
+                order: "times-N-randwrite",
+                runs: [1_000, 21_000],
+            },
+            Load {
+                keys: ["drbd_seq_write", "seq_write"],
+                order: "times-N-write",
+                runs: [64, 2_112],
+            },
+        ],
+    },
+    Session {
+        root: "postgres.ext4",
+        first: Some("postgres-alone"),
+        loads: &[Load {
+            keys: ["drbd_pgbench", "pgbench"],
+            order: "pgbench-N",
+            runs: [100, 2_100],
+        }],
+    },
+];
+
+/// Counts everything once.
+///
+/// # Panics
+/// If a board does not do what it should.
+pub fn all() -> Measured {
+    let mut measured = Measured::from(Vec::new());
+    for session in &SESSIONS {
+        let [drbd, hearth] = [Keeper::Drbd, Keeper::Hearth].map(|keeper| session.count(keeper));
+        for ((load, drbd), hearth) in session.loads.iter().zip(drbd).zip(hearth) {
+            let [figure, beside] = load.keys;
+            let both = |cost: Cost| cost.instructions.iter().sum::<f64>();
+            measured.values.push((figure, both(drbd) / both(hearth)));
+            let sides = format!(r#"{{"drbd": {}, "hearth": {}}}"#, json(drbd), json(hearth));
+            // A table has no room for it.
+            eprintln!("{beside}: {sides}");
+            measured.extra.push((beside, sides));
+        }
+    }
+    measured
+}
+
+impl Session {
+    /// What one operation of each load takes.
+    fn count(&self, keeper: Keeper) -> Vec<Cost> {
+        let pair = Pair::start(keeper, self.root);
+        let [writer, other] = pair.idle();
+        eprintln!("{keeper:?} when idle: {writer:.0} and {other:.0} instructions a second");
+        if let Some(order) = self.first {
+            let said = pair.order(order);
+            assert!(!said.contains("FAILED"), "{order} has failed\n{said}");
+        }
+        self.loads.iter().map(|load| load.count(&pair)).collect()
+    }
+}
+
+impl Load {
+    fn count(&self, pair: &Pair) -> Cost {
+        let run = |n: u32| pair.cost(&self.order.replace('N', &n.to_string()), n);
+        let [few, many] = self.runs;
+        let before = pair.in_step();
+        let [_, short, long] = [few, few, many].map(run);
+        let has_stayed = before.is_some() && pair.in_step() == before;
+        assert!(has_stayed, "the disks were not in step all the time");
+        each(short, long, many - few)
+    }
+}
+
+/// What one of the operations takes that the long run has more than the short one.
+fn each(short: Cost, long: Cost, more: u32) -> Cost {
+    let each = |short: f64, long: f64| (long - short) / f64::from(more);
+    Cost {
+        instructions: [0, 1].map(|at| each(short.instructions[at], long.instructions[at])),
+        seconds: each(short.seconds, long.seconds),
+    }
+}
+
+fn json(each: Cost) -> String {
+    let [writer, other] = each.instructions;
+    let rate = each.seconds.recip();
+    format!(r#"{{"instructions": [{writer:.0}, {other:.0}], "per_second": {rate:.1}}}"#)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_both_runs_have_does_not_count() {
+        let run = |operations: f64| Cost {
+            instructions: [9_000.0 + 30.0 * operations, 50.0 + 20.0 * operations],
+            seconds: 3.0 + operations / 4.0,
+        };
+        assert_eq!(
+            json(each(run(10.0), run(110.0), 100)),
+            r#"{"instructions": [30, 20], "per_second": 4.0}"#
+        );
+    }
+}

@@ -1,0 +1,198 @@
+//! Two boards in a lab that keep a disk in step, and a Debian on the first that writes to it on order.
+
+use std::fs::{self, File};
+use std::time::Duration;
+
+use system::cluster::BOARDS;
+use system::{Cluster, Guest, Package, json, paths};
+
+use super::counter::Counter;
+
+/// Whatever is waited for comes within this of the lab's time. Boards that count are slow.
+const LIMIT: Duration = Duration::from_secs(900);
+/// For so long the boards are watched while they have nothing to do.
+const REST: Duration = Duration::from_secs(3);
+/// The board that writes, and the one that has the other copy.
+const PAIR: [&str; 2] = [BOARDS[0], BOARDS[1]];
+const GUEST: &str = "db";
+/// Debian's memory, a board's disk and Hearth's volume on it, MiB.
+const MEMORY_MIB: u32 = 256;
+const DISK_MIB: u64 = 160;
+const VOLUME_MIB: u64 = 136;
+/// What `/proc/drbd` says on the board that writes while both disks are in step, by protocol C.
+const DRBD_IN_STEP: &str = "cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C ";
+
+/// What keeps the disks in step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keeper {
+    /// Debian is a guest, with a volume on two boards. A third board only votes.
+    Hearth,
+    /// Debian runs on both boards itself.
+    Drbd,
+}
+
+/// What something has taken.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Cost {
+    /// Instructions of the board that writes, and of the other one.
+    pub instructions: [f64; 2],
+    /// Of the lab's time.
+    pub seconds: f64,
+}
+
+/// Boards that are up; they end when this is dropped.
+pub struct Pair {
+    keeper: Keeper,
+    cluster: Cluster,
+    counters: [Counter; 2],
+}
+
+impl Pair {
+    /// Starts them with this image of `.guests` as Debian's root, and waits until both disks are in step.
+    ///
+    /// # Panics
+    /// If they do not come up.
+    pub fn start(keeper: Keeper, root: &str) -> Self {
+        let guest = Guest::debian_on(root, GUEST, "orders").memory(MEMORY_MIB);
+        let guest = guest.volume_on_two("data");
+        // A busy board that counts instructions is slower than one that waits, whose time is this machine's.
+        let package = Package::of([guest]).on(&BOARDS).patient(5_000);
+        let name = format!("bench-{keeper:?}-{}", root.trim_end_matches(".ext4"));
+        let pair = Self {
+            keeper,
+            cluster: Cluster::new(&name.to_lowercase(), &package),
+            counters: PAIR.map(Counter::new),
+        };
+        PAIR.iter().for_each(|board| pair.make_disk(board));
+        let lab = pair.cluster.folder().join("lab.toml");
+        fs::write(lab, pair.description(root)).expect("the lab's description");
+        pair.cluster
+            .good(&["lab", "up", "lab.toml", "--folder=lab"]);
+        pair.cluster.said(PAIR[0], "takes orders");
+        let in_step = pair.cluster.until(LIMIT, || pair.in_step().is_some());
+        assert!(in_step, "{keeper:?} has both disks in step");
+        pair
+    }
+
+    fn make_disk(&self, board: &str) {
+        let name = format!("{board}.img");
+        let path = self.cluster.folder().join(&name);
+        // One of an earlier run is made anew.
+        let _ = fs::remove_file(&path);
+        match self.keeper {
+            Keeper::Hearth => {
+                let [disk, volume] = [DISK_MIB, VOLUME_MIB].map(|mib| format!("--size={mib}M"));
+                self.cluster.good(&["volume", "init", &name, &disk]);
+                self.cluster
+                    .good(&["volume", "create", &name, "data", &volume]);
+            }
+            Keeper::Drbd => {
+                let disk = File::create(path).and_then(|file| file.set_len(DISK_MIB << 20));
+                disk.expect("a disk");
+            }
+        }
+    }
+
+    /// The lab's file. Boards, cards and disks are the same for both keepers.
+    fn description(&self, root: &str) -> String {
+        let mut text = String::from("[lab]\nsmp = 1\nmemory = 1024\n");
+        if self.keeper == Keeper::Hearth {
+            let image = paths::image();
+            text += &format!("cluster = \"cluster.toml\"\nimage = {image:?}\n");
+        }
+        for (at, (board, counter)) in PAIR.iter().zip(&self.counters).enumerate() {
+            text += &format!("[[board]]\nname = {board:?}\ndisk = \"{board}.img\"\n");
+            let mut qemu = counter.arguments();
+            if self.keeper == Keeper::Drbd {
+                text += &without_hearth(at);
+                // Linux finds the disk first that QEMU is given last.
+                let root = paths::material(root).display().to_string();
+                let drive = format!("if=none,id=root,format=raw,snapshot=on,file={root}");
+                let words = ["-drive", &drive, "-device", "virtio-blk-device,drive=root"];
+                qemu.extend(words.map(String::from));
+            }
+            text += &format!("qemu = {qemu:?}\n");
+        }
+        if self.keeper == Keeper::Hearth {
+            text += &format!("[[board]]\nname = {:?}\n", BOARDS[2]);
+        }
+        text
+    }
+
+    /// If the first board writes and the second has all of that: a number that changes whenever this has not been so.
+    pub fn in_step(&self) -> Option<u64> {
+        match self.keeper {
+            Keeper::Hearth => {
+                let why = self.cluster.good(&["why", GUEST, "--json"]);
+                let current = |board| format!(r#"{{"board":"{board}","standing":"current"}}"#);
+                let have_all = PAIR.iter().all(|board| why.contains(&current(board)));
+                let generation = json::values(&why, "generation").first()?.parse().ok();
+                generation.filter(|_| have_all && self.cluster.owner(GUEST) == PAIR[0])
+            }
+            Keeper::Drbd => {
+                let said = self.order("drbd");
+                let lost = self.cluster.numbers(PAIR[0], "connections lost: ").pop();
+                lost.filter(|_| said.contains(DRBD_IN_STEP))
+            }
+        }
+    }
+
+    /// Has Debian do one of the things of `scripts/lib/root-init`; gives what the board has said meanwhile.
+    ///
+    /// # Panics
+    /// If that does not end.
+    pub fn order(&self, what: &str) -> String {
+        let lab = |words: &[&str]| self.cluster.good(&[&["lab"], words].concat());
+        let known = self.cluster.log(PAIR[0]).trim_end().len();
+        let boards = lab(&["list", "--json"]);
+        let after = format!("--after={}", json::values(&boards, "said")[0]);
+        lab(&["type", PAIR[0], &format!("{what}\\n")]);
+        let end = format!("--for={what} ended");
+        let limit = format!("--timeout={}s", LIMIT.as_secs());
+        lab(&["wait", PAIR[0], &end, &after, &limit]);
+        self.cluster.log(PAIR[0]).split_off(known)
+    }
+
+    /// What an order for so many operations takes, with its program's start and end.
+    ///
+    /// # Panics
+    /// If not all of them are done.
+    pub fn cost(&self, what: &str, operations: u32) -> Cost {
+        let (cost, said) = self.watch(|| self.order(what));
+        let done = format!("has done {operations}");
+        let is_done = said.lines().any(|line| line.trim_end().ends_with(&done));
+        let keeper = self.keeper;
+        assert!(is_done, "{what} has failed with {keeper:?}\n{said}");
+        cost
+    }
+
+    /// What the boards retire in a second in which they have nothing to do.
+    pub fn idle(&self) -> [f64; 2] {
+        let (cost, ()) = self.watch(|| self.cluster.sleep(REST));
+        cost.instructions.map(|retired| retired / cost.seconds)
+    }
+
+    fn watch<T>(&self, work: impl FnOnce() -> T) -> (Cost, T) {
+        let time = self.cluster.time();
+        let look = || (self.counters.each_ref().map(Counter::read), time.now());
+        let (before, begin) = look();
+        let outcome = work();
+        let (after, end) = look();
+        let cost = Cost {
+            instructions: [0, 1].map(|board| after[board] - before[board]),
+            seconds: (end - begin).as_secs_f64(),
+        };
+        (cost, outcome)
+    }
+}
+
+/// The lines of the lab's file by which this one of the two boards boots Debian with DRBD.
+fn without_hearth(at: usize) -> String {
+    let [kernel, initrd] = ["Image", "initramfs-drbd.cpio.gz"].map(paths::material);
+    let words = [
+        "hearth.own=10.7.0.1 hearth.peer=10.7.0.2 hearth.role=primary",
+        "hearth.own=10.7.0.2 hearth.peer=10.7.0.1",
+    ][at];
+    let append = format!("console=ttyAMA0 quiet mem={MEMORY_MIB}M hearth.run=orders {words}");
+    format!("kernel = {kernel:?}\ninitrd = {initrd:?}\nappend = {append:?}\n")
+}
