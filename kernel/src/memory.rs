@@ -78,6 +78,14 @@ pub fn double_heap() -> Option<()> {
     DONE.try_call_once(double).ok().copied()
 }
 
+/// Gives the heap so many more bytes for good, a power of two of pages. None if there is no memory for it.
+pub fn widen_heap(bytes: usize) -> Option<()> {
+    let start = allocate(bytes / PAGE_SIZE as usize)?.0 as usize;
+    // SAFETY: the frames were just taken, are never given back, and the identity map covers them.
+    unsafe { HEAP.lock().add_to_heap(start, start + bytes) };
+    Some(())
+}
+
 /// What of the heap is in use, in bytes.
 pub fn heap_used() -> usize {
     HEAP.lock().stats_alloc_actual()

@@ -1,5 +1,6 @@
 //! Copies are compared while they are in step, because somebody wants to know: disks forget, and nobody reads another copy before it is needed. The owner's is compared with one after another.
 
+use super::Verified;
 use super::order::OnDisk;
 use super::owner::{Owner, Part};
 use super::peer::{Progress, Stream};
@@ -14,12 +15,14 @@ record! {
     Comparison {
         /// How much was compared, in thousandths.
         done: u16,
-        /// Blocks of 4 KiB that differed, in all other copies together. If that was asked for, they are the same again, as on the board that runs the guest; but for those that are wrong.
+        /// Blocks of 4 KiB that differed, in all other copies together; a wrong one counts once. If that was asked for, they are the same again, as on the board that runs the guest; but for those that are wrong.
         differing: u32,
         /// Of these, so many are as their checksums say on that board. They are the same again in any case.
         right: u32,
         /// So many are not, and stay as they are in any case.
         wrong: u32,
+        /// The boards on which blocks differed that are not wrong.
+        differing_on: BoardSet,
         /// Pieces of 64 KiB, at most, that the disk of that board could not read.
         unreadable: u32,
         /// It has ended early, since the copies are no longer in step.
@@ -46,15 +49,30 @@ pub(super) struct Comparing {
     mends: bool,
     /// The boards whose copies are yet to be compared, of so many.
     left: BoardSet,
-    count: usize,
+    copies: usize,
     /// Where it goes on with the first of them: a volume, and a sector of it.
     place: (u8, u64),
+    /// Wrong blocks that differed there. Mostly the same ones do on the next.
+    wrong: u32,
     told: Comparison,
     /// Its end was taken note of.
     is_known: bool,
 }
 
 impl Comparing {
+    /// These blocks of a piece differ on a board.
+    fn count(&mut self, board: BoardId, blocks: u16, own: Verified) {
+        let (told, others) = (&mut self.told, blocks & !own.wrong);
+        self.wrong += (blocks & own.wrong).count_ones();
+        let more_wrong = self.wrong.saturating_sub(told.wrong);
+        told.wrong += more_wrong;
+        told.right += (blocks & own.right).count_ones();
+        told.differing += others.count_ones() + more_wrong;
+        if others != 0 {
+            told.differing_on.set(board, true);
+        }
+    }
+
     /// Whether it is that board's turn.
     fn is_at(&self, board: BoardId) -> bool {
         self.told.is_under_way() && self.left.iter().next() == Some(board)
@@ -76,16 +94,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let left = self.in_step();
         self.comparing = (!left.is_empty()).then_some(Comparing {
             left,
-            count: left.len(),
+            copies: left.len(),
             id,
             joined: id,
             mends,
             place: (0, 0),
+            wrong: 0,
             told: Comparison {
                 done: 0,
                 differing: 0,
                 right: 0,
                 wrong: 0,
+                differing_on: BoardSet(0),
                 unreadable: 0,
                 is_broken: false,
             },
@@ -122,9 +142,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         let part = usize::from(self.part(volume, next));
         if let Some(it) = &mut self.comparing {
-            let before = (it.count - it.left.len()) * usize::from(Comparison::DONE);
+            let before = (it.copies - it.left.len()) * usize::from(Comparison::DONE);
             // At most a thousand.
-            let done = ((before + part) / it.count) as u16;
+            let done = ((before + part) / it.copies) as u16;
             (it.place, it.told.done) = ((volume, next), done.min(Comparison::DONE - 1));
         }
     }
@@ -149,9 +169,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
         let mut sent = compared.blocks;
         if let (Progress::InStep, Some(comparing)) = (stream.progress, &mut self.comparing) {
-            comparing.told.differing += sent.count_ones();
-            comparing.told.right += (sent & own.right).count_ones();
-            comparing.told.wrong += (sent & own.wrong).count_ones();
+            comparing.count(stream.board, sent, *own);
             sent &= match (self.standing.unfit, comparing.mends) {
                 (Some(_), _) => 0,
                 (None, true) => !own.wrong,
@@ -173,6 +191,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub(super) fn end_comparing(&mut self, with: BoardId) {
         if let Some(comparing) = &mut self.comparing {
             (comparing.left, comparing.place) = (comparing.left.without(with), (0, 0));
+            comparing.wrong = 0;
             if comparing.left.is_empty() {
                 comparing.told.done = Comparison::DONE;
             }

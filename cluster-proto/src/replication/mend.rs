@@ -26,6 +26,17 @@ pub enum Mend {
     Alone,
 }
 
+/// What somebody makes of the sectors about which a replica was [consulted](Owner::consult).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Opinion {
+    /// They are the right ones, and are written.
+    Right,
+    /// They are not, and a third replica may have the right ones.
+    Wrong,
+    /// The owner's own were right after all.
+    Needless,
+}
+
 /// What is to become of sectors that are fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
@@ -33,10 +44,10 @@ enum Verdict {
     Approved,
     /// Somebody is to look at them first.
     Open,
-    /// They are not the right ones.
+    /// Nothing is to be written.
     Refused,
-    /// That disk cannot read them either.
-    Unreadable,
+    /// That replica cannot read them either, or has wrong ones.
+    Useless,
 }
 
 /// Sectors that are fetched.
@@ -72,7 +83,7 @@ impl Fetch {
 
     /// Whether that board has yet to send some of them.
     pub fn awaits(&self, board: BoardId) -> bool {
-        self.from == board && self.missing != 0 && self.verdict != Verdict::Unreadable
+        self.from == board && self.missing != 0 && self.verdict != Verdict::Useless
     }
 
     /// The record that asks a board for them, if that is due.
@@ -97,7 +108,7 @@ impl Fetch {
                 self.bytes[usize::from(slice.index) * SLICE..][..SLICE].copy_from_slice(bytes);
                 self.missing &= !bit;
             }
-            None => self.verdict = Verdict::Unreadable,
+            None => self.verdict = Verdict::Useless,
         }
     }
 }
@@ -142,14 +153,17 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         Mend::Begun
     }
 
-    /// If all has come about which a replica was [consulted](Self::consult) by that token, `is_right` says whether it is to be written.
-    pub fn approve(&mut self, token: u32, is_right: impl FnOnce(&[u8]) -> bool) {
+    /// If all has come about which a replica was [consulted](Self::consult) by that token, `judge` says what becomes of it. It is told whether no other replica is left to be asked.
+    pub fn approve(&mut self, token: u32, judge: impl FnOnce(&[u8], bool) -> Opinion) {
+        let in_step = self.in_step();
         let has_come =
             |it: &&mut Fetch| (it.token, it.missing, it.verdict) == (token, 0, Verdict::Open);
         if let Some(fetch) = self.fetch.as_mut().filter(has_come) {
-            fetch.verdict = match is_right(&fetch.bytes[..fetch.run.bytes()]) {
-                true => Verdict::Approved,
-                false => Verdict::Refused,
+            let is_last = fetch.tried.covers(in_step);
+            fetch.verdict = match judge(&fetch.bytes[..fetch.run.bytes()], is_last) {
+                Opinion::Right => Verdict::Approved,
+                Opinion::Wrong => Verdict::Useless,
+                Opinion::Needless => Verdict::Refused,
             };
         }
     }

@@ -47,12 +47,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 self.found(set);
             }
         } else if is_member {
+            // A member whose disk says nothing of it has lost its replica, which may have been the newest.
+            let kept = self.answering(|its| its.name != 0 || its.generation >= own.generation);
             // Where a member's copy was given up, any board may have gone on from it. If this disk knows more than the ledger, that member itself may have the newest.
-            let is_given_up = !others.covers(fellows);
-            let needed = if is_given_up { others } else { fellows };
-            // One whose disk says nothing of it has lost its replica, which may have been the newest.
-            let answered = self.answering(|its| its.name != 0 || its.generation >= own.generation);
-            if answered.covers(needed) && !(is_given_up && own.generation > set.generation) {
+            let is_sure = others.covers(fellows)
+                || self.answering(|its| its.generation != 0).covers(others)
+                    && own.generation <= set.generation;
+            if is_sure && kept.covers(BoardSet(fellows.0 & others.0)) {
                 self.ask(set, &[]);
             }
         }

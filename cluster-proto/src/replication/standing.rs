@@ -221,10 +221,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         board: &mut impl Board,
     ) {
         let (set, fault) = (known.replicas, self.order.fault);
-        let (members, mut lets_in) = (set.members(), self.standing.lets_in.1);
-        if fault.is(Mutation::LateQuestionForgotten) {
-            lets_in.0 &= self.those(|_| true).0;
-        }
+        let (members, lets_in) = (set.members(), self.standing.lets_in.1);
         let ready = BoardSet(self.ready().0 & !members.0);
         // Whoever is to be let in counts as a member: from then on it may go on alone.
         let mark = Mark {
@@ -242,17 +239,17 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let others = self.look_at_members(now, known, (mark, is_own_life), board);
         let is_marked = !others.are_unmarked || fault.is(Mutation::MembersUnmarked);
         let ends = self.those(|it| matches!(it, Progress::Ends { .. }));
+        let forgets = fault.is(Mutation::LateQuestionForgotten);
+        let awaited = match forgets {
+            true => BoardSet(lets_in.0 & self.those(|_| true).0),
+            false => lets_in,
+        };
         let standing = &mut self.standing;
-        let waits = (members | lets_in | ends).without(own.board);
+        let waits = (members | awaited | ends).without(own.board);
         standing.waits = match &standing.asked {
-            Some(_) if fault.is(Mutation::GoesOnUnasked) => {
-                others
-                    .in_step
-                    .iter()
-                    .map(|it| it.board)
-                    .collect::<BoardSet>()
-                    | lets_in
-                    | ends
+            Some(asked) if fault.is(Mutation::GoesOnUnasked) => {
+                let stay: BoardSet = asked.in_sync.iter().map(|it| it.board).collect();
+                (stay | ends).without(own.board)
             }
             _ if is_marked => waits,
             _ => standing.waits | waits,
@@ -272,7 +269,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         // Other boards learn from the ledger that the volumes have grown.
         let have_grown = sizes.any(|(own, known)| mib(*own) > *known);
         // Whoever was to be let in, and has lost its stream, is waited for until the generation has changed.
-        if have_grown || !ready.covers(lets_in) {
+        if have_grown || !ready.covers(lets_in) && !forgets {
             self.ask(set, &others.in_step);
         } else if !ready.is_empty() && is_marked {
             self.let_in(set, others.in_step, ready);

@@ -3,7 +3,7 @@
 use super::changes::{Changes, Regions};
 use super::comparison::Comparison;
 use super::follower::{Follower, may_follow};
-use super::mend::Mend;
+use super::mend::{Mend, Opinion};
 use super::order::{OnDisk, Order, Run};
 use super::owner::{Known, Other, Owner, Setup};
 use super::record::Record;
@@ -163,7 +163,7 @@ struct Pair {
     other: Follower<Vec<Chunk>>,
     key: Key,
     /// What is said of the sectors that come by a token.
-    verdict: Option<(u32, bool)>,
+    verdict: Option<(u32, Opinion)>,
 }
 
 impl Pair {
@@ -230,8 +230,8 @@ impl Pair {
             if owner.wants_link(OTHER) {
                 owner.connect(OTHER, (key.clone(), vec![Chunk::EMPTY; 64]), now, 7);
             }
-            if let Some((token, is_right)) = *verdict {
-                owner.approve(token, |_| is_right);
+            if let Some((token, opinion)) = *verdict {
+                owner.approve(token, |_, _| opinion);
             }
             let mut send = |_, _: &Key, body: &Body<'_>| other.take(its, body);
             owner.turn(now, &known, own, &mut send);
@@ -302,6 +302,7 @@ fn a_comparison_finds_what_differs() {
             differing,
             right: 0,
             wrong: 0,
+            differing_on: BoardSet(if differing > 0 { OTHER.bit() } else { 0 }),
             unreadable: 0,
             is_broken: false,
         })
@@ -395,11 +396,16 @@ fn what_the_other_replica_has_is_written_only_if_it_is_approved() {
     let mut pair = Pair::new();
     let both = pair.joins();
     pair.own.volume[BLOCK] = 1;
-    for (token, verdict) in (2..).zip([None, Some(false), Some(true)]) {
+    for (token, verdict) in (2..).zip([
+        None,
+        Some(Opinion::Wrong),
+        Some(Opinion::Needless),
+        Some(Opinion::Right),
+    ]) {
         assert_eq!(pair.owner.consult(run(8, 8), token), Mend::Begun);
         pair.verdict = verdict.map(|it| (token, it));
         pair.live(100_000 * u64::from(token), 2, &both);
-        let is_written = verdict == Some(true);
+        let is_written = verdict == Some(Opinion::Right);
         assert_eq!(pair.owner.next_done(), Some((token, is_written)));
         assert_eq!(pair.own.volume == pair.its.volume, is_written);
     }

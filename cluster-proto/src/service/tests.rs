@@ -124,6 +124,7 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
         Parcel::Compared {
             id: 3,
             state: Some(Comparison {
+                differing_on: crate::ids::BoardSet(6),
                 done: 999,
                 differing: 9,
                 right: 4,

@@ -132,7 +132,7 @@ pub fn bring(
     change.wait(session, look)
 }
 
-/// Gives the replicated volumes of a guest a third copy, on the board `to` or on the one with the most room. If the guest runs, this waits until that has everything. False if somebody said no.
+/// Gives the replicated volumes of a guest a third copy, on the board `to` or on the one with the most room. If the guest runs, this waits until that has everything.
 ///
 /// # Errors
 /// Why that cannot be, or which board has failed.
@@ -140,14 +140,20 @@ pub fn add(
     session: &mut Session,
     look: &Look,
     (guest, to): (GuestId, Option<BoardId>),
-    is_agreed: bool,
-) -> Result<bool, Failure> {
+) -> Result<(), Failure> {
     let change = Change::plan(session, look, guest, (None, to))?;
-    let is_ordered = change.order(session, look, is_agreed)?;
-    if is_ordered && look.ledger.guest(guest).is_some_and(runs) {
-        change.wait(session, look)?;
+    let (name, on) = (look.guest_name(guest), look.board_name(change.to));
+    if let Some((volume, ..)) = change.volumes.iter().find(|it| it.2) {
+        return Err(Failure::Trouble(format!(
+            "{on} has a volume {volume} that is nobody's: `hearth volume remove {volume} --board {on}` comes first"
+        )));
     }
-    Ok(is_ordered)
+    tell([format!("{on} gets a copy of the volumes of {name}")]);
+    change.order(session, look, false)?;
+    match look.ledger.guest(guest).is_some_and(runs) {
+        true => change.wait(session, look),
+        false => Ok(()),
+    }
 }
 
 /// Takes one of three copies away, that of the board `from` or the one that is worth least, and gives its room back. False if somebody said no.
@@ -165,7 +171,9 @@ pub fn take_away(
     let relocate = Operation::Relocate { guest, boards };
     would_accept(look, &relocate)?;
     let (name, on) = (look.guest_name(guest), look.board_name(from));
-    let lost = format!("the copy on {on} of the volumes of {name} is to go");
+    let lost = format!(
+        "the copy on {on} of the volumes of {name} is to go; `hearth volume check` tells whether those that stay are sound"
+    );
     if !is_agreed && !agreed(&[lost], REMOVAL)? {
         return Ok(false);
     }

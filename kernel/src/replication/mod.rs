@@ -34,17 +34,19 @@ use crate::agent::BoardLedger;
 use crate::clock::{now, ticks_at};
 use crate::disk::{self, Holder, NoVolume, Purpose};
 use crate::queue::MAX_BOARD_GUESTS;
-use crate::{guests, net, percore, warn};
+use crate::{guests, memory, net, percore, warn};
 use set::passage::{self, Passage};
 use set::{Known, Set};
 
 /// Sets of a board, at most.
 const MAX_SETS: usize = BOARD_REPLICAS;
+/// What a set takes of the heap at most: three maps and two streams of 128 KiB each, the requests of four disks, and an owner.
+const SET_HEAP: usize = 1 << 20;
 /// How often it is looked whether a guest's requests can take another way.
 const PASSAGE_GAP: Span = Span::millis(1);
 
 static SETS: [Mutex<Option<Box<Set>>>; MAX_SETS] = [const { Mutex::new(None) }; MAX_SETS];
-/// How many of these places have ever had a set. Most boards have few, and each turn looks at all.
+/// How many of these places were ever wanted for a set. Each turn looks at these, and the heap has grown for them.
 static USED: AtomicUsize = AtomicUsize::new(0);
 /// Which volume of which set each device of a guest has: their numbers, the set's plus one; zero for none.
 static DEVICES: [[AtomicU8; VIRTIO_SLOTS as usize]; MAX_BOARD_GUESTS] =
@@ -313,6 +315,10 @@ pub fn prepare(ledger: &BoardLedger, id: GuestId, place: Option<usize>) -> Resul
         }
     }
     let at = free.ok_or(NoVolume::Sets)?;
+    if at == sets().len() {
+        memory::widen_heap(SET_HEAP).ok_or(NoVolume::Memory)?;
+        USED.store(at + 1, Ordering::SeqCst);
+    }
     let has_them =
         |place: &usize| disk::disk().is_some_and(|it| it.holders().has(Holder::Guest(*place)));
     let guest = place
@@ -323,7 +329,6 @@ pub fn prepare(ledger: &BoardLedger, id: GuestId, place: Option<usize>) -> Resul
     let extents = set.extents();
     // It is yet to know what the ledger says.
     FOLLOWED.store(u64::MAX, Ordering::Relaxed);
-    USED.fetch_max(at + 1, Ordering::SeqCst);
     *SETS[at].lock() = Some(set);
     for (volume, extent) in (0..).zip(extents) {
         if let Some(device) = guest.and_then(|it| Some((it.id, it.slot_of(extent)?))) {

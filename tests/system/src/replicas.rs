@@ -206,7 +206,7 @@ impl Cluster {
         all
     }
 
-    /// Writes over a block of 4 KiB of the volume on a board's disk, behind the back of the board that runs.
+    /// Writes over a block of 4 KiB of the volume on a board's disk, behind the back of the board that runs. Each board gets other bytes.
     ///
     /// # Panics
     /// If the disk has no such volume.
@@ -219,7 +219,7 @@ impl Cluster {
         let first: u64 = firsts[at.expect("it is there")].parse().expect("a number");
         let disk = File::options().write(true).open(disk);
         let written = disk.and_then(|disk| {
-            disk.write_all_at(&[0xa5; 4096], first * 512 + block * 4096)?;
+            disk.write_all_at(&[board.as_bytes()[0]; 4096], first * 512 + block * 4096)?;
             disk.sync_all()
         });
         written.expect("it is written");

@@ -103,6 +103,19 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
         cluster.is_in_step();
         assert_eq!(whole(&compared()), whole(&before), "{:?}", compared());
     }
+    let description = cluster.folder().join("cluster.toml");
+    let three = fs::read_to_string(&description).expect("it was written");
+    let one = three
+        .replace("min_copies = 2", "")
+        .replace("copies = 3", "");
+    fs::write(&description, one).expect("it is written");
+    let refused = cluster.run(&["apply", "--yes"]);
+    let why = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        why.contains("`hearth volume copies data 1` comes first"),
+        "the copy that stays could fall behind: {refused:?}"
+    );
+    fs::write(&description, three).expect("it is written");
     let checked = cluster.good(&["volume", "check", "data"]);
     assert!(
         checked.contains("all three copies of data are the same"),
@@ -356,4 +369,35 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     assert_eq!(check(&["--mend"]), ["2", "0", "1"]);
     reads(UNUSED[0], "and that", "0");
     assert_eq!(check(&[]), ["0", "0", "0"]);
+}
+
+#[test]
+fn a_block_that_two_disks_have_lost_comes_from_the_third() {
+    const BLOCK: u64 = 100;
+    let guest = Guest::debian_on("root.ext4", GUEST, "shell").volume_on("data", 3);
+    let cluster = Cluster::with_volume("replicas_third", guest, MEMORY, 4, None);
+    cluster.is_in_step();
+    let owner = cluster.owner(GUEST);
+    cluster.said(owner, "hearth-guest: vdb has");
+    let others: Vec<_> = BOARDS.into_iter().filter(|it| *it != owner).collect();
+    let check =
+        || String::from_utf8(cluster.run(&["volume", "check", "data"]).stdout).expect("text");
+    cluster.damages(owner, BLOCK);
+    cluster.damages(others[0], BLOCK);
+    let found = check();
+    assert!(
+        found.contains(&format!("the disk of {owner} has lost 4 KiB")),
+        "{found}"
+    );
+    let read = format!(
+        r"\x1dnecho it has $(dd if=/dev/vdb bs=4096 skip={BLOCK} count=1 | tr -d '\\0' | wc -c) bytes\n"
+    );
+    cluster.good(&["lab", "type", owner, &read]);
+    cluster.said(owner, "it has 0 bytes");
+    let found = check();
+    assert!(
+        found.contains(&format!("the disk of {} had lost 4 KiB", others[0])),
+        "{found}"
+    );
+    assert!(check().contains("all three copies of data are the same"));
 }

@@ -359,6 +359,22 @@ fn data_for_all(look: &Look, wanted: &FullLedger, found: &[Change]) -> Result<()
             )));
         }
         let holder = find(wanted, name).and_then(|it| held_by_volume(wanted, it.0));
+        // Until it starts anew, the copy that is to stay could fall behind.
+        let runs = look
+            .ledger
+            .guest(*guest)
+            .is_some_and(|it| it.phase != Phase::Unowned);
+        if let Some(volume) = look
+            .ledger
+            .replicated(*guest)
+            .next()
+            .filter(|_| runs && holder.is_some())
+        {
+            return Err(Failure::Trouble(format!(
+                "guest {name} runs, and is to keep one copy of its volumes: `hearth volume copies {} 1` comes first, or `hearth guest stop {name} --wait`. Nothing was changed",
+                volume.name
+            )));
+        }
         if let Some(holder) = holder.filter(|it| replicas::lacks_data(look, *guest, *it)) {
             let holder = look.board_name(holder);
             return Err(Failure::Trouble(format!(

@@ -130,15 +130,12 @@ impl Carrying<'_> {
     fn set_rules(&mut self, guest: GuestId, rules: ReplicaRules) -> Result<(), Failure> {
         let look = self.session.look()?;
         let used = look.ledger.replicas(guest).filter(|it| it.generation != 0);
-        let is_agreed = match used.map(|it| it.rules.copies.cmp(&rules.copies)) {
-            Some(Ordering::Less) => relocate::add(self.session, &look, (guest, None), false)?,
+        match used.map(|it| it.rules.copies.cmp(&rules.copies)) {
+            Some(Ordering::Less) => relocate::add(self.session, &look, (guest, None))?,
             Some(Ordering::Greater) => {
-                relocate::take_away(self.session, &look, (guest, None), true)?
+                _ = relocate::take_away(self.session, &look, (guest, None), true)?
             }
-            _ => true,
-        };
-        if !is_agreed {
-            return Err(Failure::Trouble("it has no third copy".into()));
+            _ => {}
         }
         order(self.session, Operation::SetRules { guest, rules }).map(|_| ())
     }

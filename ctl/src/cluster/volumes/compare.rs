@@ -36,6 +36,8 @@ struct Compared {
     board: String,
     /// Where the other copies are that were compared: those in step.
     other_boards: Vec<String>,
+    /// Those of them on which blocks differed that are not wrong on `board`.
+    differing_on: Vec<String>,
     bytes: u64,
     /// Blocks of 4 KiB that differed.
     differing_blocks: u32,
@@ -69,12 +71,13 @@ impl fmt::Display for Compared {
         }
         if right > 0 {
             lines.push(format!(
-                "the disk of {other} had lost {}: they are written anew from {board}",
+                "the disk of {} had lost {}: they are written anew from {board}",
+                listed(&self.differing_on, "and that of"),
                 of(right)
             ));
         }
         if wrong > 0 {
-            lines.push(format!("the disk of {board} has lost {}: if {other} has them, {guest} gets those when it reads. To mend all now, `hearth migrate {guest} --follow` and check again. What is lost there, too, has to be written anew or restored", of(wrong)));
+            lines.push(format!("the disk of {board} has lost {}: if {other} has them, {guest} gets those when it reads. To mend all now, have it go to each other board in turn (`hearth migrate {guest} --follow --to BOARD`), and check there. What is lost everywhere has to be written anew or restored", of(wrong)));
         }
         match (unknown, self.mended) {
             (0, _) if lines.is_empty() => lines.push(format!("{both} copies of {volumes} are the same")),
@@ -95,7 +98,7 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
         let look = session.look()?;
         let has_it = |id: GuestId| {
             let mut volumes = look.ledger.replicated(id);
-            volumes.any(|it| it.name == name.as_str())
+            !look.ledger.is_successor(id) && volumes.any(|it| it.name == name.as_str())
         };
         let Some((id, _, guest)) = look.ledger.guests().find(|it| has_it(it.0)) else {
             return Err(Failure::Trouble(format!(
@@ -122,6 +125,7 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
             volumes,
             board: look.board_name(guest.owner),
             other_boards: others.map(|it| look.board_name(it)).collect(),
+            differing_on: Vec::new(),
             bytes,
             differing_blocks: 0,
             right_blocks: 0,
@@ -133,6 +137,7 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
         let found = wait(session, guest.owner, question, &compared)?;
         compared.differing_blocks = found.differing;
         (compared.right_blocks, compared.wrong_blocks) = (found.right, found.wrong);
+        compared.differing_on = found.differing_on.iter().map(|it| look.board_name(it)).collect();
         compared.unreadable_pieces = found.unreadable;
         match found.differing + found.unreadable {
             0 => Ok(compared.into()),

@@ -43,7 +43,7 @@ pub struct Arguments {
     /// Of three boards the one whose copy is removed; otherwise one that is out of the cluster or lacks something, or the last.
     #[arg(long, value_name = "BOARD", conflicts_with = "to")]
     from: Option<String>,
-    /// Do not ask before a copy is removed, or an unused volume of the same name overwritten.
+    /// Do not ask before a copy is removed.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -66,14 +66,20 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
         })?;
         let (its, copies) = (look.guest_name(guest), arguments.copies);
         let mut has = look.ledger.replicas(guest).map_or(1, |it| it.rules.copies);
-        let mut look = look;
+        if to.is_some() && copies <= has || from.is_some() && (has, copies) != (3, 2) {
+            return Err(Failure::Trouble(format!(
+                "{name} has copies = {has}. --to is for a further one, --from for going from three to two; `hearth volume move {its}` has a copy on another board"
+            )));
+        }
+        let least = |look: &Look| look.ledger.replicas(guest).map_or(1, |it| it.rules.min_copies);
+        let (before, mut look) = (least(&look), look);
         if has == 1 && copies > 1 {
             replicate(session, &look, guest, (to.take(), &|_| None))?;
             (look, has) = (session.look()?, 2);
         }
         let is_agreed = match (has, copies) {
             (2.., 1) => keep_one(session, &look, (guest, name), arguments.yes)?,
-            (2, 3) => relocate::add(session, &look, (guest, to), arguments.yes)?,
+            (2, 3) => relocate::add(session, &look, (guest, to)).map(|()| true)?,
             (3, 2) => relocate::take_away(session, &look, (guest, from), arguments.yes)?,
             _ => true,
         };
@@ -84,8 +90,10 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
         let volume = look.ledger.volumes.iter().flatten().find(|it| it.guest == guest && it.name == name.as_str());
         let boards = volume.into_iter().flat_map(|it| look.ledger.boards_of(it).iter());
         let boards = listed(&boards.map(|it| look.board_name(it)).collect::<Vec<_>>(), "and");
+        let lowered = Some(least(&look)).filter(|it| *it < before);
+        let lowered = lowered.map_or_else(String::new, |it| format!(". Its min_copies is {it} now"));
         Ok(Done::new(format!(
-            "the volumes of {its} are kept on {boards}; its description is to say copies = {copies} for each"
+            "the volumes of {its} are kept on {boards}; its description is to say copies = {copies} for each{lowered}"
         ))
         .into())
     })
@@ -112,8 +120,8 @@ fn keep_one(
     let others = boards.into_iter().flat_map(|it| it.iter());
     let others: Vec<_> = others.map(|it| look.board_name(it)).collect();
     let lost = format!(
-        "the copy on {} of the volumes of {its} is to go; `hearth volume check {name}` tells whether the one that stays is sound",
-        listed(&others, "and")
+        "what {} has of the volumes of {its} is to go; `hearth volume check {name}` tells whether the one that stays is sound",
+        listed(&others, "or")
     );
     if !is_agreed && !agreed(&[lost], REMOVAL)? {
         return Ok(false);

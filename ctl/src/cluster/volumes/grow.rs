@@ -67,6 +67,13 @@ pub fn grow(reach: &Reach, name: &Label, bytes: u64, boards: &[String]) -> Resul
                         disk.board
                     )));
                 }
+                Some(it) if bytes - it.bytes > disk.free_bytes => {
+                    return Err(Failure::Trouble(format!(
+                        "the disk of {} has no room for that, but {}: `hearth volume list` shows what is on it. Nothing was changed",
+                        disk.board,
+                        Size(disk.free_bytes)
+                    )));
+                }
                 Some(_) => found.push(board),
                 None => {}
             }

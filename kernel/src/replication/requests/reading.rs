@@ -3,7 +3,7 @@
 use core::task::Poll;
 
 use cluster_proto::bulk::Chunk;
-use cluster_proto::replication::mend::Mend;
+use cluster_proto::replication::mend::{Mend, Opinion};
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::Owner;
 use cluster_proto::replication::{BLOCK, BLOCKS, SECTOR};
@@ -108,7 +108,9 @@ impl Request {
             Reading::Verifies(_) if owner.in_step().is_empty() => return Some(true),
             Reading::Verifies(from) => return self.verify(from, token, owner).then_some(true),
             Reading::Doubts { at, has, should } => {
-                owner.approve(token, |other| self.takes(at, other, [has, should]));
+                owner.approve(token, |other, is_last| {
+                    self.judge(at, other, [has, should], is_last)
+                });
             }
             Reading::First | Reading::Mends(_) | Reading::Again | Reading::InVain => {}
         }
@@ -164,22 +166,26 @@ impl Request {
         false
     }
 
-    /// Another replica has this for a block that is in doubt. Whether that is the right one; the guest has it then.
-    fn takes(&self, at: u32, other: &[u8], [has, should]: [Sum; 2]) -> bool {
+    /// Another replica has this for a block that is in doubt, and may be the last to be asked. If it is the right one, the guest has it.
+    fn judge(&self, at: u32, other: &[u8], [has, should]: [Sum; 2], is_last: bool) -> Opinion {
         let (its, sector) = (Sum::of(other), self.sector(at));
         if its == has {
             // It is the checksum that was old.
             checksums::set(sector, has);
-            return false;
+            return Opinion::Needless;
         }
-        let outcome = if its == should {
+        if its == should {
             copy_in(&self.pieces, at as usize * SECTOR, other);
-            "is written anew from the other copy"
-        } else {
-            "neither is the other copy's, which differs: the guest gets this board's"
-        };
-        tell(sector, outcome);
-        its == should
+            tell(sector, "is written anew from another copy");
+            return Opinion::Right;
+        }
+        if is_last {
+            tell(
+                sector,
+                "neither is any other copy's: the guest gets this board's",
+            );
+        }
+        Opinion::Wrong
     }
 }
 

@@ -109,6 +109,8 @@ pub struct World {
     is_idle: bool,
     /// It could do something in the last step.
     is_busy: bool,
+    /// Whether a strike has shown something wrong.
+    wrong: Result<(), Violation>,
     /// What has happened, if somebody wants to know.
     pub told: Option<Vec<String>>,
 }
@@ -139,6 +141,7 @@ impl World {
             leisure: plan.leisure,
             is_idle: false,
             is_busy: false,
+            wrong: Ok(()),
             told: None,
         };
         world.found();
@@ -327,7 +330,12 @@ impl World {
         }
         let guest = GUEST;
         self.order(Operation::Relocate { guest, boards });
-        self.keepers() == boards
+        let is_done = self.keepers() == boards;
+        if is_done && members == 0 {
+            let detail = format!("only board {at} had everything, and was given up");
+            self.wrong = violation("the last copy stays", detail);
+        }
+        is_done
     }
 
     /// An operator has a replica kept on another board, which is new, since its own is gone for good. Whether the cluster does.
@@ -391,6 +399,7 @@ impl World {
     /// # Errors
     /// A property that does not hold.
     pub fn step(&mut self) -> Result<(), Violation> {
+        std::mem::replace(&mut self.wrong, Ok(()))?;
         self.now = self.next();
         self.is_busy = false;
         self.stats.steps += 1;
