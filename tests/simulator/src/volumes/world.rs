@@ -299,10 +299,17 @@ impl World {
         }
     }
 
-    /// Whether the marks on the disks can say who is in step: an operator has to, where a disk is new.
+    /// Whether the marks on the disks can say who is in step: an operator has to, where a disk is new, or where the owner's copy was given up before another disk called itself a member.
     #[must_use]
     pub fn may_reform(&self) -> bool {
+        let newest = self.keeping().map(|it| it.disk.mark.generation).max();
+        let counts = |it: &Board| {
+            let mark = it.disk.mark;
+            Some(mark.generation) == newest && mark.members.has(it.id)
+        };
+        let has_given_up = self.keeping().count() < self.boards.len();
         !self.boards.iter().any(|it| it.disk.is_new())
+            && (!has_given_up || self.keeping().any(counts))
     }
 
     /// How many members beside the board in that place there are, and how many of them have the disk that the cluster thinks they have.
