@@ -2,7 +2,8 @@
 
 use cluster_proto::balance::Rule;
 use simulator::load::{Kind, Outcome, Violation, Way, Week};
-use system::campaign;
+
+use crate::sample::campaign;
 
 /// Of all cores, what guests want on the average.
 const LOAD: f64 = 0.3;

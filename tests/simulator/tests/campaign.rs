@@ -3,7 +3,8 @@
 use simulator::campaign::run_seed;
 use simulator::figures::{cost, decisions, percentile};
 use simulator::stats::{RARE, Stats};
-use system::{campaign, seed};
+
+use crate::sample::{campaign, seed};
 
 /// Steps that are enough for a change, and the whole campaign; `scripts/simulate` does more.
 const STEPS: (u64, u64) = (500_000, 20_000_000);

@@ -7,7 +7,8 @@ use simulator::campaign::until_whole;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
 use simulator::world::{Cast, World};
-use system::campaign;
+
+use crate::sample::campaign;
 
 /// After a board came or went, in microseconds.
 const WITHIN: u64 = 15_000_000;

@@ -9,7 +9,6 @@ use simulator::oracle::Violation;
 use simulator::plan::leader;
 use simulator::steps::{self, three_boards};
 use simulator::world::World;
-use system::{campaign, seed};
 
 /// The guest that moves.
 const GUEST: GuestId = GuestId(0);
@@ -59,6 +58,8 @@ enum Who {
     Leader,
 }
 use Who::{Destination, Leader, Source};
+
+use crate::sample::{campaign, seed};
 
 /// A move that was ordered.
 struct Scene {

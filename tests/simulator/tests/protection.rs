@@ -9,7 +9,8 @@ use simulator::oracle::Violation;
 use simulator::plan::{Act, leader, perform, protections};
 use simulator::steps::everywhere;
 use simulator::world::{Cast, World};
-use system::campaign;
+
+use crate::sample::campaign;
 
 pub const GUEST: GuestId = GuestId(0);
 pub const SECOND: u64 = 1_000_000;

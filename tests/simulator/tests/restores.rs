@@ -10,7 +10,6 @@ use simulator::oracle::Violation;
 use simulator::plan::{Act, leader, perform};
 use simulator::steps::{self, three_boards};
 use simulator::world::World;
-use system::{campaign, seed};
 
 /// The guest that goes on from a file.
 const GUEST: GuestId = GuestId(0);
@@ -53,6 +52,8 @@ enum Who {
     Leader,
 }
 use Who::{Leader, Owner};
+
+use crate::sample::{campaign, seed};
 
 /// A restore that was ordered.
 struct Scene {

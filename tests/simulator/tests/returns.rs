@@ -5,7 +5,8 @@ use cluster_proto::pace::Pace;
 use simulator::campaign::{design, until_whole};
 use simulator::plan::leader;
 use simulator::world::{Cast, World};
-use system::campaign;
+
+use crate::sample::campaign;
 
 /// After the return of the last voter, in microseconds.
 const WITHIN: u64 = 15_000_000;

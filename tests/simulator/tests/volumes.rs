@@ -11,7 +11,8 @@ use simulator::volumes::scenes::{
     third_unmarked, too_few, uneven, unheard, unmarked,
 };
 use simulator::volumes::{Plan, RARE, Strikes, run, run_seed};
-use system::{campaign, seed};
+
+use crate::sample::{campaign, seed};
 
 /// Seeds that are enough for a change, and the whole campaign.
 const SEEDS: (u64, u64) = (150, 10_000);
