@@ -1,13 +1,14 @@
 //! Replicated volumes: a guest that relies on what it was told, while two or three boards with a copy of its volumes, their disks, the network and the ledger go through everything
 //! that may happen to them (`docs/replication.md`).
 //!
-//! [`world`] has time, the network, the ledger and the guest's course; [`leader`] decides where the guest runs; [`board`] is a board around the engine; [`disk`] its disk; [`guest`] what the guest was told; [`scenes`] what goes wrong. Here is a run: first
+//! [`world`] has time, the network, the ledger and the guest's course; [`leader`] decides where the guest runs, and [`operator`] where its copies are; [`board`] is a board around the engine; [`disk`] its disk; [`guest`] what the guest was told; [`scenes`] what goes wrong. Here is a run: first
 //! [strikes](Strike), then a healed world, in which all replicas have to become the same.
 
 pub mod board;
 pub mod disk;
 pub mod guest;
 pub mod leader;
+pub mod operator;
 pub mod scenes;
 pub mod world;
 
