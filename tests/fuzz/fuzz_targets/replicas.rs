@@ -177,6 +177,7 @@ fn follow(steps: &[Step], key: &Key) {
         follower.send_fetched(&mut |_| {});
     }
     follower.end();
+    follower.go_on(&mut disk);
     while let Some(tag) = disk.answer(0) {
         follower.complete(&mut disk, key, tag, true);
     }
