@@ -265,6 +265,22 @@ impl core::ops::BitOr for BoardSet {
     }
 }
 
+impl core::ops::BitAnd for BoardSet {
+    type Output = Self;
+
+    fn bitand(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+}
+
+impl core::ops::Sub for BoardSet {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+}
+
 impl FromIterator<BoardId> for BoardSet {
     fn from_iter<I: IntoIterator<Item = BoardId>>(boards: I) -> Self {
         let boards = boards.into_iter();

@@ -110,6 +110,37 @@ fn only_a_copy_that_is_known_to_have_everything_becomes_the_only_one() {
 }
 
 #[test]
+fn a_successor_keeps_one_copy_only_of_a_guest_that_has_ended_and_where_all_data_is() {
+    let replaced = |name: &str, board, has_ended| {
+        let mut scene = with(VolumeKind::Replicated);
+        scene.in_sync(&[SOURCE]);
+        let (by, wanted) = (scene.add("next"), Wanted::Stopped);
+        scene.order(Operation::Want { guest: by, wanted });
+        let volume = Volume {
+            name: name.try_into().expect("short"),
+            guest: by,
+            kind: VolumeKind::Local,
+            board,
+            ..scene.0.volumes[0].clone().expect("it has one")
+        };
+        scene.order(Operation::CreateVolume { volume });
+        if has_ended {
+            let reason = Reason::Operator;
+            scene.observe(GUEST, Observation::Gone { reason });
+        }
+        scene.order(Operation::Replace {
+            guest: GUEST,
+            by,
+            now: true,
+        })
+    };
+    assert_eq!(replaced("data", SOURCE, false), refused(Denied::NoData));
+    assert_eq!(replaced("data", DESTINATION, true), refused(Denied::NoData));
+    assert_eq!(replaced("data", SOURCE, true), DONE);
+    assert_eq!(replaced("other", DESTINATION, false), DONE);
+}
+
+#[test]
 fn a_third_copy_is_chosen_by_the_ledger_only_before_the_first_use() {
     let rules = |copies, min_copies| Operation::SetRules {
         guest: GUEST,
@@ -140,6 +171,8 @@ fn a_third_copy_is_chosen_by_the_ledger_only_before_the_first_use() {
     assert_eq!(scene.order(keep_on(&all[1..])), refused(Denied::NoData));
     assert_eq!(scene.order(keep_on(&all[..1])), refused(Denied::NoBoard));
     assert_eq!(scene.order(keep_on(&all[..2])), DONE);
+    let (what, _, board) = scene.last();
+    assert_eq!((what, board), (Happening::OutOfStep, THIRD));
     let set = scene.0.replicas(GUEST).expect("it has some");
     assert_eq!((set.rules.copies, set.rules.min_copies), (2, 2));
     assert_eq!(scene.order(keep_on(&all)), DONE);

@@ -149,7 +149,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return Err(Unwanted::Silent);
         };
         let length = u32::try_from(image.size).map_err(|_| Unwanted::Length)?;
-        let mut untried = BoardSet(image.held.0 & !self.images.denied(digest, now).0);
+        let mut untried = image.held - self.images.denied(digest, now);
         untried.set(self.node.board(), false);
         let source = self.next_source(&mut untried).ok_or(Unwanted::Silent)?;
         match &self.images.wanted {

@@ -76,6 +76,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if !self.volumes_allow(by, self.shelter(id).wanted) {
             return Err(Denied::LocalVolume);
         }
+        if self.may_lose_data(id, by) {
+            return Err(Denied::NoData);
+        }
         if let Some(former) = self.successor(id).filter(|former| *former != by) {
             self.remove_guest(former);
         }

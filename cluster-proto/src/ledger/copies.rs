@@ -104,6 +104,16 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         Ok(id.0)
     }
 
+    /// Whether `by`, in the place of `id`, could be left with a copy that lacks something: it has a local volume that is a replicated one of `id`. While that runs, any copy can fall behind.
+    pub(super) fn may_lose_data(&self, id: GuestId, by: GuestId) -> bool {
+        let has_ended = self.guest(id).is_some_and(|it| it.phase == Phase::Unowned);
+        self.volumes.iter().flatten().any(|local| {
+            (local.guest, local.kind) == (by, VolumeKind::Local)
+                && self.replicated(id).any(|it| it.name == local.name)
+                && !(has_ended && self.has_data_on(id, local.board))
+        })
+    }
+
     /// The board of a guest that runs and does not move. One with a successor stays as it is: that was made for its volumes as they are.
     fn settled_owner(&self, id: GuestId) -> Result<BoardId, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;

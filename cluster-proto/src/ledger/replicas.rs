@@ -203,11 +203,10 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         let in_step = self.in_step(id);
         // Until its own board is in step the guest has changed nothing.
         let runs = guest.phase == Phase::Running && in_step.has(guest.owner);
-        BoardSet(if runs {
-            replicas.boards.0 & !in_step.0
-        } else {
-            0
-        })
+        match runs {
+            true => replicas.boards - in_step,
+            false => BoardSet(0),
+        }
     }
 
     /// Whether a guest's replicated volumes allow it to start on `board`: a replica is there that is in step, and none that is in has more than it. While the set is not known the
@@ -291,13 +290,18 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     /// # Errors
     /// As [`relocate_replicas`](Self::relocate_replicas).
     pub(super) fn relocate(&mut self, id: GuestId, boards: BoardSet) -> Result<u16, Denied> {
-        if let Some(added) = self.relocate_replicas(id, boards)? {
-            self.note_order(Happening::Relocated, Some(added), Some(id));
+        let before = self.relocate_replicas(id, boards)?;
+        let (what, board) = match (boards - before).iter().next() {
+            None => (Happening::OutOfStep, (before - boards).iter().next()),
+            added => (Happening::Relocated, added),
+        };
+        if board.is_some() {
+            self.note_order(what, board, Some(id));
         }
         Ok(id.0)
     }
 
-    /// Has a guest's replicated volumes kept on these boards from now on; the one that is new among them.
+    /// Has a guest's replicated volumes kept on these boards from now on; those on which they were.
     ///
     /// A replica that is given up leaves the set by this decree, like one that its owner goes on without. The generation grows, so that no question which is under way changes the new set.
     ///
@@ -308,12 +312,12 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         &mut self,
         id: GuestId,
         boards: BoardSet,
-    ) -> Result<Option<BoardId>, Denied> {
+    ) -> Result<BoardSet, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;
         let known = self.replicas(id).ok_or(Denied::Invalid)?;
         let owner = (guest.phase != Phase::Unowned).then_some(guest.owner);
         if known.boards == boards {
-            return Ok(None);
+            return Ok(boards);
         }
         if guest.moving.is_some() {
             return Err(Denied::Moving);
@@ -342,7 +346,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             return Err(Denied::NoData);
         }
         let first = in_sync.first().map_or(known.first, |it| it.board);
-        let added = boards.iter().find(is_new);
+        let before = known.boards;
         let set = &mut self.outfits[id.at()].replicas;
         if !stays(set.first) {
             set.first = first;
@@ -350,11 +354,11 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         (set.boards, set.in_sync) = (boards, in_sync);
         set.generation = set.generation.saturating_add(1);
         set.declined.retain(|it| stays(it.board));
-        set.former.0 &= !boards.0;
+        set.former = set.former - boards;
         // There are three at most.
         set.rules.copies = boards.len() as u8;
         set.rules.min_copies = set.rules.min_copies.min(set.rules.copies);
-        Ok(added)
+        Ok(before)
     }
 
     /// After a reform what is known of the sets may be old: what stands on the disks has to say which replicas are the newest.

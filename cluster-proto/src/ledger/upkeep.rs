@@ -162,10 +162,10 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         board: BoardId,
         why: Option<Hindrance>,
     ) -> Result<u16, Denied> {
-        if !self.lagging(id).has(board) {
+        let lagging = self.lagging(id);
+        if !lagging.has(board) {
             return Err(Denied::NoBoard);
         }
-        let lagging = self.lagging(id);
         let declined = &mut self.outfits[id.at()].replicas.declined;
         declined.retain(|it| it.board != board && lagging.has(it.board));
         declined.extend(why.map(|why| Declined { board, why }));
@@ -187,7 +187,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if !self.may_volunteer(id, board) {
             return Err(Denied::NoBoard);
         }
-        let boards = BoardSet(set.boards.0 & !lost.board.bit() | board.bit());
+        let boards = set.boards.without(lost.board) | BoardSet::of(board);
         self.relocate_replicas(id, boards)?;
         self.outfits[id.at()].replicas.former.set(lost.board, true);
         self.note(Happening::Rebuilding, Reason::None, board, Some(id));

@@ -456,7 +456,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Which boards have a card on the cluster's own link, by the package. Until this is said, none has.
     pub fn expect_links(&mut self, boards: BoardSet) {
         self.links = match boards.has(self.board) {
-            true => BoardSet(boards.0 & !BoardSet::from_iter([self.board]).0),
+            true => boards.without(self.board),
             false => BoardSet(0),
         };
     }

@@ -134,7 +134,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         match on_network.is_empty() {
             true => BoardSet(0),
-            false => BoardSet(on_link.0 & !on_network.0),
+            false => on_link - on_network,
         }
     }
 

@@ -106,7 +106,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (seated, described) = (set(&self.config), set(&self.described));
         let known: BoardSet = self.ledger.boards().map(|it| it.0).collect();
         let concerned = BoardSet(seated.0 | described.0);
-        if described.0 & !known.0 == 0 && BoardSet(concerned.0 & known.0).iter().all(alike) {
+        if known.covers(described) && (concerned & known).iter().all(alike) {
             return Some(self.described);
         }
         if concerned.0 & !known.0 == 0 {
@@ -120,7 +120,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let boards = boards.map(|it| it.0);
             boards.filter(|board| self.caught_up(*board).is_some())
         };
-        let stay = BoardSet(seated.0 & known.0).iter();
+        let stay = (seated & known).iter();
         let mut voters = Seats::NONE;
         // A witness is there to vote.
         for board in stay.chain(ready(true)).chain(ready(false)) {

@@ -53,7 +53,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let is_sure = others.covers(fellows)
                 || self.answering(|its| its.generation != 0).covers(others)
                     && own.generation <= set.generation;
-            if is_sure && kept.covers(BoardSet(fellows.0 & others.0)) {
+            if is_sure && kept.covers(fellows & others) {
                 self.ask(set, &[]);
             }
         }

@@ -222,7 +222,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     ) {
         let (set, fault) = (known.replicas, self.order.fault);
         let (members, lets_in) = (set.members(), self.standing.lets_in.1);
-        let ready = BoardSet(self.ready().0 & !members.0);
+        let ready = self.ready() - members;
         // Whoever is to be let in counts as a member: from then on it may go on alone.
         let mark = Mark {
             name: own.name,
@@ -241,7 +241,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let ends = self.those(|it| matches!(it, Progress::Ends { .. }));
         let forgets = fault.is(Mutation::LateQuestionForgotten);
         let awaited = match forgets {
-            true => BoardSet(lets_in.0 & self.those(|_| true).0),
+            true => lets_in & self.those(|_| true),
             false => lets_in,
         };
         let standing = &mut self.standing;
