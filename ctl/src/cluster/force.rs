@@ -8,6 +8,7 @@ use super::agreed::{Question, agreed};
 use super::events::happened_at;
 use super::orders::{Done, order};
 use super::reach::Reach;
+use super::replicas;
 use super::session::{Look, Session};
 use super::volumes::{Kept, kept};
 use super::when::Local;
@@ -53,6 +54,7 @@ fn force(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure
     let board = session.board(&arguments.board)?;
     let look = session.look()?;
     let guest = look.guest_called(&arguments.guest)?;
+    replicas::known(&look, guest)?;
     if let Some(why) = in_the_way(&look, guest, board) {
         return Err(Failure::Trouble(why));
     }
@@ -71,11 +73,7 @@ fn force(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure
 fn in_the_way(look: &Look, id: GuestId, board: BoardId) -> Option<String> {
     let guest = look.ledger.guest(id)?;
     let (name, on) = (&guest.spec.name, look.board_name(board));
-    let Some(known) = look.ledger.replicas(id) else {
-        return Some(format!(
-            "{name} has no volume that is kept in step on several boards (`copies = 2` in its description)"
-        ));
-    };
+    let known = look.ledger.replicas(id)?;
     if !known.boards.has(board) {
         let boards: Vec<_> = known.boards.iter().map(|it| look.board_name(it)).collect();
         let boards = listed(&boards, "or");
@@ -182,7 +180,7 @@ mod tests {
     fn what_may_be_lost_is_said_before() {
         let mut scene = Scene::new();
         let why = |scene: &Scene, board| in_the_way(&scene.0, WEB, board).unwrap_or_default();
-        assert!(why(&scene, BETA).starts_with("web has no volume that is kept in step"));
+        assert!(replicas::known(&scene.0, WEB).is_err());
         scene.replicate();
         assert_eq!(
             why(&scene, GAMMA),

@@ -1,7 +1,7 @@
 //! `hearth volume move`: another board gets a copy of a guest's replicated volumes, instead of one that has it. A third copy comes and goes in the same way.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{Guest, Operation, Phase, Replicas};
+use cluster_proto::ledger::types::{Operation, Phase, Replicas};
 use el2_hyp::volume::Label;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::tell;
@@ -12,7 +12,8 @@ use super::reach::Reach;
 use super::replicas;
 use super::session::{Look, Session};
 use super::volumes::disks::{Disk, disks};
-use super::volumes::{clear_up, make, names_of};
+use super::volumes::given_up::remove_given_up;
+use super::volumes::make;
 use super::words::listed;
 
 const ABOUT: &str = "\
@@ -71,7 +72,7 @@ fn relocate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Fail
     let (to, from) = (board(&arguments.to)?, board(&arguments.from)?);
     let from = choose_from(&look, guest, from)?;
     let change = Change::plan(session, &look, guest, (Some(from), to))?;
-    if arguments.wait && !look.ledger.guest(guest).is_some_and(runs) {
+    if arguments.wait && !look.is_owned(guest) {
         return Err(Failure::Trouble(format!(
             "{} does not run, and the new copy gets its data when it does: leave --wait out",
             look.guest_name(guest)
@@ -98,7 +99,7 @@ pub fn bring(
     to: BoardId,
 ) -> Result<(), Failure> {
     let is_elsewhere = (look.ledger.replicas(guest)).is_some_and(|it| !it.boards.has(to));
-    if !is_elsewhere || !look.ledger.guest(guest).is_some_and(runs) {
+    if !is_elsewhere || !look.is_owned(guest) {
         return Ok(());
     }
     let change = choose_from(look, guest, None).and_then(|from| {
@@ -150,7 +151,7 @@ pub fn add(
     }
     tell([format!("{on} gets a copy of the volumes of {name}")]);
     change.order(session, look, false)?;
-    match look.ledger.guest(guest).is_some_and(runs) {
+    match look.is_owned(guest) {
         true => change.wait(session, look),
         false => Ok(()),
     }
@@ -167,7 +168,7 @@ pub fn take_away(
     is_agreed: bool,
 ) -> Result<bool, Failure> {
     let from = choose_from(look, guest, from)?;
-    let boards = replicas_of(look, guest)?.boards.without(from);
+    let boards = replicas::known(look, guest)?.boards.without(from);
     let relocate = Operation::Relocate { guest, boards };
     would_accept(look, &relocate)?;
     let (name, on) = (look.guest_name(guest), look.board_name(from));
@@ -178,18 +179,8 @@ pub fn take_away(
         return Ok(false);
     }
     order(session, relocate)?;
-    let look = session.look()?;
-    clear_up(session, &look, &names_of(&look.ledger, guest), from);
+    remove_given_up(session, guest, BoardSet::of(from))?;
     Ok(true)
-}
-
-fn replicas_of(look: &Look, guest: GuestId) -> Result<&Replicas, Failure> {
-    look.ledger.replicas(guest).ok_or_else(|| {
-        Failure::Trouble(format!(
-            "{} has no volume that is kept in step on several boards (`copies = 2` in its description)",
-            look.guest_name(guest)
-        ))
-    })
 }
 
 /// The board whose copy is given up: `from`, if somebody has said it.
@@ -197,7 +188,7 @@ fn replicas_of(look: &Look, guest: GuestId) -> Result<&Replicas, Failure> {
 /// # Errors
 /// Why it cannot be, and what to do.
 fn choose_from(look: &Look, guest: GuestId, from: Option<BoardId>) -> Result<BoardId, Failure> {
-    let known = replicas_of(look, guest)?;
+    let known = replicas::known(look, guest)?;
     let from = from
         .or_else(|| given_up(look, guest, known))
         .ok_or_else(|| {
@@ -207,10 +198,6 @@ fn choose_from(look: &Look, guest: GuestId, from: Option<BoardId>) -> Result<Boa
             ))
         })?;
     in_the_way(look, guest, known, from).map_or(Ok(from), |why| Err(Failure::Trouble(why)))
-}
-
-fn runs(guest: &Guest) -> bool {
-    guest.phase != Phase::Unowned
 }
 
 /// A copy that is to be on another board.
@@ -235,7 +222,7 @@ impl Change {
         (from, to): (Option<BoardId>, Option<BoardId>),
     ) -> Result<Self, Failure> {
         let name = look.guest_name(guest);
-        let known = replicas_of(look, guest)?;
+        let known = replicas::known(look, guest)?;
         let disks = disks(session, look, &[])?;
         let to = to.or_else(|| roomiest(look, guest, known, &disks)).ok_or_else(|| {
             Failure::Trouble(format!(

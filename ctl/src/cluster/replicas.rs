@@ -3,7 +3,9 @@
 use std::fmt;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{Hindrance, Phase, Reason, ReplicaRules, VolumeKind, Wanted};
+use cluster_proto::ledger::types::{
+    self, Hindrance, Phase, Reason, ReplicaRules, VolumeKind, Wanted,
+};
 use cluster_proto::service::Parcel;
 use cluster_proto::service::volumes::{Renewal, Renewals};
 use cluster_proto::wire::codec::whole;
@@ -88,6 +90,19 @@ impl fmt::Display for Replicas {
             write!(f, "its volumes are in step on {}", listed(&current, "and"))
         }
     }
+}
+
+/// What the ledger has of a guest's replicated volumes.
+///
+/// # Errors
+/// It has none.
+pub fn known(look: &Look, id: GuestId) -> Result<&types::Replicas, Failure> {
+    look.ledger.replicas(id).ok_or_else(|| {
+        Failure::Trouble(format!(
+            "{} has no volume that is kept in step on several boards (`copies = 2` in its description)",
+            look.guest_name(id)
+        ))
+    })
 }
 
 /// How far a copy of a guest's volumes is brought up to date; of two the one that is further behind.
@@ -362,6 +377,8 @@ mod tests {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
         scene.replicate();
+        let why = told(&mut scene).0;
+        assert!(why.contains("has no copy of the guest's volumes"), "{why}");
         scene.in_step(&[ALPHA, BETA]);
         let (why, trouble) = told(&mut scene);
         assert!(

@@ -15,6 +15,7 @@ use super::protect::standing::Standing;
 use super::reach::Reach;
 use super::replicas::{self, Replicas};
 use super::session::Look;
+use super::survey::quorum;
 use super::when::{self, Local};
 use super::{balance, cards, links, load, overlays, scale, silent, table, unstarted, words};
 use crate::row;
@@ -149,7 +150,12 @@ pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
     let judged = look.ledger.boards().filter_map(|(at, _)| {
         let verdict = why.verdicts.get(at.at())?;
         let fits = matches!(verdict, Verdict::Fits { .. });
-        let mut said = words::verdict(verdict, &board, &guest);
+        let is_unknown =
+            (look.ledger.replicas(id)).is_some_and(|it| it.in_sync.is_empty() && !it.forced);
+        let mut said = match verdict {
+            Verdict::NoReplica(_) if is_unknown => "has no copy of the guest's volumes".into(),
+            _ => words::verdict(verdict, &board, &guest),
+        };
         if let (true, Some(cores)) = (fits, placement::shares_cores(&look.ledger, id, at)) {
             said += &format!(", but slower: {}", words::shared(cores));
         }
@@ -269,7 +275,10 @@ fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>
     if let (Some(owner), true) = (owner, explained.phase == "running") {
         let elsewhere = placement::fits_elsewhere(&look.ledger, id, owner);
         let name = look.board_name(owner);
-        notes.push(if let Some(outlook) = explained.protection.outlook() {
+        let votes = look.ledger.seats.memory(owner).is_some();
+        notes.push(if votes && !quorum(look).survives_one_more_loss {
+            format!("if {name} is lost, too few voters are left to have it go on elsewhere: `hearth status`")
+        } else if let Some(outlook) = explained.protection.outlook() {
             format!("if {name} is lost, {outlook}")
         } else if elsewhere && !look.ledger.is_copied(id, owner) {
             format!(

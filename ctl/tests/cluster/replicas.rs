@@ -53,6 +53,8 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
         let trouble = &named(status, "guests", "web")["trouble"];
         trouble.as_str().is_some_and(|it| it.starts_with(&alone))
     });
+    let why = boards.says(0, &["why", "web"]);
+    assert!(why.contains("too few voters are left"), "{why}");
     boards.on(home);
     let alone = json!(format!(
         "only {other} has all of its data: {home} is being brought up to date"
@@ -101,6 +103,16 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
     }
 }
 
+/// These boards say nothing of their disks.
+#[test]
+fn a_copy_that_is_given_up_is_not_removed_unless_another_one_is_seen() {
+    let three = description().replace("copies = 2", "copies = 3");
+    let boards = Boards::start(&three, &NAMES, &[]);
+    boards.well();
+    let text = boards.says(0, &["volume", "copies", "data", "2", "--yes"]);
+    assert!(text.contains("is left where it is"), "{text}");
+}
+
 #[test]
 fn a_guest_with_such_a_volume_is_made_while_the_cluster_runs() {
     let boards = Boards::start(THREE, &NAMES, &[]);
@@ -127,6 +139,9 @@ fn a_guest_with_such_a_volume_is_made_while_the_cluster_runs() {
         format!("{}{table}", description()),
     )
     .unwrap();
+    let asked = boards.says(3, &["apply", "--restart"]);
+    let lost = "volume data: what beta has under that name is overwritten";
+    assert!(asked.contains(lost), "{asked}");
     let text = boards.says(0, &["apply", "--yes", "--restart"]);
     assert!(text.contains("guest web: other disks"), "{text}");
     let status = boards.well();

@@ -186,11 +186,21 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         change: volume.told(&look),
         at_next_start: false,
     });
-    let told = made.chain(found.iter().map(|change| Told {
-        name: change.name.clone(),
-        change: change.text.clone(),
-        at_next_start: waits(change),
-    }));
+    let overwritten = volumes.overwritten.iter().map(|(name, board)| Told {
+        name: name.to_string(),
+        change: format!(
+            "volume {name}: what {} has under that name is overwritten",
+            look.board_name(*board)
+        ),
+        at_next_start: !arguments.restart,
+    });
+    let told = made
+        .chain(overwritten)
+        .chain(found.iter().map(|change| Told {
+            name: change.name.clone(),
+            change: change.text.clone(),
+            at_next_start: waits(change),
+        }));
     let mut answer = Applied {
         done: String::new(),
         changes: told.collect(),
@@ -358,21 +368,19 @@ fn data_for_all(look: &Look, wanted: &FullLedger, found: &[Change]) -> Result<()
                 "the volumes of guest {name} are on {home}: give it `board = \"{home}\"` before its disks change. Nothing was changed"
             )));
         }
-        let holder = find(wanted, name).and_then(|it| held_by_volume(wanted, it.0));
+        let id = find(wanted, name).map(|it| it.0);
+        let names = id.map(|it| names_of(wanted, it)).unwrap_or_default();
+        let mut replicated = look.ledger.replicated(*guest);
+        let Some(kept) = replicated.find(|it| names.iter().any(|name| name.as_str() == it.name))
+        else {
+            continue;
+        };
+        let holder = id.and_then(|it| held_by_volume(wanted, it));
         // Until it starts anew, the copy that is to stay could fall behind.
-        let runs = look
-            .ledger
-            .guest(*guest)
-            .is_some_and(|it| it.phase != Phase::Unowned);
-        if let Some(volume) = look
-            .ledger
-            .replicated(*guest)
-            .next()
-            .filter(|_| runs && holder.is_some())
-        {
+        if holder.is_some() && look.is_owned(*guest) {
             return Err(Failure::Trouble(format!(
                 "guest {name} runs, and is to keep one copy of its volumes: `hearth volume copies {} 1` comes first, or `hearth guest stop {name} --wait`. Nothing was changed",
-                volume.name
+                kept.name
             )));
         }
         if let Some(holder) = holder.filter(|it| replicas::lacks_data(look, *guest, *it)) {
@@ -389,10 +397,7 @@ fn data_for_all(look: &Look, wanted: &FullLedger, found: &[Change]) -> Result<()
 fn protection_for_all(look: &Look, found: &[Change]) -> Result<(), Failure> {
     for Change { step, name, .. } in found {
         if let Step::Protect { guest, wanted } = *step
-            && look
-                .ledger
-                .guest(guest)
-                .is_some_and(|it| it.phase != Phase::Unowned)
+            && look.is_owned(guest)
             && let Some((why, _)) = protect::against(&look.ledger, guest, wanted)
         {
             return Err(Failure::Trouble(format!(

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Operation, Phase, ReplicaRules, Wanted};
+use cluster_proto::ledger::types::{Operation, ReplicaRules, Wanted};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
 use hearth_pack::{FullLedger, Plan};
@@ -181,9 +181,7 @@ impl Carrying<'_> {
         let wanted = Wanted::Stopped;
         order(self.session, Operation::Want { guest, wanted })?;
         self.wait(|_, look| {
-            let guest = look.ledger.guest(guest);
-            let runs = guest.is_some_and(|it| it.phase != Phase::Unowned);
-            let wait = runs.then(|| format!("{name} is stopping"));
+            let wait = look.is_owned(guest).then(|| format!("{name} is stopping"));
             Ok(wait.into_iter().collect())
         })?;
         order(self.session, Operation::DeleteGuest { guest }).map(|_| ())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_proto::client::{Question, gather};
 use cluster_proto::ids::{BoardId, Era, GuestId};
 use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::Happening;
+use cluster_proto::ledger::types::{Happening, Phase};
 use cluster_proto::service::progress::Progress;
 use cluster_proto::wire::message::{Echo, Role, Status};
 use hearth_common::report::Failure;
@@ -73,6 +73,11 @@ impl Look {
         let survived = (Happening::Continued, Some(guest), self.ledger.epoch(guest));
         let mut events = self.ledger.events.iter();
         events.any(|it| (it.what, it.guest, it.epoch) == survived)
+    }
+
+    /// Whether a board has a guest: it starts, runs or stops there.
+    pub fn is_owned(&self, guest: GuestId) -> bool {
+        (self.ledger.guest(guest)).is_some_and(|it| it.phase != Phase::Unowned)
     }
 
     /// Whether a guest sleeps.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{Operation, Phase, Protection};
 use cluster_proto::limits::REPLICAS;
-use cluster_proto::placement::{Verdict, held_by_volume, verdict_live};
+use cluster_proto::placement::{Verdict, verdict_live};
 use el2_hyp::volume::Label;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
@@ -21,6 +21,7 @@ use super::super::words::listed;
 use super::backup::guests;
 use super::carry_out::{Task, carry_out};
 use super::disks::{Disk, disks, hosts};
+use super::given_up::remove_given_up;
 use super::{clear_up, in_the_way, mib, names_of, silent};
 
 const ABOUT: &str = "\
@@ -274,26 +275,6 @@ fn sizes(disk: &Disk, names: &[Label]) -> Result<Vec<u32>, Failure> {
 fn localize(session: &mut Session, guest: GuestId) -> Result<(), Failure> {
     let before = session.look()?;
     order(session, Operation::Localize { guest })?;
-    // Only a ledger that has the order says whose copy was kept: the guest may have gone to the other board meanwhile.
-    let look = session.look()?;
-    let names = names_of(&look.ledger, guest);
-    // The ledger takes a board for sound until it is fenced, so that one has to say itself that it is there.
-    let kept = held_by_volume(&look.ledger, guest);
-    let there = disks(session, &look, kept.as_slice())?;
-    let has_all = |it: &(BoardId, Disk)| {
-        Some(it.0) == kept && names.iter().all(|name| it.1.volume(name).is_some())
-    };
-    let is_safe = there.iter().any(has_all) && owner(&session.look()?, guest).ok() == kept;
-    let boards = before.ledger.replicas(guest).map(|it| it.boards.iter());
-    for board in boards.into_iter().flatten().filter(|it| Some(*it) != kept) {
-        match is_safe {
-            true => clear_up(session, &look, &names, board),
-            false => tell([format!(
-                "the board of {} does not say that it runs there, so the copy on {} is left where it is",
-                look.guest_name(guest),
-                look.board_name(board)
-            )]),
-        }
-    }
-    Ok(())
+    let boards = before.ledger.replicas(guest).map(|it| it.boards);
+    remove_given_up(session, guest, boards.unwrap_or_default())
 }

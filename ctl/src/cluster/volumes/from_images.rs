@@ -37,6 +37,8 @@ pub struct Missing {
 pub struct Volumes {
     /// They are to be made.
     pub new: Vec<Missing>,
+    /// What these boards have under these names is nobody's, and will be overwritten.
+    pub overwritten: Vec<(Label, BoardId)>,
     /// Nobody knows whether these are there, and why.
     pub unknown: Vec<String>,
     /// No guest that needs them can start for now.
@@ -87,6 +89,7 @@ pub fn missing(
 ) -> Result<Volumes, Failure> {
     let mut found = Volumes {
         new: Vec::new(),
+        overwritten: Vec::new(),
         unknown: Vec::new(),
         absent: Vec::new(),
     };
@@ -120,6 +123,13 @@ pub fn missing(
             return Err(Failure::Trouble(format!(
                 "{other} has a volume {name}, too, which nobody uses and which may have the newest data: give the guest `board = \"{other}\"`, or remove that volume (`hearth volume remove {name} --board {other}`). Nothing was changed"
             )));
+        }
+        // A local volume that gets more copies is written over what their boards have.
+        if has(&look.ledger, &name, VolumeKind::Local) && has(wanted, &name, VolumeKind::Replicated)
+        {
+            let further = expected(wanted, name.as_str()).into_iter();
+            let taken = further.filter(|it| !boards.contains(it) && on(it).is_some());
+            found.overwritten.extend(taken.map(|it| (name.clone(), it)));
         }
         let there = boards.iter().find_map(|it| Some((*it, on(it)?.bytes)));
         let lacking: Vec<_> = boards
@@ -158,6 +168,12 @@ pub fn missing(
         }
     }
     Ok(found)
+}
+
+/// Whether a guest has a volume of that name and kind.
+fn has(ledger: &FullLedger, name: &Label, kind: VolumeKind) -> bool {
+    let mut volumes = ledger.volumes.iter().flatten();
+    volumes.any(|it| it.name == name.as_str() && it.kind == kind)
 }
 
 /// Whether the cluster knows which copy of a volume counts: a guest has used it.

@@ -1,4 +1,4 @@
-//! `hearth volume` on boards that run: each board changes its own disk. [`disks`] is what is on them, [`carry_out`] has an order done, [`fill`] sends what a new volume is to hold, [`export`] reads what one holds, and [`from_images`] makes the volumes that a description wants. [`backup`] has snapshots and files, [`compare`] looks whether copies are the same, [`copies`] has a guest that runs get a second one or lose it, [`grow`] makes one larger, and [`saved`] has them go to a file with their guest, and back.
+//! `hearth volume` on boards that run: each board changes its own disk. [`disks`] is what is on them, [`carry_out`] has an order done, [`fill`] sends what a new volume is to hold, [`export`] reads what one holds, and [`from_images`] makes the volumes that a description wants. [`backup`] has snapshots and files, [`compare`] looks whether copies are the same, [`copies`] has a guest that runs get a second one or lose it, [`given_up`] removes one that it has lost, [`grow`] makes one larger, and [`saved`] has them go to a file with their guest, and back.
 
 pub mod backup;
 mod carry_out;
@@ -8,6 +8,7 @@ pub mod disks;
 mod export;
 mod fill;
 pub mod from_images;
+pub mod given_up;
 pub mod grow;
 pub mod saved;
 

@@ -1,0 +1,77 @@
+//! The room of a copy that was given up is given back, but never while that copy may be the last one.
+
+use cluster_proto::ids::{BoardSet, GuestId};
+use cluster_proto::ledger::types::Phase;
+use cluster_proto::placement::held_by_volume;
+use hearth_common::report::Failure;
+use hearth_pack::tell;
+
+use super::super::session::{Look, Session};
+use super::disks::disks;
+use super::{clear_up, names_of};
+
+/// Removes a guest's volumes from those of `boards` that are not to have them any more.
+///
+/// The ledger takes a board for sound until it is fenced. So one that has all data has to say itself that it is there, after the order.
+///
+/// # Errors
+/// Nobody answers.
+pub fn remove_given_up(
+    session: &mut Session,
+    guest: GuestId,
+    boards: BoardSet,
+) -> Result<(), Failure> {
+    // Only a ledger that has the order says whose copies stay: the guest may have gone to another board meanwhile.
+    let look = session.look()?;
+    let names = names_of(&look.ledger, guest);
+    let asked: Vec<_> = with_all_data(&look, guest).iter().collect();
+    let disks = disks(session, &look, &asked)?.into_iter();
+    let whole = disks.filter(|it| names.iter().all(|name| it.1.volume(name).is_some()));
+    let there: BoardSet = whole.map(|it| it.0).collect();
+    let is_safe = !(there & with_all_data(&session.look()?, guest)).is_empty();
+    let volumes = look.ledger.volumes.iter().flatten();
+    let stay = volumes.filter(|it| it.guest == guest);
+    let given_up = stay.fold(boards, |left, it| left - look.ledger.boards_of(it));
+    for board in given_up.iter() {
+        match is_safe {
+            true => clear_up(session, &look, &names, board),
+            false => tell([format!(
+                "no board answers that has all of the data of {}, so the copy on {} is left where it is",
+                look.guest_name(guest),
+                look.board_name(board)
+            )]),
+        }
+    }
+    Ok(())
+}
+
+/// The boards of which the ledger knows that they have all of a guest's data.
+fn with_all_data(look: &Look, id: GuestId) -> BoardSet {
+    match look.ledger.replicas(id) {
+        Some(known) => known.members() & look.ledger.with_data(id),
+        None => {
+            let guest = look.ledger.guest(id);
+            let owner = guest.filter(|it| it.phase == Phase::Running);
+            let holder = held_by_volume(&look.ledger, id).into_iter();
+            (holder.filter(|board| owner.is_some_and(|it| it.owner == *board))).collect()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::scene::{ALPHA, BETA, Scene, WEB};
+    use super::*;
+
+    #[test]
+    fn only_a_copy_that_is_known_to_be_in_step_stands_for_another() {
+        let mut scene = Scene::new();
+        scene.replicate();
+        assert!(with_all_data(&scene.0, WEB).is_empty());
+        scene.in_step(&[ALPHA]);
+        assert_eq!(with_all_data(&scene.0, WEB), BoardSet::of(ALPHA));
+        scene.in_step(&[ALPHA, BETA]);
+        scene.fence(ALPHA);
+        assert_eq!(with_all_data(&scene.0, WEB), BoardSet::of(BETA));
+    }
+}
