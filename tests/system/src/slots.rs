@@ -1,7 +1,7 @@
 //! No more boards at once than three times what the machine has cores for, whichever runner starts the tests and in however many processes. Boards wait much of
 //! their time, and their clock waits for cores ([`lab_clock`]): more at once would only take longer.
 //!
-//! A slot is a locked file: it is given back even if a test is killed. A board takes one slot for each core that it keeps busy, at most all; a cluster, whose boards mostly wait, takes one.
+//! A slot is a locked file: it is given back even if a test is killed. A board takes one slot for each core that it keeps busy, at most [`HALF`]; a cluster, whose boards mostly wait, takes one.
 //! Who waits holds the door, so that wide boards are not overtaken for ever.
 //!
 //! **All at once.** Whoever has slots never waits for more: two who did could wait for each other for ever. Several boards of one test take theirs
@@ -19,7 +19,8 @@ use crate::paths;
 
 /// More boards than this never run at once.
 const MAX_SLOTS: usize = 8;
-/// What a lab takes that is used by programs which go by this machine's time: then it is never very slow.
+/// The most that a test takes, and what a lab takes that is used by programs which go by this machine's time: then it is never very slow. Who wanted all
+/// would hold the door until the longest campaign had ended, while cores had nothing to do.
 pub const HALF: usize = 3;
 /// Between two looks at slots that others hold.
 const LOOK: Duration = Duration::from_millis(50);
@@ -58,17 +59,30 @@ fn count() -> usize {
     (3 * cores).min(MAX_SLOTS)
 }
 
-/// Takes so many slots, or all if there are fewer; waits for them.
+/// Takes so many slots, [`HALF`] at most; waits for them.
 ///
 /// # Panics
 /// If this thread has some already.
 #[track_caller]
 pub fn take(wanted: usize) -> Slots {
+    wait_for(wanted.clamp(1, HALF))
+}
+
+/// Takes all slots, to measure by this machine's time.
+///
+/// # Panics
+/// As [`take`].
+#[track_caller]
+pub fn take_all() -> Slots {
+    wait_for(count())
+}
+
+#[track_caller]
+fn wait_for(wanted: usize) -> Slots {
     assert!(
         !HAS.replace(true),
         "slots are taken all at once: this thread has some"
     );
-    let wanted = wanted.clamp(1, count());
     let door = open("door.lock");
     door.lock().expect("the door locked");
     let mut held = Vec::new();

@@ -66,7 +66,7 @@ const DISK: [(&str, &str); 4] = [
 /// If a machine does not do what it should; the message has its console.
 pub fn all(disks: Clock) -> Vec<Value> {
     // All that there are: this is not to be disturbed by other boards.
-    let slots = slots::take(usize::MAX);
+    let slots = slots::take_all();
     let mut ratios = network(&slots);
     ratios.extend(disk(&slots, disks));
     ratios
