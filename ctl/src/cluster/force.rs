@@ -180,7 +180,10 @@ mod tests {
     fn what_may_be_lost_is_said_before() {
         let mut scene = Scene::new();
         let why = |scene: &Scene, board| in_the_way(&scene.0, WEB, board).unwrap_or_default();
-        assert!(replicas::known(&scene.0, WEB).is_err());
+        let Err(Failure::Trouble(none)) = replicas::known(&scene.0, WEB) else {
+            panic!("it has no such volume yet");
+        };
+        assert!(none.starts_with("web has no volume that is kept in step"));
         scene.replicate();
         assert_eq!(
             why(&scene, GAMMA),
