@@ -2,8 +2,6 @@
 //! Beside it the guest writes to its disk and reads it back, takes random numbers, and says on its virtio console how often that went well.
 
 use std::io::{BufRead, BufReader, Write};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use system::campaign::some;
@@ -17,10 +15,9 @@ use system::{Cluster, Guest, Package, campaign, saw};
 const MOVES: (usize, usize) = (1, 20);
 /// Kills of its board that are a sample.
 const KILLS: usize = 1;
-/// Lines that go out at once, and what the writer does between two such batches: a guest must not write faster than a board of the lab copies.
+/// Lines that go out at once.
 const LINES: u64 = 25;
-const REST: Duration = Duration::from_millis(10);
-/// How long the guest may take for what was sent to it, once it stands still.
+/// How long the guest may take for what was sent to it last.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Of so many lines that it has read the guest tells.
 const TOLD_EVERY: u64 = 500;
@@ -33,34 +30,35 @@ fn line(number: u64) -> String {
     format!("{number:010} {}\n", &LETTERS[from..from + 26])
 }
 
-/// Writes lines until told to stop; how many.
-fn write(mut to: Connection, stops: &AtomicBool) -> u64 {
-    let mut number = 0;
-    // The guest tells of whole five hundreds.
-    while !stops.load(Ordering::Relaxed) || number % TOLD_EVERY != 0 {
-        for _ in 0..LINES {
-            to.write_all(line(number).as_bytes()).expect("a line sent");
-            number += 1;
-        }
-        thread::sleep(REST);
-    }
-    number
+/// This machine's end of the stream.
+struct End {
+    connection: BufReader<Connection>,
+    written: u64,
+    read: u64,
 }
 
-/// Reads lines until told to stop, no faster than they are written. Each must be the next.
-fn read(from: Connection, stops: &AtomicBool, so_far: &AtomicU64) {
-    let mut from = BufReader::new(from);
-    let mut got = String::new();
-    let mut number = 0;
-    while !stops.load(Ordering::Relaxed) {
-        for _ in 0..LINES {
-            got.clear();
-            from.read_line(&mut got).expect("a line read");
-            assert_eq!(got, line(number));
-            number += 1;
+impl End {
+    /// As many lines as the guest tells of go each way, at the guest's pace: at any other, minutes of lines would pile up in this machine's sockets.
+    fn exchanges(&mut self) {
+        for _ in 0..TOLD_EVERY / LINES {
+            for _ in 0..LINES {
+                let to = self.connection.get_mut();
+                to.write_all(line(self.written).as_bytes())
+                    .expect("a line sent");
+                self.written += 1;
+            }
+            self.reads(LINES);
         }
-        so_far.store(number, Ordering::Relaxed);
-        thread::sleep(REST);
+    }
+
+    /// Each line must be the next.
+    fn reads(&mut self, lines: u64) {
+        for _ in 0..lines {
+            let mut got = String::new();
+            self.connection.read_line(&mut got).expect("a line read");
+            assert_eq!(got, line(self.read));
+            self.read += 1;
+        }
     }
 }
 
@@ -73,35 +71,26 @@ fn streams(test: &str, gic: &str, moves: usize, leaves: fn(&Cluster, &str)) {
     let cluster = Cluster::up(test, package, "web", &options);
     let mut at = cluster.owner("web");
     cluster.said(at, "hearth-guest: stream listens");
-    let stream = cluster.connect("10.7.0.11:7008");
-    let (stops_reading, stops_writing) = (AtomicBool::new(false), AtomicBool::new(false));
-    let read_so_far = AtomicU64::new(0);
-    let written = thread::scope(|scope| {
-        let to = stream.share();
-        let writer = scope.spawn(|| write(to, &stops_writing));
-        let reader = scope.spawn(|| read(stream, &stops_reading, &read_so_far));
-        for _ in 0..moves {
-            let before = read_so_far.load(Ordering::Relaxed);
+    let mut end = End {
+        connection: BufReader::new(cluster.connect("10.7.0.11:7008")),
+        written: 0,
+        read: 0,
+    };
+    cluster.under(
+        |_| end.exchanges(),
+        moves,
+        |_| {
             leaves(&cluster, at);
             at = cluster.owner("web");
-            // It goes on, both ways: neither end has failed, and more has come.
-            let goes_on = || {
-                assert!(
-                    !writer.is_finished() && !reader.is_finished(),
-                    "an end of the stream failed"
-                );
-                read_so_far.load(Ordering::Relaxed) > before + LINES
-            };
-            assert!(cluster.until(PATIENCE, goes_on), "the stream stands still");
-        }
-        stops_writing.store(true, Ordering::Relaxed);
-        let written = writer.join().expect("a writer that does not fail");
-        // What was sent last has been looked at, too, before the connection ends.
-        cluster.said(at, &format!("hearth-guest: stream has {written} lines"));
-        stops_reading.store(true, Ordering::Relaxed);
-        reader.join().expect("a reader that does not fail");
-        written
-    });
+        },
+    );
+    // What was sent last is looked at, too, before the connection ends. The guest takes lines only while it gets rid of its own.
+    let has_all = || {
+        end.reads(TOLD_EVERY);
+        cluster.numbers(at, "hearth-guest: stream has ").last() == Some(&end.written)
+    };
+    assert!(cluster.until(PATIENCE, has_all), "the guest lacks lines");
+    let End { written, read, .. } = end;
     let logs = BOARDS.map(|board| cluster.log(board)).concat();
     let longest = longest_still(&logs);
     cluster.has_booted("web", 1);
@@ -113,8 +102,7 @@ fn streams(test: &str, gic: &str, moves: usize, leaves: fn(&Cluster, &str)) {
     assert!(rounds >= moves, "{rounds} rounds of its other devices");
     saw!(
         test,
-        "{moves} changes of board, {rounds} rounds of disk, random numbers and virtio console, {written} lines to the guest and {} from it, each the right one; still for at most {longest} us of a move",
-        read_so_far.load(Ordering::Relaxed)
+        "{moves} changes of board, {rounds} rounds of disk, random numbers and virtio console, {written} lines to the guest and {read} from it, each the right one; still for at most {longest} us of a move"
     );
 }
 
