@@ -99,7 +99,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The next backup that is to be named, or given up because its board is drained and another can take its place.
     pub(super) fn next_backup(&mut self, away: BoardSet) -> Option<Decree> {
-        let away = BoardSet(away.0 | self.unwanted.0);
+        let away = away | self.unwanted;
         // G is a small capacity, far below 65,536.
         (0..G).find_map(|at| self.backup(GuestId(at as u16), away))
     }

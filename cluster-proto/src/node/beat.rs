@@ -68,7 +68,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             config_at: self.config_at,
             // One that is being fenced stays unwanted even when it is heard again: the log cannot go on before promises to it end.
             unwanted: if self.role == Role::Leader {
-                BoardSet(self.unwanted.0 | self.pending_fences.0)
+                self.unwanted | self.pending_fences
             } else {
                 BoardSet(0)
             },

@@ -260,7 +260,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         // Where guests are that is cut off from their network, they stay; others are not sent there.
         let wants = self.wants;
         let avoid = Avoid {
-            away: BoardSet(away.0 | self.cut_off().0),
+            away: away | self.cut_off(),
             wants: &wants,
         };
         let placement = self.next_placement(avoid);

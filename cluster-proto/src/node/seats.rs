@@ -105,11 +105,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let set = |seats: &Seats| seats.iter().map(|seat| seat.1).collect::<BoardSet>();
         let (seated, described) = (set(&self.config), set(&self.described));
         let known: BoardSet = self.ledger.boards().map(|it| it.0).collect();
-        let concerned = BoardSet(seated.0 | described.0);
+        let concerned = seated | described;
         if known.covers(described) && (concerned & known).iter().all(alike) {
             return Some(self.described);
         }
-        if concerned.0 & !known.0 == 0 {
+        if known.covers(concerned) {
             return None;
         }
         let ready = |witness: bool| {

@@ -73,7 +73,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let better = |board: BoardId| {
             let reached = self.reached_by(board);
-            reached != own && reached.0 & own.0 == own.0
+            reached != own && reached.covers(own)
         };
         let others = self.config.members().filter(|seat| seat.1 != self.board);
         others
