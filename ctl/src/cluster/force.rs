@@ -1,6 +1,6 @@
 //! `hearth volume force`: a guest goes on from an older copy of its replicated volumes, since those with everything are gone for good.
 
-use cluster_proto::ids::{BoardId, GuestId, Tenure};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
 use cluster_proto::ledger::types::{Happening, Operation, Phase, Wanted};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
@@ -54,11 +54,11 @@ fn force(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure
     let board = session.board(&arguments.board)?;
     let look = session.look()?;
     let guest = look.guest_called(&arguments.guest)?;
-    replicas::known(&look, guest)?;
-    if let Some(why) = in_the_way(&look, guest, board) {
+    let keepers = replicas::known(&look, guest)?.boards;
+    if let Some(why) = in_the_way(&look, guest, keepers, board) {
         return Err(Failure::Trouble(why));
     }
-    let copies = copies(session, &look, guest)?;
+    let copies = copies(session, &look, guest, keepers)?;
     if let Some(why) = worthless(&look, guest, board, &copies) {
         return Err(Failure::Trouble(why));
     }
@@ -69,13 +69,12 @@ fn force(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure
     Ok(Done::new(done(&look, guest, board)).into())
 }
 
-/// Why a guest cannot go on from the copy on a board, and what to do.
-fn in_the_way(look: &Look, id: GuestId, board: BoardId) -> Option<String> {
+/// Why a guest with copies on `keepers` cannot go on from that on `board`, and what to do.
+fn in_the_way(look: &Look, id: GuestId, keepers: BoardSet, board: BoardId) -> Option<String> {
     let guest = look.ledger.guest(id)?;
     let (name, on) = (&guest.spec.name, look.board_name(board));
-    let known = look.ledger.replicas(id)?;
-    if !known.boards.has(board) {
-        let boards: Vec<_> = known.boards.iter().map(|it| look.board_name(it)).collect();
+    if !keepers.has(board) {
+        let boards: Vec<_> = keepers.iter().map(|it| look.board_name(it)).collect();
         let boards = listed(&boards, "or");
         return Some(format!(
             "{on} has no copy of the volumes of {name}: choose {boards}"
@@ -93,15 +92,20 @@ fn in_the_way(look: &Look, id: GuestId, board: BoardId) -> Option<String> {
 /// The copies of a guest's volumes, as boards' disks have them: the ledger does not know of a disk that was exchanged.
 type Copies = Vec<(BoardId, Kept)>;
 
-fn copies(session: &mut Session, look: &Look, id: GuestId) -> Result<Copies, Failure> {
+fn copies(
+    session: &mut Session,
+    look: &Look,
+    id: GuestId,
+    keepers: BoardSet,
+) -> Result<Copies, Failure> {
     let names: Vec<_> = look
         .ledger
         .replicated(id)
         .map(|it| it.name.to_string())
         .collect();
-    let known = look.ledger.replicas(id);
-    let boards = known.into_iter().flat_map(|it| it.boards.iter());
-    let told = boards.map(|board| Ok((board, kept(session, look, board, &names)?)));
+    let told = keepers
+        .iter()
+        .map(|board| Ok((board, kept(session, look, board, &names)?)));
     told.collect()
 }
 
@@ -179,7 +183,10 @@ mod tests {
     #[test]
     fn what_may_be_lost_is_said_before() {
         let mut scene = Scene::new();
-        let why = |scene: &Scene, board| in_the_way(&scene.0, WEB, board).unwrap_or_default();
+        let why = |scene: &Scene, board| {
+            let keepers = scene.0.ledger.replicas(WEB).expect("copies").boards;
+            in_the_way(&scene.0, WEB, keepers, board).unwrap_or_default()
+        };
         let Err(Failure::Trouble(none)) = replicas::known(&scene.0, WEB) else {
             panic!("it has no such volume yet");
         };
