@@ -13,4 +13,4 @@ hearth lab sleep 2s
 for board in alpha beta gamma; do hearth lab restart "$board"; done
 hearth drill until web --members 3 --running --led --boots 2
 hearth lab sleep 3s
-hearth drill judge --boots 2
+hearth drill judge --stall 3s --from-power --boots 2

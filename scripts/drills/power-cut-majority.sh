@@ -14,7 +14,6 @@ owner=$(hearth drill owner web)
 for board in "$owner" "$other"; do hearth lab kill "$board"; done
 hearth lab sleep 2s
 for board in "$owner" "$other"; do hearth lab restart "$board"; done
-hearth drill until web --boots 2 --timeout 3s
-hearth drill until web --members 3 --running --led
+hearth drill until web --members 3 --running --led --boots 2
 hearth lab sleep 3s
-hearth drill judge --boots 2
+hearth drill judge --stall 3s --from-power --boots 2

@@ -12,8 +12,7 @@ hearth drain alpha --wait
 
 for board in alpha beta; do hearth lab kill "$board"; done
 for board in alpha beta; do hearth lab restart "$board"; done
-hearth drill until web --boots 2 --timeout 3s
-hearth drill until web --members 2 --running --led --not-owner alpha
+hearth drill until web --members 2 --running --led --boots 2 --not-owner alpha
 hearth status | grep 'alpha is drained'
 hearth lab sleep 3s
-hearth drill judge --boots 2
+hearth drill judge --stall 3s --from-power --boots 2

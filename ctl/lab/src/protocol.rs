@@ -391,7 +391,9 @@ pub struct Said {
     pub at: u64,
 }
 
-/// What happens to a board that is paused, in the words of [`Happening::Lab`].
+/// What happens to a board that gets power, in the words of [`Happening::Lab`].
+pub const STARTS: &str = "starts";
+/// What happens to a board that is paused, in the same words.
 pub const PAUSED: &str = "is paused; its clock runs on";
 /// What happens to a board that gets no core, in the same words; so many milliseconds follow.
 pub const STARVED: &str = "was kept from a core by this machine for";

@@ -17,7 +17,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::trace::{Moment, Record, Seen};
-use crate::{PAUSED, STARVED};
+use crate::protocol::{PAUSED, STARTS, STARVED};
 
 /// Violations of one kind that are told one by one.
 const MAX_TOLD: usize = 10;
@@ -29,6 +29,8 @@ const LAPSED: &str = "cluster: this board has no lease";
 pub struct Limits {
     /// The longest stall may be this long, microseconds.
     pub stall: Option<u64>,
+    /// A stall in which boards start counts from the last of these starts: until then the drill kept them in the dark.
+    pub from_power: bool,
     /// The guest boots so often, its first boot included.
     pub boots: Option<usize>,
     /// Neither owner nor leader changes.
@@ -106,7 +108,7 @@ pub fn judge(records: &[Record], limits: &Limits) -> Verdict {
     let (asked, answers) = answers(records, start, &mut verdict);
     one_identity_at_a_time(&answers, &mut verdict);
     counts_go_up(&answers, &mut verdict);
-    (verdict.stall, verdict.unasked) = longest_times(records, &answers, start);
+    (verdict.stall, verdict.unasked) = longest_times(records, &answers, start, limits);
     places(records, &asked, &mut verdict);
     keep_limits(limits, &mut verdict);
     verdict
@@ -242,23 +244,35 @@ fn counts_go_up(answers: &[Answer], verdict: &mut Verdict) {
 }
 
 /// Without an answer, and without a question.
-fn longest_times(records: &[Record], answers: &[Answer], start: Moment) -> (Stall, Stall) {
+fn longest_times(
+    records: &[Record],
+    answers: &[Answer],
+    start: Moment,
+    limits: &Limits,
+) -> (Stall, Stall) {
+    let is_start = |record: &&Record| matches!(&record.what, Seen::Lab { what } if board_that(what, STARTS).is_some());
+    let powered = records
+        .iter()
+        .filter(|it| limits.from_power && is_start(it));
+    let powered: Vec<_> = powered.map(|record| record.at).collect();
     let asked = records
         .iter()
         .filter(|record| matches!(record.what, Seen::Asked { .. }))
         .map(|record| record.at);
     // The watch ends with its last question: what comes after it only completes that.
     let came = answers.iter().map(|answer| answer.came);
-    let stall = longest(came.chain(asked.clone().next_back()), start);
-    (stall, longest(asked, start))
+    let stall = longest(came.chain(asked.clone().next_back()), &powered, start);
+    (stall, longest(asked, &[], start))
 }
 
-/// The longest time between two moments.
-fn longest(moments: impl Iterator<Item = Moment>, start: Moment) -> Stall {
+/// The longest time between two moments; at each of `anew` the count begins again.
+fn longest(moments: impl Iterator<Item = Moment>, anew: &[Moment], start: Moment) -> Stall {
     let mut longest = Stall::default();
     let mut before: Option<Moment> = None;
     for moment in moments {
         if let Some(before) = before {
+            let begun = anew.iter().filter(|at| **at <= moment);
+            let before = begun.fold(before, |last, at| last.max(*at));
             let length_us = moment.saturating_sub(before);
             if length_us > longest.length_us {
                 longest = Stall {
@@ -292,7 +306,7 @@ fn places(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
                 }
             }
             Seen::Lab { what } => {
-                if let Some(board) = paused_board(what) {
+                if let Some(board) = board_that(what, PAUSED) {
                     paused.insert(board, record.at);
                 }
                 if let Some((board, wait)) = starved_board(what) {
@@ -323,9 +337,9 @@ fn places(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
     }
 }
 
-/// The board that the lab says is paused.
-fn paused_board(what: &str) -> Option<&str> {
-    let board = what.strip_prefix("board ")?.strip_suffix(PAUSED)?;
+/// The board of which the lab says that it `does` this.
+fn board_that<'a>(what: &'a str, does: &str) -> Option<&'a str> {
+    let board = what.strip_prefix("board ")?.strip_suffix(does)?;
     Some(board.trim_end())
 }
 

@@ -313,6 +313,27 @@ fn a_stall_lasts_until_the_end_of_the_watch() {
 }
 
 #[test]
+fn time_in_the_dark_is_left_out_if_that_is_wanted() {
+    let mut trace = trace();
+    trace.both(1, "one", 1).wait(300).both(2, "one", 2);
+    trace.wait(2000).lab("board alpha starts");
+    trace.wait(1000).lab("board beta starts");
+    trace.wait(500).both(3, "two", 1);
+    let stall = |trace: &Trace, from_power| {
+        let limits = Limits {
+            from_power,
+            ..Limits::default()
+        };
+        judge(&trace.records, &limits).stall.length_us
+    };
+    assert_eq!(stall(&trace, false), 3_504_000);
+    assert_eq!(stall(&trace, true), 502_000);
+    // Any other stall counts whole, whatever starts before or after it.
+    trace.wait(700).both(4, "two", 2).lab("board gamma starts");
+    assert_eq!(stall(&trace, true), 702_000);
+}
+
+#[test]
 fn limits_are_kept() {
     let mut trace = trace();
     trace.both(1, "one", 1).wait(100).both(2, "one", 2);
@@ -320,7 +341,7 @@ fn limits_are_kept() {
         let limits = Limits {
             stall,
             boots,
-            steady: false,
+            ..Limits::default()
         };
         judge(&trace.records, &limits).violations.len()
     };

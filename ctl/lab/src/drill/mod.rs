@@ -234,6 +234,9 @@ struct Judge {
     /// The client may be without an answer for this long.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     stall: Option<Duration>,
+    /// For power cuts: a stall in which boards start counts from the last of these starts.
+    #[arg(long)]
+    from_power: bool,
     /// The guest was to boot so often, its first boot included.
     #[arg(long, value_name = "N")]
     boots: Option<usize>,
@@ -464,6 +467,7 @@ fn judge(verb: &Judge) -> Result<Answer, Failure> {
     let micros = |time: Duration| time.as_micros() as u64;
     let limits = Limits {
         stall: verb.stall.map(micros),
+        from_power: verb.from_power,
         boots: verb.boots,
         steady: verb.steady,
     };

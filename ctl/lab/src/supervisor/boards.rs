@@ -8,7 +8,7 @@ use nix::sys::epoll::{EpollEvent, EpollFlags};
 use nix::sys::signal::Signal;
 
 use super::super::board::{Board, Process, watched};
-use super::super::protocol::Condition;
+use super::super::protocol::{Condition, STARTS};
 use super::super::switch::pipe::Time;
 use super::{END, START, Supervisor, Token};
 
@@ -101,7 +101,7 @@ impl Supervisor<'_> {
             }
             None => self.ports.plug_inside(port),
         }
-        self.note(&format!("board {name} starts"));
+        self.note(&format!("board {name} {STARTS}"));
         Ok(())
     }
 
