@@ -140,8 +140,7 @@ fn losses(look: &Look, id: GuestId, board: BoardId, copies: &Copies) -> Vec<Stri
         .last()
         .and_then(|event| happened_at(look, event.index));
     let left = left.map_or_else(String::new, |at| format!(", at {}", Local::now().show(at)));
-    let known = look.ledger.replicas(id);
-    let its = known.and_then(|it| it.on(board));
+    let its = look.ledger.replicas(id).and_then(|it| it.on(board));
     let has_all = its.is_some_and(|it| match kept_on(copies, board) {
         Kept::Unknown => true,
         kept => kept == Kept::Replica(it.name),
@@ -150,7 +149,7 @@ fn losses(look: &Look, id: GuestId, board: BoardId, copies: &Copies) -> Vec<Stri
         true => format!("{on} has all data of {name}, as far as the cluster knows"),
         false => format!("whatever {name} wrote since {on} was last in step{left} is lost"),
     }];
-    let others = known.into_iter().flat_map(|it| it.boards.iter());
+    let others = copies.iter().map(|it| it.0);
     losses.extend(others.filter(|it| *it != board).map(|other| {
         let other = look.board_name(other);
         format!("the copy on {other} is overwritten with that on {on} when both boards are in")
@@ -202,7 +201,12 @@ mod tests {
         scene.fence(ALPHA);
         assert_eq!(why(&scene, BETA), "");
         assert_eq!(
-            losses(&scene.0, WEB, BETA, &Vec::new()),
+            losses(
+                &scene.0,
+                WEB,
+                BETA,
+                &vec![(ALPHA, Kept::Unknown), (BETA, Kept::Unknown)]
+            ),
             [
                 "whatever web wrote since beta was last in step is lost",
                 "the copy on alpha is overwritten with that on beta when both boards are in"
