@@ -53,7 +53,7 @@ impl FoundImage {
     /// It cannot be read.
     pub fn plain(path: &Path) -> Result<Self, Unusable> {
         let used = Use::Initrd;
-        let measured = pass(&mut Content::open(path, used)?, |_| Ok(()))?;
+        let measured = measure(&mut Content::open(path, used)?, |_| {})?;
         Ok(Self {
             image: measured.image,
             path: path.to_path_buf(),
@@ -146,10 +146,7 @@ impl Images {
 
     /// Reads a file once.
     fn read(&mut self, content: &mut Content, path: &Path, used: Use) -> Result<Read, Unusable> {
-        let measured = pass(content, |piece| {
-            self.progress.more("reading", path, piece.len());
-            Ok(())
-        })?;
+        let measured = measure(content, |bytes| self.progress.more("reading", path, bytes))?;
         if let Some(note) = content.note() {
             self.note(note);
         }
@@ -227,11 +224,12 @@ impl Images {
             Unusable::Io(error) => error,
             Unusable::Refused { what, .. } => io::Error::other(format!("it now {what}")),
         })?;
-        let written = pass(&mut content, |piece| {
+        let crc32c = pass(&mut content, |piece| {
             self.progress.more("writing", &found.path, piece.len());
             out.write_all(piece)
         })?;
-        if written.image == found.image {
+        // Against a file that somebody happens to write, the checksum is enough; SHA-256 takes eight times as long.
+        if (content.length(), crc32c) == (found.image.length.into(), found.image.crc32c) {
             return Ok(());
         }
         let message = format!("{} changed while it was packed", found.path.display());
@@ -272,31 +270,60 @@ struct Measured {
     head: Vec<u8>,
 }
 
-/// Reads all of `content`, which is below 4 GiB, and gives its pieces to `each`, one after another.
-fn pass(
-    content: &mut Content,
-    mut each: impl FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<Measured> {
+/// Reads all of `content`, which is below 4 GiB, and tells `read` how many bytes each time.
+fn measure(content: &mut Content, read: impl Fn(usize)) -> io::Result<Measured> {
     let length = u32::try_from(content.length()).map_err(io::Error::other)?;
-    let mut piece = vec![0; PIECE_BYTES.min(length as usize)];
-    let (mut sha, mut crc, mut done) = (Sha256::new(), CRC.digest(), 0);
-    let mut head = Vec::new();
+    let (mut sha, mut head) = (Sha256::new(), Vec::new());
+    let crc32c = pass(content, |piece| {
+        sha.update(piece);
+        head.extend(piece.iter().take(HEAD_BYTES - head.len()));
+        read(piece.len());
+        Ok(())
+    })?;
+    let image = Image {
+        digest: Digest(sha.finalize().into()),
+        length,
+        crc32c,
+    };
+    Ok(Measured { image, head })
+}
+
+/// Reads all of `content` and gives its pieces to `each`, one after another; their CRC-32C.
+fn pass(content: &mut Content, mut each: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<u32> {
+    let mut piece = vec![0; PIECE_BYTES];
+    let (mut crc, mut done) = (CRC.digest(), 0);
     while done < content.length() {
         let count = (content.length() - done).min(piece.len() as u64);
         let bytes = &mut piece[..count as usize];
         content.read_at(bytes, done)?;
-        if done == 0 {
-            head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES)]);
-        }
-        sha.update(&*bytes);
         crc.update(bytes);
         done += count;
         each(bytes)?;
     }
-    let image = Image {
-        digest: Digest(sha.finalize().into()),
-        length,
-        crc32c: crc.finalize(),
-    };
-    Ok(Measured { image, head })
+    Ok(crc.finalize())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_file_that_has_changed_is_not_packed() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "as it was").unwrap();
+        let found = FoundImage::plain(file.path()).unwrap();
+        assert_eq!(found.image.digest, digest(b"as it was"));
+        let copies = |bytes: &str| {
+            fs::write(&file, bytes).unwrap();
+            let mut out = Vec::new();
+            Images::default().copy(&found, &mut out).map(|()| out)
+        };
+        assert_eq!(copies("as it was").unwrap(), b"as it was");
+        for other in ["as it is!", "as it was."] {
+            let refused = copies(other).unwrap_err().to_string();
+            assert!(refused.ends_with("changed while it was packed"));
+        }
+    }
 }
