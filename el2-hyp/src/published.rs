@@ -191,6 +191,8 @@ mod tests {
                         }
                         // SAFETY: the canary is not looked at any more.
                         unsafe { LAPS.pass(core) };
+                        // With fewer cores than threads, each round would else last for whole turns of the system's.
+                        thread::yield_now();
                     }
                 })
             })
