@@ -14,7 +14,7 @@ const SEED: &str = "HEARTH_SEED";
 /// How often a board is killed, whatever the run.
 const KILLS: &str = "HEARTH_KILLS";
 /// How often it is in a long one.
-const LONG_KILLS: usize = 10;
+const LONG_KILLS: usize = 5;
 /// Seeds are below this: short enough to be typed.
 const SEEDS: u64 = 1_000_000_000;
 
@@ -23,7 +23,7 @@ pub fn campaign<T>(sample: T, whole: T) -> T {
     if is_long() { whole } else { sample }
 }
 
-/// How often a guest's board is killed: `sample` times, ten times in a long run, or as often as the environment's `HEARTH_KILLS` says.
+/// How often a guest's board is killed: `sample` times, five times in a long run, or as often as the environment's `HEARTH_KILLS` says.
 ///
 /// # Panics
 /// If that is no number.

@@ -5,6 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use lab_clock::Reader;
@@ -15,6 +16,10 @@ use crate::{json, paths};
 const ANSWER: Duration = Duration::from_secs(60);
 /// Between two looks at the lab's clock while nothing comes, of this machine's time.
 const LOOK: Duration = Duration::from_millis(100);
+/// Between two looks at what is waited for, of the lab's time.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The shortest sleep, of this machine's time: the lab's may stand still just before the end of a wait.
+const NAP: Duration = Duration::from_millis(5);
 
 /// The time of a lab that is up.
 #[derive(Clone, Debug)]
@@ -36,6 +41,35 @@ impl LabTime {
     /// What has passed since some moment before the lab.
     pub fn now(&self) -> Duration {
         self.0.0.now()
+    }
+
+    /// Lets so much of it pass.
+    ///
+    /// # Panics
+    /// If the lab ends before.
+    #[track_caller]
+    pub fn sleep(&self, time: Duration) {
+        let end = self.now() + time;
+        // It never goes faster than this machine's.
+        while let Some(left) = end.checked_sub(self.now()).filter(|it| !it.is_zero()) {
+            assert!(self.0.1.exists(), "the lab is down");
+            thread::sleep(left.max(NAP));
+        }
+    }
+
+    /// Looks until something is so; whether it is, within so much of it. What the looks take does not count.
+    ///
+    /// # Panics
+    /// If the lab ends before.
+    #[track_caller]
+    pub fn until(&self, within: Duration, mut is_so: impl FnMut() -> bool) -> bool {
+        for _ in 0..within.as_millis() / PAUSE.as_millis() {
+            if is_so() {
+                return true;
+            }
+            self.sleep(PAUSE);
+        }
+        false
     }
 
     /// Tells, whenever it is asked, whether so much has passed from now on, or the lab has ended.

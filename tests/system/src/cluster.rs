@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use crate::client::{Client, Connection, LabTime};
-use crate::lab::{self, OWNER, UP};
+use crate::lab::{OWNER, UP};
 use crate::slots::{self, Slots};
 use crate::{Package, paths};
 
@@ -143,7 +143,7 @@ impl Cluster {
     /// If the lab is down.
     #[track_caller]
     pub fn sleep(&self, time: Duration) {
-        self.good(&["lab", "sleep", &lab::milliseconds(time)]);
+        self.time().sleep(time);
     }
 
     /// Looks until something is so; whether it is, within so much of the lab's time.
@@ -152,7 +152,7 @@ impl Cluster {
     /// If the lab is down.
     #[track_caller]
     pub fn until(&self, within: Duration, is_so: impl FnMut() -> bool) -> bool {
-        lab::until(within, |pause| self.sleep(pause), is_so)
+        self.time().until(within, is_so)
     }
 
     /// What a board has said since its first start.

@@ -11,8 +11,6 @@ use crate::{Package, paths};
 pub const UP: &str = "240s";
 /// The process with which a lab ends: a test that is killed leaves no boards behind.
 pub const OWNER: &str = "HEARTH_LAB_OWNER";
-/// Between two looks at what is waited for, of the lab's time.
-const LOOK: Duration = Duration::from_millis(100);
 
 /// A lab that is up; dropping it ends it.
 #[derive(Debug)]
@@ -86,8 +84,7 @@ impl Lab {
     /// If the lab is down.
     #[track_caller]
     pub fn until(&self, within: Duration, is_so: impl FnMut() -> bool) -> bool {
-        let sleep = |pause| drop(self.good(&["sleep", &milliseconds(pause)]));
-        until(within, sleep, is_so)
+        self.time().until(within, is_so)
     }
 
     /// Its time.
@@ -110,27 +107,6 @@ impl Lab {
                 .through(&self.good(&["forward", "127.0.0.1:0", guest])),
         )
     }
-}
-
-/// As the tool takes it.
-pub(crate) fn milliseconds(time: Duration) -> String {
-    format!("{}ms", time.as_millis())
-}
-
-/// Looks until something is so; whether it is, within so much of a lab's time. `sleep` has that time pass.
-pub(crate) fn until(
-    within: Duration,
-    sleep: impl Fn(Duration),
-    mut is_so: impl FnMut() -> bool,
-) -> bool {
-    let looks = within.as_millis() / LOOK.as_millis();
-    (0..looks).any(|_| {
-        let so = is_so();
-        if !so {
-            sleep(LOOK);
-        }
-        so
-    })
 }
 
 /// How long a guest was still for a move at the longest, as boards tell, microseconds.

@@ -99,13 +99,14 @@ impl Cluster {
         pauses
     }
 
-    /// A client does `round` after round, each with its number from 1 on, while `trouble` happens so often, each time with its number from 0 on. After each time it gets further.
+    /// A client does `round` after round, each with its number from 1 on, while `trouble` happens so often, each time with its number from 0 on. After each time it gets further within `patience`.
     ///
     /// # Panics
     /// If either does, or the client stands still.
     pub fn under(
         &self,
         mut round: impl FnMut(usize) + Send,
+        patience: Duration,
         times: usize,
         mut trouble: impl FnMut(usize),
     ) {
@@ -129,7 +130,7 @@ impl Cluster {
                 let before = rounds.load(Ordering::Relaxed);
                 let goes_on =
                     || client.is_finished() || rounds.load(Ordering::Relaxed) > before + 1;
-                assert!(self.until(WHOLE, goes_on), "the client stands still");
+                assert!(self.until(patience, goes_on), "the client stands still");
             }
             drop(ends);
             client.join().unwrap_or_else(|why| resume_unwind(why));
@@ -173,7 +174,7 @@ pub fn kills_under_redis(test: &str, gic: &str, kills: usize) -> [Vec<Duration>;
         redis_round(&mut client, round);
         waits.push(client.take_longest());
     };
-    cluster.under(round, kills, |_| cluster.fails_over("web"));
+    cluster.under(round, WHOLE, kills, |_| cluster.fails_over("web"));
     cluster.has_booted("web", 1);
     waits.sort_unstable();
     let pauses = cluster.kill_pauses();

@@ -22,7 +22,7 @@ pub struct Writer {
 impl Writer {
     /// The guest, without its volume `data`.
     pub fn guest() -> Guest {
-        Guest::debian_on("root.ext4", GUEST, "outlive")
+        Guest::debian_on("root.ext4", GUEST, "outlive").quick()
     }
 
     /// The guest has written for a while from now on.

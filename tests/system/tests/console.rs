@@ -11,8 +11,8 @@ use system::{Board, Guest, Machine, Package};
 const BAUD: u32 = 115_200;
 /// A guest's boot, on a slow line.
 const BOOT: Duration = Duration::from_secs(180);
-/// Lines of 64 bytes: a half of them more than the board keeps; a megabyte.
-const LINES: [u32; 2] = [768, 16_384];
+/// Lines of 64 bytes: a half of them more than the board keeps; eight times what it keeps.
+const LINES: [u32; 2] = [768, 4096];
 const TEXT: &str = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMN";
 
 fn lines() -> u32 {

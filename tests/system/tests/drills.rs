@@ -6,8 +6,8 @@ use system::campaign::some;
 use system::{paths, saw, seed, slots};
 
 /// Losses that are over within half a minute: of the owner, with multicast and without, of the leader, of a link, of one of two boards with a witness, of most memories at once; a copied card; and what an operator does while a guest runs on: moves
-/// it, drains its board, gives each board in turn another image, upgrades them from the release before, gives it a larger share; describes the cluster anew, with other boards, another key, or more patience. A guest that hangs, and one that is protected.
-const DRILLS: [&str; 20] = [
+/// it, drains its board, gives each board in turn another image, gives it a larger share; describes the cluster anew, with other boards, another key, or more patience. A guest that hangs, and one that is protected.
+const DRILLS: [&str; 19] = [
     "kill-owner",
     "no-multicast",
     "kill-leader",
@@ -20,7 +20,6 @@ const DRILLS: [&str; 20] = [
     "migrate",
     "drain",
     "rolling-upgrade",
-    "release-upgrade",
     "scale",
     "tunnel",
     "slow-network",
@@ -32,8 +31,9 @@ const DRILLS: [&str; 20] = [
 
 /// So many of them are a sample.
 const SAMPLE: usize = 2;
-/// Guests leave a busy board by themselves, or would if another had cores to spare. That keeps cores busy for minutes, so only a long run has them.
-const BUSY: [&str; 3] = ["balance", "balance-full", "balance-loss"];
+/// Guests leave a busy board by themselves, or would if another had cores to spare; boards are upgraded from the release before, whose image is compiled for that.
+/// Each keeps cores busy for minutes, so only a long run has them.
+const BUSY: [&str; 4] = ["balance", "balance-full", "balance-loss", "release-upgrade"];
 
 #[test]
 fn boards_that_are_lost_cost_a_pause_and_nothing_else() {

@@ -104,7 +104,9 @@ fn a_card_has_what_a_pi_loads() {
 #[test]
 fn a_pi_boots_from_its_card_and_finds_there_what_it_left() {
     let name = "flash_boot";
-    let writer = Guest::debian_on("root.ext4", "writer", "outlive").volume("data");
+    let writer = Guest::debian_on("root.ext4", "writer", "outlive")
+        .quick()
+        .volume("data");
     let package = Package::of([writer]).on(&["alpha", "beta"]);
     // A board knows its memory by its address, which is random without a network card.
     let alpha = "name = \"alpha\"\n";

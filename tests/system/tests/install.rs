@@ -209,7 +209,8 @@ fn cargo_installs_a_tool_with_the_same_image() {
     let begun = std::time::Instant::now();
     run(place
         .command("cargo", &toolchain)
-        .args(["install", "--git"])
+        // The optimised tool is tried in its packages. This does not reach the cargo that makes the image.
+        .args(["install", "--config=profile.release.opt-level=0", "--git"])
         .arg(url)
         .arg("hearth"));
     let took = begun.elapsed();

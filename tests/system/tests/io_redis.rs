@@ -10,6 +10,7 @@ const VALUE_BYTES: usize = 2000;
 fn redis_on_a_disk_answers_a_client_of_this_machine() {
     let test = "io_redis";
     let guest = Guest::debian_on("root.ext4", "web", "redis-durable")
+        .quick()
         .with("hearth.ip=10.7.0.11/24")
         .card();
     let lab = Lab::up(test, &Package::of([guest]), 1, 1);
@@ -46,10 +47,14 @@ const LEAST: f64 = 1.0;
 #[test]
 fn debians_own_benchmark_of_redis_runs_between_two_guests() {
     let test = "io_redis_benchmark";
-    let web = Guest::debian_on("root.ext4", "web", "redis").with("hearth.ip=10.7.0.11/24");
-    let client = Guest::debian_on("root.ext4", "client", "redis-client").with(&format!(
-        "hearth.ip=10.7.0.12/24 hearth.peer=10.7.0.11 hearth.requests={REQUESTS}"
-    ));
+    let web = Guest::debian_on("root.ext4", "web", "redis")
+        .quick()
+        .with("hearth.ip=10.7.0.11/24");
+    let client = Guest::debian_on("root.ext4", "client", "redis-client")
+        .quick()
+        .with(&format!(
+            "hearth.ip=10.7.0.12/24 hearth.peer=10.7.0.11 hearth.requests={REQUESTS}"
+        ));
     let lab = Lab::up(test, &Package::of([web.card(), client.card()]), 1, 2);
     lab.said("board-1", "redis-client ended");
     let said = lab.good(&["log", "board-1"]);

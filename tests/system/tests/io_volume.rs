@@ -53,7 +53,9 @@ impl Drop for Disk {
 
 /// A board whose guest does `run` with the volume.
 fn board(name: &str, run: &str, disk: &Disk) -> Board {
-    let guest = Guest::debian_on("root.ext4", "writer", run).volume("data");
+    let guest = Guest::debian_on("root.ext4", "writer", run)
+        .quick()
+        .volume("data");
     let package = Package::of([guest]).pack(name);
     Board::boot_with(name, Machine::virt(1), Some(&package), &disk.arguments())
 }

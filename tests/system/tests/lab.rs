@@ -94,6 +94,7 @@ fn redis(stream: &mut BufReader<Connection>, command: &str) -> String {
 fn a_client_of_this_machine_talks_with_a_guests_redis() {
     let test = "lab_redis";
     let web = Guest::debian_on("root.ext4", "web", "redis")
+        .quick()
         .with("hearth.ip=10.7.0.11/24")
         .card();
     let lab = Lab::up(test, &Package::of([web]), 1, 2);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use system::cluster::BOARDS;
 use system::replicas::{GUEST, WHOLE};
-use system::{Cluster, Guest, Package, saw};
+use system::writer::Writer;
+use system::{Cluster, Package, saw};
 
 /// By then everybody knows what has become of a network.
 const KNOWN: Duration = Duration::from_secs(2);
@@ -38,7 +39,7 @@ fn is_told(cluster: &Cluster, text: &str) {
 #[test]
 fn either_of_two_networks_can_be_lost() {
     let name = "links";
-    let guest = Guest::debian_on("root.ext4", GUEST, "outlive");
+    let guest = Writer::guest();
     let cluster = Cluster::packed_with_replicas(name, Package::linked, guest, 640, 32);
     cluster.is_in_step();
     let owner = cluster.owner(GUEST);

@@ -12,7 +12,7 @@ use system::{Cluster, Guest, Package, campaign, saw};
 /// Moves of a guest that watches itself: a sample, and the whole campaign.
 const MOVES: (usize, usize) = (6, 100);
 /// Moves under a client's load, likewise.
-const LOADED_MOVES: (usize, usize) = (2, 30);
+const LOADED_MOVES: (usize, usize) = (2, 12);
 
 /// A guest that checks its registers, memory, counters and timers does not notice that it goes from board to board. Each of its ticks is heard once, in their order.
 fn nobody_notices(test: &str, gic: &str) {

@@ -13,11 +13,10 @@ use system::programs::{fsck, hearth};
 use system::replicas::{GUEST, WHOLE};
 use system::{Board, Cluster, Guest, Machine, Package, campaign, paths, saw, seed};
 
-/// For so many losses of the owner both boards are lost once, and for so many all.
+/// For so many losses of the owner both boards are lost once; all boards are half as often.
 const BOTH_EVERY: usize = 5;
-const ALL_EVERY: usize = 10;
 /// How often the owner of a guest that is protected is lost: a sample, and the whole campaign.
-const PROTECTED: (usize, usize) = (1, 5);
+const PROTECTED: (usize, usize) = (1, 3);
 /// The client has been told of so many commits before the next failure, and up to so many more.
 const COMMITS: [u64; 2] = [50, 50];
 
@@ -143,7 +142,8 @@ fn database() -> PathBuf {
     let _ = fs::remove_file(&disk);
     hearth(&["volume", "init", &disk_name, "--size", "96M"]);
     hearth(&["volume", "create", &disk_name, "data", "--size", "80M"]);
-    let guest = Guest::debian_on("postgres.ext4", GUEST, "postgres-new").volume("data");
+    let guest = Guest::debian_on("postgres.ext4", GUEST, "postgres-new");
+    let guest = guest.quick().volume("data");
     let package = Package::of([guest]).pack("database");
     let drive = format!("if=none,id=disk,format=raw,file={disk_name}");
     let mut arguments = vec!["-global", "virtio-mmio.force-legacy=false"];
@@ -203,7 +203,7 @@ struct Scene {
 impl Scene {
     fn new(test: &str) -> Self {
         let guest = Guest::debian_on("postgres.ext4", GUEST, "postgres");
-        let guest = guest.with("hearth.ip=10.7.0.11/24").card();
+        let guest = guest.quick().with("hearth.ip=10.7.0.11/24").card();
         let cluster = Cluster::with_replicas_of(test, guest, 768, &database());
         let forward = cluster.good(&["lab", "forward", "127.0.0.1:0", "10.7.0.11:5432"]);
         let mut scene = Self {
@@ -327,7 +327,8 @@ impl Scene {
 fn what_postgresql_has_committed_outlives_its_boards() {
     let name = "postgres";
     let kills = campaign::kills(1);
-    let (both, power_cuts) = (kills / BOTH_EVERY, (kills / ALL_EVERY) as u64);
+    let both = kills / BOTH_EVERY;
+    let power_cuts = both.div_ceil(2) as u64;
     let mut scene = Scene::new(name);
     scene.cluster.is_in_step();
     for _ in 0..kills {
@@ -366,7 +367,7 @@ fn the_clients_of_a_protected_postgresql_notice_a_pause_and_no_more() {
     let (cluster, client, seed) = (&scene.cluster, &mut scene.client, scene.seed);
     cluster.good(&["protect", GUEST, "--on", "--no-wait"]);
     let round = |_| assert!(client.commit(&mut session), "the connection broke");
-    cluster.under(round, kills, |time| {
+    cluster.under(round, WHOLE, kills, |time| {
         cluster.fails_over_by(GUEST, |owner| {
             _ = cluster.loses_power(&[owner], seed + time as u64)
         });

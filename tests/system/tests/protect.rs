@@ -152,7 +152,7 @@ fn a_protected_guest_is_moved_scaled_saved_and_drained() {
     ];
     let acts: Vec<_> = some(&acts, 2).collect();
     let round = |round| redis_round(&mut client, round);
-    cluster.under(round, acts.len() + 1, |time| {
+    cluster.under(round, WHOLE, acts.len() + 1, |time| {
         cluster.backup("web");
         match acts.get(time) {
             Some(act) => act(),

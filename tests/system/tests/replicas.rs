@@ -302,7 +302,9 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     const WHOLE: u64 = 100;
     const PART: u64 = 200;
     const UNUSED: [u64; 2] = [300, 301];
-    let guest = Guest::debian_on("root.ext4", GUEST, "shell").volume_on_two("data");
+    let guest = Guest::debian_on("root.ext4", GUEST, "shell")
+        .quick()
+        .volume_on_two("data");
     let cluster = Cluster::with_volume("replicas_unread", guest, MEMORY, 4, Some(FIRST + SECTOR));
     let types = |line: &str, answer: &str| {
         let owner = cluster.owner(GUEST);
@@ -374,7 +376,9 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
 #[test]
 fn a_block_that_two_disks_have_lost_comes_from_the_third() {
     const BLOCK: u64 = 100;
-    let guest = Guest::debian_on("root.ext4", GUEST, "shell").volume_on("data", 3);
+    let guest = Guest::debian_on("root.ext4", GUEST, "shell")
+        .quick()
+        .volume_on("data", 3);
     let cluster = Cluster::with_volume("replicas_third", guest, MEMORY, 4, None);
     cluster.is_in_step();
     let owner = cluster.owner(GUEST);

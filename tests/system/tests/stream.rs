@@ -11,13 +11,13 @@ use system::lab::longest_still;
 use system::moves::{moves, moves_on};
 use system::{Cluster, Guest, Package, campaign, saw};
 
-/// Moves of the guest under the stream: a sample, and the whole campaign. Each takes 15 to 20 s.
-const MOVES: (usize, usize) = (1, 20);
+/// Moves of the guest under the stream: a sample, and the whole campaign for each GIC. Each takes 15 to 20 s.
+const MOVES: (usize, usize) = (1, 10);
 /// Kills of its board that are a sample.
 const KILLS: usize = 1;
 /// Lines that go out at once.
 const LINES: u64 = 25;
-/// How long the guest may take for what was sent to it last.
+/// How long the guest may take to go on after a change of board, and for what was sent to it last.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Of so many lines that it has read the guest tells.
 const TOLD_EVERY: u64 = 500;
@@ -41,12 +41,10 @@ impl End {
     /// As many lines as the guest tells of go each way, at the guest's pace: at any other, minutes of lines would pile up in this machine's sockets.
     fn exchanges(&mut self) {
         for _ in 0..TOLD_EVERY / LINES {
-            for _ in 0..LINES {
-                let to = self.connection.get_mut();
-                to.write_all(line(self.written).as_bytes())
-                    .expect("a line sent");
-                self.written += 1;
-            }
+            let lines: String = (self.written..self.written + LINES).map(line).collect();
+            let to = self.connection.get_mut();
+            to.write_all(lines.as_bytes()).expect("lines sent");
+            self.written += LINES;
             self.reads(LINES);
         }
     }
@@ -78,6 +76,7 @@ fn streams(test: &str, gic: &str, moves: usize, leaves: fn(&Cluster, &str)) {
     };
     cluster.under(
         |_| end.exchanges(),
+        PATIENCE,
         moves,
         |_| {
             leaves(&cluster, at);

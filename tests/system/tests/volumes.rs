@@ -22,7 +22,7 @@ const DATA: u64 = 32 << 20;
 
 /// The guest whose root and data are volumes of two boards, made of images.
 fn database(volume: &str) -> Guest {
-    let root = Guest::debian_on("root.ext4", "db", "outlive");
+    let root = Guest::debian_on("root.ext4", "db", "outlive").quick();
     let root = root.key_of_device("volume = \"root\"\ncopies = 2");
     let data = root.volume_on_two(volume);
     data.key_of_device("image = \"data.img\"")
@@ -64,7 +64,9 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     let after = newest();
 
     // Another guest looks at the copy. Its root is a volume, too, which is made for it.
-    let judge = Guest::debian_on("root.ext4", "judge", "check").with_volumes_on(owner);
+    let judge = Guest::debian_on("root.ext4", "judge", "check")
+        .quick()
+        .with_volumes_on(owner);
     let judge = judge.key_of_device("volume = \"judge\"").volume("then");
     let describe = |guests: Vec<Guest>| {
         let text = Package::of(guests).on(&BOARDS).description();
