@@ -1,6 +1,6 @@
 //! Who votes.
 
-use crate::ids::{BoardId, Memory};
+use crate::ids::{BoardId, BoardSet, Memory};
 use crate::limits::SEATS;
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
@@ -43,6 +43,12 @@ impl Seats {
     /// The seats that are taken.
     pub fn members(&self) -> impl Iterator<Item = (usize, BoardId, Memory)> + '_ {
         self.iter().filter(|(_, _, memory)| memory.0 != 0)
+    }
+
+    /// The boards that have a seat, taken or vacant.
+    #[must_use]
+    pub fn boards(&self) -> BoardSet {
+        self.iter().map(|seat| seat.1).collect()
     }
 
     /// How many seats are taken.

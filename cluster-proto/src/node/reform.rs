@@ -88,7 +88,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let has_seat = |board: BoardId| self.ledger.seats.memory(board).is_some();
         let log = (self.log.last_term(), self.log.last());
         let own = (self.may_vote(), log, has_seat(self.board));
-        self.known_boards().any(|board| {
+        self.known_boards().iter().any(|board| {
             let peer = self.peers.get(board.at()).filter(|_| board != self.board);
             let status = peer.and_then(|peer| peer.status.as_ref());
             status.is_some_and(|status| {
@@ -106,10 +106,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         })
     }
 
-    /// The boards that this one's ledger knows, or that have a seat there.
-    fn known_boards(&self) -> impl Iterator<Item = BoardId> {
-        let seats = self.ledger.seats.iter().map(|seat| seat.1);
-        seats.chain(self.ledger.boards().map(|it| it.0))
+    /// The boards that this one's ledger knows, or that have a seat there or in its newest configuration.
+    fn known_boards(&self) -> BoardSet {
+        let boards: BoardSet = self.ledger.boards().map(|it| it.0).collect();
+        boards | self.seated()
     }
 
     /// Whether this board was removed from the cluster, and every voter is there and remembers nothing of its history: what it knows is nobody's any more, and would only keep
@@ -117,30 +117,38 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn is_last_to_remember(&self) -> bool {
         let is_removed = self.ledger.index.0 > 0
             && self.ledger.board(self.board).is_none()
-            && !self.ledger.seats.votes(self.board, self.memory);
+            && !self.is_seated(self.board, self.memory);
         let blank = |board: BoardId| match self.account(board, BoardSet(0), None) {
             Account::Heard(status) => {
                 // Whoever has taken a seat's board since, without its memory, does not vote by that.
-                let votes = self.ledger.seats.votes(board, status.memory);
+                let votes = self.is_seated(board, status.memory);
                 let knows = status.era > self.era || status.era == self.era && votes;
                 !(knows && status.last.0 > 0 || status.reforming)
             }
             Account::Lost | Account::Missing => false,
         };
         let led = self.now.since(self.leader_heard) < self.pace.era_patience();
-        let mut voters = self.ledger.seats.iter().map(|seat| seat.1);
-        is_removed && !led && voters.all(|board| board == self.board || blank(board))
+        is_removed && !led && self.seated().without(self.board).iter().all(blank)
+    }
+
+    /// The boards with a seat in the ledger, or in the newest configuration: that may have been agreed without this board's learning of it.
+    fn seated(&self) -> BoardSet {
+        self.ledger.seats.boards() | self.config.boards()
+    }
+
+    /// Whether `memory` of `board` votes by either of these.
+    fn is_seated(&self, board: BoardId, memory: Memory) -> bool {
+        self.ledger.seats.votes(board, memory) || self.config.votes(board, memory)
     }
 
     /// Who has to be heard before the cluster goes on around this board: every voter. If this one has no seat, its newest configuration may be an old one:
     /// then every board that it knows, since one of them votes as long as not all of them were replaced.
     fn to_be_heard(&self) -> BoardSet {
-        let has_seat = |board: BoardId| self.ledger.seats.memory(board).is_some();
-        let knows_all = has_seat(self.board);
-        let others = self.known_boards().filter(|board| *board != self.board);
-        others
-            .filter(|board| !knows_all || has_seat(*board))
-            .collect()
+        let boards = match (self.ledger.seats.boards() & self.config.boards()).has(self.board) {
+            true => self.seated(),
+            false => self.known_boards(),
+        };
+        boards.without(self.board)
     }
 
     fn begin_reform(&mut self, order: Option<ReformOrder>, lost: BoardSet) {
@@ -192,7 +200,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// this board sent then.
     fn reform_denied(&self, lost: BoardSet, since: Option<Micros>) -> Option<Denied> {
         // Its ledger may not know yet what its log says of it.
-        let is_known = self.may_vote() || self.known_boards().any(|board| board == self.board);
+        let is_known = self.may_vote() || self.known_boards().has(self.board);
         if !is_known || self.memory == Memory(0) {
             return Some(Denied::Invalid);
         }

@@ -1,5 +1,7 @@
-//! Three mistakes of an operator that long runs found, each of which once made two histories: the boards refuse them now.
+//! Mistakes of an operator that long runs found, each of which once made two histories: the boards refuse them now.
 
+use cluster_proto::ids::BoardId;
+use cluster_proto::ledger::types::Operation;
 use simulator::campaign::{design, run};
 use simulator::plan::{Act, Plan};
 use simulator::stats::Stats;
@@ -79,4 +81,32 @@ fn a_board_that_sleeps_is_not_passed_over() {
     });
     assert_eq!(seen(&stats, "reformed"), 0);
     assert!(seen(&stats, "reform_refused") >= 60);
+}
+
+/// It is cut off when its log has the new seat of another, and before it learns that this was agreed. The two others go on without it.
+#[test]
+fn a_voter_that_only_the_log_names_is_not_passed_over() {
+    let stats = all_hold(0, |seed| {
+        let (board, on, downtime) = (BoardId(0), false, None);
+        let admit = Operation::Drain {
+            board,
+            on,
+            downtime,
+        };
+        vec![
+            (3_000_000, Act::Crash(0)),
+            (4_500_000, Act::Order(2, Operation::Dismiss { board })),
+            (5_000_000, Act::Boot(0)),
+            (6_000_000, Act::Order(2, admit)),
+            (6_000_000 + seed * 150, Act::Isolate(2)),
+            (9_000_000, Act::Crash(1)),
+            (10_000_000, Act::Reform(2)),
+            (13_000_000, Act::Mend),
+        ]
+    });
+    let refused = seen(&stats, "reform_refused");
+    assert!(
+        (1..60).contains(&refused),
+        "before its seat, and after: {refused}"
+    );
 }
