@@ -9,6 +9,8 @@ hearth lab up crowded.toml --smp 1 --memory 768
 hearth drill watch web --service 10.7.0.11:7007
 hearth drill until web --members 3 --running --led
 hearth drill until rival --running
+# An operator's verb tells the boards the time, so that the move has a date.
+hearth events
 
 owner=$(hearth drill owner web)
 [ "$owner" = alpha ] && other=beta || other=alpha

@@ -198,13 +198,14 @@ pub(super) fn kept(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> 
         waited,
     };
     let would_move = |lasted| advise(look, loads, lasted);
+    let rest = rest(look, id);
     let why = if look.ledger.is_protected(id) {
         "it is to be protected, and is not during a move: `hearth migrate` moves it".into()
     } else if !look.ledger.terms.balances {
         "guests stay where they are: `hearth balance --on`".into()
     } else if !is_well(look) {
         format!("nobody is moved now: {HELD_BACK}")
-    } else if rests(look, id) {
+    } else if rest == Rest::Lasts {
         "it was moved or was to be less than half an hour ago, and is left alone for so long".into()
     } else if let Some(Advice { guest, to, .. }) = would_move(PATIENCE) {
         format!("if that lasts for a minute, {guest} moves to {to}")
@@ -213,7 +214,13 @@ pub(super) fn kept(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> 
     } else {
         "no move would help: no board that can take a guest from there has cores to spare".into()
     };
-    Some(format!("{}; {why}", strained(look, id, &strain)?))
+    let unless = match rest {
+        Rest::Undated => {
+            ". Its last move has no date: it is left alone for half an hour after that"
+        }
+        Rest::Lasts | Rest::Over => "",
+    };
+    Some(format!("{}; {why}{unless}", strained(look, id, &strain)?))
 }
 
 /// Who has the rest of its board's cores, if the cap of a guest follows its need and cannot grow there.
@@ -258,11 +265,23 @@ pub(super) fn limited(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) 
 }
 
 /// Whether a guest was moved, or was to be, so lately that the cluster leaves it alone.
-fn rests(look: &Look, id: GuestId) -> bool {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rest {
+    Lasts,
+    /// Or it never moved.
+    Over,
+    /// Nobody had told the boards the time then. The leader counts by its own clock, which it does not tell.
+    Undated,
+}
+
+fn rest(look: &Look, id: GuestId) -> Rest {
     let events = look.ledger.events.iter();
     let moves = events.filter(|it| it.guest == Some(id) && it.what == Happening::Moving);
-    let last = moves.last().and_then(|it| happened_at(look, it.index));
-    last.is_some_and(|at| own_ms().saturating_sub(at) < REST.0 / 1_000)
+    match moves.last().map(|it| happened_at(look, it.index)) {
+        Some(Some(at)) if own_ms().saturating_sub(at) < REST.0 / 1_000 => Rest::Lasts,
+        Some(None) => Rest::Undated,
+        Some(Some(_)) | None => Rest::Over,
+    }
 }
 
 /// How things were for a guest, in words.
@@ -277,7 +296,7 @@ pub(super) fn strained(look: &Look, id: GuestId, strain: &Strain) -> Option<Stri
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::ledger::types::Limits;
+    use cluster_proto::ledger::types::{Decree, Limits, Reason};
     use cluster_proto::service::load::GuestLoad;
 
     use super::super::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
@@ -337,6 +356,24 @@ mod tests {
         assert!(why(&scene).starts_with("nobody is moved now"));
         assert_eq!(kept(&scene.0, &loads[1..], WEB), None, "nobody knows");
         assert_eq!(kept(&scene.0, &loads, JOB), None, "it is to stay");
+    }
+
+    #[test]
+    fn a_move_is_followed_by_a_rest_whether_it_has_a_date_or_not() {
+        let half_hour = REST.0 / 1_000;
+        for (at, end) in [
+            (0, "it is left alone for half an hour after that"),
+            (own_ms(), "and is left alone for so long"),
+            (own_ms() - half_hour, "job moves to beta"),
+        ] {
+            let (mut scene, loads) = scene();
+            scene.order(Operation::Balance { on: true });
+            scene.migrate(GAMMA);
+            scene.give_up(Reason::DestinationLost);
+            scene.decree(Decree::Clock { at });
+            let said = kept(&scene.0, &loads, WEB).expect("it waits");
+            assert!(said.ends_with(end), "{said}");
+        }
     }
 
     #[test]
