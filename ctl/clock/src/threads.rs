@@ -172,8 +172,10 @@ mod tests {
         let mut look = |may_stop| {
             real += AHEAD / 2;
             let limit = threads.look(process, real, lab, may_stop);
+            // Also if it goes right up to the limit: after a wait for a core it may do so for ever.
+            let goes_on = limit > lab;
             lab = limit.min(lab + AHEAD / 2);
-            limit > lab
+            goes_on
         };
         // Its first moments may go by without a core.
         while (0..5).any(|_| !look(false)) {}
