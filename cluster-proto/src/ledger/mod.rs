@@ -31,7 +31,7 @@ mod volumes;
 use heapless::Vec;
 pub use images::Images;
 
-use crate::ids::{BoardId, Epoch, GuestId, Index, Tenure, Term};
+use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
 use crate::limits::{ANSWERS, EVENTS};
 use crate::replication::fault::Fault;
 use clock::Mark;
@@ -225,6 +225,12 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             .iter()
             .enumerate()
             .filter_map(|(at, board)| Some((BoardId(at as u8), board.as_ref()?)))
+    }
+
+    /// The numbers of all its boards.
+    #[must_use]
+    pub fn board_set(&self) -> BoardSet {
+        self.boards().map(|it| it.0).collect()
     }
 
     /// The guests, with their places and epochs.

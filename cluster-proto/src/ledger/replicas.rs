@@ -190,7 +190,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
                 let sound = replicas.in_sync.iter().filter(|it| self.is_sound(it));
                 sound.map(|it| it.board).collect()
             }
-            None => self.boards().map(|it| it.0).collect(),
+            None => self.board_set(),
         }
     }
 

@@ -184,12 +184,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             ledger,
         } = propose;
         let is_own_ledger = *ledger == self.first_sum;
-        let set = |seats: &Seats| seats.iter().map(|seat| seat.1).collect::<BoardSet>();
         // One that was told of a history, and forgot it, has its own package's ledger no more.
         let follows = *edition > self.edition || !self.virgin;
         let comes_first =
             (*edition, Reverse(board)) > (self.edition, Reverse(self.board)) || !self.virgin;
-        if found.manifest == self.manifest || follows && set(&found.seats) == set(&self.described) {
+        if found.manifest == self.manifest
+            || follows && found.seats.boards() == self.described.boards()
+        {
             self.note_founding(board, found, (is_own_ledger, comes_first), out);
         }
     }

@@ -326,7 +326,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.own = own.map_or_else(Default::default, |own| (own.name.clone(), own.witness));
         self.introduced = now;
         self.described = self.ledger.seats;
-        self.named = self.ledger.boards().map(|it| it.0).collect();
+        self.named = self.ledger.board_set();
         self.links = BoardSet(0);
         self.virgin = true;
         for copy in &mut self.copies {

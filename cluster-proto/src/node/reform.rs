@@ -108,8 +108,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The boards that this one's ledger knows, or that have a seat there or in its newest configuration.
     fn known_boards(&self) -> BoardSet {
-        let boards: BoardSet = self.ledger.boards().map(|it| it.0).collect();
-        boards | self.seated()
+        self.ledger.board_set() | self.seated()
     }
 
     /// Whether this board was removed from the cluster, and every voter is there and remembers nothing of its history: what it knows is nobody's any more, and would only keep

@@ -2,7 +2,7 @@
 //! seats follow that. One seat changes at a time.
 
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, Memory};
+use crate::ids::{BoardId, Memory};
 use crate::ledger::types::{Decree, Operation, RequestId, Seats};
 use crate::limits::{INTRODUCTION_GAP, SEATS};
 use crate::wire::auth::Authenticator;
@@ -102,9 +102,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let status = self.heard_of(board);
             board == self.board || status.is_some_and(|status| status.manifest == self.manifest)
         };
-        let set = |seats: &Seats| seats.iter().map(|seat| seat.1).collect::<BoardSet>();
-        let (seated, described) = (set(&self.config), set(&self.described));
-        let known: BoardSet = self.ledger.boards().map(|it| it.0).collect();
+        let (seated, described) = (self.config.boards(), self.described.boards());
+        let known = self.ledger.board_set();
         let concerned = seated | described;
         if known.covers(described) && (concerned & known).iter().all(alike) {
             return Some(self.described);
