@@ -393,6 +393,8 @@ pub struct Said {
 
 /// What happens to a board that gets power, in the words of [`Happening::Lab`].
 pub const STARTS: &str = "starts";
+/// What happens to a board that loses its power, in the same words.
+pub const KILLED: &str = "is killed";
 /// What happens to a board that is paused, in the same words.
 pub const PAUSED: &str = "is paused; its clock runs on";
 /// What happens to a board that gets no core, in the same words; so many milliseconds follow.

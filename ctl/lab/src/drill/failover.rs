@@ -15,8 +15,10 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::cost::{Cost, Late};
+use super::judge::board_that;
 use super::trace::{Boots, Moment, Record, Seen, View};
 use super::view::Viewer;
+use crate::protocol::KILLED;
 
 /// The budgets, milliseconds: medians, and the worst.
 const DECIDE: u64 = 500;
@@ -209,10 +211,7 @@ fn kills(records: &[Record]) -> Vec<Kill> {
             // While nobody answers the last that was known stands.
             Seen::View(now) if now.owner.is_some() => view = now.clone(),
             Seen::Lab { what } => {
-                let board = what
-                    .strip_prefix("board ")
-                    .and_then(|rest| rest.strip_suffix(" is killed"));
-                let Some(board) = board else {
+                let Some(board) = board_that(what, KILLED) else {
                     continue;
                 };
                 if let Some(before) = kills.last_mut() {

@@ -338,7 +338,7 @@ fn places(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
 }
 
 /// The board of which the lab says that it `does` this.
-fn board_that<'a>(what: &'a str, does: &str) -> Option<&'a str> {
+pub(super) fn board_that<'a>(what: &'a str, does: &str) -> Option<&'a str> {
     let board = what.strip_prefix("board ")?.strip_suffix(does)?;
     Some(board.trim_end())
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::super::datagrams;
 use super::super::protocol::{
-    Ask, Condition, Done, Echo, Envelope, Found, MAX_REQUEST, Opened, VERSION,
+    Ask, Condition, Done, Echo, Envelope, Found, KILLED, MAX_REQUEST, Opened, VERSION,
 };
 use super::super::station::Datagram;
 use super::super::switch::pipe::Time;
@@ -348,7 +348,7 @@ impl Supervisor<'_> {
             Waiting::Ended(board) => {
                 let board = &self.boards[*board];
                 let ended = matches!(board.condition, Condition::Ended(_));
-                ended.then(|| Ok(done(format!("board {} is killed", board.plan.name))))
+                ended.then(|| Ok(done(format!("board {} {KILLED}", board.plan.name))))
             }
             Waiting::Running(board) if !self.revive[*board] => {
                 let board = &self.boards[*board];

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use super::super::pcap::CaptureState;
 use super::super::plan::LAB_LINK;
 use super::super::protocol::{
-    Condition, DirectionState, LinkState, LinksState, PAUSED, Request, Said,
+    Condition, DirectionState, KILLED, LinkState, LinksState, PAUSED, Request, Said,
 };
 use super::super::switch::faults::Faults;
 use super::super::switch::{Direction, Mac, PortId, Segment};
@@ -37,7 +37,7 @@ impl Supervisor<'_> {
                 self.boards[board].signal(Signal::SIGKILL)?;
                 // It stays off, and comes back as it was.
                 self.end_trial(board);
-                self.note(&format!("board {} is killed", self.boards[board].plan.name));
+                self.note(&format!("board {} {KILLED}", self.boards[board].plan.name));
                 Ok(Reply::Later(Waiting::Ended(board)))
             }
             Request::Pause { board } => self.pause(&board, Signal::SIGSTOP, PAUSED),
