@@ -199,6 +199,12 @@ pub(super) fn kept(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> 
     };
     let would_move = |lasted| advise(look, loads, lasted);
     let rest = rest(look, id);
+    let unless = match rest {
+        Rest::Undated => {
+            ". Its last move has no date: it is left alone for half an hour after that"
+        }
+        Rest::Lasts | Rest::Over => "",
+    };
     let why = if look.ledger.is_protected(id) {
         "it is to be protected, and is not during a move: `hearth migrate` moves it".into()
     } else if !look.ledger.terms.balances {
@@ -208,19 +214,15 @@ pub(super) fn kept(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> 
     } else if rest == Rest::Lasts {
         "it was moved or was to be less than half an hour ago, and is left alone for so long".into()
     } else if let Some(Advice { guest, to, .. }) = would_move(PATIENCE) {
-        format!("if that lasts for a minute, {guest} moves to {to}")
+        format!("if that lasts for a minute, {guest} moves to {to}{unless}")
     } else if let Some(Advice { guest, to, .. }) = would_move(LASTING) {
-        format!("if that lasts for longer, {guest} moves to {to}: its memory takes time to copy")
+        format!(
+            "if that lasts for longer, {guest} moves to {to}: its memory takes time to copy{unless}"
+        )
     } else {
         "no move would help: no board that can take a guest from there has cores to spare".into()
     };
-    let unless = match rest {
-        Rest::Undated => {
-            ". Its last move has no date: it is left alone for half an hour after that"
-        }
-        Rest::Lasts | Rest::Over => "",
-    };
-    Some(format!("{}; {why}{unless}", strained(look, id, &strain)?))
+    Some(format!("{}; {why}", strained(look, id, &strain)?))
 }
 
 /// Who has the rest of its board's cores, if the cap of a guest follows its need and cannot grow there.
@@ -373,6 +375,9 @@ mod tests {
             scene.decree(Decree::Clock { at });
             let said = kept(&scene.0, &loads, WEB).expect("it waits");
             assert!(said.ends_with(end), "{said}");
+            scene.order(Operation::Balance { on: false });
+            let said = kept(&scene.0, &loads, WEB).expect("it waits");
+            assert!(said.ends_with("`hearth balance --on`"), "{said}");
         }
     }
 
