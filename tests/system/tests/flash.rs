@@ -8,6 +8,7 @@ use std::time::Duration;
 use system::card::Card;
 use system::loader::with_seed;
 use system::programs::{hearth, is_whole};
+use system::writer::Writer;
 use system::{Board, Guest, Machine, Package, paths, saw};
 
 /// A quiet machine needs some seconds for Debian on its disk, and as many for a hundred files.
@@ -104,9 +105,7 @@ fn a_card_has_what_a_pi_loads() {
 #[test]
 fn a_pi_boots_from_its_card_and_finds_there_what_it_left() {
     let name = "flash_boot";
-    let writer = Guest::debian_on("root.ext4", "writer", "outlive")
-        .quick()
-        .volume("data");
+    let writer = Writer::guest().volume("data");
     let package = Package::of([writer]).on(&["alpha", "beta"]);
     // A board knows its memory by its address, which is random without a network card.
     let alpha = "name = \"alpha\"\n";

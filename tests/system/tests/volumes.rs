@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use system::cluster::BOARDS;
+use system::writer::Writer;
 use system::{Cluster, Guest, Package, paths, saw};
 
 /// All is as it should be again within this.
@@ -22,8 +23,7 @@ const DATA: u64 = 32 << 20;
 
 /// The guest whose root and data are volumes of two boards, made of images.
 fn database(volume: &str) -> Guest {
-    let root = Guest::debian_on("root.ext4", "db", "outlive").quick();
-    let root = root.key_of_device("volume = \"root\"\ncopies = 2");
+    let root = Writer::guest().key_of_device("volume = \"root\"\ncopies = 2");
     let data = root.volume_on_two(volume);
     data.key_of_device("image = \"data.img\"")
 }
