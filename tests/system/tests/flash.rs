@@ -54,8 +54,10 @@ fn flash(test: &str, text: &str, board: &[&str]) -> Image {
 fn a_card_has_what_a_pi_loads() {
     let name = "flash_files";
     let package = Package::of([Guest::bare_metal("psci", 4)]);
-    let packed = package.pack(name);
     let image = flash(name, &package.description(), &[]);
+    // A package has its description's date, so that is not written a second time.
+    let [description, packed] = ["toml", "cpio"].map(|kind| image.0.with_extension(kind));
+    hearth(&["pack", &shown(&description), "-o", &shown(&packed)]);
     let card = Card::open(&image.0);
     let boots = card.boots(false);
     for name in [
