@@ -434,7 +434,9 @@ fn what_happened_has_its_time() {
         let (hours, minutes) = time.split_once(':').unwrap();
         hours.parse::<u32>().unwrap() * 60 + minutes[..2].parse::<u32>().unwrap()
     };
-    let shown = text.lines().last().unwrap().split_whitespace().next();
+    // If midnight has passed there since, the date stands first.
+    let mut words = text.lines().last().unwrap().split_whitespace();
+    let shown = words.find(|word| word.contains(':'));
     let ahead = minutes(shown.unwrap()) + 24 * 60 - minutes(&time[11..16]);
     assert_eq!(ahead % (24 * 60), 5 * 60 + 45, "{text} {time}");
 
