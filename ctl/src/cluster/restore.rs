@@ -178,8 +178,12 @@ fn restore(
         sent: 0,
         total: contents.bytes,
     };
-    let brought = bringing.go(guest, &interrupt);
-    let runs = brought.and_then(|()| until_it_runs(session, id, stream, &interrupt));
+    let runs = match bringing.go(guest, &interrupt) {
+        Ok(()) => until_it_runs(session, id, stream, &interrupt),
+        // The stream ends when the guest starts, and its last word may be lost.
+        Err(Fails::Silent) if has_started(session, stream) => Ok(()),
+        Err(why) => Err(why),
+    };
     let name = session.name(board);
     if let Err(why) = runs {
         return Err(give_up(session, (guest, id), stream, &name, why));
@@ -390,6 +394,15 @@ impl Bringing<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether the ledger says that what this stream has brought runs.
+fn has_started(session: &mut Session, stream: Name) -> bool {
+    session.look().is_ok_and(|look| {
+        let guest = look.ledger.guest(stream.guest);
+        let is_ours = look.ledger.epoch(stream.guest).0 == stream.epoch.0 + 1;
+        is_ours && guest.is_some_and(|guest| guest.phase == Phase::Running)
+    })
 }
 
 /// Waits until the ledger says that the guest runs.

@@ -336,6 +336,21 @@ fn a_guest_is_stopped_when_its_board_is_lost_while_it_comes_from_a_file() {
     assert_eq!(ticks(&cluster, to), [], "it never ran there");
 }
 
+/// Among what is lost is now and then the board's last word, that all has come.
+#[test]
+fn a_guest_comes_from_its_file_though_the_tool_misses_much() {
+    let test = "save_lossy";
+    let (cluster, at) = counts(test, &["--smp=1", "--memory=512"], (1, "mib=1 kib=32"));
+    save(&cluster, test, at);
+    for _ in 0..10 {
+        stop(&cluster);
+        cluster.good(&["lab", "faults", "lab", "--to", "--loss", "30%"]);
+        cluster.good(&["guest", "restore", "mover", "--from", FILE, "--to", at]);
+        cluster.good(&["lab", "heal"]);
+        assert_eq!(cluster.owner("mover"), at);
+    }
+}
+
 #[test]
 fn a_guest_is_stopped_when_the_tool_is_lost_that_brings_it() {
     let test = "save_tool_killed";
