@@ -309,9 +309,12 @@ impl<A: Authenticator> Client<A> {
             return None;
         }
         let session = self.sessions.get_mut(board.at())?;
-        let fresh = session.incarnation == view.incarnation
-            && take_number(&mut session.top, &mut session.window, view.sequence);
-        if !fresh {
+        if session.incarnation != view.incarnation {
+            // A new life that knows this tool does not greet it again, though its proof may have been lost.
+            self.greet(board, 0, send);
+            return None;
+        }
+        if !take_number(&mut session.top, &mut session.window, view.sequence) {
             return None;
         }
         if let Message::Parcel(bytes) = message {
@@ -363,13 +366,17 @@ impl<A: Authenticator> Client<A> {
             return;
         };
         if hello.answer != 0 && hello.answer == session.challenge {
-            *session = Session {
-                incarnation: view.incarnation,
-                life,
-                top: view.sequence,
-                window: 1,
-                challenge: 0,
-            };
+            session.challenge = 0;
+            // A life that is known keeps its window, or what it has said could be replayed.
+            if session.incarnation != view.incarnation {
+                *session = Session {
+                    incarnation: view.incarnation,
+                    life,
+                    top: view.sequence,
+                    window: u64::MAX,
+                    challenge: 0,
+                };
+            }
         }
         if let Some(waiting) = self.waiting.as_mut().filter(|_| board == self.turn) {
             waiting.heard = true;

@@ -23,6 +23,8 @@ struct World {
     off: [bool; BOARDS],
     /// Whether no board hears another.
     apart: bool,
+    /// Which of the next frames to and from the tool are lost, a bit for each, the lowest first.
+    losses: u32,
     client: Client<ClusterKey>,
     now: u64,
     mail: Vec<(Option<usize>, Recipient, Vec<u8>)>,
@@ -84,6 +86,7 @@ impl World {
             nodes: nodes.collect(),
             off: [false; BOARDS],
             apart: false,
+            losses: 0,
             client,
             now: 0,
             mail: Vec::new(),
@@ -128,6 +131,13 @@ impl World {
 
     fn deliver(&mut self, from: Option<usize>, to: Recipient, frame: &[u8]) {
         let now = Micros(self.now);
+        if from.is_none() || matches!(to, Recipient::One(Party::Operator(_))) {
+            let is_lost = self.losses & 1 != 0;
+            self.losses >>= 1;
+            if is_lost {
+                return;
+            }
+        }
         for at in (0..BOARDS).filter(|&at| Some(at) != from && !self.off[at]) {
             let meant = match to {
                 Recipient::All => true,
@@ -327,6 +337,62 @@ fn an_answer_from_a_former_life_is_not_believed() {
     ));
 }
 
+/// Asks board 0 whom it hears, while those frames are lost; whether the answer comes.
+fn is_answered(world: &mut World, losses: u32) -> bool {
+    (world.losses, world.hears) = (losses, None);
+    world.ask(Question::Peers { board: BoardId(0) });
+    (0..20).any(|_| {
+        world.run(50);
+        world.hears.is_some()
+    })
+}
+
+/// Gives board 0 another life.
+fn reboot(world: &mut World, incarnation: u64) {
+    let mut reborn = setup(0);
+    reborn.incarnation = Incarnation(incarnation);
+    world.nodes[0].boot(&reborn, Micros(world.now), first);
+}
+
+/// Every choice of the first six frames: a greeting and a question take as many.
+const LOSSES: std::ops::Range<u32> = 0..1 << 6;
+
+#[test]
+fn a_tool_meets_a_board_whichever_frames_are_lost() {
+    let mut world = World::new();
+    for losses in LOSSES {
+        world.client = tool(losses.into());
+        assert!(is_answered(&mut world, losses), "{losses:06b}");
+    }
+}
+
+#[test]
+fn a_tool_meets_a_new_life_whichever_frames_are_lost() {
+    let mut world = World::new();
+    assert!(is_answered(&mut world, 0));
+    for losses in LOSSES {
+        reboot(&mut world, 1_000 + u64::from(losses));
+        assert!(is_answered(&mut world, losses), "{losses:06b}");
+    }
+}
+
+#[test]
+fn a_greeting_lets_no_old_answer_in() {
+    let mut world = World::new();
+    assert!(is_answered(&mut world, 0));
+    let former = world.answers.pop().expect("an answer");
+    reboot(&mut world, 1_000);
+    assert!(is_answered(&mut world, 0));
+    let taken = std::mem::take(&mut world.answers);
+    world.answer(&former);
+    world.run(10);
+    assert_eq!(world.answers.len(), 1, "they have greeted each other again");
+    world.hears = None;
+    world.ask(Question::Peers { board: BoardId(0) });
+    taken.iter().for_each(|frame| world.answer(frame));
+    assert_eq!(world.hears, None);
+}
+
 #[test]
 fn a_reform_is_refused_while_the_cluster_lives() {
     let mut world = World::new();
@@ -369,6 +435,40 @@ fn frames(node: &mut TestNode, tool: &mut Client<ClusterKey>, now: Micros) -> Ve
     passed
 }
 
+/// The first of these tools that has drawn that number.
+fn of_number(
+    number: u8,
+    mut tools: impl Iterator<Item = Client<ClusterKey>>,
+) -> Client<ClusterKey> {
+    let found = tools.find(|tool| {
+        let mut found = false;
+        let question = Question::Peers { board: BoardId(0) };
+        tool.clone().ask(Micros(0), question, &mut |_, frame| {
+            found = frame[SENDER] == number;
+        });
+        found
+    });
+    found.expect("there are 127 numbers")
+}
+
+#[test]
+fn two_tools_of_one_number_are_answered_each_under_its_key() {
+    let (key, cluster) = ([8; 32], CLUSTER + 1);
+    let mut changing = setup(0);
+    changing.former_key = Some(FrameKey { key, cluster });
+    let mut node = Box::new(TestNode::new());
+    let mut now = Micros(1);
+    node.boot(&changing, now, first);
+    let mut one = tool(0);
+    let number = frames(&mut node, &mut one, now)[0][SENDER];
+    let former = |entropy| Client::new(ClusterKey::new(&key), &key, cluster, BoardSet(1), entropy);
+    let mut other = of_number(number, (1..10_000).map(former));
+    for tool in [&mut other, &mut one] {
+        now = now.after(cluster_proto::limits::HELLO_GAP);
+        assert!(frames(&mut node, tool, now).len() >= 2);
+    }
+}
+
 #[test]
 fn two_tools_of_one_number_do_not_displace_each_other() {
     let mut world = World::new();
@@ -376,17 +476,7 @@ fn two_tools_of_one_number_do_not_displace_each_other() {
     let mut now = Micros(world.now);
     let mut one = tool(0);
     let number = frames(node, &mut one, now)[0][SENDER];
-    let others = (1..10_000).map(tool);
-    let mut others = others.filter(|other| {
-        let board = BoardId(0);
-        let mut found = false;
-        let question = Question::Peers { board };
-        other.clone().ask(now, question, &mut |_, frame| {
-            found = frame[SENDER] == number;
-        });
-        found
-    });
-    let mut other = others.next().expect("there are 127 numbers");
+    let mut other = of_number(number, (1..10_000).map(tool));
     // A board greets no two at once.
     now = now.after(cluster_proto::limits::HELLO_GAP);
     assert!(frames(node, &mut other, now).len() > 2, "they meet");
@@ -395,4 +485,20 @@ fn two_tools_of_one_number_do_not_displace_each_other() {
         assert_eq!(frames(node, &mut one, now).len(), 2);
         assert_eq!(frames(node, &mut other, now).len(), 2);
     }
+}
+
+#[test]
+fn a_board_that_meets_a_tool_again_takes_none_of_its_old_frames() {
+    let mut world = World::new();
+    let mut one = tool(0);
+    let old = frames(&mut world.nodes[0], &mut one, Micros(world.now));
+    reboot(&mut world, 1_000);
+    let (node, now) = (&mut world.nodes[0], Micros(world.now));
+    assert!(frames(node, &mut one, now).len() > 2, "they meet");
+    let mut answers = Vec::new();
+    for frame in old.iter().step_by(2) {
+        node.receive(now, frame, &mut post(Some(0), &mut answers));
+    }
+    answers.retain(|(_, to, _)| matches!(to, Recipient::One(Party::Operator(_))));
+    assert_eq!(answers.len(), 0);
 }

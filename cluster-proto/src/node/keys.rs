@@ -132,8 +132,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     .map(|peer| peer.key)
             }
             Recipient::One(Party::Operator(number)) => {
-                let mut sessions = self.operators.iter();
-                let session = sessions.find(|it| it.met && it.number == number);
+                // Tools may have one number and other keys: it is for the one that spoke last.
+                let sessions = self.operators.iter();
+                let sessions = sessions.filter(|it| it.met && it.number == number);
+                let session = sessions.max_by_key(|it| it.used_at);
                 session.map(|session| session.key)
             }
         };

@@ -289,22 +289,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     life,
                     key: age,
                     top: view.sequence,
-                    window: 1,
+                    // What it sent before may have been taken in a former session.
+                    window: u64::MAX,
                     used_at: now,
                     ..OperatorSession::NEW
                 };
-                self.send(
-                    Recipient::One(Party::Operator(number)),
-                    &Message::Hello(Hello {
-                        challenge: 0,
-                        answer: hello.challenge,
-                    }),
-                    out,
-                );
+                self.answer_operator(number, &hello, out);
             }
             Message::Hello(_) if !known => {
                 return self.challenge_operator(at, number, view.incarnation, fresh, out);
             }
+            // The answer was lost. A greeting that returns a challenge may come of a replayed one, and gets none.
+            Message::Hello(hello) if hello.answer == 0 => self.answer_operator(number, &hello, out),
             Message::Request(request) if known => {
                 session.used_at = now;
                 self.on_request(number, request, out);
@@ -320,6 +316,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.counters.accepted += 1;
         true
+    }
+
+    /// Returns the challenge of a tool that has proved that it lives.
+    fn answer_operator(&mut self, number: u8, greeting: &Hello, out: &mut dyn Sink) {
+        let hello = Hello {
+            challenge: 0,
+            answer: greeting.challenge,
+        };
+        let tool = Recipient::One(Party::Operator(number));
+        self.send(tool, &Message::Hello(hello), out);
     }
 
     fn challenge_operator(
