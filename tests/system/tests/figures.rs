@@ -26,7 +26,7 @@ fn figures_stay_within_their_budgets() {
     );
 }
 
-/// On boards whose time passes with their instructions alone, and that never wait: nothing of this machine's is in it.
+/// On boards whose time passes with their instructions alone, and that never wait: nothing of this machine's is in the figure.
 #[test]
 fn no_heartbeat_waits_for_guests_or_moves() {
     const NAME: &str = "no_heartbeat_waits_for_guests_or_moves";
