@@ -231,8 +231,8 @@ impl Session {
 
     /// Waits until it has said one of these, behind what was waited for before.
     fn expect_any(&mut self, what: &[&str]) {
-        // The set-up, the build and a board without a lab have this machine's time.
-        let begun = Instant::now();
+        // The set-up, the build and a board without a lab have this machine's time, less what the board waits for a core.
+        let (begun, waited) = (Instant::now(), self.waited());
         let mut lab_limit = None;
         loop {
             let found = what
@@ -251,11 +251,27 @@ impl Session {
                     lab_limit = lab_limit.or_else(|| Some(LabTime::of(&lab())?.limit(LIMIT)));
                 }
             }
-            let is_over = lab_limit
-                .as_ref()
-                .map_or(begun.elapsed() > LIMIT, |is_over| is_over());
+            let is_over = match &lab_limit {
+                Some(is_over) => is_over(),
+                None => begun.elapsed() > LIMIT + self.waited().saturating_sub(waited),
+            };
             assert!(!is_over, "no {what:?} came:\n{}", self.text);
         }
+    }
+
+    /// The longest that a thread of the command's children has waited for a core (Linux, Documentation/scheduler/sched-stats.rst).
+    fn waited(&self) -> Duration {
+        let id = self.child.id();
+        let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children"));
+        let children = children.unwrap_or_default();
+        let threads = children
+            .split_whitespace()
+            .flat_map(|child| fs::read_dir(format!("/proc/{child}/task")));
+        let waits = threads.flatten().flatten().filter_map(|thread| {
+            let account = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            account.split(' ').nth(1)?.parse().ok()
+        });
+        Duration::from_nanos(waits.max().unwrap_or(0))
     }
 
     /// Turns the board off; the command ends well.
