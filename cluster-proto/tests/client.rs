@@ -322,9 +322,7 @@ fn an_answer_from_a_former_life_is_not_believed() {
     assert!(world.order(guest("web")).is_some());
     let asked = world.client.asked();
     // The board reboots; everything that its former life said comes again.
-    let mut reborn = setup(asked.at());
-    reborn.incarnation = Incarnation(1_000);
-    world.nodes[asked.at()].boot(&reborn, Micros(world.now), first);
+    reboot(&mut world, asked.at(), 1_000);
     world.ask(Question::Order(guest("second")));
     for frame in world.answers.clone() {
         world.answer(&frame);
@@ -347,11 +345,11 @@ fn is_answered(world: &mut World, losses: u32) -> bool {
     })
 }
 
-/// Gives board 0 another life.
-fn reboot(world: &mut World, incarnation: u64) {
-    let mut reborn = setup(0);
+/// Gives a board another life.
+fn reboot(world: &mut World, board: usize, incarnation: u64) {
+    let mut reborn = setup(board);
     reborn.incarnation = Incarnation(incarnation);
-    world.nodes[0].boot(&reborn, Micros(world.now), first);
+    world.nodes[board].boot(&reborn, Micros(world.now), first);
 }
 
 /// Every choice of the first six frames: a greeting and a question take as many.
@@ -371,7 +369,7 @@ fn a_tool_meets_a_new_life_whichever_frames_are_lost() {
     let mut world = World::new();
     assert!(is_answered(&mut world, 0));
     for losses in LOSSES {
-        reboot(&mut world, 1_000 + u64::from(losses));
+        reboot(&mut world, 0, 1_000 + u64::from(losses));
         assert!(is_answered(&mut world, losses), "{losses:06b}");
     }
 }
@@ -381,7 +379,7 @@ fn a_greeting_lets_no_old_answer_in() {
     let mut world = World::new();
     assert!(is_answered(&mut world, 0));
     let former = world.answers.pop().expect("an answer");
-    reboot(&mut world, 1_000);
+    reboot(&mut world, 0, 1_000);
     assert!(is_answered(&mut world, 0));
     let taken = std::mem::take(&mut world.answers);
     world.answer(&former);
@@ -492,7 +490,7 @@ fn a_board_that_meets_a_tool_again_takes_none_of_its_old_frames() {
     let mut world = World::new();
     let mut one = tool(0);
     let old = frames(&mut world.nodes[0], &mut one, Micros(world.now));
-    reboot(&mut world, 1_000);
+    reboot(&mut world, 0, 1_000);
     let (node, now) = (&mut world.nodes[0], Micros(world.now));
     assert!(frames(node, &mut one, now).len() > 2, "they meet");
     let mut answers = Vec::new();

@@ -396,12 +396,16 @@ impl Bringing<'_> {
     }
 }
 
+/// Whether the guest is in the epoch for which this stream brings it.
+fn is_in_epoch(look: &Look, stream: Name) -> bool {
+    look.ledger.epoch(stream.guest).0 == stream.epoch.0 + 1
+}
+
 /// Whether the ledger says that what this stream has brought runs.
 fn has_started(session: &mut Session, stream: Name) -> bool {
     session.look().is_ok_and(|look| {
         let guest = look.ledger.guest(stream.guest);
-        let is_ours = look.ledger.epoch(stream.guest).0 == stream.epoch.0 + 1;
-        is_ours && guest.is_some_and(|guest| guest.phase == Phase::Running)
+        is_in_epoch(&look, stream) && guest.is_some_and(|guest| guest.phase == Phase::Running)
     })
 }
 
@@ -417,7 +421,7 @@ fn until_it_runs(
         if let Ok(look) = session.look() {
             let epoch = look.ledger.epoch(id);
             let guest = look.ledger.guest(id);
-            let guest = guest.filter(|_| epoch.0 == stream.epoch.0 + 1);
+            let guest = guest.filter(|_| is_in_epoch(&look, stream));
             match guest.map(|guest| (guest.phase, guest.reason)) {
                 Some((Phase::Running, _)) => return Ok(()),
                 Some((Phase::Starting, _)) => {}
@@ -457,10 +461,9 @@ fn give_up(
     let mut is_stopped = false;
     if let Ok(look) = session.look() {
         let known = look.ledger.guest(guest);
-        let is_ours = look.ledger.epoch(guest).0 == stream.epoch.0 + 1;
         let phase = known.map_or(Phase::Unowned, |known| known.phase);
         let wanted = Wanted::Stopped;
-        is_stopped = match (is_ours, phase) {
+        is_stopped = match (is_in_epoch(&look, stream), phase) {
             (true, Phase::Starting | Phase::Running) => {
                 order(session, Operation::Want { guest, wanted }).is_ok()
             }
