@@ -6,7 +6,8 @@ trap 'hearth lab down' EXIT
 export HEARTH_CLUSTER=crowded.toml
 
 hearth lab up crowded.toml --smp 1 --memory 768
-hearth drill watch web --service 10.7.0.11:7007
+# With half an emulated core a Linux falls behind a hundred questions a second.
+hearth drill watch web --service 10.7.0.11:7007 --every 50ms
 hearth drill until web --members 3 --running --led
 hearth drill until rival --running
 # An operator's verb tells the boards the time, so that the move has a date.
