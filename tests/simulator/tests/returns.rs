@@ -1,6 +1,7 @@
 //! Power fails: whoever remembers, forgets or is away, the cluster is whole soon after its last voter is back, and nobody helps it.
 
 use cluster_proto::ids::BoardId;
+use cluster_proto::ledger::types::Operation;
 use cluster_proto::pace::Pace;
 use simulator::campaign::{design, until_whole};
 use simulator::plan::leader;
@@ -283,4 +284,50 @@ fn nobody_remembers_and_the_newest_description_counts() {
         let guests = world.machines[leader].node.ledger().guests().count();
         assert_eq!(guests, 3, "{newest:b}");
     }
+}
+
+/// A witness was removed and let in again. When the power fails its journal has the new seat, and not yet that it was agreed.
+#[test]
+fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
+    let (witness, board) = (2, BoardId(2));
+    let mut met = 0;
+    for seed in 1..=60 {
+        let mut world = World::new(cast(3, 0b100), seed);
+        world.disk_fails = 0;
+        (0..3).for_each(|board| world.boot(board));
+        until_whole(&mut world, WITHIN).unwrap();
+        // One that leads may be let in again before it has lost its seat.
+        if leader(&world) == Some(witness) {
+            continue;
+        }
+        let on = !world.machines[0].node.ledger().terms.balances;
+        world.order(0, Operation::Balance { on }).unwrap();
+        world.order(0, Operation::Dismiss { board }).unwrap();
+        let memory = world.machines[witness].node.memory();
+        let has_seat = |world: &World| {
+            let ledger = world.machines[witness].node.ledger();
+            ledger.seats.votes(board, memory)
+        };
+        let until = world.now + WITHIN;
+        for seated in [false, true] {
+            while has_seat(&world) != seated {
+                assert!(world.now < until, "seed {seed}: its seat stays as it is");
+                world.next_event().unwrap();
+            }
+        }
+        (0..3).for_each(|board| world.crash(board));
+        world.boot(witness);
+        let node = &world.machines[witness].node;
+        if node.ledger().board(board).is_some() || !node.config().votes(board, memory) {
+            continue;
+        }
+        met += 1;
+        // Long enough for it to expect no leader any more.
+        world.run_to(world.now + AWAY).unwrap();
+        (0..3).for_each(|board| world.boot(board));
+        assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
+        let kept = world.machines[0].node.ledger().terms.balances;
+        assert_eq!(kept, on, "seed {seed}: an order was forgotten");
+    }
+    assert!(met > 10, "it was met {met} times");
 }
