@@ -58,6 +58,33 @@ fn pack_then_show() {
 }
 
 #[test]
+fn a_tilde_in_a_path_is_the_home_folder() {
+    let (folder, home) = (cluster(), tempfile::tempdir().unwrap());
+    for name in ["Image", "initrd", "root.img", "data.img"] {
+        fs::write(home.path().join(name), name.repeat(512)).unwrap();
+    }
+    let text = "cluster = { name = 'home', key = '~/home.key' }
+[[guest]]
+name = 'web'
+memory = '64M'
+kernel = '~/Image'
+initrd = '~/initrd'
+disk = [{ image = '~/root.img' }, { image = '~/data.img', volume = 'data' }]
+";
+    fs::write(folder.path().join("cluster.toml"), text).unwrap();
+    let packed = Command::new(env!("CARGO_BIN_EXE_hearth"))
+        .args(["pack", "cluster.toml", "-o", "boot.cpio"])
+        .current_dir(folder.path())
+        .env("HOME", home.path())
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&[packed.stdout, packed.stderr].concat()).into_owned();
+    assert!(packed.status.success(), "{said}");
+    assert!(!said.contains("is not there"), "{said}");
+    assert!(home.path().join("home.key").exists());
+}
+
+#[test]
 fn mistakes_end_with_one() {
     let folder = cluster();
     fs::write(

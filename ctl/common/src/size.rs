@@ -2,32 +2,21 @@
 
 use std::fmt;
 
+use crate::units::Unit;
+
 /// A number of bytes, for people.
 pub struct Size(pub u64);
 
 impl Size {
-    /// Bytes, with one of the letters K, M, G, T or the unit KiB, MiB, GiB, TiB behind them.
+    /// A size of at least one byte: a bare number of bytes, or a number with a [unit](crate::units).
     ///
     /// # Errors
     /// What to write instead.
     pub fn parse(text: &str) -> Result<u64, String> {
-        let digits = text
-            .find(|c: char| !c.is_ascii_digit())
-            .unwrap_or(text.len());
-        let (number, unit) = text.split_at(digits);
-        let shift = match unit.trim_start() {
-            "" => Some(0),
-            "K" | "KiB" => Some(10),
-            "M" | "MiB" => Some(20),
-            "G" | "GiB" => Some(30),
-            "T" | "TiB" => Some(40),
-            _ => None,
-        };
-        let size = number.parse::<u64>().ok().zip(shift);
-        let bytes = size.and_then(|(number, shift)| number.checked_mul(1 << shift));
-        bytes
-            .filter(|&bytes| bytes > 0)
-            .ok_or_else(|| "give a size like 512M or 8G".into())
+        match Unit::BYTES.parse_option(text)? {
+            0 => Err("give a size like 512M or 8G".into()),
+            bytes => Ok(bytes),
+        }
     }
 }
 

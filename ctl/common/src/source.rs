@@ -33,6 +33,14 @@ pub fn read(path: &Path) -> io::Result<String> {
     })
 }
 
+/// The file that a configuration in `folder` means by `path`: a leading `~/` is the home folder, and any other relative
+/// path starts from `folder`.
+pub fn resolve(folder: &Path, path: impl AsRef<Path>) -> PathBuf {
+    let path = path.as_ref();
+    let in_home = path.strip_prefix("~").ok().zip(std::env::home_dir());
+    in_home.map_or_else(|| folder.join(path), |(rest, home)| home.join(rest))
+}
+
 /// When the newest of some files was written, seconds since 1970 (UTC); zero if nobody knows. One from the future does not count.
 pub fn newest<'a>(paths: impl Iterator<Item = &'a Path>) -> u32 {
     let now = SystemTime::now();

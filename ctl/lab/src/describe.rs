@@ -4,15 +4,18 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use hearth_common::report::Failure;
-use hearth_common::source::{Problem, Source};
+use hearth_common::size::Size;
+use hearth_common::source::{Problem, Source, resolve};
 use hearth_common::terminal::EscapeKey;
-use serde::Deserialize;
+use hearth_common::units::Unit;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 
 use super::plan::{ForwardPlan, LAB_LINK, MAX_BOARDS};
 use super::protocol::check_name;
 
 /// For the help.
-pub const FORMAT: &str = r#"A lab's description; paths start from its folder, and all of it is optional:
+pub const FORMAT: &str = r#"A lab's description; paths start from its folder, or with ~/ from your home folder, and all of it is optional:
   [lab]
   name = "home"
   cluster = "cluster.toml"   # packed for each of its boards
@@ -22,7 +25,7 @@ pub const FORMAT: &str = r#"A lab's description; paths start from its folder, an
   gic = 3                    # these also in [[board]], for one board:
   cpu = "cortex-a72"
   smp = 2
-  memory = 1024              # MiB
+  memory = "1G"              # a bare number is MiB
   cache = "writeback"
   disk_size = "8G"           # each board without a disk gets one, BOARD.img beside this file, ready for volumes
   qemu = ["-snapshot"]       # more arguments
@@ -66,9 +69,11 @@ pub struct LabTable {
     pub gic: Option<u8>,
     pub cpu: Option<String>,
     pub smp: Option<u8>,
+    #[serde(default, deserialize_with = "memory_mib")]
     pub memory: Option<u32>,
     pub cache: Option<String>,
-    pub disk_size: Option<String>,
+    #[serde(default, deserialize_with = "disk_bytes")]
+    pub disk_size: Option<u64>,
     #[serde(default)]
     pub qemu: Vec<String>,
     #[serde(default)]
@@ -96,10 +101,33 @@ pub struct BoardTable {
     pub gic: Option<u8>,
     pub cpu: Option<String>,
     pub smp: Option<u8>,
+    #[serde(default, deserialize_with = "memory_mib")]
     pub memory: Option<u32>,
     pub cache: Option<String>,
     #[serde(default)]
     pub qemu: Vec<String>,
+}
+
+/// A board's memory in MiB, from a bare number or a text with a unit.
+fn memory_mib<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u32>, D::Error> {
+    let mib = match toml::Value::deserialize(value)? {
+        toml::Value::String(text) => {
+            u32::try_from(Unit::MIB.parse(&text).map_err(D::Error::custom)?).ok()
+        }
+        other => other.as_integer().and_then(|mib| u32::try_from(mib).ok()),
+    };
+    let help = "give `memory` as a number of MiB, or as a size like \"1G\"";
+    mib.map(Some).ok_or_else(|| D::Error::custom(help))
+}
+
+/// The size of a board's disk in bytes, from a text.
+fn disk_bytes<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Error> {
+    let toml::Value::String(text) = toml::Value::deserialize(value)? else {
+        return Err(D::Error::custom(
+            "give `disk_size` with a unit, like \"8G\"",
+        ));
+    };
+    Size::parse(&text).map(Some).map_err(D::Error::custom)
 }
 
 /// Reads the description, whichever kind it is: of a lab, of a cluster, and the folder from which its paths start.
@@ -130,7 +158,7 @@ pub fn describe(path: Option<&Path>) -> Result<(Description, Option<PathBuf>, Pa
         .lab
         .cluster
         .as_ref()
-        .map(|cluster| base.join(cluster));
+        .map(|cluster| resolve(&base, cluster));
     Ok((description, cluster, base))
 }
 
@@ -285,6 +313,32 @@ mod tests {
         );
         assert!(tables(&[table("a"), table("a")], &[], None).is_err());
         assert!(tables(&[table("A")], &[], None).is_err());
+    }
+
+    #[test]
+    fn sizes_take_units_and_a_wrong_one_has_its_line() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("cluster.toml");
+        let read = |lines: &str| {
+            std::fs::write(&path, format!("cluster.name = 'home'\n[lab]\n{lines}\n")).unwrap();
+            describe(Some(&path)).map(|(Description { lab, .. }, ..)| (lab.memory, lab.disk_size))
+        };
+        let with_units = read("memory = '1.5G'\ndisk_size = '8 GB'").unwrap();
+        assert_eq!(with_units, (Some(1536), Some(8 << 30)));
+        let bare = read("memory = 256\ndisk_size = '4096'").unwrap();
+        assert_eq!(bare, (Some(256), Some(4096)));
+        for (line, message) in [
+            ("memory = '1 GX'", "is not a size"),
+            ("memory = -1", "a number of MiB"),
+            ("disk_size = 'big'", "is not a size"),
+            ("disk_size = 8", "with a unit"),
+        ] {
+            let Err(Failure::Mistakes(source, problems)) = read(line) else {
+                panic!("{line} was accepted")
+            };
+            assert_eq!(source.locate(&problems[0]).line(), Some(3), "{line}");
+            assert!(problems[0].message.contains(message), "{problems:?}");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::carried;
 use hearth_common::process;
 use hearth_common::report::{Answer, Failure};
+use hearth_common::source::resolve;
 use hearth_common::state;
 use hearth_common::terminal::EscapeKey;
 use hearth_pack::disk::Disk;
@@ -335,14 +336,17 @@ impl Making<'_> {
         };
         let (kernel, initrd) = match &table.kernel {
             Some(kernel) => (
-                self.base.join(kernel),
-                table.initrd.as_ref().map(|initrd| self.base.join(initrd)),
+                resolve(self.base, kernel),
+                table
+                    .initrd
+                    .as_ref()
+                    .map(|initrd| resolve(self.base, initrd)),
             ),
             None => {
                 let own = table
                     .package
                     .as_ref()
-                    .map(|package| self.base.join(package));
+                    .map(|package| resolve(self.base, package));
                 let package = match given(&self.arguments.package).or(own) {
                     Some(package) => Some(package),
                     None => self.pack(name)?,
@@ -350,7 +354,7 @@ impl Making<'_> {
                 (self.image()?, package)
             }
         };
-        let own = table.disk.as_ref().map(|disk| self.base.join(disk));
+        let own = table.disk.as_ref().map(|disk| resolve(self.base, disk));
         let disk = self.disk(name, given(&self.arguments.disk).or(own))?;
         let files = [Some(&kernel), initrd.as_ref(), disk.as_ref()];
         for file in files.into_iter().flatten() {
@@ -372,12 +376,8 @@ impl Making<'_> {
 
     /// A board's disk, which is made if it is to be.
     fn disk(&self, name: &str, named: Option<PathBuf>) -> Result<Option<PathBuf>, Failure> {
-        let size = match (self.arguments.disk_size, &self.lab.disk_size) {
-            (Some(bytes), _) => bytes,
-            (None, Some(text)) => Size::parse(text).map_err(|why| {
-                Failure::Trouble(format!("the lab's disk_size is \"{text}\": {why}"))
-            })?,
-            (None, None) => return Ok(named),
+        let Some(size) = self.arguments.disk_size.or(self.lab.disk_size) else {
+            return Ok(named);
         };
         let path = named.unwrap_or_else(|| self.base.join(format!("{name}.img")));
         if !path.exists() {
@@ -391,7 +391,7 @@ impl Making<'_> {
             return Ok(image.clone());
         }
         if let Some(image) = &self.lab.image {
-            return Ok(self.base.join(image));
+            return Ok(resolve(self.base, image));
         }
         let beside = std::env::current_exe().map(|program| program.with_file_name("hearth.img"));
         match beside {

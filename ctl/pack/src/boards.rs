@@ -161,7 +161,7 @@ fn read_board(
     if let Some(name) = &name {
         note_twice(&mut keys, name, &mut taken.names, "board");
     }
-    let memory = read_memory(&mut keys, "memory", "memory = 2048, in MiB");
+    let memory = read_memory(&mut keys, "memory", "memory = \"2G\"");
     let address = read_place(&mut keys, &mut taken.addresses);
     if several && !keys.has("address") && !keys.has("gateway") {
         keys.problem(

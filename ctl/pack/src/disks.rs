@@ -7,7 +7,8 @@ use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::{
     Backing, BoardNumber, Disk, DiskSize, MAX_DISKS, MemoryMib, Name, ReplicaRules, Serial,
 };
-use hearth_common::source::Problem;
+use hearth_common::source::{Problem, resolve};
+use hearth_common::units::Unit;
 use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;
 
@@ -22,8 +23,8 @@ const EXAMPLE_DISK: &str = "[[guest.disk]]";
 const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";
 const EXAMPLE_VOLUME: &str = "volume = \"web-data\"";
 const EXAMPLE_COPIES: &str = "copies = 2";
-const EXAMPLE_SIZE: &str = "size = 1024, in MiB";
-const EXAMPLE_OVERLAY: &str = "overlay = 256, in MiB";
+const EXAMPLE_SIZE: &str = "size = \"8G\"";
+const EXAMPLE_OVERLAY: &str = "overlay = \"256M\"";
 /// The largest `size`, MiB: below 2 TiB.
 const MAX_SIZE_MIB: u32 = (1 << 21) - 1;
 /// How much of a serial that is too long stays readable before a part of its digest.
@@ -132,8 +133,8 @@ fn read_disk(
         keys.text("volume", EXAMPLE_VOLUME),
     );
     let read_only = keys.truth("read_only", false);
-    let path = image.as_ref().map(|path| owner.folder.join(path.value));
-    let size = keys.number("size", 1..=MAX_SIZE_MIB, EXAMPLE_SIZE);
+    let path = image.as_ref().map(|path| resolve(owner.folder, path.value));
+    let size = keys.amount("size", Unit::MIB, 1..=MAX_SIZE_MIB, EXAMPLE_SIZE);
     let overlay = read_memory(keys, "overlay", EXAMPLE_OVERLAY);
     let copies = keys.number("copies", 1..=REPLICAS as u32, EXAMPLE_COPIES);
     let name = disk_name(keys, given, image.as_ref().or(volume.as_ref()), names);
@@ -171,7 +172,7 @@ fn read_disk(
             });
             if has_image {
                 let image = image?;
-                if owner.folder.join(image.value).exists() {
+                if resolve(owner.folder, image.value).exists() {
                     new_volume = Some(read_new_volume(keys, owner.folder, &image, &volume, size)?);
                 } else {
                     images.note(&format!(
@@ -224,7 +225,7 @@ fn read_new_volume(
     Some(NewVolume {
         // What is wrong with it is told where the disk is read.
         name: Name::new(volume.as_ref()?.value).ok()?,
-        image: Some(folder.join(image.value)),
+        image: Some(resolve(folder, image.value)),
         bytes,
     })
 }

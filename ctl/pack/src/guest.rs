@@ -10,7 +10,7 @@ use cluster_proto::manifest::{
     Name, Priority, Protection, VcpuCount,
 };
 use el2_hyp::image::{ImageError, Kernel, KernelKind, MAX_MEMORY, Pages};
-use hearth_common::source::Problem;
+use hearth_common::source::{Problem, resolve};
 use toml::de::DeTable;
 
 use super::boards::ReadBoard;
@@ -26,7 +26,7 @@ use super::values::{note_twice, read_memory, read_name};
 
 const EXAMPLE_KERNEL: &str = "kernel = \"Image\"";
 const EXAMPLE_INITRD: &str = "initrd = \"initramfs.cpio.gz\"";
-const EXAMPLE_MEMORY: &str = "memory = 256, in MiB";
+const EXAMPLE_MEMORY: &str = "memory = \"256M\"";
 const EXAMPLE_VCPUS: &str = "vcpus = 2";
 
 /// A guest and where its images came from.
@@ -397,7 +397,7 @@ fn read_start(
             kernel_text.value
         ));
     }
-    let path = |text: Placed<&str>| shared.folder.join(text.value);
+    let path = |text: Placed<&str>| resolve(shared.folder, text.value);
     Some(Start {
         kernel,
         kind: view.kind(),

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use cluster_proto::manifest::{Digest, Image, ImageNumber, MAX_IMAGES};
 use el2_hyp::image::HEAD_BYTES;
 use hearth_common::report::Failure;
+use hearth_common::source::resolve;
 use sha2::{Digest as _, Sha256};
 
 use super::content::{Content, Unusable, Use};
@@ -108,7 +109,7 @@ impl Images {
         folder: &Path,
         (path, used): (&Placed<&str>, Use),
     ) -> Option<ImageNumber> {
-        let file = folder.join(path.value);
+        let file = resolve(folder, path.value);
         let known = (file, used);
         if let Some(read) = self.by_path.get(&known) {
             return Some(read.number);
@@ -239,7 +240,7 @@ impl Images {
 
 /// How many bytes the disk has that is in the file at `path`, which is not for the package. Notes why there is none.
 pub fn disk_length(keys: &mut Keys<'_, '_, '_>, folder: &Path, path: &Placed<&str>) -> Option<u64> {
-    let file = folder.join(path.value);
+    let file = resolve(folder, path.value);
     match Content::open(&file, Use::Disk) {
         Ok(content) if content.length() > 0 => return Some(content.length()),
         Ok(_) => note_unusable(keys, path, &file, empty()),

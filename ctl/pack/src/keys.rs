@@ -3,9 +3,10 @@
 //! Deserialising into a struct would stop at the first; here each getter notes what is wrong with its key and goes on,
 //! and [`Keys::finish`] notes the keys that nobody asked for.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use hearth_common::source::Problem;
+use hearth_common::units::Unit;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -127,7 +128,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     pub fn number(
         &mut self,
         key: &'static str,
-        range: std::ops::RangeInclusive<u32>,
+        range: RangeInclusive<u32>,
         example: &str,
     ) -> Option<Placed<u32>> {
         let value = self.get(key)?;
@@ -135,23 +136,54 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
             self.wrong_type(value, key, "a whole number without quotes", example);
             return None;
         };
-        let number = i128::from_str_radix(integer.as_str(), integer.radix()).ok();
-        let inside = number
-            .and_then(|number| u32::try_from(number).ok())
-            .filter(|it| range.contains(it));
-        if inside.is_none() {
-            let (low, high) = range.into_inner();
-            let message = format!("`{key}` is out of range");
-            self.problem(
-                value.span(),
-                message,
-                format!("give a number from {low} to {high}"),
-            );
+        let number = u64::from_str_radix(integer.as_str(), integer.radix()).ok();
+        self.within(key, value.span(), number, range, "")
+    }
+
+    /// The size or time of `key`, counted in `unit`, which must be in `range`. A bare number is in that unit already.
+    pub fn amount(
+        &mut self,
+        key: &'static str,
+        unit: Unit,
+        range: RangeInclusive<u32>,
+        example: &str,
+    ) -> Option<Placed<u32>> {
+        let value = self.get(key)?;
+        let number = match value.get_ref() {
+            DeValue::Integer(bare) => u64::from_str_radix(bare.as_str(), bare.radix()).ok(),
+            DeValue::String(text) => match unit.parse(text) {
+                Ok(number) => Some(number),
+                Err(invalid) => {
+                    self.problem(value.span(), invalid.message, invalid.help);
+                    return None;
+                }
+            },
+            _ => {
+                let wanted = format!("a whole number of {} or a text with a unit", unit.name);
+                self.wrong_type(value, key, &wanted, example);
+                return None;
+            }
+        };
+        self.within(key, value.span(), number, range, &format!(" {}", unit.name))
+    }
+
+    /// `number` if it is in `range`; otherwise notes the range, with `suffix` behind it.
+    fn within(
+        &mut self,
+        key: &str,
+        span: Range<usize>,
+        number: Option<u64>,
+        range: RangeInclusive<u32>,
+        suffix: &str,
+    ) -> Option<Placed<u32>> {
+        let number = number.and_then(|number| u32::try_from(number).ok());
+        if let Some(value) = number.filter(|it| range.contains(it)) {
+            return Some(Placed { value, span });
         }
-        inside.map(|number| Placed {
-            value: number,
-            span: value.span(),
-        })
+        let (low, high) = range.into_inner();
+        let help = format!("give a number from {low} to {high}{suffix}");
+        self.problem(span, format!("`{key}` is out of range"), help);
+        None
     }
 
     /// The truth value of `key`; `otherwise` if it is not there.

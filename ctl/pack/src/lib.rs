@@ -35,7 +35,7 @@ use std::path::{Path, PathBuf};
 use cluster_proto::manifest::ImageNumber;
 use el2_hyp::image::KernelKind;
 use hearth_common::report::{EXIT_CODES, Failure};
-use hearth_common::source::Source;
+use hearth_common::source::{Source, resolve};
 use serde::Serialize;
 
 pub use devices::{Devices, written};
@@ -128,6 +128,9 @@ const FORMAT: &str = r#"The description, cluster.toml:
   overlay = 256              # MiB that can be written over an image; default all of it
   read_only = true           # default false
   name = "root"              # default from the file or volume; makes the serial web-root
+
+A bare number has the unit that is named above. In quotes, sizes and times take units: "2G", "512 MiB", "8GB" (all
+powers of 1024); "250ms", "10s", "1h30m". In a path, ~/ is your home folder.
 
 Every mistake is reported at once, with file, line and column, and nothing is written then."#;
 
@@ -352,9 +355,10 @@ pub fn whole(description: &Path) -> Result<(Plan, Lock), Failure> {
 pub fn key_path(description: &Path, given: Option<&Path>, named: Option<&Path>) -> PathBuf {
     match given {
         Some(given) => given.to_path_buf(),
-        None => description
-            .with_file_name("")
-            .join(named.unwrap_or(Path::new(secret::KEY_FILE))),
+        None => resolve(
+            &description.with_file_name(""),
+            named.unwrap_or(Path::new(secret::KEY_FILE)),
+        ),
     }
 }
 

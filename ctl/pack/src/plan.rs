@@ -10,6 +10,7 @@ use cluster_proto::package::Settings;
 use hearth_common::report::Failure;
 use hearth_common::source::{Problem, Source};
 use hearth_common::terminal::EscapeKey;
+use hearth_common::units::Unit;
 use toml::de::DeTable;
 
 use super::boards::{
@@ -198,7 +199,7 @@ fn parse(source: &Source) -> Result<DeTable<'_>, Vec<Problem>> {
     if !syntax.is_empty() {
         // What follows from half a text would only confuse.
         let problem = |error: toml::de::Error| {
-            let help = "this is not TOML as toml.io describes it; look for a quote, bracket or = that is missing";
+            let help = "this is not TOML as toml.io describes it; look for a quote, bracket or = that is missing (a value with a unit needs quotes: \"2G\")";
             Problem::at(error.span().unwrap_or(0..0), error.message(), help)
         };
         let mut problems: Vec<_> = syntax.into_iter().map(problem).collect();
@@ -333,7 +334,12 @@ fn read_cluster(table: &Placed<&DeTable<'_>>, problems: &mut Vec<Problem>) -> Re
     let ntp = read_server(&mut keys);
     let escape = read_escape(&mut keys);
     let range = PATIENCE_MS_MIN.into()..=PATIENCE_MS_MAX.into();
-    let patience = keys.number("patience", range, "patience = 250");
+    let patience = keys.amount(
+        "patience",
+        Unit::MILLISECONDS,
+        range,
+        "patience = \"250ms\"",
+    );
     keys.finish();
     ReadCluster {
         name,

@@ -2,26 +2,29 @@
 
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::ReplicaRules;
+use hearth_common::units::Unit;
 
 use super::keys::Keys;
 
 /// A year.
 const MAX_REPLACE_AFTER_S: u32 = 366 * 24 * 3600;
 
-/// Each key, its least and greatest value, and an example.
-const KEYS: [(&str, u32, u32, &str); 3] = [
-    ("min_copies", 1, REPLICAS as u32, "min_copies = 2"),
+/// Each key, its unit if it is a time, its least and greatest value, and an example.
+const KEYS: [(&str, Option<Unit>, u32, u32, &str); 3] = [
+    ("min_copies", None, 1, REPLICAS as u32, "min_copies = 2"),
     (
         "patience",
+        Some(Unit::SECONDS),
         1,
         ReplicaRules::MAX_PATIENCE_S as u32,
-        "patience = 10, in seconds",
+        "patience = \"10s\"",
     ),
     (
         "replace_after",
+        Some(Unit::SECONDS),
         0,
         MAX_REPLACE_AFTER_S,
-        "replace_after = 600, in seconds",
+        "replace_after = \"10m\"",
     ),
 ];
 
@@ -32,8 +35,12 @@ pub struct Said([Option<u32>; KEYS.len()]);
 impl Said {
     /// Reads the keys of one more disk, which has so many copies.
     pub fn read(&mut self, keys: &mut Keys<'_, '_, '_>, copies: u8) {
-        for ((key, least, most, example), said) in KEYS.into_iter().zip(&mut self.0) {
-            let Some(given) = keys.number(key, least..=most, example) else {
+        for ((key, unit, least, most, example), said) in KEYS.into_iter().zip(&mut self.0) {
+            let given = match unit {
+                Some(unit) => keys.amount(key, unit, least..=most, example),
+                None => keys.number(key, least..=most, example),
+            };
+            let Some(given) = given else {
                 continue;
             };
             let first = *said.get_or_insert(given.value);

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use cluster_proto::manifest::{MemoryMib, Name};
+use hearth_common::units::Unit;
 use toml::de::DeTable;
 
 use super::keys::{Keys, Placed};
@@ -51,7 +52,7 @@ pub fn read_memory(
     key: &'static str,
     example: &str,
 ) -> Option<Placed<MemoryMib>> {
-    let number = keys.number(key, MemoryMib::MIN..=MemoryMib::MAX, example)?;
+    let number = keys.amount(key, Unit::MIB, MemoryMib::MIN..=MemoryMib::MAX, example)?;
     match MemoryMib::new(number.value) {
         Ok(value) => Some(Placed {
             value,

@@ -3,6 +3,7 @@
 mod cluster;
 mod devices;
 mod files;
+mod units;
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -208,10 +209,7 @@ kernel = "Image"
     };
     assert_eq!(message(1), "[cluster] has no `name`");
     assert_eq!(message(9), "[[guest]] has no key `vcpu`");
-    assert_eq!(
-        message(10),
-        "`memory` is a whole number without quotes, not a string"
-    );
+    assert_eq!(message(10), "\"256\" has no unit");
     assert_eq!(
         message(16),
         "vmlinuz is compressed with gzip and cannot be unpacked: invalid gzip header"
