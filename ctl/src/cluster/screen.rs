@@ -25,12 +25,12 @@ impl fmt::Display for View {
             voters,
             present,
             needed,
-            survives_one_more_loss,
+            ..
         } = self.quorum;
-        let survives = if survives_one_more_loss {
-            "one more loss is survived"
-        } else {
-            "one more loss is not survived"
+        let survives = match present.saturating_sub(needed) {
+            0 => "one more loss is not survived".to_string(),
+            1 => "one more loss is survived".to_string(),
+            losses => format!("{losses} more losses are survived"),
         };
         match &self.leader {
             Some(leader) => write!(f, "leader {leader}, term {}", self.term)?,
@@ -166,6 +166,22 @@ mod tests {
         let shown = View::of("home", &scene.0).to_string();
         let mut lines = shown.lines().map(str::to_string);
         lines.find(|line| line.starts_with("web ")).expect("a row")
+    }
+
+    #[test]
+    fn the_losses_that_are_survived_are_counted() {
+        let mut view = View::of("home", &Scene::new().0);
+        (view.quorum.voters, view.quorum.needed) = (7, 4);
+        for (present, said) in [
+            (7, "3 more losses are survived"),
+            (5, "one more loss is survived"),
+            (4, "one more loss is not survived"),
+            (3, "one more loss is not survived"),
+        ] {
+            view.quorum.present = present;
+            let line = format!("{present} of 7 voters, 4 needed: {said}\n");
+            assert!(view.to_string().contains(&line), "{view}");
+        }
     }
 
     #[test]
