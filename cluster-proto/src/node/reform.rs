@@ -321,7 +321,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             generation: self.newest_generation.max(self.era.generation).max(1) + 1,
             nonce: self.random.name(),
         };
-        self.enter_first(era, seats, Reason::Reformed, out);
+        let reason = match reform.order {
+            Some(_) => Reason::Operator,
+            None => Reason::Rebooted,
+        };
+        self.enter_first(era, seats, reason, out);
         self.lead_first(out);
         if let Some(order) = &reform.order {
             self.tell(&order.id, outcome, order.operator, out);
