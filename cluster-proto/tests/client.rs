@@ -500,3 +500,88 @@ fn a_board_that_meets_a_tool_again_takes_none_of_its_old_frames() {
     answers.retain(|(_, to, _)| matches!(to, Recipient::One(Party::Operator(_))));
     assert_eq!(answers.len(), 0);
 }
+
+/// Has a tool send a service message, and returns its frame undelivered.
+fn message(tool: &mut Client<ClusterKey>) -> Vec<u8> {
+    let mut sent = Vec::new();
+    assert!(tool.parcel(BoardId(0), &[0], &mut |_, frame| sent = frame.to_vec()));
+    sent
+}
+
+/// Delivers a frame, and the greetings that follow from it; returns whether the frame itself was accepted.
+fn deliver(node: &mut TestNode, tool: &mut Client<ClusterKey>, now: Micros, frame: &[u8]) -> bool {
+    let (mut answers, mut greetings) = (Vec::new(), Vec::new());
+    let accepted = node.receive(now, frame, &mut post(Some(0), &mut answers));
+    for (_, _, answer) in answers {
+        tool.receive(now, &answer, &mut |_, it| greetings.push(it.to_vec()));
+    }
+    for greeting in greetings {
+        deliver(node, tool, now, &greeting);
+    }
+    accepted
+}
+
+fn lone_node() -> Box<TestNode> {
+    let mut node = Box::new(TestNode::new());
+    node.boot(&setup(0), Micros(1), first);
+    node
+}
+
+const fn second(number: u64) -> Micros {
+    Micros(number * 1_000_000)
+}
+
+#[test]
+fn a_frame_that_was_held_back_is_void_when_its_session_has_expired() {
+    let (mut node, mut one) = (lone_node(), tool(0));
+    frames(&mut node, &mut one, second(1));
+    let held: Vec<_> = (0..4).map(|_| message(&mut one)).collect();
+    let mut replay = |at, frame: &[u8]| node.receive(second(at), frame, &mut |_: Effect<'_>| {});
+    assert!(replay(25, &held[0]) && replay(50, &held[1]));
+    assert!(!replay(61, &held[2]), "using a session does not extend it");
+    assert!(frames(&mut node, &mut one, second(62)).len() > 2);
+    assert!(!deliver(&mut node, &mut one, second(62), &held[3]));
+}
+
+#[test]
+fn a_busy_tool_loses_no_frame_when_its_session_is_renewed() {
+    let (mut node, mut one) = (lone_node(), tool(0));
+    frames(&mut node, &mut one, second(1));
+    for at in 2..300 {
+        let frame = message(&mut one);
+        assert!(deliver(&mut node, &mut one, second(at), &frame), "{at}");
+    }
+}
+
+#[test]
+fn recorded_frames_displace_no_session_and_keep_no_tool_out() {
+    let mut node = lone_node();
+    let mut recorded = Vec::new();
+    for at in 1..=8 {
+        let passed = frames(&mut node, &mut tool(at), second(at));
+        recorded.extend(passed.into_iter().step_by(2));
+    }
+    let seeds = 100..100 + cluster_proto::limits::OPERATORS as u64;
+    let mut live: Vec<_> = seeds.map(tool).collect();
+    for (at, tool) in (9..).zip(&mut live) {
+        frames(&mut node, tool, second(at));
+    }
+    let replay_all = |node: &mut TestNode, now| {
+        for frame in &recorded {
+            assert!(!node.receive(now, frame, &mut |_: Effect<'_>| {}));
+        }
+    };
+    replay_all(&mut node, second(20));
+    for tool in &mut live {
+        assert_eq!(frames(&mut node, tool, second(20)).len(), 2);
+    }
+    // The stranger also strikes between a newcomer's challenge and its answer.
+    let (mut newcomer, mut greeting, mut challenges) = (tool(200), Vec::new(), Vec::new());
+    newcomer.parcel(BoardId(0), &[], &mut |_, it| greeting = it.to_vec());
+    node.receive(second(21), &greeting, &mut post(Some(0), &mut challenges));
+    replay_all(&mut node, second(22));
+    newcomer.receive(second(22), &challenges[0].2, &mut |_, it| {
+        greeting = it.to_vec();
+    });
+    assert!(deliver(&mut node, &mut newcomer, second(22), &greeting));
+}

@@ -131,13 +131,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 peer.filter(|peer| peer.incarnation.0 != 0)
                     .map(|peer| peer.key)
             }
-            Recipient::One(Party::Operator(number)) => {
-                // Tools may have one number and other keys: it is for the one that spoke last.
-                let sessions = self.operators.iter();
-                let sessions = sessions.filter(|it| it.met && it.number == number);
-                let session = sessions.max_by_key(|it| it.used_at);
-                session.map(|session| session.key)
-            }
+            Recipient::One(Party::Operator(number)) => self.operators.key_of(number),
         };
         shown.is_none_or(|shown| shown == age)
     }

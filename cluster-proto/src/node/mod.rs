@@ -3,7 +3,7 @@
 //! Read [`Setup`] and [`Effect`] first, then the inputs ([`Node::boot`], [`Node::tick`], [`Node::receive`], [`Node::local`],
 //! [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session` (who lives now), `keys` (under which key), `founding`
 //! (the first agreement) and `reform` (a new one by order), `vote`, `replicate` (the log), `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `agent` (this board's copies of guests), `moves` (copies that move while they run), `replicas` (their volumes), `backups` (their copies on other boards), `lead`
-//! (what a leader does), `seats` (who votes), `dates` (when things happened), `pace` (how patient the cluster is), `operate` (operators), `journal` (memory that survives), `stable` (what waits for it).
+//! (what a leader does), `seats` (who votes), `dates` (when things happened), `pace` (how patient the cluster is), `operate` (operators' commands), `operators` (their sessions), `journal` (memory that survives), `stable` (what waits for it).
 
 mod agent;
 mod backups;
@@ -17,6 +17,7 @@ mod keys;
 mod lead;
 mod moves;
 mod operate;
+mod operators;
 mod pace;
 mod paths;
 mod reform;
@@ -59,7 +60,7 @@ use crate::wire::message::{Message, Role};
 use copy::{Backoff, GuestCopy, Seen};
 use keys::Keys;
 use stable::Stable;
-use state::{Forwarding, Founding, Intake, OperatorSession, Peer, Tally};
+use state::{Forwarding, Founding, Intake, Peer, Tally};
 
 /// The state machine of one board: `B` boards, `G` guests, `D` volumes, `L` log entries.
 #[derive(Clone, Hash)]
@@ -156,7 +157,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     rewrite: bool,
 
     peers: [Peer; B],
-    operators: [OperatorSession; crate::limits::OPERATORS],
+    operators: operators::Operators,
     forwards: heapless::Vec<Forwarding, { crate::limits::FORWARDS }>,
 
     promises: Promises<B>,
@@ -259,7 +260,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             journaled_commit: Index(0),
             rewrite: false,
             peers: [const { Peer::NEW }; B],
-            operators: [const { OperatorSession::NEW }; crate::limits::OPERATORS],
+            operators: operators::Operators::NONE,
             forwards: heapless::Vec::new(),
             promises: Promises::NEW,
             pending_fences: BoardSet(0),
@@ -308,9 +309,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         for peer in &mut self.peers {
             *peer = Peer::new(setup.pace);
         }
-        for operator in &mut self.operators {
-            *operator = OperatorSession::NEW;
-        }
+        self.operators = operators::Operators::NONE;
         self.forwards.clear();
         self.wall = None;
         self.counters = Counters::NEW;

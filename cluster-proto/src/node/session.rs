@@ -1,8 +1,9 @@
 //! Who lives now: frames from bytes to messages, replay windows, challenges; and the way out.
 
 use super::keys::{KeyAge, Keyed};
+use super::operators::{Freshness, Tool};
 use super::paths::{Courses, Path};
-use super::state::{OperatorSession, Peer};
+use super::state::Peer;
 use super::{Effect, Node, Sink};
 use crate::ids::{BoardId, Incarnation};
 use crate::limits::{HELLO_GAP, MAX_FRAME, TWIN_SILENCE};
@@ -258,61 +259,51 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.counters.forged += 1;
             return false;
         }
-        let now = self.now;
-        let at = self.operator_slot(number, view.incarnation);
-        let fresh = self.random.name();
-        let session = &mut self.operators[at];
-        let known = session.met && session.is_of(number, view.incarnation);
-        if known && !take_number(&mut session.top, &mut session.window, view.sequence) {
+        let tool = Tool {
+            number,
+            incarnation: view.incarnation,
+        };
+        let freshness = self.operators.check(self.now, tool, view.sequence);
+        if freshness == Freshness::Replayed {
             self.counters.replayed += 1;
             return false;
         }
+        let known = freshness != Freshness::Unproved;
         if !known && view.kind != KIND_HELLO {
             self.counters.unknown_life += 1;
-            return self.challenge_operator(at, number, view.incarnation, fresh, out);
+            self.challenge_operator(number, out);
+            return false;
         }
         let Ok(message) = Message::get(view.kind, view.body) else {
             self.counters.malformed += 1;
             return false;
         };
         match message {
-            Message::Hello(hello)
-                if !known
-                    && session.is_of(number, view.incarnation)
-                    && hello.answer != 0
-                    && session.challenge == hello.answer =>
-            {
-                *session = OperatorSession {
-                    number,
-                    incarnation: view.incarnation,
-                    met: true,
-                    life,
-                    key: age,
-                    top: view.sequence,
-                    // What it sent before may have been taken in a former session.
-                    window: u64::MAX,
-                    used_at: now,
-                    ..OperatorSession::NEW
-                };
+            Message::Hello(hello) => {
+                let operators = &mut self.operators;
+                let proves = operators.admit(self.now, (tool, age), view.sequence, hello.answer);
+                if !proves && !known {
+                    self.challenge_operator(number, out);
+                    return false;
+                }
+                // A greeting without an answer means that ours was lost. One with a stale answer may have been
+                // provoked by a replayed frame, and gets no reply.
+                if !proves && hello.answer != 0 {
+                    return false;
+                }
                 self.answer_operator(number, &hello, out);
+                self.counters.accepted += 1;
+                return true;
             }
-            Message::Hello(_) if !known => {
-                return self.challenge_operator(at, number, view.incarnation, fresh, out);
-            }
-            // The answer was lost. A greeting that returns a challenge may come of a replayed one, and gets none.
-            Message::Hello(hello) if hello.answer == 0 => self.answer_operator(number, &hello, out),
-            Message::Request(request) if known => {
-                session.used_at = now;
-                self.on_request(number, request, out);
-            }
-            Message::Parcel(bytes) if known => {
-                session.used_at = now;
-                out.emit(Effect::Parcel {
-                    from: Party::Operator(number),
-                    bytes,
-                });
-            }
+            Message::Request(request) => self.on_request(number, request, out),
+            Message::Parcel(bytes) => out.emit(Effect::Parcel {
+                from: Party::Operator(number),
+                bytes,
+            }),
             _ => return false,
+        }
+        if freshness == Freshness::Renew {
+            self.challenge_operator(number, out);
         }
         self.counters.accepted += 1;
         true
@@ -328,54 +319,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.send(tool, &Message::Hello(hello), out);
     }
 
-    fn challenge_operator(
-        &mut self,
-        at: usize,
-        number: u8,
-        incarnation: Incarnation,
-        fresh: u64,
-        out: &mut dyn Sink,
-    ) -> bool {
-        let now = self.now;
-        let session = &mut self.operators[at];
-        if now < session.hello_at {
-            return false;
-        }
-        if !session.is_of(number, incarnation) {
-            *session = OperatorSession {
-                number,
-                incarnation,
-                ..OperatorSession::NEW
+    /// Asks a tool to prove that it is live.
+    fn challenge_operator(&mut self, number: u8, out: &mut dyn Sink) {
+        if let Some(challenge) = self.operators.challenge(self.now, &mut self.random) {
+            let hello = Hello {
+                challenge,
+                answer: 0,
             };
+            let tool = Recipient::One(Party::Operator(number));
+            self.send(tool, &Message::Hello(hello), out);
         }
-        if session.challenge == 0 {
-            session.challenge = fresh;
-        }
-        session.hello_at = now.after(HELLO_GAP);
-        let hello = Hello {
-            challenge: session.challenge,
-            answer: 0,
-        };
-        self.send(
-            Recipient::One(Party::Operator(number)),
-            &Message::Hello(hello),
-            out,
-        );
-        false
-    }
-
-    /// The place of a tool's session: its own, or else one of a tool that has not proved yet that it lives, or the one unused for longest. Tools choose their
-    /// numbers at random, so two may have the same.
-    fn operator_slot(&self, number: u8, incarnation: Incarnation) -> usize {
-        let sessions = self.operators.iter().enumerate();
-        let own = self
-            .operators
-            .iter()
-            .position(|session| session.is_of(number, incarnation));
-        own.unwrap_or_else(|| {
-            let last = sessions.min_by_key(|(_, it)| (it.met, it.used_at, it.hello_at));
-            last.map_or(0, |(at, _)| at)
-        })
     }
 
     /// Whether there is a session with `board`.

@@ -139,42 +139,6 @@ impl Peer {
     }
 }
 
-/// The session of an operator's tool.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct OperatorSession {
-    pub number: u8,
-    pub incarnation: Incarnation,
-    /// It has returned this board's challenge.
-    pub met: bool,
-    pub life: LifeKey,
-    pub key: KeyAge,
-    pub top: u64,
-    pub window: u64,
-    pub challenge: u64,
-    pub used_at: Micros,
-    pub hello_at: Micros,
-}
-
-impl OperatorSession {
-    pub const NEW: Self = Self {
-        number: 0,
-        incarnation: Incarnation(0),
-        met: false,
-        life: LifeKey([0; 16]),
-        key: KeyAge::Present,
-        top: 0,
-        window: 0,
-        challenge: 0,
-        used_at: Micros(0),
-        hello_at: Micros(0),
-    };
-
-    /// Whether it is that tool's, whether the tool has proved that it lives or not.
-    pub fn is_of(&self, number: u8, incarnation: Incarnation) -> bool {
-        (self.number, self.incarnation) == (number, incarnation)
-    }
-}
-
 /// A command that this board was given and that is not answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Forwarding {
