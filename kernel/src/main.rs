@@ -20,6 +20,7 @@ mod boot;
 mod clock;
 mod console;
 mod core_loop;
+mod damage;
 mod day;
 mod devices;
 mod disk;

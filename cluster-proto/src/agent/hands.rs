@@ -11,6 +11,7 @@ use crate::service::card::{CardState, CardStep};
 use crate::service::cards::Cards;
 use crate::service::checkpoints::BoardCheckpoints;
 use crate::service::contents::CHUNK_PIECE;
+use crate::service::damage::{DamageLog, DamagePage};
 use crate::service::fetch::Store;
 use crate::service::health::BoardHealth;
 use crate::service::load::{Counts, Totals};
@@ -118,6 +119,11 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
     /// The volumes on the board's disk from that one on, as many as are told at once; none if it has no disk with volumes.
     fn volumes(&self, _: u8) -> Option<DiskVolumes> {
         None
+    }
+
+    /// The damage that the board has found on its disk, from the finding of that number on.
+    fn damage(&self, from: u32) -> DamagePage {
+        DamageLog::new().page(Micros(0), from)
     }
 
     /// How far other boards' copies of volumes are brought up to date, of guests that run here.

@@ -8,7 +8,9 @@ use crate::service::cards::MAX_CARDS;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::load::{MAX_COUNTS, MAX_COURSES, MAX_LOAD};
 use crate::service::volumes::VolumeOrder;
-use crate::service::{CONSOLE_BYTES, Parcel, WINDOW, checkpoints, overlays, silent, volumes};
+use crate::service::{
+    CONSOLE_BYTES, Parcel, WINDOW, checkpoints, damage, overlays, silent, volumes,
+};
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::{Wire, Writer, whole};
 use crate::wire::frame::{MAX_BODY, Party, Recipient};
@@ -95,6 +97,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 let mut room = [0; volumes::MAX_BYTES];
                 let volumes = written(hands.volumes(first).as_ref(), &mut room);
                 self.post(from, &Parcel::Volumes { volumes }, hands);
+            }
+            Ok(Parcel::AskDamage { from: first }) => {
+                let mut room = [0; damage::MAX_BYTES];
+                let page = written(Some(&hands.damage(first)), &mut room);
+                self.post(from, &Parcel::Damage { from: first, page }, hands);
             }
             Ok(Parcel::AskRenewals {}) => {
                 let mut room = [0; volumes::MAX_RENEWALS];
@@ -199,6 +206,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | Parcel::Unstarted { .. }
                 | Parcel::Full { .. }
                 | Parcel::Checkpoints { .. }
+                | Parcel::Damage { .. }
                 | Parcel::Health { .. }
                 | Parcel::NotSaved { .. },
             )

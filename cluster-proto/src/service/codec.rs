@@ -252,6 +252,15 @@ impl<'a> Parcel<'a> {
                 53u8.put(to)?;
                 to.put(guests)
             }
+            Self::AskDamage { from } => {
+                54u8.put(to)?;
+                from.put(to)
+            }
+            Self::Damage { from, page } => {
+                55u8.put(to)?;
+                from.put(to)?;
+                to.put(page)
+            }
         }
     }
 
@@ -434,6 +443,13 @@ impl<'a> Parcel<'a> {
             52 => Self::AskCheckpoints {},
             53 => Self::Checkpoints {
                 guests: from.rest(),
+            },
+            54 => Self::AskDamage {
+                from: Wire::get(from)?,
+            },
+            55 => Self::Damage {
+                from: Wire::get(from)?,
+                page: from.rest(),
             },
             _ => return Err(Malformed::Range),
         };

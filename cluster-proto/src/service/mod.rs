@@ -15,6 +15,7 @@ pub mod cards;
 pub mod checkpoints;
 mod codec;
 pub mod contents;
+pub mod damage;
 pub mod fetch;
 pub mod health;
 pub mod load;
@@ -419,6 +420,18 @@ pub enum Parcel<'a> {
     Checkpoints {
         /// [`BoardCheckpoints`](checkpoints::BoardCheckpoints), encoded.
         guests: &'a [u8],
+    },
+    /// From a tool: what damage has the board found on its disk? Boards of older releases do not answer.
+    AskDamage {
+        /// The lowest number of a finding that is wanted.
+        from: u32,
+    },
+    /// Answers [`AskDamage`](Self::AskDamage).
+    Damage {
+        /// As in the request.
+        from: u32,
+        /// A [`DamagePage`](damage::DamagePage), encoded.
+        page: &'a [u8],
     },
 }
 

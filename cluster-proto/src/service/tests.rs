@@ -84,6 +84,11 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
         Parcel::Silent { guests: &[0, 0] },
         Parcel::AskCheckpoints {},
         Parcel::Checkpoints { guests: &[0, 0] },
+        Parcel::AskDamage { from: 7 },
+        Parcel::Damage {
+            from: 7,
+            page: &[1]
+        },
         Parcel::AskFull {},
         Parcel::Full { disks: &[0, 0] },
         Parcel::AskVolumes { from: 12 },
@@ -354,6 +359,7 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | Parcel::Silent { .. }
                 | Parcel::Full { .. }
                 | Parcel::Checkpoints { .. }
+                | Parcel::Damage { .. }
                 | Parcel::Volumes { .. }
                 | Parcel::Volume { .. }
                 | Parcel::Renewals { .. }

@@ -1,5 +1,7 @@
 //! `hearth events`: what the cluster remembers of what happened.
 
+mod damage;
+
 use std::fmt;
 use std::io::{Write as _, stdout};
 use std::time::Duration;
@@ -14,9 +16,10 @@ use serde::Serialize;
 
 use super::orders::Done;
 use super::reach::Reach;
-use super::session::Look;
+use super::session::{Look, Session};
 use super::when::{self, FORMATS, Local, Moment};
 use super::words;
+use damage::DamageEvents;
 
 /// Between two looks of `--follow`.
 const AGAIN: Duration = Duration::from_millis(500);
@@ -258,31 +261,36 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     let interrupt = arguments.follow.then(Interrupt::catch).transpose()?;
     let look = session.look()?;
     let period = Period::of(arguments);
+    let mut damage = DamageEvents::default();
     let Some(interrupt) = interrupt else {
         let all = told(&look);
         let count = all.len();
-        let events = period.choose(all);
+        let mut events = period.choose(all);
         let is_part = events.len() < count;
+        damage.merge(&mut session, &look, period, &mut events)?;
         return Ok(Events { events, is_part }.into());
     };
     let mut follower = Follower::default();
-    let mut show = |look: &Look, now| {
+    let mut show = |session: &mut Session, look: &Look, now| {
         let mut shown = Ok(());
         let events = match now {
             None => follower.begin(period.choose(told(look))),
             Some(_) => follower.dated(told(look)),
         };
-        for event in follower.take(look.era, events, now) {
+        let mut events = follower.take(look.era, events, now);
+        // A board that cannot be asked now is asked again at the next look.
+        let _ = damage.merge(session, look, period, &mut events);
+        for event in stamped(events, now) {
             let line = Answer::from(event).line(json);
             shown = shown.and_then(|()| writeln!(stdout(), "{line}"));
         }
         shown.is_ok()
     };
-    let mut going = show(&look, None);
+    let mut going = show(&mut session, &look, None);
     while going && !interrupt.wait(AGAIN) {
         // A moment without a leader, or without an answer, is no end.
         if let Ok(look) = session.look() {
-            going = show(&look, Some(now()));
+            going = show(&mut session, &look, Some(now()));
         }
     }
     Ok(Done::new("no longer following").into())

@@ -12,6 +12,7 @@ pub mod cards;
 pub mod clock;
 pub mod console;
 pub mod create;
+mod damage;
 pub mod events;
 mod fitting;
 pub mod force;

@@ -124,6 +124,7 @@ fn board_view(look: &Look, id: BoardId, board: &Board) -> BoardView {
         temperature_c: None,
         slowed_by: Vec::new(),
         slowed_earlier_by: Vec::new(),
+        damage: None,
         guests: look
             .ledger
             .owned_by(id)

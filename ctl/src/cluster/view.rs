@@ -5,6 +5,7 @@ use cluster_proto::ledger::types::{Phase, Share};
 use serde::Serialize;
 
 use super::clock::ClusterTime;
+use super::damage::BoardDamage;
 use super::links::Links;
 use super::migrate::progress::{self, MoveProgress};
 use super::overlays::Overlay;
@@ -108,6 +109,8 @@ pub struct BoardView {
     pub slowed_by: Vec<&'static str>,
     /// What did since it was switched on, and does no more.
     pub slowed_earlier_by: Vec<&'static str>,
+    /// The damage that it has found on its disk; nothing if it does not report any.
+    pub damage: Option<BoardDamage>,
     /// Its guests.
     pub guests: Vec<String>,
 }

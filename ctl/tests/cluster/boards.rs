@@ -22,6 +22,7 @@ use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{FrameKey, Journal, Local, Setup};
 use cluster_proto::package::Package;
 use cluster_proto::service::checkpoints::BoardCheckpoints;
+use cluster_proto::service::damage::{DamageLog, DamagePage};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::overlays::{FullDisk, FullDisks};
@@ -76,6 +77,8 @@ struct Weather {
     unstarted: Option<&'static str>,
     /// Boards' firmware tells how warm they are: thousandths of a degree Celsius.
     temperature: Option<u32>,
+    /// What each board has found on its disk.
+    damage: BTreeMap<usize, DamageLog>,
 }
 
 /// A cluster of boards in a thread, and its folder.
@@ -217,6 +220,15 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
             slowed: 0,
             slowed_earlier: 1,
         })
+    }
+
+    fn damage(&self, from: u32) -> DamagePage {
+        let mut weather = self.weather.lock().unwrap();
+        weather
+            .damage
+            .entry(self.at)
+            .or_default()
+            .page(Micros(1), from)
     }
 
     fn full_disks(&self) -> FullDisks {
@@ -476,6 +488,12 @@ impl Boards {
     /// How warm boards are, as their firmware tells: thousandths of a degree Celsius.
     pub fn heat(&self, temperature: u32) {
         self.weather.lock().unwrap().temperature = Some(temperature);
+    }
+
+    /// Changes what a board has found on its disk.
+    pub fn damage(&self, name: &str, change: impl FnOnce(&mut DamageLog)) {
+        let mut weather = self.weather.lock().unwrap();
+        change(weather.damage.entry(self.number(name)).or_default());
     }
 
     /// Where the boards are.

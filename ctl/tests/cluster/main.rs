@@ -5,6 +5,7 @@ mod boards;
 mod console;
 mod cores;
 mod create;
+mod damage;
 mod protect;
 mod replicas;
 mod sleep;

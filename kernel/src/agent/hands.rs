@@ -15,6 +15,7 @@ use cluster_proto::service::card::{CardState, CardStep};
 use cluster_proto::service::cards::Cards;
 use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::contents::CHUNK_PIECE;
+use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::load::{Counts, Totals};
@@ -42,7 +43,7 @@ use crate::migration::{lanes, news, progress};
 use crate::protection::tally;
 use crate::queue;
 use crate::upgrade::{self, Sealed};
-use crate::{console, health, info, journal, replication, volumes, warn};
+use crate::{console, damage, health, info, journal, replication, volumes, warn};
 
 impl<H: Host> Hands<'_, H> {
     /// What became of a guest that the agent does not know yet.
@@ -329,6 +330,10 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
 
     fn volumes(&self, from: u8) -> Option<DiskVolumes> {
         volumes::list(from)
+    }
+
+    fn damage(&self, from: u32) -> DamagePage {
+        damage::page(from)
     }
 
     fn renewals(&self) -> Renewals {

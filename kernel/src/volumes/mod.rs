@@ -22,7 +22,7 @@ use el2_hyp::volume::{Extent, Label};
 use heapless::{Deque, Vec};
 
 use crate::disk::{Holder, disk};
-use crate::{info, replication, warn};
+use crate::{damage, info, replication, warn};
 use job::{Job, Submitted};
 pub use provide::provide;
 
@@ -248,6 +248,13 @@ impl Maker {
                     _ => "is made",
                 };
                 info!("disk: volume {name} {what}");
+                match (task, &job.order.others[..]) {
+                    (VolumeTask::Remove, _) => damage::volume_removed(name.as_str()),
+                    (VolumeTask::Exchange, [other, kept]) => {
+                        damage::volumes_exchanged(name.as_str(), other, kept);
+                    }
+                    _ => {}
+                }
             }
             _ if is_unsure => {
                 warn!(

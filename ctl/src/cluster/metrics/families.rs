@@ -77,6 +77,7 @@ pub fn page(view: &View, counted: &[Counted]) -> Page {
     boards(&mut page, view);
     guests(&mut page, view);
     super::protection::add(&mut page, view);
+    super::damage::add(&mut page, view);
     counts(&mut page, counted);
     page
 }

@@ -2,6 +2,7 @@
 //!
 //! - here: the verb. - [`families`]: what there is, by name. - [`text`]: how that is written. - [`serve`]: how it is fetched.
 
+mod damage;
 mod families;
 mod protection;
 mod serve;

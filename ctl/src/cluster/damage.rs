@@ -1,0 +1,256 @@
+//! Damage that boards have found on their disks, for `status`, `events` and the metrics.
+
+use std::fmt;
+
+use cluster_proto::ids::{BoardId, Micros};
+use cluster_proto::ledger::types::VolumeKind;
+use cluster_proto::replication::BLOCK;
+use cluster_proto::service::Parcel;
+use cluster_proto::service::damage::{DamagePage, Finding, MAX_FINDINGS, Outcome, Subject};
+use cluster_proto::wire::codec::whole;
+use hearth_common::report::Failure;
+use serde::Serialize;
+
+use super::clock::own_ms;
+use super::load::telling;
+use super::session::{Look, Session};
+use super::view::View;
+use super::when;
+
+/// `status` names this many unrepaired findings of a board, and counts the rest.
+const SHOWN: usize = 3;
+
+/// What one board has found since it booted. A block, a table copy and the journal count as one each.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct BoardDamage {
+    /// All that was found.
+    pub found: u64,
+    /// The part of it that was repaired.
+    pub repaired: u64,
+    /// What is still damaged.
+    pub unrepaired: u64,
+    /// The part of `unrepaired` that the board had no room to list.
+    pub unlisted: u64,
+    /// The findings that the board remembers, the oldest first.
+    pub findings: Vec<Damage>,
+}
+
+/// One finding.
+#[derive(Clone, Debug, Serialize)]
+pub struct Damage {
+    /// `blocks`, `table_copy`, `table` or `journal`.
+    subject: &'static str,
+    /// `unrepaired`, `repaired` or `superseded`.
+    pub outcome: &'static str,
+    /// The guest whose volume it is.
+    pub guest: Option<String>,
+    /// The volume, if blocks are damaged.
+    pub volume: Option<String>,
+    /// Where the blocks start in the volume, in bytes.
+    offset: Option<u64>,
+    /// Their length in bytes.
+    bytes: Option<u64>,
+    /// When it came to its outcome, in UTC.
+    time: String,
+    /// The same in milliseconds since 1970.
+    #[serde(skip)]
+    pub at: u64,
+    /// The board whose disk it is.
+    #[serde(skip)]
+    pub board: String,
+    /// Whether other boards have a copy of the volume.
+    #[serde(skip)]
+    is_replicated: bool,
+    /// As the board reported it.
+    #[serde(skip)]
+    pub finding: Finding,
+}
+
+impl Damage {
+    /// `now` is the board's clock when it answered.
+    fn new(look: &Look, board: BoardId, finding: Finding, now: Micros) -> Self {
+        let ledger = &look.ledger;
+        let mut volumes = ledger.volumes.iter().flatten();
+        let known = volumes.find(|it| it.name == finding.volume && ledger.boards_of(it).has(board));
+        let is_blocks = finding.subject == Subject::Blocks;
+        let bytes = |blocks: u64| is_blocks.then(|| blocks.saturating_mul(BLOCK as u64));
+        let at = own_ms().saturating_sub(now.since(finding.at).0 / 1_000);
+        Self {
+            subject: match finding.subject {
+                Subject::Blocks => "blocks",
+                Subject::TableCopy => "table_copy",
+                Subject::Table => "table",
+                Subject::Journal => "journal",
+            },
+            outcome: match finding.outcome {
+                Outcome::Unrepaired => "unrepaired",
+                Outcome::Repaired => "repaired",
+                Outcome::Superseded => "superseded",
+            },
+            guest: known.map(|it| look.guest_name(it.guest)),
+            volume: is_blocks.then(|| finding.volume.to_string()),
+            offset: bytes(finding.first),
+            bytes: bytes(finding.count),
+            time: when::rfc3339(at),
+            at,
+            board: look.board_name(board),
+            is_replicated: known.is_some_and(|it| it.kind == VolumeKind::Replicated),
+            finding,
+        }
+    }
+
+    /// Whether it is still there.
+    pub fn is_unrepaired(&self) -> bool {
+        self.finding.outcome == Outcome::Unrepaired
+    }
+
+    /// What is damaged, such as `4 KiB at byte 163840 of volume data`.
+    pub fn place(&self) -> String {
+        match self.finding.subject {
+            Subject::Blocks => format!(
+                "{} KiB at byte {} of volume {}",
+                self.bytes.unwrap_or(0) >> 10,
+                self.offset.unwrap_or(0),
+                self.finding.volume
+            ),
+            Subject::TableCopy => "one copy of the volume table".into(),
+            Subject::Table => "both copies of the volume table".into(),
+            Subject::Journal => "the journal".into(),
+        }
+    }
+
+    /// What to do about it while it is unrepaired.
+    fn advice(&self) -> String {
+        let volume = &self.finding.volume;
+        match self.finding.subject {
+            Subject::Blocks if self.is_replicated => format!(
+                "`hearth volume check {volume}` repairs it if another copy is good; otherwise restore a backup"
+            ),
+            Subject::Blocks => format!(
+                "there is no other copy: `hearth volume export {volume} FILE --salvage` saves the rest, then remove the volume"
+            ),
+            Subject::TableCopy => "the other copy serves; replace the disk".into(),
+            Subject::Table => "the board has no volumes; replace the disk".into(),
+            Subject::Journal => {
+                "the board forgets its votes when it reboots; replace the disk".into()
+            }
+        }
+    }
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} found damage to {}", self.board, self.place())?;
+        if let Some(guest) = &self.guest {
+            write!(f, " (guest {guest})")?;
+        }
+        f.write_str(match (self.finding.outcome, self.finding.subject) {
+            (Outcome::Unrepaired, _) => ", which is not repaired",
+            (Outcome::Repaired, Subject::Journal) => ", and started a new one",
+            (Outcome::Repaired, _) => ", and repaired it",
+            (Outcome::Superseded, _) => ", which has since been overwritten or removed",
+        })
+    }
+}
+
+/// What a board has found; `None` if it does not answer, as boards of older releases do not.
+///
+/// # Errors
+/// The network is broken.
+pub fn ask(
+    session: &mut Session,
+    look: &Look,
+    board: BoardId,
+) -> Result<Option<BoardDamage>, Failure> {
+    let mut damage: Option<BoardDamage> = None;
+    let mut from = 0;
+    // A board that keeps finding damage must not keep the tool reading.
+    for _ in 0..MAX_FINDINGS {
+        let page = session.told(board, &Parcel::AskDamage { from }, |parcel| match parcel {
+            Parcel::Damage { from: of, page } if of == from => whole::<DamagePage>(page).ok(),
+            _ => None,
+        })?;
+        let Some(page) = page else { break };
+        damage.get_or_insert_default().add(look, board, &page);
+        match page.findings.last() {
+            Some(last) if page.has_more => from = last.number.saturating_add(1),
+            _ => break,
+        }
+    }
+    Ok(damage)
+}
+
+/// What all boards that answer have found.
+///
+/// # Errors
+/// The network is broken.
+pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<(BoardId, BoardDamage)>, Failure> {
+    let mut all = Vec::new();
+    for board in telling(look) {
+        all.extend(ask(session, look, board)?.map(|damage| (board, damage)));
+    }
+    Ok(all)
+}
+
+impl BoardDamage {
+    fn add(&mut self, look: &Look, board: BoardId, page: &DamagePage) {
+        let findings = page.findings.iter().cloned();
+        self.findings
+            .extend(findings.map(|it| Damage::new(look, board, it, page.now)));
+        let totals = page.totals;
+        (self.found, self.repaired, self.unlisted) =
+            (totals.found, totals.repaired, totals.unlisted);
+        let unrepaired = self.findings.iter().filter(|it| it.is_unrepaired());
+        self.unrepaired = unrepaired.fold(self.unlisted, |sum, it| {
+            sum.saturating_add(it.finding.count)
+        });
+    }
+
+    fn troubles(&self, board: &str) -> Vec<String> {
+        let unrepaired: Vec<_> = self
+            .findings
+            .iter()
+            .filter(|it| it.is_unrepaired())
+            .collect();
+        let shown = unrepaired.iter().take(SHOWN);
+        let mut lines: Vec<_> = shown.map(|it| format!("{it}: {}", it.advice())).collect();
+        if unrepaired.len() > SHOWN {
+            let all = unrepaired.len();
+            lines.push(format!(
+                "{board} has unrepaired damage in {all} places: `hearth events` lists them"
+            ));
+        }
+        if self.unlisted > 0 {
+            lines.push(format!(
+                "{board} found more damage than it can list, and reports that until it reboots: replace its disk"
+            ));
+        }
+        lines
+    }
+}
+
+impl View {
+    /// Adds the boards' damage. Unrepaired damage makes the cluster not well.
+    ///
+    /// `up` and `upgrade` judge by [`View::of`] alone, so damage holds up neither.
+    ///
+    /// # Errors
+    /// The network is broken.
+    pub fn ask_damage(&mut self, session: &mut Session, look: &Look) -> Result<(), Failure> {
+        for (board, damage) in ask_all(session, look)? {
+            let name = look.board_name(board);
+            self.troubles.extend(damage.troubles(&name));
+            self.well &= damage.unrepaired == 0;
+            if damage.repaired > 0 {
+                self.notes.push(format!(
+                    "{name} has repaired damage on its disk since it booted ({} in all; `hearth events` lists it): replace the disk if that goes on",
+                    damage.repaired
+                ));
+            }
+            if let Some(row) = self.boards.iter_mut().find(|it| it.name == name) {
+                row.damage = Some(damage);
+            }
+        }
+        Ok(())
+    }
+}
