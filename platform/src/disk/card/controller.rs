@@ -14,6 +14,13 @@ use crate::device::Host;
 const ANSWER_US: u64 = 5_000;
 /// A small block of data comes within this, microseconds.
 const DATA_US: u64 = 100_000;
+/// The controller waits at least this long for a block or a busy card, and less than twice as long, milliseconds. The
+/// standard gives a card 500 ms, but real ones stall for longer while they collect garbage.
+pub const DATA_TIMEOUT_MS: u64 = 2_000;
+/// A data timeout is 2 to the power of this plus its field's value, in cycles of the timeout clock (section 2.2.15).
+const TIMEOUT_EXPONENT: u32 = 13;
+/// The greatest value of that field.
+const LONGEST_TIMEOUT: u32 = 0xe;
 /// Resets and clocks settle within this, microseconds.
 const SETTLE_US: u64 = 100_000;
 /// The oldest version that is driven (3.00), as the controller counts.
@@ -197,6 +204,22 @@ impl<H: Host> Controller<H> {
         self.write(offset::CONTROL, word.get());
     }
 
+    /// The value of the timeout field for [`DATA_TIMEOUT_MS`]; the longest if the clock is unknown or too fast.
+    fn data_timeout(&self) -> u32 {
+        let able = self.able();
+        let unit = if able.is_set(CAPABILITIES::TIMEOUT_IN_MHZ) {
+            1_000
+        } else {
+            1
+        };
+        let khz = u64::from(able.read(CAPABILITIES::TIMEOUT_CLOCK)) * unit;
+        let is_enough =
+            |value: &u32| khz != 0 && 1 << (TIMEOUT_EXPONENT + value) >= DATA_TIMEOUT_MS * khz;
+        (0..LONGEST_TIMEOUT)
+            .find(is_enough)
+            .unwrap_or(LONGEST_TIMEOUT)
+    }
+
     /// Gives the card the fastest clock of at most `hz`.
     pub fn set_clock(&mut self, hz: u32) -> Result<(), Unfit> {
         // The clock is divided by twice this number, or by 1 for 0: 10 bits.
@@ -209,8 +232,7 @@ impl<H: Host> Controller<H> {
             CLOCK::INTERNAL::SET
                 + CLOCK::DIVISOR.val(divisor & 0xff)
                 + CLOCK::DIVISOR_HIGH.val(divisor >> 8)
-                // The longest that can be said: some seconds.
-                + CLOCK::TIMEOUT.val(0xe),
+                + CLOCK::TIMEOUT.val(self.data_timeout()),
         );
         self.write(offset::CLOCK, word.get());
         self.until(SETTLE_US, |it| {

@@ -4,8 +4,9 @@
 //! commands of many blocks. What follows is decided when the controller's interrupt comes: nobody waits for the card. Only after an error,
 //! which is rare, do some short commands get an answer at once. Where no interrupt says when to go on, [`SdCard::look_at`] does.
 //!
-//! **When a write is done.** The card has taken the data and is not busy any more. A card has no cache unless it is told to have one,
-//! which this driver does not, so no flush is needed: what has completed is as safe as the card's maker promises, and no safer.
+//! **When a write is done.** The card has taken the data, says in its status (CMD13) that it is not busy any more,
+//! and has reported no error in any answer on the way. A card has no cache unless it is told to have one, which this
+//! driver does not, so no flush is needed: what has completed is as safe as the card's maker promises, and no safer.
 //!
 //! **Errors.** A command that fails is stopped and tried again, three times, the last time at half the clock. A card that does not
 //! answer any more is gone, and is not looked for again: another one could be in its place. [`SdCard::trouble`] has what is worth telling.
@@ -56,12 +57,12 @@ enum Step {
         sectors: u64,
         way: Way,
     },
-    /// It has asked whether the card is still busy. Then so many sectors of the first request are done; none are if it failed.
+    /// It has asked for the card's status. Then so many sectors of the first request are done; none are if it failed.
     Busy {
         sectors: u64,
         since: u64,
     },
-    /// The card is, and is left alone for a moment.
+    /// The card is busy, and is left alone for a moment.
     Rest {
         sectors: u64,
         since: u64,

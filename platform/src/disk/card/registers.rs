@@ -96,6 +96,9 @@ register_bitfields! { u32,
         ADMA OFFSET(25) NUMBITS(1) []
     ],
     pub CAPABILITIES [
+        /// The clock that data timeouts count, kHz or MHz; 0 if the controller does not tell.
+        TIMEOUT_CLOCK OFFSET(0) NUMBITS(6) [],
+        TIMEOUT_IN_MHZ OFFSET(7) NUMBITS(1) [],
         BASE_MHZ OFFSET(8) NUMBITS(8) [],
         ADMA2 OFFSET(19) NUMBITS(1) [],
         HIGH_SPEED OFFSET(21) NUMBITS(1) [],

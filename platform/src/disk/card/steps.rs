@@ -2,9 +2,9 @@
 
 use tock_registers::fields::FieldValue;
 
-use super::controller::Answer;
+use super::controller::{Answer, DATA_TIMEOUT_MS};
 use super::data::{self, Way};
-use super::registers::{BLOCK, COMMAND, ERRORS, EVENTS, STATE, offset};
+use super::registers::{BLOCK, COMMAND, ERRORS, EVENTS, offset};
 use super::{Ended, SdCard, Step, Trouble, identify};
 use crate::device::Host;
 use crate::disk::{Failure, Fault, Operation, SECTOR_BYTES, Sector};
@@ -21,6 +21,10 @@ const BUSY_US: u64 = 1_000_000;
 const ASK_AGAIN_US: u64 = 200;
 /// A command of which nothing is heard for so long has failed, microseconds. The controller's own limit is shorter.
 const SILENCE_US: u64 = 5_000_000;
+const _: () = assert!(2 * DATA_TIMEOUT_MS * 1_000 < SILENCE_US);
+
+/// What is reported of a command that the driver, not the controller, has stopped waiting for.
+const TIMED_OUT: u32 = EVENTS::DATA_TIMEOUT::SET.value;
 
 /// The card's status in an answer (section 4.10.1): errors, the state, whether it takes data.
 const CARD_ERRORS: u32 = 0xfdf9_0008;
@@ -82,7 +86,7 @@ impl<H: Host> SdCard<H> {
         self.look_at = self.controller.host().now() + SILENCE_US;
     }
 
-    /// Asks the card whether it is busy; the interrupt says that it has answered.
+    /// Asks the card for its status (CMD13); the interrupt says that it has answered.
     fn ask(&mut self, sectors: u64, since: u64) {
         self.controller.write(offset::EVENTS, !0);
         self.controller.send(
@@ -115,7 +119,7 @@ impl<H: Host> SdCard<H> {
                     } else if self.controller.host().now() < self.look_at {
                         return Ok(None);
                     } else {
-                        return self.mend(0);
+                        return self.mend(TIMED_OUT);
                     }
                 }
                 // A transfer that is done counts, even if the controller has given up waiting for it (section 2.2.18).
@@ -133,12 +137,15 @@ impl<H: Host> SdCard<H> {
                     let [status, ..] = self.controller.response();
                     let ready = status & READY_FOR_DATA != 0 && status >> 9 & 15 == STATE_TRANSFER;
                     let now = self.controller.host().now();
-                    if !ready && now - since < BUSY_US {
+                    // Reading the status clears its errors, so each answer counts, also that of a busy card.
+                    if sectors > 0 && self.has_errors(status, sectors) {
+                        return self.mend(0);
+                    } else if !ready && now - since < BUSY_US {
                         self.step = Step::Rest { sectors, since };
                         self.look_at = now + ASK_AGAIN_US;
                         return Ok(None);
-                    } else if !ready || sectors > 0 && status & CARD_ERRORS != 0 {
-                        return self.mend(0);
+                    } else if !ready {
+                        return self.mend(TIMED_OUT);
                     } else if let Some(ended) = self.advance(sectors) {
                         return Ok(Some(ended));
                     }
@@ -148,7 +155,7 @@ impl<H: Host> SdCard<H> {
                 }
                 _ if self.controller.host().now() < self.look_at => return Ok(None),
                 Step::Rest { sectors, since } => self.ask(sectors, since),
-                _ => return self.mend(0),
+                _ => return self.mend(TIMED_OUT),
             }
         }
         Ok(None)
@@ -191,13 +198,9 @@ impl<H: Host> SdCard<H> {
         let Some(request) = self.requests.front() else {
             return Ok(None);
         };
-        // What the card answered to the command that the controller ended the transfer with.
-        let mut status = self.controller.read(offset::RESPONSE + 12);
-        if request.first + request.done + sectors == self.identity.sectors.0 {
-            // A card that reads ahead complains of its own end.
-            status &= !OUT_OF_RANGE;
-        }
-        if status & CARD_ERRORS != 0 {
+        // The card's answers to the command itself, and to the CMD12 with which the controller ended the transfer.
+        let [started, stopped] = [0, 12].map(|at| self.controller.read(offset::RESPONSE + at));
+        if started & CARD_ERRORS != 0 || self.has_errors(stopped, sectors) {
             return self.mend(0);
         }
         match (request.operation, &self.dma) {
@@ -207,15 +210,25 @@ impl<H: Host> SdCard<H> {
                 unsafe { dma.finish(self.controller.host(), way, &request.data, range) };
             }
             (Operation::Write, _) => {
-                let state = self.controller.read(offset::STATE);
-                if state & STATE::LINE_0::SET.value == 0 {
-                    self.ask(sectors, self.controller.host().now());
-                    return Ok(None);
-                }
+                // Errors of programming arise after those answers, so even a card that is no longer busy is asked.
+                self.ask(sectors, self.controller.host().now());
+                return Ok(None);
             }
             (Operation::Read, None) => {}
         }
         Ok(self.advance(sectors))
+    }
+
+    /// Whether the card's `status` behind a transfer of the first request's next `sectors` reports an error.
+    fn has_errors(&self, status: u32, sectors: u64) -> bool {
+        let end = self.requests.front().map(|it| it.first + it.done + sectors);
+        // A transfer that ends with the card may be reported as out of range (sections 4.3.3 and 4.3.4).
+        let excused = if end == Some(self.identity.sectors.0) {
+            OUT_OF_RANGE
+        } else {
+            0
+        };
+        status & CARD_ERRORS & !excused != 0
     }
 
     /// So many more sectors of the first request are done. Begins what comes next.

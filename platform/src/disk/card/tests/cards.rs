@@ -7,8 +7,15 @@ pub enum Fate {
     Good,
     /// It fails with these events, half way.
     Fails(u32),
-    /// It goes through, and then the card complains.
+    /// It goes through, and the card reports these bits when the transfer is stopped.
     Complains(u32),
+    /// The card reports these bits in its answer to the command itself, and keeps nothing.
+    Refuses(u32),
+    /// The card takes the data, is busy for so many questions, and keeps nothing. It reports the bits once, in its
+    /// next answer behind the transfer.
+    Loses { bits: u32, busy: u32 },
+    /// The card sends or takes no data, until the controller's own timeout ends.
+    Stalls,
     /// It goes through, and the card is busy for so many questions.
     Busy(u32),
     /// It goes through, when the controller had just given up waiting.

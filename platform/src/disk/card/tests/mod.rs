@@ -258,6 +258,71 @@ fn a_write_is_done_when_the_card_is_not_busy_any_more() {
 }
 
 #[test]
+fn a_write_counts_only_if_no_answer_reports_an_error() {
+    // WP_VIOLATION, CARD_ECC_FAILED, CC_ERROR and ERROR.
+    for bits in [1 << 26, 1 << 21, 1 << 20, 1 << 19] {
+        let fates = [
+            Fate::Refuses(bits),
+            Fate::Loses { bits, busy: 0 },
+            Fate::Loses { bits, busy: 5 },
+        ];
+        for (fate, dma) in fates.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+            let (model, mut card) = usual(dma);
+            let data = [segment(model.page(70), 4096)];
+            let written = fill(&data, 7);
+            model.fates(&[fate; 3]);
+            let lost = run(&mut card, Operation::Write, 64, &data);
+            assert_eq!(lost, Ok(Err(Failure::Medium)), "{fate:?}");
+            assert_eq!(model.sector(64), [0; 512]);
+            model.fates(&[fate]);
+            assert_eq!(run(&mut card, Operation::Write, 64, &data), Ok(Ok(())));
+            assert_eq!(model.sector(64), written[..512], "{fate:?}");
+            assert!(card.trouble().is_some_and(|it| !it.lost && it.count == 4));
+        }
+    }
+}
+
+#[test]
+fn the_controller_gives_up_on_a_stalled_transfer_within_seconds() {
+    // The Pi's timeout clock of 50 kHz, and one of 52 MHz.
+    for capabilities in [0x45ee_6432, 0x45ee_64b4] {
+        let model = Model::new(Some(USUAL), true);
+        model.capabilities(capabilities);
+        let mut card = open(model).unwrap();
+        let data = [segment(model.page(70), 4096)];
+        model.fates(&[Fate::Stalls]);
+        let begun = model.now();
+        assert_eq!(run(&mut card, Operation::Write, 0, &data), Ok(Ok(())));
+        let waited = model.now() - begun;
+        assert!((2_000_000..4_000_000).contains(&waited), "{waited} us");
+    }
+}
+
+#[test]
+fn a_lone_write_without_an_interrupt_is_retried_when_the_driver_asks_for_a_look() {
+    let (model, mut card) = usual(true);
+    let data = [segment(model.page(70), 4096)];
+    let written = fill(&data, 7);
+    model.fates(&[Fate::Silent]);
+    // SAFETY: the model's memory, to which nobody has references.
+    unsafe { card.submit(Tag(1), Operation::Write, Sector(0), &data) }.unwrap();
+    card.kick();
+    assert!(!model.line());
+    model.pass(card.look_at() - model.now());
+    assert!(model.now() < 10_000_000);
+    assert_eq!(card.completions(SLOTS, |_, _| ()), Ok(0));
+    // From here on interrupts lead the way again.
+    assert_eq!((card.listen(), model.line()), (Ok(false), true));
+    assert_eq!(
+        card.completions(SLOTS, |_, outcome| assert_eq!(outcome, Ok(()))),
+        Ok(1)
+    );
+    assert_eq!(model.sector(0), written[..512]);
+    let told = card.trouble().expect("it is reported").to_string();
+    assert!(told.contains("(no data in time), tried again"), "{told}");
+}
+
+#[test]
 fn a_controller_that_says_nothing_is_reset() {
     for dma in [true, false] {
         let (model, mut card) = usual(dma);
@@ -285,6 +350,8 @@ fn a_card_may_complain_of_its_own_end() {
     let last = card.sectors().0 - 8;
     model.fates(&[Fate::Complains(1 << 31)]);
     assert_eq!(run(&mut card, Operation::Read, last, &data), Ok(Ok(())));
+    model.fates(&[Fate::Complains(1 << 31)]);
+    assert_eq!(run(&mut card, Operation::Write, last, &data), Ok(Ok(())));
     assert_eq!(card.trouble(), None);
     // SAFETY: it is not taken.
     let beyond = unsafe { card.submit(Tag(0), Operation::Read, Sector(last + 1), &data) };

@@ -38,6 +38,12 @@ struct State {
     sectors: HashMap<u64, Vec<u8>>,
     application: bool,
     busy: u32,
+    /// Error bits for the card's next status; reading clears them.
+    errors: u32,
+    /// Whether the card keeps what the current command writes.
+    keeps: bool,
+    /// When the controller's data timeout ends, while a transfer stalls.
+    times_out_at: Option<u64>,
     /// Blocks that a core has still to move, and the bytes of this one.
     port: Option<Port>,
     fates: VecDeque<Fate>,
@@ -64,8 +70,8 @@ impl Model {
     /// With this card, or none, and with or without DMA.
     pub fn new(card: Option<Card>, dma: bool) -> &'static Self {
         let arena: Vec<_> = (0..PAGES).map(|_| Page::ZERO).collect();
-        // 100 MHz, High Speed, 3.3 V.
-        let capabilities = 100 << 8 | 1 << 21 | 1 << 24 | u32::from(dma) << 19;
+        // What the Pi's EMMC2 reports: 100 MHz, a timeout clock of 50 kHz, High Speed, 3.3 V, ADMA2.
+        let capabilities = 0x45ee_6432 & !(u32::from(!dma) << 19);
         Box::leak(Box::new(Self {
             base: arena.leak().as_ptr() as u64,
             state: RefCell::new(State {
@@ -81,6 +87,9 @@ impl Model {
                 sectors: HashMap::new(),
                 application: false,
                 busy: 0,
+                errors: 0,
+                keeps: true,
+                times_out_at: None,
                 port: None,
                 fates: VecDeque::new(),
                 hz: 0,
@@ -130,9 +139,15 @@ impl Model {
         state.events & state.word(offset::SIGNALLED) != 0
     }
 
-    /// Lets time pass.
+    /// Lets time pass, but not beyond the controller's next event.
     pub fn pass(&self, microseconds: u64) {
-        self.state.borrow_mut().now += microseconds;
+        let mut state = self.state.borrow_mut();
+        state.now += microseconds;
+        let now = state.now;
+        if let Some(at) = state.times_out_at.take_if(|at| *at <= now) {
+            state.now = at;
+            state.raise(EVENTS::DATA_TIMEOUT::SET.value);
+        }
     }
 
     /// The card's clock, Hz.
@@ -162,13 +177,31 @@ impl State {
         self.raise(EVENTS::COMMAND_DONE::SET.value);
     }
 
-    /// The card's status: in the transfer state, or programming.
-    fn status(&self) -> u32 {
-        if self.busy > 0 {
+    /// The card's status: in the transfer state, or programming, with the errors since it was read last.
+    fn status(&mut self) -> u32 {
+        let state = if self.busy > 0 {
             7 << 9
         } else {
             4 << 9 | 1 << 8
-        }
+        };
+        state | std::mem::take(&mut self.errors)
+    }
+
+    fn answer_status(&mut self) {
+        let status = self.status();
+        self.answer([status, 0, 0, 0]);
+    }
+
+    /// The controller's data timeout as it is set, microseconds.
+    fn data_timeout(&self) -> u64 {
+        let cycles = 1u64 << (13 + CLOCK::TIMEOUT.read(self.word(offset::CLOCK)));
+        let khz = u64::from(self.capabilities & 0x3f)
+            * if self.capabilities & 0x80 != 0 {
+                1_000
+            } else {
+                1
+            };
+        cycles * 1_000 / khz
     }
 
     fn command(&mut self, value: u32) {
@@ -220,20 +253,20 @@ impl State {
             (7, _) => self.answer([0x700, 0, 0, 0]),
             (6, true) => {
                 assert_eq!(argument, 2);
-                self.answer([self.status(), 0, 0, 0]);
+                self.answer_status();
             }
             (6, false) => {
                 assert_eq!(argument, 0x80ff_fff1);
                 let mut block = vec![0; 64];
                 block[16] = u8::from(card.fast);
-                self.answer([self.status(), 0, 0, 0]);
+                self.answer_status();
                 self.port(true, 0, 1, block, true);
             }
             // Only in the middle of a transfer.
             (12, _) => self.raise(EVENTS::COMMAND_TIMEOUT::SET.value),
             (13, _) => {
                 assert_eq!(argument, ADDRESS);
-                self.answer([self.status(), 0, 0, 0]);
+                self.answer_status();
                 self.busy = self.busy.saturating_sub(1);
             }
             (18, _) => self.transfer(command, argument.into(), true),
@@ -257,12 +290,20 @@ impl State {
         assert_eq!(block.read(BLOCK::SIZE), 512);
         let count = block.read(BLOCK::COUNT);
         let fate = self.fates.pop_front().unwrap_or(Fate::Good);
-        let mut status = self.status();
+        let mut started = self.status();
+        let mut stopped = self.status();
+        self.keeps = !matches!(fate, Fate::Refuses(_) | Fate::Loses { .. });
         match fate {
             Fate::Good => {}
             Fate::Late => self.raise(EVENTS::DATA_TIMEOUT::SET.value),
             Fate::Busy(questions) => self.busy = questions,
-            Fate::Complains(bits) => status |= bits,
+            Fate::Complains(bits) => stopped |= bits,
+            Fate::Refuses(bits) => started |= bits,
+            Fate::Loses { bits, busy } => (self.errors, self.busy) = (bits, busy),
+            Fate::Stalls => {
+                self.times_out_at = Some(self.now + self.data_timeout());
+                return;
+            }
             Fate::Fails(events) => return self.raise(events),
             Fate::Silent => return,
             Fate::Removed => {
@@ -270,7 +311,7 @@ impl State {
                 return self.raise(EVENTS::DATA_TIMEOUT::SET.value);
             }
         }
-        self.answer([status, 0, 0, status]);
+        self.answer([started, 0, 0, stopped]);
         if command.is_set(COMMAND::DMA) {
             self.dma(sector, count, reads);
             self.raise(EVENTS::TRANSFER_DONE::SET.value);
@@ -319,7 +360,7 @@ impl State {
             count as usize * 512,
             "the table is as long as the data"
         );
-        if !reads {
+        if !reads && self.keeps {
             for block in data.chunks(512) {
                 self.sectors.insert(sector, block.to_vec());
                 sector += 1;
@@ -358,7 +399,7 @@ impl State {
             self.port = Some(port);
             return word;
         }
-        if !port.reads {
+        if !port.reads && self.keeps {
             self.sectors.insert(port.sector, port.block);
         }
         let (next, left) = (port.sector + 1, port.left - 1);
@@ -410,7 +451,7 @@ impl Host for &'static Model {
                 let mut clock: LocalRegisterCopy<u32, CLOCK::Register> =
                     LocalRegisterCopy::new(value);
                 if clock.is_set(CLOCK::RESET_DATA) {
-                    state.port = None;
+                    (state.port, state.times_out_at) = (None, None);
                 }
                 if clock.is_set(CLOCK::RESET_ALL) {
                     state.words.clear();
