@@ -305,8 +305,7 @@ impl BoardDisk {
         let mut device = self.with_room()?;
         // SAFETY: as for the guests' other requests: the device counts it as under way since it was made.
         let taken = unsafe { device.submit(tag, Operation::Write, first, data) };
-        device.kick();
-        self.note_next_look(&device);
+        self.kick(&mut device);
         taken
     }
 
@@ -335,16 +334,20 @@ impl BoardDisk {
     pub fn flush_for(&self, tag: Tag) -> Result<Flush, NotTaken> {
         let mut device = self.device.lock();
         let flush = device.flush(tag)?;
-        device.kick();
-        self.note_next_look(&device);
+        self.kick(&mut device);
         Ok(flush)
     }
 
     /// Begins what was submitted.
     pub fn begin(&self) {
-        let mut device = self.device.lock();
+        self.kick(&mut self.device.lock());
+    }
+
+    /// Starts the device on what was submitted, and notes its timeout: a request that stalls raises no interrupt, and
+    /// is retried only if core 0 looks.
+    fn kick(&self, device: &mut AnyDisk) {
         device.kick();
-        self.note_next_look(&device);
+        self.note_next_look(device);
     }
 
     /// Counts what a guest has it do.
@@ -416,7 +419,7 @@ impl BoardDisk {
         let mut device = self.device.lock();
         // SAFETY: the journal's memory, to which nobody refers until the disk has written it.
         unsafe { device.submit(JOURNAL, Operation::Write, first, &[from]) }?;
-        device.kick();
+        self.kick(&mut device);
         Ok(())
     }
 
@@ -424,7 +427,7 @@ impl BoardDisk {
     pub fn flush_journal(&self) -> Result<Flush, NotTaken> {
         let mut device = self.device.lock();
         let flush = device.flush(JOURNAL)?;
-        device.kick();
+        self.kick(&mut device);
         Ok(flush)
     }
 
@@ -445,8 +448,7 @@ impl BoardDisk {
         let mut device = self.device.lock();
         // SAFETY: the buffer's own frames, to which nobody refers until the disk is done.
         let taken = unsafe { device.submit(tag, operation, first, &[piece]) };
-        device.kick();
-        self.note_next_look(&device);
+        self.kick(&mut device);
         taken
     }
 
