@@ -3,8 +3,11 @@
 //! It sits behind a slow serial bus, so [`Phy`] touches nothing: [`Phy::advance`] takes the answer to one [`Question`]
 //! and gives the next, until there is nothing to ask for a while. Then [`Phy::mode`] is what the link does.
 //!
-//! A link that works is left alone: firmware may have made it, and a new negotiation takes seconds. Registers up to 15
-//! are IEEE 802.3's, clause 22; those behind them are Broadcom's, as in Linux' include/linux/brcmphy.h.
+//! Energy-efficient Ethernet (EEE) is turned off: with some switches it drops the link for seconds, and the board is
+//! fenced. Otherwise a link that works is left alone, since a new negotiation takes seconds.
+//!
+//! Registers up to 15 are IEEE 802.3's, clause 22; those behind them are Broadcom's, as in Linux'
+//! include/linux/brcmphy.h.
 
 use tock_registers::register_bitfields;
 
@@ -58,6 +61,12 @@ pub const ADVERTISED: u8 = 4;
 pub const PARTNER: u8 = 5;
 pub const GIGABIT_CONTROL: u8 = 9;
 pub const GIGABIT_STATUS: u8 = 10;
+/// The window to the registers of clause 45 (annex 22D).
+pub const MMD_CONTROL: u8 = 13;
+pub const MMD_DATA: u8 = 14;
+/// The window to Broadcom's expansion registers.
+pub const EXPANSION_DATA: u8 = 0x15;
+pub const EXPANSION_SELECT: u8 = 0x17;
 pub const AUXILIARY: u8 = 0x18;
 pub const SUMMARY: u8 = 0x19;
 pub const SHADOW: u8 = 0x1c;
@@ -108,6 +117,16 @@ register_bitfields! { u16,
 /// BCM54213PE and BCM54210E.
 const BROADCOM: (u16, u16) = (0x600d, 0x84a0);
 
+/// Opens the window on register 7.60, which advertises EEE: the device, the register, and then its data.
+const SELECT_EEE: [Question; 3] = [
+    Write(MMD_CONTROL, 7),
+    Write(MMD_DATA, 60),
+    Write(MMD_CONTROL, 0x4000 | 7),
+];
+/// The expansion register, and its bit, with which a Broadcom PHY saves energy whatever the MAC does.
+const BUFFER_CONTROL: u16 = 0x0d00;
+const AUTONOMOUS_EEE: u16 = 1 << 0;
+
 /// Whose answer comes next.
 #[derive(Clone, Copy)]
 enum Step {
@@ -119,9 +138,16 @@ enum Step {
     DelaysReceive,
     ClockSelected,
     Clock,
+    DelaysTransmit,
+    BufferControlSelected,
+    BufferControl,
+    BufferControlSet,
     Prepared,
     Control,
     Woken,
+    SelectingEee { sound: bool, asked: u8 },
+    Eee { sound: bool },
+    EeeCleared,
     Advertised { sound: bool },
     GigabitControl { sound: bool, advertised: u16 },
     AdvertisedSet { gigabit: u16 },
@@ -192,8 +218,18 @@ impl Phy {
                 let delays = Shadow::DELAY_TRANSMIT.val(self.delays_transmit.into());
                 let selected = Shadow::SELECT::Clock + Shadow::WRITE::SET;
                 let value = (selected + delays).modify(answer);
-                (Step::Prepared, Some(Write(SHADOW, value)))
+                (Step::DelaysTransmit, Some(Write(SHADOW, value)))
             }
+            Step::DelaysTransmit => (
+                Step::BufferControlSelected,
+                Some(Write(EXPANSION_SELECT, BUFFER_CONTROL)),
+            ),
+            Step::BufferControlSelected => (Step::BufferControl, Some(Read(EXPANSION_DATA))),
+            Step::BufferControl => (
+                Step::BufferControlSet,
+                Some(Write(EXPANSION_DATA, answer & !AUTONOMOUS_EEE)),
+            ),
+            Step::BufferControlSet => (Step::Prepared, Some(Write(EXPANSION_SELECT, 0))),
             Step::Prepared => (Step::Control, Some(Read(CONTROL))),
             // It comes out of its sleep with what it was strapped to, and not at once.
             Step::Control if BasicControl::POWER_DOWN.is_set(answer) => {
@@ -204,8 +240,22 @@ impl Phy {
             Step::Control => {
                 let works = BasicControl::LOOPBACK::CLEAR + BasicControl::ISOLATE::CLEAR;
                 let sound = (works + BasicControl::NEGOTIATE::SET).matches_all(answer);
-                (Step::Advertised { sound }, Some(Read(ADVERTISED)))
+                (Step::SelectingEee { sound, asked: 1 }, Some(SELECT_EEE[0]))
             }
+            Step::SelectingEee { sound, asked } => match SELECT_EEE.get(usize::from(asked)) {
+                Some(next) => (
+                    Step::SelectingEee {
+                        sound,
+                        asked: asked + 1,
+                    },
+                    Some(*next),
+                ),
+                None => (Step::Eee { sound }, Some(Read(MMD_DATA))),
+            },
+            Step::Eee { .. } if answer != 0 => (Step::EeeCleared, Some(Write(MMD_DATA, 0))),
+            Step::Eee { sound } => (Step::Advertised { sound }, Some(Read(ADVERTISED))),
+            // The link keeps EEE until it is negotiated again.
+            Step::EeeCleared => (Step::Advertised { sound: false }, Some(Read(ADVERTISED))),
             Step::Advertised { sound } => {
                 let advertised = answer;
                 let step = Step::GigabitControl { sound, advertised };

@@ -59,7 +59,7 @@ fn run(model: Model, card: &mut Card<Model>, us: u64) {
 fn card_on(model: Model) -> Card<Model> {
     model.plug(Some(GIGABIT));
     let mut card = open_on(model);
-    run(model, &mut card, LOOK_EVERY_US);
+    run(model, &mut card, 2 * LOOK_EVERY_US);
     assert_eq!(card.control.link(), Link::Up);
     card
 }
@@ -214,7 +214,7 @@ fn a_link_that_flaps_ends_as_it_is() {
     run(model, &mut card, 2 * LOOK_EVERY_US);
     while model.sent().is_some() {}
     exchange(model, &mut card);
-    assert_eq!(model.state().phy.restarts, 0);
+    assert_eq!(model.state().phy.restarts, 1, "at boot, to turn EEE off");
 }
 
 #[test]
@@ -264,8 +264,18 @@ fn a_card_that_is_tended_too_early_takes_its_time() {
 }
 
 #[test]
-fn a_link_that_works_is_left_alone() {
+fn energy_efficient_ethernet_is_turned_off() {
     let (model, _) = card();
+    let phy = &model.state().phy;
+    assert_eq!((phy.eee_advertised, phy.eee_agreed), (0, false));
+    assert_eq!(phy.buffer_control, 0x0080, "the other bits stay");
+}
+
+#[test]
+fn a_link_that_works_is_left_alone() {
+    let model = Model::new();
+    model.state().phy.eee_advertised = 0;
+    card_on(model);
     assert_eq!(model.state().phy.restarts, 0);
     // What a loader has limited is offered again.
     for (register, value) in [
@@ -279,6 +289,7 @@ fn a_link_that_works_is_left_alone() {
         ),
     ] {
         let model = Model::new();
+        model.state().phy.eee_advertised = 0;
         model.plug(Some(GIGABIT));
         model.state().phy.set(register, value);
         let mut card = open_on(model);
@@ -321,7 +332,7 @@ fn a_cable_with_two_pairs_is_slower_than_both_sides() {
     model.plug(Some(slow));
     model.state().phy.damage_cable();
     let mut card = open_on(model);
-    run(model, &mut card, LOOK_EVERY_US);
+    run(model, &mut card, 2 * LOOK_EVERY_US);
     assert_eq!(card.control.speed(), Some(100));
 }
 
@@ -335,7 +346,7 @@ fn a_phy_of_another_maker_is_asked_by_the_standard_alone() {
             model.state().phy.set(SUMMARY, 0);
             let before = model.state().phy.clock;
             let mut card = open_on(model);
-            run(model, &mut card, LOOK_EVERY_US);
+            run(model, &mut card, 2 * LOOK_EVERY_US);
             assert_eq!(card.control.speed(), Some(speed as u32));
             let half = model.register(COMMAND).is_set(Command::HALF_DUPLEX);
             assert_eq!((half, model.state().phy.clock), (!full_duplex, before));

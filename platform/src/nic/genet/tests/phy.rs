@@ -11,6 +11,11 @@ pub struct FakePhy {
     /// The miscellaneous and the clock register behind their windows.
     pub miscellaneous: u16,
     pub clock: u16,
+    /// Register 7.60, and Broadcom's expansion register 0x0d00.
+    pub eee_advertised: u16,
+    pub buffer_control: u16,
+    /// Whether the last negotiation has agreed on EEE. The switch always offers it.
+    pub eee_agreed: bool,
     /// What the other side can do, and the cable bears.
     cable: Option<Mode>,
     /// It answers no question.
@@ -31,6 +36,9 @@ impl FakePhy {
             registers,
             miscellaneous: 0x00e7,
             clock: Shadow::DELAY_TRANSMIT::SET.value,
+            eee_advertised: 0b110,
+            buffer_control: 0x0081,
+            eee_agreed: true,
             cable: None,
             silent: false,
             restarts: 0,
@@ -53,6 +61,7 @@ impl FakePhy {
 
     pub fn plug(&mut self, cable: Option<Mode>) {
         self.cable = cable;
+        self.eee_agreed = self.eee_advertised != 0;
         // Whoever reads next hears that there was none for a moment.
         self.note_link(false);
         let (partner, gigabit, summary) = match cable {
@@ -80,6 +89,18 @@ impl FakePhy {
         self.set(STATUS, link.modify(self.get(STATUS)));
     }
 
+    /// The register behind the window of clause 45.
+    fn mmd(&mut self) -> &mut u16 {
+        assert_eq!((self.get(MMD_CONTROL), self.get(MMD_DATA)), (0x4007, 60));
+        &mut self.eee_advertised
+    }
+
+    fn expansion(&mut self) -> &mut u16 {
+        assert_eq!(self.get(IDENTITY[0]), 0x600d, "only Broadcom's have it");
+        assert_eq!(self.get(EXPANSION_SELECT), 0x0d00);
+        &mut self.buffer_control
+    }
+
     pub fn read(&mut self, register: u8) -> u16 {
         let value = self.get(register);
         match register {
@@ -87,6 +108,8 @@ impl FakePhy {
                 self.note_link(self.is_up());
                 value
             }
+            MMD_DATA => *self.mmd(),
+            EXPANSION_DATA => *self.expansion(),
             AUXILIARY if value == 0x7007 => self.miscellaneous,
             SHADOW if value == CLOCK => CLOCK | self.clock,
             AUXILIARY | SHADOW => panic!("nothing was selected behind {register:#x}"),
@@ -97,9 +120,16 @@ impl FakePhy {
     pub fn write(&mut self, register: u8, value: u16) {
         match register {
             CONTROL => {
-                self.restarts += usize::from(BasicControl::RESTART.is_set(value));
+                if BasicControl::RESTART.is_set(value) {
+                    self.restarts += 1;
+                    self.eee_agreed = self.eee_advertised != 0;
+                }
                 self.set(CONTROL, BasicControl::RESTART::CLEAR.modify(value));
             }
+            MMD_DATA if self.get(MMD_CONTROL) == 7 => self.set(MMD_DATA, value),
+            MMD_DATA => *self.mmd() = value,
+            EXPANSION_DATA => *self.expansion() = value,
+            MMD_CONTROL | EXPANSION_SELECT => self.set(register, value),
             AUXILIARY if value & 0x8000 != 0 => {
                 assert_eq!(value & 7, 7, "the miscellaneous register");
                 self.miscellaneous = value & 0x0fff;
