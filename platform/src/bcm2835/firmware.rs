@@ -28,8 +28,10 @@ register_bitfields! { u32,
     ]
 }
 
-/// The firmware answers within this, microseconds: changing a clock takes longest.
-const PATIENCE_US: u64 = 50_000;
+/// How long an answer is waited for while the board boots or restarts, microseconds; Linux waits as long.
+const TIMEOUT_US: u64 = 1_000_000;
+/// The same while guests run and heartbeats are due.
+const HEALTH_TIMEOUT_US: u64 = 50_000;
 /// What the message's second word says when it is answered, and the tag's third.
 const ANSWERED: u32 = 1 << 31;
 
@@ -53,6 +55,8 @@ pub struct Firmware<H> {
     host: H,
     message: &'static Message,
     letter: u32,
+    /// A question has timed out. The message is the firmware's until its answer has been taken from the mailbox.
+    is_pending: bool,
 }
 
 /// How the board is, as its firmware says.
@@ -74,14 +78,20 @@ impl<H: Host> Firmware<H> {
             host,
             message,
             letter: bus | LETTER::CHANNEL::Properties.value,
+            is_pending: false,
         })
     }
 
-    /// Asks a question with some values, and gives the first two of the answer. This takes up to some milliseconds.
-    fn ask(&mut self, tag: u32, values: &[u32]) -> Option<[u32; 2]> {
+    /// Asks a question with some values, and gives the first two of the answer. `None` if it is refused or times out.
+    fn ask(&mut self, tag: u32, values: &[u32], timeout_us: u64) -> Option<[u32; 2]> {
         const HEAD: usize = 5;
         // The answers that are asked for have no more words than this.
         const ROOM: u32 = 3;
+        let deadline = self.host.now() + timeout_us;
+        if self.is_pending {
+            // Otherwise the late answer would overwrite this question, and be taken for its answer.
+            self.take_answer(deadline)?;
+        }
         let bytes = size_of::<Message>() as u32;
         let head = [bytes, 0, tag, ROOM * 4, values.len() as u32 * 4];
         let rest = core::iter::repeat(0);
@@ -89,28 +99,37 @@ impl<H: Host> Firmware<H> {
         for (place, word) in self.message.iter().zip(words) {
             place.store(word.to_le(), Relaxed);
         }
-        let (at, length) = (dma::address(self.message), bytes.into());
-        self.host.give(at, length);
-        self.until(offset::QUESTION_STATUS, STATUS::FULL::SET.value)?;
+        self.host.give(dma::address(self.message), bytes.into());
+        self.until(offset::QUESTION_STATUS, STATUS::FULL::SET.value, deadline)?;
         self.host.write(offset::QUESTION, self.letter);
+        self.is_pending = true;
+        self.take_answer(deadline)?;
+        let word = |n: usize| u32::from_le(self.message[n].load(Relaxed));
+        (word(1) == ANSWERED && word(4) & ANSWERED != 0).then(|| [word(HEAD), word(HEAD + 1)])
+    }
+
+    /// Waits until the firmware has answered the pending question, and takes the message back.
+    fn take_answer(&mut self, deadline: u64) -> Option<()> {
         loop {
-            self.until(offset::ANSWER_STATUS, STATUS::EMPTY::SET.value)?;
+            self.until(offset::ANSWER_STATUS, STATUS::EMPTY::SET.value, deadline)?;
             // An answer to somebody before us is passed over.
             if self.host.read(offset::ANSWER) == self.letter {
                 break;
             }
         }
-        // SAFETY: whole lines, given above; the firmware is done with them.
-        unsafe { self.host.take(at, length) };
-        let word = |n: usize| u32::from_le(self.message[n].load(Relaxed));
-        (word(1) == ANSWERED && word(4) & ANSWERED != 0).then(|| [word(HEAD), word(HEAD + 1)])
+        self.is_pending = false;
+        // SAFETY: whole lines, given in `ask`; the firmware is done with them.
+        unsafe {
+            self.host
+                .take(dma::address(self.message), size_of::<Message>() as u64)
+        };
+        Some(())
     }
 
     /// Waits until a bit of a register is clear.
-    fn until(&self, offset: usize, bit: u32) -> Option<()> {
-        let end = self.host.now() + PATIENCE_US;
+    fn until(&self, offset: usize, bit: u32, deadline: u64) -> Option<()> {
         while self.host.read(offset) & bit != 0 {
-            if self.host.now() > end {
+            if self.host.now() > deadline {
                 return None;
             }
             core::hint::spin_loop();
@@ -120,8 +139,8 @@ impl<H: Host> Firmware<H> {
 
     /// How the board is.
     pub fn health(&mut self) -> Option<Health> {
-        let [_, temperature] = self.ask(TEMPERATURE, &[0])?;
-        let [throttled, _] = self.ask(THROTTLED, &[0])?;
+        let [_, temperature] = self.ask(TEMPERATURE, &[0], HEALTH_TIMEOUT_US)?;
+        let [throttled, _] = self.ask(THROTTLED, &[0], HEALTH_TIMEOUT_US)?;
         Some(Health {
             temperature,
             throttled: [throttled, throttled >> 16].map(|bits| bits as u8 & 0b1111),
@@ -130,16 +149,16 @@ impl<H: Host> Firmware<H> {
 
     /// Has the next start, and that one alone, be from the partition that is to be tried. Whether the firmware agrees.
     pub fn try_once(&mut self) -> bool {
-        let agreed = self.ask(REBOOT_FLAGS, &[TRYBOOT]).is_some();
+        let agreed = self.ask(REBOOT_FLAGS, &[TRYBOOT], TIMEOUT_US).is_some();
         // Linux tells it of every restart, and does without an answer.
-        let _ = self.ask(REBOOTS, &[]);
+        let _ = self.ask(REBOOTS, &[], TIMEOUT_US);
         agreed
     }
 
     /// Gives the cores their fastest clock, and says what it is, Hz. The firmware takes it back while the chip is too hot.
     pub fn speed_up(&mut self) -> Option<u32> {
-        let [_, most] = self.ask(MOST_CLOCK, &[CORES])?;
-        self.ask(SET_CLOCK, &[CORES, most, 0])?;
+        let [_, most] = self.ask(MOST_CLOCK, &[CORES], TIMEOUT_US)?;
+        self.ask(SET_CLOCK, &[CORES, most, 0], TIMEOUT_US)?;
         Some(most)
     }
 }

@@ -23,6 +23,10 @@ struct Model {
     base: Cell<u64>,
     memory: RefCell<Vec<u32>>,
     letters: RefCell<Vec<u32>>,
+    /// How long the firmware takes for its next answer, microseconds.
+    delay: Cell<u64>,
+    /// The question that it works on, and when it answers.
+    working: Cell<Option<(u32, u64)>>,
 }
 
 impl Model {
@@ -53,6 +57,10 @@ impl Model {
 
 impl Host for &'static Model {
     fn read(&self, at: usize) -> u32 {
+        if let Some((letter, _)) = self.working.get().filter(|(_, at)| *at <= self.now.get()) {
+            self.working.set(None);
+            self.answer(letter);
+        }
         match at {
             0x00 => self.letters.borrow_mut().pop().unwrap(),
             0x18 => u32::from(self.letters.borrow().is_empty()) << 30,
@@ -62,7 +70,9 @@ impl Host for &'static Model {
 
     fn write(&self, at: usize, value: u32) {
         if at == 0x20 && self.base.get() != 0 {
-            return self.answer(value);
+            return self
+                .working
+                .set(Some((value, self.now.get() + self.delay.take())));
         }
         assert_eq!(value >> 24, 0x5a, "the password");
         self.words.borrow_mut().insert(at, value & 0xff_ffff);
@@ -74,6 +84,7 @@ impl Host for &'static Model {
     }
 
     fn clean(&self, at: u64, bytes: u64) {
+        assert_eq!(self.working.get(), None, "the message is the firmware's");
         assert_eq!((at, bytes), (self.base.get(), 128));
         // SAFETY: the page that the test gave to the driver, which holds atomics there.
         let seen = unsafe { std::slice::from_raw_parts(at as *const u32, 32) };
@@ -171,8 +182,12 @@ fn whatever_hangs_restarts_the_board_within_ten_seconds() {
     }
 }
 
-#[test]
-fn the_firmware_answers() {
+const HEALTH: Health = Health {
+    temperature: 48_312,
+    throttled: [0b0100, 0b0101],
+};
+
+fn firmware() -> (&'static Model, Firmware<&'static Model>) {
     let model: &Model = Box::leak(Box::default());
     let page = vec![Page::ZERO].leak();
     model.base.set(page.as_ptr() as u64);
@@ -180,13 +195,37 @@ fn the_firmware_answers() {
         memory: Region::new(model.base.get(), 4096).unwrap(),
         bus: BUS.into(),
     };
-    let mut firmware = Firmware::new(model, window, page).expect("within the window");
+    (
+        model,
+        Firmware::new(model, window, page).expect("within the window"),
+    )
+}
+
+#[test]
+fn a_late_answer_is_not_taken_for_the_next() {
+    let (model, mut firmware) = firmware();
+    model.delay.set(120_000);
+    assert_eq!([firmware.health(), firmware.health()], [None, None]);
+    assert!(model.now.get() < 110_000, "heartbeats wait meanwhile");
+    assert_eq!(firmware.health(), Some(HEALTH));
+    model.delay.set(500_000);
+    assert_eq!(firmware.health(), None);
+    assert!(firmware.try_once());
+    assert_eq!(firmware.health(), Some(HEALTH));
+}
+
+#[test]
+fn the_firmware_has_a_second_to_change_the_clock() {
+    let (model, mut firmware) = firmware();
+    model.delay.set(900_000);
     assert_eq!(firmware.speed_up(), Some(1_800_000_000));
-    let health = Health {
-        temperature: 48_312,
-        throttled: [0b0100, 0b0101],
-    };
-    assert_eq!(firmware.health(), Some(health));
+}
+
+#[test]
+fn the_firmware_answers() {
+    let (_, mut firmware) = firmware();
+    assert_eq!(firmware.speed_up(), Some(1_800_000_000));
+    assert_eq!(firmware.health(), Some(HEALTH));
     assert!(firmware.try_once());
 }
 
