@@ -10,7 +10,7 @@
 //! [`lease`] and [`log`] (the three small machines), [`ledger`], [`placement`], [`shares`] and [`contention`] (what is agreed, and what follows from it), [`node`] (all of it together), and [`client`] (an operator's side of it). Apart from these stand
 //! [`manifest`] and [`package`], what a board is told when it boots, and [`first_ledger`], which makes the first ledger of it. [`agent`] is a node with what every driver of one needs,
 //! [`service`] what boards and tools tell one another beside the protocol, [`bulk`] the stream of a guest that moves, [`replication`] its volumes on two boards, [`from_ledger`] a guest as the ledger alone has it, [`from_manifest`] one of a manifest as the ledger has it, [`area`] a voter's journal on a raw disk,
-//! [`ntp`] how a board asks a server for the time of day.
+//! [`ntp`] how a board asks a server for the time of day, [`igmp`] how it tells switches of its multicast group.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
@@ -25,6 +25,7 @@ pub mod first_ledger;
 pub mod from_ledger;
 pub mod from_manifest;
 pub mod ids;
+pub mod igmp;
 pub mod lease;
 pub mod ledger;
 pub mod limits;

@@ -19,10 +19,14 @@ pub const PACKET: usize = 48;
 pub const FIRST_GAP: Span = MAX_ROUND_TRIP;
 /// So many requests are followed by that gap. Each further one that brings no time doubles it, up to [`GAP`].
 pub const FIRST_REQUESTS: u8 = 4;
+/// The longest wait for a link before the first request. A gigabit link takes about four seconds to come up.
+pub const LINK_WAIT: Span = Span::millis(10_000);
 /// Between two requests once a server has answered.
 pub const GAP: Span = Span::millis(64_000);
 /// The longest gap that a server can ask for.
 const MAX_GAP: Span = Span::millis(4_096_000);
+/// When a server that has refused is asked again.
+const NEVER: Micros = Micros(u64::MAX);
 /// A reply that took longer says too little.
 const MAX_ROUND_TRIP: Span = Span::millis(1_000);
 /// A server that is further than that from true time, by its own account, is not believed: a second, in 16.16 fixed point.
@@ -77,7 +81,21 @@ impl Client {
         }
     }
 
-    /// Whether who needs the time should wait for the first answer: that is [`FIRST_REQUESTS`] times [`FIRST_GAP`], and an eighth, at most.
+    /// There is no link yet: the first request waits for [`link_up`](Self::link_up), at most for [`LINK_WAIT`].
+    pub fn await_link(&mut self, now: Micros) {
+        self.due = now.after(LINK_WAIT);
+    }
+
+    /// The link has come up. Requests may have been lost, so the quick ones start over, unless the server has refused
+    /// or has asked for fewer.
+    pub fn link_up(&mut self, now: Micros) {
+        if self.due != NEVER && self.least == GAP {
+            (self.due, self.first, self.gap) = (now, FIRST_REQUESTS + 1, FIRST_GAP);
+        }
+    }
+
+    /// Whether who needs the time should wait for the first answer: that is [`FIRST_REQUESTS`] times [`FIRST_GAP`], and an eighth, at most,
+    /// from the first request on.
     #[must_use]
     pub fn is_expectant(&self) -> bool {
         self.first > 0
@@ -135,7 +153,7 @@ impl Client {
     fn obey(&mut self, code: [u8; 4]) -> Heard {
         match &code {
             b"DENY" | b"RSTR" => {
-                self.due = Micros(u64::MAX);
+                self.due = NEVER;
                 return Heard::Refused;
             }
             b"RATE" => {
@@ -265,6 +283,46 @@ mod tests {
         assert!(!client.is_expectant());
         assert_eq!(client.hear(CAME, &reply), Heard::Nothing, "it counts once");
         assert_eq!(client.deadline(), SENT.after(GAP));
+    }
+
+    /// The seconds at which a client asks a server that never answers, from `start` on.
+    fn requests(client: &mut Client, start: u64, seconds: u64) -> Vec<u64> {
+        let asks = |second: &u64| client.ask(Micros(second * 1_000_000), 0).is_some();
+        (start..start + seconds).filter(asks).collect()
+    }
+
+    #[test]
+    fn the_quick_requests_start_over_when_the_link_comes_up() {
+        let mut client = Client::new();
+        assert_eq!(requests(&mut client, 0, 20), [0, 1, 2, 3, 4, 6, 10, 18]);
+        client.link_up(Micros(20_000_000));
+        assert_eq!(requests(&mut client, 20, 7), [20, 21, 22, 23, 24, 26]);
+    }
+
+    #[test]
+    fn the_time_is_awaited_for_a_late_link_but_not_for_ever() {
+        let mut late = Client::new();
+        late.await_link(Micros(0));
+        let mut never = late.clone();
+        assert_eq!(requests(&mut late, 0, 6), []);
+        late.link_up(Micros(6_000_000));
+        assert_eq!(requests(&mut late, 6, 2), [6, 7]);
+        assert!(late.is_expectant());
+        assert_eq!(requests(&mut never, 0, 15), [10, 11, 12, 13, 14]);
+        assert!(!never.is_expectant());
+    }
+
+    #[test]
+    fn a_new_link_does_not_overrule_the_server() {
+        for code in [b"DENY", b"RATE"] {
+            let (mut client, mut reply) = asked();
+            reply[1] = 0;
+            reply[12..16].copy_from_slice(code);
+            client.hear(CAME, &reply);
+            let due = client.deadline();
+            client.link_up(CAME);
+            assert_eq!(client.deadline(), due);
+        }
     }
 
     #[test]

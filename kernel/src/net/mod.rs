@@ -27,6 +27,7 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cluster_proto::agent::book::{Endpoint, Linked};
 use cluster_proto::bulk::frame::claim;
+use cluster_proto::ids::Micros;
 use cluster_proto::manifest::Ipv4Place;
 use cluster_proto::node::Path;
 use cluster_proto::service::is_ask;
@@ -197,7 +198,13 @@ impl Network {
     pub fn ask_time(&self, server: [u8; 4]) {
         let gateway = self.place.and_then(|place| place.gateway());
         let gateway = gateway.map(|gateway| gateway.octets());
-        self.station.lock().ask_time(server, gateway);
+        let wire = self.wire.as_ref();
+        let is_down = wire.is_some_and(|wire| wire.control.lock().link() == nic::Link::Down);
+        let mut station = self.station.lock();
+        station.ask_time(server, gateway);
+        if is_down {
+            station.await_link(crate::clock::now());
+        }
     }
 
     /// The board's own Ethernet address.
@@ -492,6 +499,10 @@ impl Network {
             match &self.link {
                 Some(link) if path == Path::Link => link.note_link(is_up),
                 _ => led::note_link(is_up),
+            }
+            if is_up && path == Path::Network {
+                self.station.lock().link_up(Micros(now_us));
+                self.station_due.store(0, Ordering::Relaxed);
             }
             self.call_waiting(host, wire);
         }

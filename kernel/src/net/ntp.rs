@@ -70,6 +70,16 @@ impl Asker {
         (asker, sockets)
     }
 
+    /// There is no link yet, and the first request waits for it.
+    pub fn await_link(&mut self, now: Micros) {
+        self.client.await_link(now);
+    }
+
+    /// The link has come up.
+    pub fn link_up(&mut self, now: Micros) {
+        self.client.link_up(now);
+    }
+
     /// Leaves a request in the socket, if one is due.
     pub fn ask(&mut self, now: Micros, sockets: &mut SocketSet<'static>) {
         if now < self.client.deadline() {

@@ -6,6 +6,7 @@
 use super::datagram::{self, FRAME_BYTES};
 use super::ntp::Asker;
 use cluster_proto::ids::Micros;
+use cluster_proto::igmp::Reporter;
 use cluster_proto::manifest::Ipv4Place;
 use cluster_proto::node::Path;
 use el2_hyp::lock::Mutex;
@@ -99,6 +100,8 @@ pub struct Station {
     interface: Interface,
     /// Who asks for the time of day, and its socket.
     asker: Option<(Asker, SocketSet<'static>)>,
+    /// Repeats the join of the cluster's group on a new link; `smoltcp` sends it only once.
+    reporter: Option<Reporter>,
 }
 
 impl Station {
@@ -120,6 +123,9 @@ impl Station {
         Self {
             interface,
             asker: None,
+            reporter: place.map(|place| {
+                Reporter::new(mac, place.address().octets(), datagram::GROUP.octets())
+            }),
         }
     }
 
@@ -133,6 +139,23 @@ impl Station {
             routed.expect("room for one route");
         }
         self.asker = Some(Asker::new(server));
+    }
+
+    /// There is no link yet: the time server is not asked before there is one, or a while has passed.
+    pub fn await_link(&mut self, now: Micros) {
+        if let Some((asker, _)) = &mut self.asker {
+            asker.await_link(now);
+        }
+    }
+
+    /// The link has come up: what was sent without it is repeated from the next [`poll`](Self::poll) on.
+    pub fn link_up(&mut self, now: Micros) {
+        if let Some(reporter) = &mut self.reporter {
+            reporter.link_up(now);
+        }
+        if let Some((asker, _)) = &mut self.asker {
+            asker.link_up(now);
+        }
     }
 
     /// Looks at what has come, and hands `send` each frame that is to leave. When it has to look again, if nothing comes: microseconds
@@ -164,9 +187,18 @@ impl Station {
             send(frame);
             outbox.drop_first();
         }
+        if let Some(report) = self
+            .reporter
+            .as_mut()
+            .and_then(|it| it.poll(Micros(now_us)))
+        {
+            send(report);
+        }
+        let report_at = self.reporter.as_ref().and_then(Reporter::deadline);
         let next = self.interface.poll_at(now, sockets);
         let next = next.and_then(|next| u64::try_from(next.total_micros()).ok());
         let next = next.unwrap_or(u64::MAX).min(now_us + LOOK_EVERY_US);
+        let next = report_at.map_or(next, |at| next.min(at.0));
         asker.map_or(next, |asker| next.min(asker.deadline()))
     }
 }
