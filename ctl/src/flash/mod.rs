@@ -161,6 +161,21 @@ pub fn boot_partition(
     contents.write_boot(file, place)
 }
 
+/// Checks that a Raspberry Pi can load a boot package of so many bytes.
+///
+/// # Errors
+/// It is too large, and what to do.
+pub fn check_package(bytes: u64) -> Result<(), Failure> {
+    if bytes <= PACKAGE_MAX {
+        return Ok(());
+    }
+    Err(Failure::Trouble(format!(
+        "the boot package has {}, and a Raspberry Pi loads {} at most: put large disks on volumes (`hearth volume`, docs/volumes.md)",
+        Size(bytes),
+        Size(PACKAGE_MAX)
+    )))
+}
+
 /// Packs for one board, and puts its card where it belongs.
 fn make(
     arguments: &Arguments,
@@ -185,14 +200,7 @@ fn make(
         )));
     }
     let trouble = |error| Failure::file("make a card of", &package, error);
-    let length = package.metadata().map_err(trouble)?.len();
-    if length > PACKAGE_MAX {
-        return Err(Failure::Trouble(format!(
-            "the boot package has {}, and a Raspberry Pi loads {} at most: put large disks on volumes (`hearth volume`, docs/volumes.md)",
-            Size(length),
-            Size(PACKAGE_MAX)
-        )));
-    }
+    check_package(package.metadata().map_err(trouble)?.len())?;
     let contents = Contents {
         board,
         id: pack::crc32c(format!("{}/{board}", packed.cluster).as_bytes()),

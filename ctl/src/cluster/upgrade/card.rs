@@ -59,12 +59,7 @@ impl OnCard {
         firmware: Option<&Path>,
     ) -> Result<Option<Self>, Failure> {
         let name = &board.name;
-        let look = Parcel::Card {
-            step: CardStep::Look,
-            digest: [0; 32],
-            seal: Seal::NONE,
-        };
-        let state = ask(session, board, &look)?.unwrap_or(CardState::NONE);
+        let state = card_state(session, board)?;
         if state.sectors == 0 {
             return Ok(None);
         }
@@ -211,6 +206,27 @@ impl Way for OnCard {
         // One that does not hear it goes back by itself.
         self.ask(session, board, CardStep::GoBack).map(drop)
     }
+}
+
+/// Checks that `board` can load a boot package of so many bytes. Only boards that boot from an SD card have a limit.
+///
+/// # Errors
+/// The package is too large, and what to do.
+pub fn check_package(session: &mut Session, board: &Due, bytes: u64) -> Result<(), Failure> {
+    match flash::check_package(bytes) {
+        Err(too_large) if card_state(session, board)?.sectors != 0 => Err(too_large),
+        _ => Ok(()),
+    }
+}
+
+/// What a board says of the SD card that it boots from.
+fn card_state(session: &mut Session, board: &Due) -> Result<CardState, Failure> {
+    let look = Parcel::Card {
+        step: CardStep::Look,
+        digest: [0; 32],
+        seal: Seal::NONE,
+    };
+    Ok(ask(session, board, &look)?.unwrap_or(CardState::NONE))
 }
 
 /// Asks a board by this parcel; how far it is, if it answers.

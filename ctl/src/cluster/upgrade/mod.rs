@@ -138,6 +138,10 @@ fn upgrade(
         return Err(somebody_else());
     }
     due::check(session, look, &answer.boards)?;
+    // The images are all but a few KiB of a package. Its exact size is checked before each board is drained.
+    for due in &answer.boards {
+        card::check_package(session, due, plan.images.total_bytes())?;
+    }
     if arguments.dry_run || !arguments.yes && !agreed(&answer.boards, QUESTION)? {
         answer.done = told(&answer.boards) + "nothing was changed";
         return Ok(answer.into());

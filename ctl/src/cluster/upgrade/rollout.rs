@@ -16,7 +16,7 @@ use super::super::protect::lack;
 use super::super::reach::Reach;
 use super::super::replicas::catching_up;
 use super::super::session::{Look, Session};
-use super::card::{BY_HAND, OnCard};
+use super::card::{BY_HAND, OnCard, check_package};
 use super::due::{self, Due};
 use super::way::{Files, InLab, Way, say};
 use crate::image::BoardImage;
@@ -155,6 +155,9 @@ impl Upgrade<'_> {
         let scratch = tempfile::tempdir()
             .map_err(|error| Failure::Trouble(format!("cannot make a folder: {error}")))?;
         let files = self.files(due, scratch.path())?;
+        let packed = fs::metadata(&files.package)
+            .map_err(|error| Failure::file("read", &files.package, error))?;
+        check_package(self.session, due, packed.len())?;
         if due.witness {
             return self.restart(due, files, &mut *way);
         }
