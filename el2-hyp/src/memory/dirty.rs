@@ -109,6 +109,18 @@ impl DirtyLog {
         Some(from + self.words.get(from..)?.iter().position(is_set)?)
     }
 
+    /// Skips empty words from `from` on, at most `most` of them: the first word that was not skipped, or
+    /// [`words`](Self::words).
+    ///
+    /// # Panics
+    /// If `from` is beyond [`words`](Self::words).
+    pub fn skip_empty(&self, from: usize, most: usize) -> usize {
+        let words = self.words[from..].iter().take(most);
+        from + words
+            .take_while(|word| word.load(Ordering::Relaxed) == 0)
+            .count()
+    }
+
     /// Whether page `page` of RAM is logged.
     ///
     /// # Panics
@@ -137,5 +149,21 @@ impl DirtyLog {
             self.words[(page / PAGES_PER_WORD) as usize]
                 .fetch_or(1 << (page % PAGES_PER_WORD), Ordering::Release);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipping_stops_at_a_logged_page_its_limit_or_the_end() {
+        let log = DirtyLog::new(100 * PAGES_PER_WORD * PAGE_SIZE);
+        log.set_page(41 * PAGES_PER_WORD + 63);
+        assert_eq!(log.skip_empty(0, 1000), 41);
+        assert_eq!(log.skip_empty(41, 1000), 41);
+        assert_eq!(log.skip_empty(3, 10), 13);
+        assert_eq!(log.skip_empty(42, 1000), 100);
+        assert_eq!(log.skip_empty(100, 1000), 100);
     }
 }

@@ -18,6 +18,8 @@ use crate::stage2::dirty::HARVEST_WORDS;
 const PAGE_BYTES: u64 = PAGE_SIZE + 5;
 /// Pages that a step looks at.
 pub(crate) const PAGES_AT_ONCE: usize = 64;
+/// Empty words of the log that a step skips, at most: those of 1 GiB.
+const SKIPPED_WORDS: usize = 4096;
 /// Bytes of a guest's state besides memory and disks, at most: of each vCPU and device, and of what it has once.
 const STATE_BYTES: u64 = 2048;
 /// What a stop takes whatever is left, by estimate: to bring vCPUs off their cores, and to begin elsewhere.
@@ -344,6 +346,8 @@ impl<P: Place> Sender<P> {
             return section(written.map(|written| written.bytes));
         }
         let log = place.guest().memory.dirty();
+        // The guest is paused for the last round, which would otherwise take a step for each clean MiB.
+        let word = log.skip_empty(word, SKIPPED_WORDS);
         let count = HARVEST_WORDS.min(log.words() - word);
         if count == 0 {
             self.phase = Phase::Blocks(Pass::from(0));

@@ -37,12 +37,11 @@ pub struct Encoder<'a> {
     full: bool,
 }
 
-// Calls, and not copies of what they do: records are large, and rare.
 macro_rules! numbers {
     ($($name:ident)*) => {
         impl Encoder<'_> { $(
             #[doc = concat!("A `", stringify!($name), "`.")]
-            #[inline(never)]
+            #[inline]
             pub fn $name(&mut self, value: $name) {
                 self.bytes(&value.to_le_bytes());
             }
@@ -50,7 +49,7 @@ macro_rules! numbers {
 
         impl Decoder<'_> { $(
             #[doc = concat!("A `", stringify!($name), "`.")]
-            #[inline(never)]
+            #[inline]
             pub fn $name(&mut self) -> Result<$name, Malformed> {
                 self.array().map($name::from_le_bytes)
             }

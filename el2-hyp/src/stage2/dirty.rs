@@ -265,8 +265,11 @@ impl<T: Tables> Logged<T> {
         let mut pages = 0;
         for (word, bits) in (first..).zip(taken.iter_mut().take(HARVEST_WORDS)) {
             *bits = log.take_word(word);
-            pages += bits.count_ones();
-            self.close(word as u64 * PAGES_PER_WORD, *bits, tlb);
+            // Most words are empty, and closing one walks the tables.
+            if *bits != 0 {
+                pages += bits.count_ones();
+                self.close(word as u64 * PAGES_PER_WORD, *bits, tlb);
+            }
         }
         pages
     }
