@@ -123,6 +123,15 @@ pub const BACKOFF_MAX: Span = Span::millis(20_000);
 pub const STEADY: Span = Span::millis(300_000);
 /// A board that does not vote leaves an era whose leader it has not heard for this long, when another calls it.
 pub const ERA_PATIENCE: Span = Span::millis(2_000);
+/// How long a voter that has read its journal waits for voters that do not answer. Boards that get their power back
+/// together are up within this time.
+pub const RECOVERY_TIMEOUT: Span = Span::millis(5_000);
+/// The most terms that a voter skips when it goes on without an answer. Two histories meet in a term once in so many.
+pub const TERM_SKIP: u64 = 1_000;
+/// Between two announcements of the same durable index.
+pub const DURABLE_REPEAT: Span = Span::millis(1_000);
+/// How long other voters' announcements are collected before they are written, so that an event costs one write more.
+pub const DURABLE_SAVE_DELAY: Span = Span::millis(500);
 
 const _: () = {
     assert!(

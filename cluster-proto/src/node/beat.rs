@@ -10,6 +10,7 @@ use crate::wire::auth::Authenticator;
 use crate::wire::codec::{Wire, Writer};
 use crate::wire::frame::Recipient;
 use crate::wire::message::{ECHO, Echo, Message, Paths, Role, Status, UNICAST_SINCE, read_echoes};
+use crate::wire::note::{Note, read_notes};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
@@ -24,9 +25,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             planned
         };
         self.retire_former_key();
+        self.tend_recovery(out);
         let status = self.status();
         let mut scratch = [0; ECHO * BOARDS_MAX];
-        let echoes = self.write_echoes(&mut scratch);
+        let note = self.announce_durable();
+        let echoes = self.write_echoes(note, &mut scratch);
         self.send(
             Recipient::All,
             &Message::Heartbeat(status.clone(), echoes),
@@ -37,6 +40,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.introduce(out);
         self.ask_to_join(out);
         self.push_forwards(out);
+        self.save_announced_if_due(out);
         self.stirred = true;
     }
 
@@ -53,10 +57,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             memory: self.memory,
             term: self.term,
             role: self.role,
-            // One that has no vote does not stand when its leader is lost, and would follow it for ever.
+            // One that has no vote, or recovers, does not stand when its leader is lost, and would follow it for ever.
             leader: self
                 .leader
-                .filter(|_| self.may_vote() || self.hears_leader()),
+                .filter(|_| self.may_vote() && self.recovery.is_none() || self.hears_leader()),
             commit: self.commit,
             last: self.log.last(),
             last_term: self.log.last_term(),
@@ -76,7 +80,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    pub(super) fn write_echoes<'a>(&self, scratch: &'a mut [u8; ECHO * BOARDS_MAX]) -> &'a [u8] {
+    /// Writes an echo for each peer, and behind them this board's notes, `note` among them.
+    pub(super) fn write_echoes<'a>(
+        &self,
+        note: Option<Note>,
+        scratch: &'a mut [u8; ECHO * BOARDS_MAX],
+    ) -> &'a [u8] {
         let mut to = Writer::new(scratch);
         let tells = self.level() >= UNICAST_SINCE;
         for (at, peer) in self.peers.iter().enumerate() {
@@ -99,6 +108,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             if echo.put(&mut to).is_err() {
                 break;
             }
+        }
+        for note in self.behind_notes().chain(note) {
+            note.append(&mut to);
         }
         let used = to.used();
         &scratch[..used]
@@ -124,6 +136,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         status: &Status,
     ) -> bool {
         self.may_vote()
+            && self.recovery.is_none()
             && self.founding.reform.is_none()
             && status.era == self.era
             && status.tenure.0 != 0
@@ -245,6 +258,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if news && self.role == Role::Leader {
             // What a leader decides by has changed; otherwise its own rhythm is enough.
             self.lead_at = now;
+        }
+        for note in read_notes(echoes) {
+            self.on_note(board, &note, out);
+        }
+        self.note_answer(board, out);
+    }
+
+    /// Takes in a note from the heartbeat that `board` has just sent.
+    fn on_note(&mut self, board: BoardId, note: &Note, out: &mut dyn Sink) {
+        match *note {
+            Note::Durable { index } => self.on_durable(board, index),
+            Note::Behind { memory, index } => self.on_behind(board, memory, index, out),
         }
     }
 

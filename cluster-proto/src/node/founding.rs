@@ -2,6 +2,7 @@
 
 use core::cmp::Reverse;
 
+use super::durable::Announced;
 use super::state::{Founding, Peer};
 use super::{Effect, Node, Sink};
 use crate::ids::{BoardId, BoardSet, Era, Index, Memory, Term};
@@ -280,6 +281,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.era = era;
         self.newest_generation = self.newest_generation.max(era.generation);
         self.founding = Founding::NONE;
+        (self.recovery, self.announced) = (None, Announced::NONE);
         self.virgin = false;
         self.ledger.index = self.ledger.index.next();
         self.ledger.term = Term(1);

@@ -111,6 +111,20 @@ pub enum Mutation {
     BackedAtOnce,
     /// An owner that gives a backup up lets output go at once, and not when the ledger says so.
     UnbackedAtOnce,
+    /// A voter keeps its journal when it is told that the journal is behind.
+    OldJournalKept,
+    /// What other voters announced as durable is not written to the journal.
+    AnnouncedUnsaved,
+    /// A voter takes part as soon as it has read its journal, without listening to the others.
+    JournalTrusted,
+    /// A voter that has listened votes by its own log, whatever logs it heard of.
+    FloorIgnored,
+    /// A voter that has listened may vote in a term that others had reached before.
+    VoteRepeated,
+    /// Voters that go on without an answer skip no terms.
+    TermsUnskipped,
+    /// A board goes on with another board's journal.
+    ForeignJournalTaken,
 }
 
 /// What a driver is to do, in this order.

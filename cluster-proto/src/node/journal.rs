@@ -3,8 +3,9 @@
 //! A journal begins with an identity, pages of a ledger, and the entries and vote of that moment; votes, entries and cuts follow as they come. Each record ends
 //! with a checksum. What promises were given is not in it: a voter waits them out after every boot.
 
+use super::recovery::Recovery;
 use super::{Effect, Journal, Node, Sink};
-use crate::ids::{BoardId, Era, Index, Memory, Term};
+use crate::ids::{BoardId, BoardSet, Era, Index, Memory, Term};
 use crate::ledger::page::Cursor;
 use crate::ledger::types::Entry;
 use crate::limits::{MAX_RECORD, PAYLOAD, SECTOR_BODY};
@@ -13,6 +14,11 @@ use crate::wire::codec::{Malformed, Reader, Wire, Writer, tagged};
 
 /// Bytes of a record's checksum.
 const SUM: usize = 8;
+/// Marks a [`Record::Cut`] that holds another voter's announced index instead. Older releases refuse a journal with a
+/// record of an unknown kind, but take this for a cut beyond the end of the log.
+const ANNOUNCED: u64 = 1 << 63;
+/// In such a record the index has so many low bits, and the board's number stands above them.
+const ANNOUNCED_INDEX_BITS: u32 = 56;
 
 tagged! {
     /// A record's head; a page's bytes follow it.
@@ -42,7 +48,7 @@ tagged! {
             /// For whom.
             voted: Option<BoardId>,
         },
-        /// Everything from here on is dropped.
+        /// Everything from here on is dropped; or, with the highest bit set, what another voter has announced.
         5 => Cut {
             /// From where.
             from: Index,
@@ -155,6 +161,36 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
+    /// Writes the indexes that the voters on `boards` have announced as durable.
+    pub(super) fn persist_announced(&mut self, boards: BoardSet, out: &mut dyn Sink) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(super::Mutation::AnnouncedUnsaved) {
+            return;
+        }
+        // These few bytes go to the disk at once, in one sector.
+        let growth = self.journal_growth.saturating_add(1);
+        let seats = self.config;
+        for (_, board, memory) in seats.members().filter(|seat| boards.has(seat.1)) {
+            if let Some(index) = self.announced.of(board, memory) {
+                let from = Index(ANNOUNCED | u64::from(board.0) << ANNOUNCED_INDEX_BITS | index.0);
+                self.record(Journal::Append, &Record::Cut { from }, &[], out);
+                self.journal_growth = growth;
+            }
+        }
+    }
+
+    /// Reads back what [`Self::persist_announced`] wrote. It is about the memory that had the seat at that time.
+    fn recall_announced(&mut self, packed: u64) {
+        // Seven bits are left.
+        let board = BoardId(((packed & !ANNOUNCED) >> ANNOUNCED_INDEX_BITS) as u8);
+        let index = Index(packed & ((1 << ANNOUNCED_INDEX_BITS) - 1));
+        let newest = self.log.newest_seats(self.ledger.seats_at);
+        let seats = newest.map_or(self.ledger.seats, |(_, seats)| seats);
+        if let Some(memory) = seats.memory(board) {
+            self.announced.raise(board, memory, index);
+        }
+    }
+
     /// Begins a new journal with a memory that is not what the old one says.
     pub(super) fn persist_anew(&mut self, out: &mut dyn Sink) {
         self.persist_snapshot(out);
@@ -192,6 +228,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.persist_entry(index, out);
             index = index.next();
         }
+        self.persist_announced(BoardSet::ALL, out);
         self.record(
             Journal::Complete,
             &Record::Voted {
@@ -261,13 +298,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.find_fences();
         self.after_apply();
         self.rewrite = true;
+        self.recovery = Some(Recovery::NEW);
+        #[cfg(feature = "mutations")]
+        if self.mutated(super::Mutation::JournalTrusted) {
+            self.recovery = None;
+        }
         Ok(Recall::Remembered)
     }
 
     fn recall_one(&mut self, head: Record, rest: &[u8]) -> Result<(), JournalError> {
         match head {
             Record::Identity { era, memory, board } => {
-                if board != self.board {
+                let is_foreign = board != self.board;
+                #[cfg(feature = "mutations")]
+                let is_foreign = is_foreign && !self.mutated(super::Mutation::ForeignJournalTaken);
+                if is_foreign {
                     return Err(JournalError::Foreign);
                 }
                 self.leave_history(memory);
@@ -295,6 +340,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.log.push(entry).map_err(|_| JournalError::Disorder)?;
             }
             Record::Voted { term, voted } => (self.term, self.voted) = (term, voted),
+            Record::Cut { from } if from.0 & ANNOUNCED != 0 => self.recall_announced(from.0),
             Record::Cut { from } => self.log.truncate(from),
             Record::Agreed { commit } => {
                 while self.ledger.index < commit {

@@ -3,13 +3,15 @@
 //! Read [`Setup`] and [`Effect`] first, then the inputs ([`Node::boot`], [`Node::tick`], [`Node::receive`], [`Node::local`],
 //! [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session` (who lives now), `keys` (under which key), `founding`
 //! (the first agreement) and `reform` (a new one by order), `vote`, `replicate` (the log), `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `agent` (this board's copies of guests), `moves` (copies that move while they run), `replicas` (their volumes), `backups` (their copies on other boards), `lead`
-//! (what a leader does), `seats` (who votes), `dates` (when things happened), `pace` (how patient the cluster is), `operate` (operators' commands), `operators` (their sessions), `journal` (memory that survives), `stable` (what waits for it).
+//! (what a leader does), `seats` (who votes), `dates` (when things happened), `pace` (how patient the cluster is), `operate` (operators' commands), `operators` (their sessions), `journal` (memory that survives), `stable` (what waits for it),
+//! `durable` and `recovery` (a journal that is older than it should be).
 
 mod agent;
 mod backups;
 mod beat;
 mod copy;
 mod dates;
+mod durable;
 mod founding;
 mod interface;
 mod journal;
@@ -20,6 +22,7 @@ mod operate;
 mod operators;
 mod pace;
 mod paths;
+mod recovery;
 mod reform;
 mod replicas;
 mod replicate;
@@ -58,7 +61,9 @@ use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
 use crate::wire::message::{Message, Role};
 use copy::{Backoff, GuestCopy, Seen};
+use durable::Announced;
 use keys::Keys;
+use recovery::Recovery;
 use stable::Stable;
 use state::{Forwarding, Founding, Intake, Peer, Tally};
 
@@ -155,6 +160,9 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     journaled_commit: Index,
     /// Whether the journal was read back, and is to be begun anew.
     rewrite: bool,
+    /// Set while a journal that was read back is not yet known to be current.
+    recovery: Option<Recovery>,
+    announced: Announced<B>,
 
     peers: [Peer; B],
     operators: operators::Operators,
@@ -259,6 +267,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             stable: Stable::NEW,
             journaled_commit: Index(0),
             rewrite: false,
+            recovery: None,
+            announced: Announced::NONE,
             peers: [const { Peer::NEW }; B],
             operators: operators::Operators::NONE,
             forwards: heapless::Vec::new(),
@@ -385,6 +395,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.journal_growth = 0;
         self.journaled_commit = Index(0);
         self.rewrite = false;
+        (self.recovery, self.announced) = (None, Announced::NONE);
         self.pending_fences = BoardSet(0);
         self.unwanted = BoardSet(0);
         self.lease = Lease::NEW;

@@ -1,7 +1,7 @@
 //! The log: proposed by a leader, taken by followers, agreed by majorities, applied by everybody; and snapshots for whom it is too long ago.
 
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, Index, Span, Tenure};
+use crate::ids::{BoardId, BoardSet, Index, Span, Tenure, Term};
 use crate::ledger::page::Cursor;
 use crate::ledger::types::{Decree, Entry};
 use crate::limits::{APPEND_ENTRIES, APPEND_RETRY, FRAME_HEADS, NARROW_FRAME, PATH_FRAME};
@@ -194,6 +194,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !self.hear_from_leader(board, head.era, head.term, out) {
             return;
         }
+        if self.contradicts_commit(head.previous, head.previous_term) {
+            return self.leave_contradicted(out);
+        }
         let previous_fits = match self.log.term_at(head.previous) {
             Some(term) => term == head.previous_term,
             // What is behind the log's beginning was agreed, and so is the leader's too.
@@ -208,31 +211,47 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.answer_append(board, matched, false, Span(0), out);
             return;
         }
-        let (matched, hold) = self.take_entries(head, entries, out);
+        let Some((matched, hold)) = self.take_entries(head, entries, out) else {
+            return self.leave_contradicted(out);
+        };
         self.verified = self.verified.max(matched);
         self.commit_to(head.commit.min(self.verified), out);
         self.confirm(head.commit);
         self.acknowledge(hold, out);
     }
 
-    /// Takes what is new of an append's entries, up to a fence that has to wait. Returns how far the log is the leader's, and the wait.
+    /// Whether a leader's entry of `term` at `index` differs from the one that is committed here.
+    fn contradicts_commit(&self, index: Index, term: Term) -> bool {
+        // Terms never fall along a log, so no compacted entry is of a later term than the log's base.
+        let is_later_than_base = || self.log.term_at(self.log.base()) < Some(term);
+        let own = self.log.term_at(index);
+        index <= self.commit && own.map_or_else(is_later_than_base, |own| own != term)
+    }
+
+    /// The leader has another history under the same era, which takes an old journal that nobody noticed. This board
+    /// starts again from the leader's, since it could never follow with its own.
+    fn leave_contradicted(&mut self, out: &mut dyn Sink) {
+        self.counters.contradictions += 1;
+        self.drop_journal(out);
+    }
+
+    /// Takes what is new of an append's entries, up to a fence that has to wait. Returns how far the log is the leader's, and the wait;
+    /// `None` if an entry contradicts a committed one.
     fn take_entries(
         &mut self,
         head: &AppendHead,
         entries: &[u8],
         out: &mut dyn Sink,
-    ) -> (Index, Span) {
+    ) -> Option<(Index, Span)> {
         let mut matched = head.previous;
         for entry in read_entries(entries).take(usize::from(head.count)) {
             let index = matched.next();
+            if self.contradicts_commit(index, entry.term) {
+                return None;
+            }
             if index <= self.log.base() || self.log.term_at(index) == Some(entry.term) {
                 matched = index;
                 continue;
-            }
-            if index <= self.commit {
-                // What is agreed does not change; a leader who says otherwise is not one.
-                self.counters.contradictions += 1;
-                break;
             }
             if index <= self.log.last() {
                 self.drop_from(index, out);
@@ -244,14 +263,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             {
                 self.counters.fence_held += 1;
                 self.unwanted.set(*board, true);
-                return (matched, hold);
+                return Some((matched, hold));
             }
             if self.take_entry(entry, out).is_err() {
                 break;
             }
             matched = index;
         }
-        (matched, Span(0))
+        Some((matched, Span(0)))
     }
 
     /// How long this voter has to refuse a fence of `board`, if it has to.
@@ -320,12 +339,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.send_board(board, &Message::Appended(reply), out);
     }
 
-    /// Whether an append or a page is by the leader to follow; follows it then.
+    /// Follows the sender of an append or a page, if that is the leader. Returns whether the message is to be taken in.
     pub(super) fn hear_from_leader(
         &mut self,
         board: BoardId,
         era: crate::ids::Era,
-        term: crate::ids::Term,
+        term: Term,
         out: &mut dyn Sink,
     ) -> bool {
         if !self.fits_era(era, out) {
@@ -344,7 +363,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         (self.leader_heard, self.era_heard) = (self.now, self.now);
         self.rest_election();
-        true
+        !self.is_listening()
     }
 
     pub(super) fn on_appended(&mut self, board: BoardId, reply: &Appended, out: &mut dyn Sink) {

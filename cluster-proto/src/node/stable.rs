@@ -43,6 +43,11 @@ impl Stable {
         self.waiting = self.waiting.saturating_add(1);
     }
 
+    /// Whether every record is durable.
+    pub fn is_idle(&self) -> bool {
+        self.waiting == 0 && !self.lost
+    }
+
     /// The newest record has the vote.
     pub fn voted(&mut self) {
         (self.vote, self.owes_vote) = (self.waiting, false);

@@ -28,8 +28,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.now < self.election_at || !self.may_vote() {
             return;
         }
-        if self.awaits_disk() {
-            // A newer term would make the vote needless that is being written.
+        // A newer term would make the vote needless that is being written.
+        if self.awaits_disk() || self.recovery.is_some() {
             self.rest_round();
             return;
         }
@@ -307,7 +307,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         // Whether the asker has a seat is not asked: it may know a newer configuration, and whom it counts is its own affair. Its log decides.
-        let newer = (ask.last_term, ask.last) >= (self.log.last_term(), self.log.last());
+        let theirs = (ask.last_term, ask.last);
+        let newer = theirs >= self.log_end() && self.recovery_allows_vote(theirs);
         if self.hears_leader() && self.leader != Some(board) {
             self.answer_ask(board, ask, false, out);
             return;

@@ -22,4 +22,5 @@ pub mod protection;
 pub mod stats;
 pub mod steps;
 pub mod volumes;
+pub mod votes;
 pub mod world;

@@ -179,6 +179,8 @@ pub struct Disk {
     pub begun: Option<Vec<Vec<u8>>>,
     /// Whether it takes no more until its board is switched on again.
     pub broken: bool,
+    /// If it acknowledges writes and keeps none: the journal that it has after a power cut.
+    pub kept: Option<Vec<Vec<u8>>>,
 }
 
 impl Disk {

@@ -13,6 +13,7 @@ use crate::known::Known;
 use crate::machine::{BOARDS, GUESTS, Machine, SimNode};
 use crate::protection::Outputs;
 use crate::stats::Stats;
+use crate::votes::Votes;
 
 /// A property that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +64,10 @@ pub struct Oracle {
     /// Which memories still exist, and of which history.
     alive: HashMap<Memory, Era>,
     known: [Known; BOARDS],
+    /// The boards whose disks were put back or swapped, or have lied.
+    tampered: [bool; BOARDS],
+    /// Who voted for whom.
+    pub votes: Votes,
     /// What it knows of guests that move.
     pub moves: HandOvers,
     /// What it knows of guests with a backup.
@@ -99,10 +104,16 @@ impl Oracle {
     /// A board has died that had this `memory`; its disk remembers as much as that node.
     pub fn died(&mut self, board: usize, memory: Memory, remembered: Option<&SimNode>) {
         self.alive.remove(&memory);
+        self.votes.candidate_died(BoardId(board as u8));
         if let Some(node) = remembered {
             self.read_back(node);
             self.known[board] = Known::of(node);
         }
+    }
+
+    /// A board's disk may lack what it has acknowledged. No other board may ever drop its journal.
+    pub fn tampered(&mut self, board: usize) {
+        self.tampered[board] = true;
     }
 
     fn lives(&self, memory: Memory, era: Era) -> bool {
@@ -260,6 +271,12 @@ impl Oracle {
             return violation(
                 "agreement",
                 format!("board {board} was told what contradicts what is agreed"),
+            );
+        }
+        if node.counters().journals_dropped > 0 && !self.tampered[board] {
+            return violation(
+                "honest journals stay",
+                format!("board {board} dropped a journal that had all that it acknowledged"),
             );
         }
         self.moves.look(board, machine, now)?;
@@ -446,6 +463,10 @@ impl Oracle {
         stats.see_many("fence_held", new.fence_held - old.fence_held);
         stats.see_many("log_full", new.log_full - old.log_full);
         stats.see_many("era_left", new.eras_left - old.eras_left);
+        stats.see_many(
+            "journal_dropped",
+            new.journals_dropped - old.journals_dropped,
+        );
         stats.see_many("entries_replaced", new.truncated - old.truncated);
     }
 }

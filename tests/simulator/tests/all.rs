@@ -18,6 +18,7 @@ mod model;
 mod moves;
 mod multicast;
 mod mutations;
+mod old_journals;
 mod pace;
 mod placement;
 mod protection;

@@ -1,10 +1,10 @@
-//! Disks with journals: slow, torn, damaged, and broken.
+//! Disks with journals: slow, torn, damaged, broken, lying, put back from an image, and swapped.
 
 use cluster_proto::ids::{Incarnation, Micros};
 use cluster_proto::node::{Journal, Recall};
 
 use super::{Happening, World};
-use crate::machine::{SimNode, Writing};
+use crate::machine::{Disk, SimNode, Writing};
 use crate::oracle::Violation;
 
 /// What a write takes, microseconds; and what it takes a card that tidies up.
@@ -15,7 +15,7 @@ const SLOW_WRITES: u32 = 30_000;
 const SLOW_WRITES_OF_SLOW: u32 = 900_000;
 pub(super) const BREAKS: u32 = 300;
 /// Of losses of power so many leave the last record of a journal damaged, per million.
-const DAMAGED: u32 = 50_000;
+pub(super) const DAMAGED: u32 = 50_000;
 
 impl World {
     /// Gives a board's disk a record to write behind those before it.
@@ -89,19 +89,56 @@ impl World {
 
     /// The power of a board's disk fails: what was not written is lost, one record may be torn or damaged.
     pub(super) fn cut_disk(&mut self, board: usize) {
-        let damaged = self.dice.chance(DAMAGED);
+        let damaged = self.dice.chance(self.disk_damages);
         let machine = &mut self.machines[board];
         machine.written = 0;
         let Some(disk) = &mut machine.disk else {
             return;
         };
-        if let Some(next) = machine.writing.front().filter(|_| !disk.broken) {
+        if let Some(kept) = &disk.kept {
+            disk.records.clone_from(kept);
+            self.stats.see("writes_lost");
+        } else if let Some(next) = machine.writing.front().filter(|_| !disk.broken) {
             disk.tear(next.place, &next.record);
             self.stats.see("torn_record");
         } else if damaged {
             disk.damage();
         }
         machine.writing.clear();
+    }
+
+    /// A copy of a board's disk as it is now.
+    #[must_use]
+    pub fn disk_image(&self, board: usize) -> Disk {
+        self.machines[board].disk.clone().unwrap_or_default()
+    }
+
+    /// Switches a board off and gives it `disk` in the place of its own.
+    pub fn put_back(&mut self, board: usize, disk: Disk) {
+        self.crash(board);
+        self.oracle.tampered(board);
+        let memory = self.remembered(board).map(|node| node.memory());
+        self.machines[board].disk = Some(disk);
+        let remembered = self.remembered(board);
+        let memory = memory.unwrap_or_default();
+        self.oracle.died(board, memory, remembered.as_deref());
+    }
+
+    /// Switches two boards off and exchanges their disks.
+    pub fn swap_disks(&mut self, one: usize, other: usize) {
+        self.crash(one);
+        self.crash(other);
+        let (first, second) = (self.disk_image(one), self.disk_image(other));
+        self.put_back(one, second);
+        self.put_back(other, first);
+    }
+
+    /// From now on a board's disk acknowledges writes and keeps none; or it is honest again.
+    pub fn set_lying(&mut self, board: usize, lies: bool) {
+        self.oracle.tampered(board);
+        if let Some(disk) = &mut self.machines[board].disk {
+            disk.kept = lies.then(|| disk.records.clone());
+        }
     }
 
     /// What a board that is off would remember, if anything.

@@ -142,6 +142,8 @@ pub struct World {
     pub weather: Weather,
     /// How likely a write breaks its disk, per million.
     pub disk_fails: u32,
+    /// How likely a power cut damages the last record of a journal, per million.
+    pub disk_damages: u32,
     /// How likely a start fails, per million.
     pub start_fails: u32,
     /// How likely a move or a new backup is given up, per million.
@@ -152,6 +154,8 @@ pub struct World {
     pub slip: Option<Slip>,
     /// That of their ledgers, from their next boot on.
     pub ledger_fault: Fault,
+    /// Whether a property that does not hold ends the run. It is off for runs that break an assumption on purpose.
+    pub is_judged: bool,
     /// Who looks.
     pub oracle: Oracle,
     /// What was counted.
@@ -202,11 +206,13 @@ impl World {
             no_multicast: [[false; BOARDS]; BOARDS],
             weather: FAIR,
             disk_fails: disks::BREAKS,
+            disk_damages: disks::DAMAGED,
             start_fails: 0,
             move_fails: 0,
             restore_fails: 0,
             slip: None,
             ledger_fault: Fault::NONE,
+            is_judged: true,
             oracle: Oracle::default(),
             stats: Stats::default(),
             dice,
@@ -377,10 +383,15 @@ impl World {
         self.tray = tray;
         self.drop_arrived(board);
         self.drop_standbys(board);
-        self.oracle
-            .look(board, self.now, &self.machines, &mut self.stats)?;
+        let (oracle, stats) = (&mut self.oracle, &mut self.stats);
+        let verdict = oracle.look(board, self.now, &self.machines, stats);
+        self.judge(verdict)?;
         self.plan_wake(board);
         Ok(())
+    }
+
+    fn judge(&self, verdict: Result<(), Violation>) -> Result<(), Violation> {
+        if self.is_judged { verdict } else { Ok(()) }
     }
 
     fn plan_wake(&mut self, board: usize) {
@@ -399,7 +410,11 @@ impl World {
     fn carry_out(&mut self, board: usize, work: Work) -> Result<(), Violation> {
         let life = self.machines[board].life;
         match work {
-            Work::Send(to, frame) => self.send(board, to, frame),
+            Work::Send(to, frame) => {
+                let verdict = self.oracle.votes.sent(to, &frame);
+                self.judge(verdict)?;
+                self.send(board, to, frame);
+            }
             Work::Persist(place, record) => self.write(board, place, record),
             Work::Start(guest, epoch, arrived) => self.start(board, guest, epoch, arrived)?,
             Work::Move(guest, epoch, id, to) => self.begin_move(board, guest, epoch, (id, to)),
@@ -451,7 +466,8 @@ impl World {
         epoch: Epoch,
         arrived: Option<MoveId>,
     ) -> Result<(), Violation> {
-        self.oracle.start(board, guest, epoch, &self.machines)?;
+        let verdict = self.oracle.start(board, guest, epoch, &self.machines);
+        self.judge(verdict)?;
         self.started[guest.at()] = (self.now, board, epoch);
         let count = match arrived {
             Some(id) if id.is_of_file() => {

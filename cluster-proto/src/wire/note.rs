@@ -1,0 +1,84 @@
+//! Notes: optional facts that follow the echoes of a heartbeat, or of the answer to `ShowPeers`.
+//!
+//! A note is as long as an echo, and begins with a byte that is no board's number. Readers of echoes stop there, so
+//! releases without notes accept the frame and ignore them. A note of an unknown kind is skipped.
+
+use super::codec::{Reader, Wire, Writer, tagged};
+use super::message::ECHO;
+use crate::ids::{Index, Memory};
+
+/// The first byte of every note.
+const MARKER: u8 = 0xFF;
+
+const _: () = assert!(MARKER as usize >= crate::limits::BOARDS_MAX);
+
+tagged! {
+    /// What a board says beside its status. The fields of a note have 16 bytes at most.
+    Note {
+        /// The sender's journal holds its log up to this committed index.
+        0 => Durable {
+            /// The sender's commit index.
+            index: Index,
+        },
+        /// A voter's log ends below an index that it has announced as durable.
+        1 => Behind {
+            /// Which voter.
+            memory: Memory,
+            /// What it announced.
+            index: Index,
+        },
+    }
+}
+
+impl Note {
+    /// Appends the note. It is left out if there is no room, which takes more than 32 boards.
+    pub fn append(&self, to: &mut Writer<'_>) {
+        let mut bytes = [0; ECHO];
+        bytes[0] = MARKER;
+        let fits = self.put(&mut Writer::new(&mut bytes[1..])).is_ok();
+        debug_assert!(fits, "a note outgrew an echo");
+        let _ = to.put(&bytes);
+    }
+}
+
+/// The notes behind the echoes in `bytes`, the last one first.
+pub fn read_notes(bytes: &[u8]) -> impl Iterator<Item = Note> + '_ {
+    bytes
+        .rchunks_exact(ECHO)
+        .map_while(|chunk| chunk.strip_prefix(&[MARKER]))
+        .filter_map(|note| Note::get(&mut Reader::new(note)).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::message::{Echo, Paths, read_echoes};
+    use super::*;
+    use crate::ids::{BoardId, Incarnation, Micros};
+
+    #[test]
+    fn echoes_end_at_the_first_note_and_unknown_notes_are_skipped() {
+        let echo = Echo {
+            board: BoardId(2),
+            heard: true,
+            promised: false,
+            unicast: false,
+            paths: Paths::Untold,
+            incarnation: Incarnation(u64::MAX),
+            stamp: Micros(u64::MAX),
+        };
+        let durable = Note::Durable { index: Index(7) };
+        let behind = Note::Behind {
+            memory: Memory(u64::MAX),
+            index: Index(9),
+        };
+        let mut room = [0; 4 * ECHO];
+        let mut to = Writer::new(&mut room);
+        echo.put(&mut to).unwrap();
+        durable.append(&mut to);
+        to.put(&[MARKER; ECHO]).unwrap();
+        behind.append(&mut to);
+        assert_eq!(room[ECHO..ECHO + 4], [0xFF, 0, 7, 0]);
+        assert!(read_echoes(&room).eq([echo]));
+        assert!(read_notes(&room).eq([behind, durable]));
+    }
+}
