@@ -28,7 +28,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.tend_recovery(out);
         let status = self.status();
         let mut scratch = [0; ECHO * BOARDS_MAX];
-        let note = self.announce_durable();
+        let note = self.announce_durable().or_else(|| self.edition_note());
         let echoes = self.write_echoes(note, &mut scratch);
         self.send(
             Recipient::All,
@@ -270,6 +270,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         match *note {
             Note::Durable { index } => self.on_durable(board, index),
             Note::Behind { memory, index } => self.on_behind(board, memory, index, out),
+            Note::Edition { edition } => self.peers[board.at()].edition = edition,
+            Note::ReturnBlocked { .. } => {}
         }
     }
 

@@ -125,6 +125,12 @@ pub enum Mutation {
     TermsUnskipped,
     /// A board goes on with another board's journal.
     ForeignJournalTaken,
+    /// A return waits for voters only, and not for the other boards.
+    NonVotersUnheard,
+    /// A return goes ahead while a board that is heard follows a leader.
+    FollowerIgnored,
+    /// A return goes ahead although a blank voter's package is newer than the cluster state.
+    NewerPackageIgnored,
 }
 
 /// What a driver is to do, in this order.

@@ -2,7 +2,7 @@
 //!
 //! Read [`Setup`] and [`Effect`] first, then the inputs ([`Node::boot`], [`Node::tick`], [`Node::receive`], [`Node::local`],
 //! [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session` (who lives now), `keys` (under which key), `founding`
-//! (the first agreement) and `reform` (a new one by order), `vote`, `replicate` (the log), `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `agent` (this board's copies of guests), `moves` (copies that move while they run), `replicas` (their volumes), `backups` (their copies on other boards), `lead`
+//! (the first agreement) and `reform` and `returns` (a new one, by order or by itself), `vote`, `replicate` (the log), `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `agent` (this board's copies of guests), `moves` (copies that move while they run), `replicas` (their volumes), `backups` (their copies on other boards), `lead`
 //! (what a leader does), `seats` (who votes), `dates` (when things happened), `pace` (how patient the cluster is), `operate` (operators' commands), `operators` (their sessions), `journal` (memory that survives), `stable` (what waits for it),
 //! `durable` and `recovery` (a journal that is older than it should be).
 
@@ -26,6 +26,7 @@ mod recovery;
 mod reform;
 mod replicas;
 mod replicate;
+mod returns;
 mod seats;
 mod session;
 mod snapshot;

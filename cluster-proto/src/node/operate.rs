@@ -29,7 +29,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Request::ShowAll { from } => self.show(number, NEWEST, from, out),
             Request::ShowPeers {} => {
                 let mut scratch = [0; ECHO * BOARDS_MAX];
-                let echoes = self.write_echoes(None, &mut scratch);
+                let echoes = self.write_echoes(self.return_blocked_note(), &mut scratch);
                 let status = self.status();
                 self.send(
                     Recipient::One(Party::Operator(number)),

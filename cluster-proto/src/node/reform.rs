@@ -72,8 +72,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.now < self.beat_at {
             return;
         }
-        let knows = self.ledger.index.0 > 0 && !self.is_outranked();
-        if !knows || self.reform_denied(BoardSet(0), None).is_some() {
+        if !self.could_reform() || self.return_denied(None).is_some() {
             self.returns_since = None;
             return;
         }
@@ -81,6 +80,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.now.since(since) >= self.pace.scaled(RETURN_PAUSE) {
             self.begin_reform(None, BoardSet(0));
         }
+    }
+
+    /// Whether this is the board to go on from, and a reform that names nobody as lost would be carried out here.
+    pub(super) fn could_reform(&self) -> bool {
+        let knows = self.ledger.index.0 > 0 && !self.is_outranked();
+        knows && self.reform_denied(BoardSet(0), None).is_none()
     }
 
     /// Whether another board of this history is the one to go on from: it votes, or remembers more, or as much and has a seat, or comes first.
@@ -107,7 +112,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// The boards that this one's ledger knows, or that have a seat there or in its newest configuration.
-    fn known_boards(&self) -> BoardSet {
+    pub(super) fn known_boards(&self) -> BoardSet {
         self.ledger.board_set() | self.seated()
     }
 
@@ -131,7 +136,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// The boards with a seat in the ledger, or in the newest configuration: that may have been agreed without this board's learning of it.
-    fn seated(&self) -> BoardSet {
+    pub(super) fn seated(&self) -> BoardSet {
         self.ledger.seats.boards() | self.config.boards()
     }
 
@@ -175,7 +180,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // It slept over the moment, and what the operator vouched for may be over.
             Some(Denied::Busy)
         } else {
-            self.reform_denied(reform.lost, Some(reform.begun_at))
+            let since = Some(reform.begun_at);
+            let unordered = || self.return_denied(since).filter(|_| reform.order.is_none());
+            self.reform_denied(reform.lost, since).or_else(unordered)
         };
         match denied {
             None => self.reform_now(&reform, out),

@@ -100,6 +100,8 @@ pub(super) struct Peer {
     pub unicast: Unicast,
     pub progress: Progress,
     pub join_at: Micros,
+    /// The edition of its package, if it has said so while it was blank; else zero.
+    pub edition: u32,
 }
 
 impl Peer {
@@ -122,6 +124,7 @@ impl Peer {
         unicast: Unicast::NEW,
         progress: Progress::NEW,
         join_at: Micros(0),
+        edition: 0,
     };
 
     /// One of which nothing is known, in a cluster of that pace.

@@ -5,7 +5,7 @@
 
 use super::codec::{Reader, Wire, Writer, tagged};
 use super::message::ECHO;
-use crate::ids::{Index, Memory};
+use crate::ids::{BoardSet, Index, Memory};
 
 /// The first byte of every note.
 const MARKER: u8 = 0xFF;
@@ -26,6 +26,18 @@ tagged! {
             memory: Memory,
             /// What it announced.
             index: Index,
+        },
+        /// The sender has no log, and its package is of this edition.
+        2 => Edition {
+            /// The edition of the configuration.
+            edition: u32,
+        },
+        /// To operators: the cluster would return around the sender, but for these boards.
+        3 => ReturnBlocked {
+            /// Boards without a vote that it does not hear.
+            unheard: BoardSet,
+            /// Blank voters whose package is newer than its cluster state.
+            newer: BoardSet,
         },
     }
 }

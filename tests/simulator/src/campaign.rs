@@ -4,6 +4,7 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{Phase, Wanted};
 use cluster_proto::pace::Pace;
 use cluster_proto::placement::{Choice, choose, fits_elsewhere};
+use cluster_proto::wire::note::Note;
 
 use crate::dice::Dice;
 use crate::machine::{BOARDS, Machine, Running};
@@ -113,6 +114,7 @@ pub fn until_whole(world: &mut World, within: u64) -> Result<(), Violation> {
 /// What keeps the cluster from being whole, if anything does.
 fn whole(world: &mut World) -> Result<Option<String>, Violation> {
     let Some(at) = leader(world) else {
+        confirm_return(world)?;
         return Ok(Some("no leader".into()));
     };
     let node = &world.machines[at].node;
@@ -152,6 +154,19 @@ fn whole(world: &mut World) -> Result<Option<String>, Violation> {
         }
     }
     Ok(guests_whole(world, at).or_else(|| unprotected(&world.machines, at)))
+}
+
+/// A return that is refused for a newer package is the one thing that takes an operator. All boards are reachable
+/// by now, so the operator knows that no other part of the cluster runs.
+fn confirm_return(world: &mut World) -> Result<(), Violation> {
+    let is_refused = |machine: &Machine| {
+        let note = machine.node.return_blocked_note().filter(|_| machine.on);
+        matches!(note, Some(Note::ReturnBlocked { unheard, .. }) if unheard.is_empty())
+    };
+    match world.machines.iter().position(is_refused) {
+        Some(board) => world.reform_with_all(board),
+        None => Ok(()),
+    }
 }
 
 fn guests_whole(world: &World, at: usize) -> Option<String> {

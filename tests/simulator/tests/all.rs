@@ -27,4 +27,5 @@ mod reform;
 mod restores;
 mod returns;
 mod seats;
+mod second_history;
 mod volumes;

@@ -162,8 +162,11 @@ fn a_board_that_follows_a_dead_leader_keeps_nobody_waiting() {
         (0..2).for_each(|board| world.crash(board));
         world.run_to(world.now + 500_000).unwrap();
         (0..2).for_each(|board| world.boot(board));
-        world.run_to(world.now + 8_000_000).unwrap();
-        let leads = leader(&world).expect("it has returned");
+        world.run_to(world.now + 3_000_000).unwrap();
+        // By itself the cluster would wait for board 3.
+        world.reform_with_all(2).unwrap();
+        world.run_to(world.now + 5_000_000).unwrap();
+        let leads = leader(&world).expect("it was reformed");
         let rest: Vec<_> = (0..3).filter(|it| *it != leads).collect();
         rest.iter().for_each(|board| world.crash(*board));
         world.run_to(world.now + 1_000_000).unwrap();

@@ -227,12 +227,6 @@ impl World {
         if self.cast.seatless && board + 1 == self.machines.len() {
             return Ok(());
         }
-        self.request += 1;
-        let id = RequestId {
-            operator: REFORMER,
-            request: self.request,
-        };
-        self.stats.see("reform_ordered");
         let mut lost = BoardSet(0);
         for (at, machine) in self.machines.iter().enumerate() {
             let kept = machine
@@ -241,6 +235,21 @@ impl World {
                 .is_some_and(|disk| !disk.records.is_empty());
             lost.set(BoardId(at as u8), !machine.on && !kept);
         }
+        self.order_reform(board, lost)
+    }
+
+    /// Orders a reform around a board that is on, and names nobody as lost.
+    pub fn reform_with_all(&mut self, board: usize) -> Result<(), Violation> {
+        self.order_reform(board, BoardSet(0))
+    }
+
+    fn order_reform(&mut self, board: usize, lost: BoardSet) -> Result<(), Violation> {
+        self.request += 1;
+        let id = RequestId {
+            operator: REFORMER,
+            request: self.request,
+        };
+        self.stats.see("reform_ordered");
         self.enter(board, |node, now, tray| node.reform(now, id, lost, tray))
     }
 
