@@ -209,6 +209,7 @@ impl Scene {
                 manifest,
             },
             echoes: Vec::new(),
+            notes: Vec::new(),
         };
         self.0.reports = packed.map(report).map(Some).to_vec();
     }

@@ -10,6 +10,10 @@ use super::session::Look;
 use super::view::{BoardView, Quorum, View};
 use super::{replicas, words};
 
+mod leaderless;
+pub use leaderless::blocked_return;
+use leaderless::no_leader;
+
 /// Clocks that differ by less are good enough, milliseconds.
 const CLOSE_MS: u64 = 5_000;
 
@@ -57,39 +61,6 @@ pub fn troubles(view: &View, look: &Look) -> Vec<String> {
         }
     }
     troubles
-}
-
-/// Why nobody leads, and who has to come for that.
-fn no_leader(look: &Look, quorum: &Quorum) -> String {
-    let Quorum {
-        voters,
-        present,
-        needed,
-        ..
-    } = quorum;
-    let seats = &look.ledger.seats;
-    let missing = seats
-        .iter()
-        .filter(|seat| look.report(seat.1).is_none())
-        .map(|seat| look.board_name(seat.1));
-    let missing = missing.collect::<Vec<_>>().join(", ");
-    if missing.is_empty() {
-        return format!(
-            "there is no leader: all {voters} voters are there, and go on by themselves in a moment"
-        );
-    }
-    let remember = seats.members().filter(|&(_, board, memory)| {
-        look.report(board)
-            .is_some_and(|it| (it.status.era, it.status.memory) == (look.era, memory))
-    });
-    if present >= needed && remember.count() < *needed {
-        return format!(
-            "there is no leader: too few of the voters that answer remember what was agreed; they go on by themselves when {missing} is there, too (gone for good? `hearth reform --help`)"
-        );
-    }
-    format!(
-        "there is no leader: {present} of {voters} voters answer, and {needed} are needed; nothing is agreed and nothing fails over until enough are back of {missing}"
-    )
 }
 
 /// What is not wrong and yet good to know: a guest that is bound to its board cannot be carried on elsewhere, and was meant so.

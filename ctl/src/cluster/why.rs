@@ -272,6 +272,7 @@ fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>
     if owner.is_some() && look.leader.is_none() {
         notes.push("there is no leader: this is how it was when there was one".into());
     }
+    notes.extend(super::troubles::blocked_return(look));
     if let (Some(owner), true) = (owner, explained.phase == "running") {
         let elsewhere = placement::fits_elsewhere(&look.ledger, id, owner);
         let name = look.board_name(owner);

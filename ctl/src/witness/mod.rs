@@ -419,6 +419,10 @@ impl Teller {
                 None => "no leader is heard".into(),
             },
         );
+        if node.counters().journals_dropped > 0 {
+            let dropped = "its journal lacked what it had acknowledged, so it joins as a newcomer";
+            self.say_of("its journal", dropped.into());
+        }
         let votes = if node.votes() {
             "it votes"
         } else {

@@ -8,6 +8,7 @@ use cluster_proto::ledger::page::Cursor;
 use cluster_proto::ledger::types::{Happening, Phase};
 use cluster_proto::service::progress::Progress;
 use cluster_proto::wire::message::{Echo, Role, Status};
+use cluster_proto::wire::note::Note;
 use hearth_common::report::Failure;
 use hearth_pack::FullLedger;
 use lab_clock::Instant;
@@ -27,6 +28,8 @@ pub struct Report {
     pub status: Status,
     /// Of the others.
     pub echoes: Vec<Echo>,
+    /// What else it has to say. Older releases have no notes.
+    pub notes: Vec<Note>,
 }
 
 /// What a cluster looks like at one moment.

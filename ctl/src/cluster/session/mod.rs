@@ -18,6 +18,7 @@ use cluster_proto::wire::auth::{Authenticator as _, ClusterKey};
 use cluster_proto::wire::codec::{Reader, Wire as _, Writer};
 use cluster_proto::wire::frame::MAX_BODY;
 use cluster_proto::wire::message::{PageHead, read_echoes};
+use cluster_proto::wire::note::read_notes;
 use hearth_common::report::Failure;
 use hearth_common::wire::{BULK_PORT, Wire};
 use hearth_pack::{Outline, secret};
@@ -202,6 +203,7 @@ impl Session {
             Some(Reply::Peers(status, echoes)) => Some(Got::Peers(Report {
                 status,
                 echoes: read_echoes(echoes).collect(),
+                notes: read_notes(echoes).collect(),
             })),
             Some(Reply::Parcel(board, bytes)) => {
                 self.parcels.push_back((board, bytes.to_vec()));
