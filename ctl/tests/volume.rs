@@ -1,5 +1,8 @@
 //! `hearth volume` as an operator's script sees it.
 
+#[path = "volume/damage.rs"]
+mod damage;
+
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
@@ -409,7 +412,6 @@ fn a_torn_copy_is_told_and_mended() {
         .write(true)
         .open(folder.path().join("disk.img"))
         .unwrap();
-    // The older copy; the third write went to the second place.
     disk.write_all_at(&[0xff; 100], 200).unwrap();
     let list = done(folder.path(), &["list", "disk.img"]);
     assert_eq!(

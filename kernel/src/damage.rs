@@ -25,7 +25,6 @@ fn update<T>(change: impl FnOnce(&mut DamageLog, Micros) -> T) -> T {
 }
 
 /// A block fails its checksum or cannot be read. Reporting it again changes nothing.
-#[allow(dead_code, reason = "replication does not report yet")]
 pub fn block_damaged(volume: &str, block: u64) {
     update(|log, now| log.block_damaged(now, volume, block));
 }
@@ -56,7 +55,6 @@ pub fn volumes_exchanged(name: &str, other: &str, kept: &str) {
 }
 
 /// The table or the journal was damaged.
-#[allow(dead_code, reason = "the disk does not report yet")]
 pub fn metadata_damaged(subject: Subject, is_repaired: bool) {
     update(|log, now| log.metadata_damaged(now, subject, is_repaired));
 }

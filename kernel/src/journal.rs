@@ -7,6 +7,7 @@
 use cluster_proto::agent::JournalLost;
 use cluster_proto::area::{self, AREA_BYTES, AREA_SECTORS, Area, Found, Scribe, Write};
 use cluster_proto::node::Journal;
+use cluster_proto::service::damage::Subject;
 use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::arch::timer;
 use el2_hyp::lock::Mutex;
@@ -15,7 +16,7 @@ use el2_hyp::volume::table::{JOURNAL_SECTORS, JOURNAL_START};
 use platform::disk::{Flush, NotTaken, Segment};
 
 use crate::disk::{self, BoardDisk};
-use crate::{memory, random, warn};
+use crate::{damage, memory, random, warn};
 
 const _: () = assert!(JOURNAL_SECTORS == AREA_SECTORS as u64);
 
@@ -91,7 +92,12 @@ pub fn open(owner: u64, recall: impl FnOnce(Found<'_>)) -> Result<(), &'static s
     });
     let (found, newest) = area::find([&mut *staging, room], owner);
     // What cannot be read may have been the newest. Writing it anew often mends a sector.
-    recall(if readable { found } else { Found::Damaged });
+    let found = if readable { found } else { Found::Damaged };
+    if matches!(found, Found::Damaged) {
+        // A new journal takes its place. If that cannot be written, it is reported as unrepaired.
+        damage::metadata_damaged(Subject::Journal, true);
+    }
+    recall(found);
     let salt = u64::from_le_bytes(random::draw());
     *DESK.lock() = Some(Desk {
         scribe: Scribe::new(owner, salt, newest, staging),
@@ -185,6 +191,7 @@ impl Desk {
         if self.lost.is_none() {
             warn!("cluster: what this board promises is not written down any more: {why}");
             self.lost = Some(false);
+            damage::metadata_damaged(Subject::Journal, false);
         }
     }
 

@@ -70,6 +70,17 @@ choice! {
         Exchange = 6,
         /// It is made, and holds what a guest's volumes hold, one behind another, at the moment at which the guest is [saved](super::Parcel::Save) under the order's number.
         CopyWhenSaved = 7,
+        /// Like [`Read`](Self::Read), but damage does not end it: a damaged block comes as the disk has it, and an
+        /// unreadable chunk as zeros. Boards of older releases do not answer.
+        Salvage = 8,
+    }
+}
+
+impl VolumeTask {
+    /// Whether it sends a volume's contents to the tool, and changes nothing.
+    #[must_use]
+    pub fn is_read(self) -> bool {
+        matches!(self, Self::Read | Self::Salvage)
     }
 }
 
@@ -106,7 +117,8 @@ choice! {
         NoRoom = 5,
         /// A guest of the board has it, or it is kept in step with another board's.
         Taken = 6,
-        /// The disk has failed.
+        /// The disk has failed, or a volume that was read is [damaged](super::damage). Older tools know no other
+        /// value for that.
         Disk = 7,
         /// The tool that was to send what it holds was silent for too long.
         Silent = 8,

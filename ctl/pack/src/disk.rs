@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use el2_hyp::volume::place::{self, NoPlace};
-use el2_hyp::volume::table::{Copies, MIN_DISK_SECTORS, Table, TableError};
+use el2_hyp::volume::table::{COPY_START, Condition, Copies, MIN_DISK_SECTORS, Table, TableError};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_common::report::Failure;
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
@@ -55,7 +55,6 @@ impl Disk {
         let disk = Self::make(path, bytes)?;
         // It is large enough, or had not been made.
         if let Some(mut table) = Table::new(disk.sectors()) {
-            disk.commit(&mut table)?;
             disk.commit(&mut table)?;
         }
         Ok(())
@@ -149,12 +148,21 @@ impl Disk {
         synced.map_err(|error| Failure::file("write", &self.path, error))
     }
 
-    /// Both copies of the table, as they are. On a disk that is too small for them they are zeros.
+    /// Both copies of the table, as they are. One that cannot be read is zeros, as are both on a disk that is too small.
+    ///
+    /// # Errors
+    /// Neither can be read.
     pub fn copies(&self) -> Result<Copies, Failure> {
         let mut copies = Copies::default();
         if self.sectors() >= MIN_DISK_SECTORS {
+            let mut failed_before = false;
             for (start, bytes) in copies.each_mut() {
-                self.read(start.0 * SECTOR_BYTES, bytes)?;
+                if let Err(failure) = self.read(start.0 * SECTOR_BYTES, bytes) {
+                    bytes.fill(0);
+                    if std::mem::replace(&mut failed_before, true) {
+                        return Err(failure);
+                    }
+                }
             }
         }
         Ok(copies)
@@ -175,9 +183,24 @@ impl Disk {
     }
 
     /// The table of volumes.
+    ///
+    /// # Errors
+    /// There is none, or none that is known to be current.
     pub fn table(&self) -> Result<Table, Failure> {
         let shown = self.path.display();
-        Table::read(&self.copies()?, self.sectors()).map_err(|error| {
+        match self.inspect_table()? {
+            (_, Condition::MaybeOutdated) => Err(Failure::Trouble(format!(
+                "{shown}: one copy of the table of volumes is damaged, and the other may lack the last change; \
+                 `hearth volume list {shown}` shows it, and `hearth volume repair-table {shown}` accepts it"
+            ))),
+            (table, _) => Ok(table),
+        }
+    }
+
+    /// The table of volumes, even if it may be outdated, and the state of its copies.
+    pub fn inspect_table(&self) -> Result<(Table, Condition), Failure> {
+        let shown = self.path.display();
+        Table::inspect(&self.copies()?, self.sectors()).map_err(|error| {
             if let (TableError::None, Err(failure)) = (&error, self.check_raw()) {
                 return failure;
             }
@@ -193,14 +216,15 @@ impl Disk {
         })
     }
 
-    /// Writes the next copy of the table; when this returns, it counts.
+    /// Writes both copies of the table, one after the other; when this returns, the change counts.
     pub fn commit(&self, table: &mut Table) -> Result<(), Failure> {
         // What the table speaks of is on the disk before it does.
         self.sync()?;
-        let write = table.commit();
-        let Sector(start) = write.start;
-        self.write(start * SECTOR_BYTES, &write.bytes[..])?;
-        self.sync()
+        for write in table.commit_pair() {
+            self.write(write.start.0 * SECTOR_BYTES, &write.bytes[..])?;
+            self.sync()?;
+        }
+        Ok(())
     }
 }
 
@@ -209,7 +233,12 @@ fn find_place(file: &File, path: &Path, sectors: u64, room: Room) -> Result<Exte
     let mut first = [0; SECTOR_BYTES as usize];
     if room != Room::Whole && sectors > 0 {
         let read = file.read_exact_at(&mut first, 0);
-        read.map_err(|error| Failure::file("read", path, error))?;
+        if let Err(error) = read {
+            // Without partitions this sector is part of the table's first copy, and the second may serve.
+            let second = file.read_exact_at(&mut first, COPY_START[1].0 * SECTOR_BYTES);
+            second.map_err(|_| Failure::file("read", path, error))?;
+            first.fill(0);
+        }
     }
     let found = match place::find(&first, sectors) {
         // As on a disk without partitions.

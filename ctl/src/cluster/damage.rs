@@ -114,7 +114,7 @@ impl Damage {
                 self.finding.volume
             ),
             Subject::TableCopy => "one copy of the volume table".into(),
-            Subject::Table => "both copies of the volume table".into(),
+            Subject::Table => "the volume table".into(),
             Subject::Journal => "the journal".into(),
         }
     }
@@ -130,7 +130,7 @@ impl Damage {
                 "there is no other copy: `hearth volume export {volume} FILE --salvage` saves the rest, then remove the volume"
             ),
             Subject::TableCopy => "the other copy serves; replace the disk".into(),
-            Subject::Table => "the board has no volumes; replace the disk".into(),
+            Subject::Table => "the board uses none of its volumes; switch it off and see `hearth volume repair-table --help`, or replace the disk".into(),
             Subject::Journal => {
                 "the board forgets its votes when it reboots; replace the disk".into()
             }

@@ -21,6 +21,8 @@ use super::orders::Done;
 use super::reach::Reach;
 use super::saved::{Checker, Draft};
 use super::session::{Look, Session};
+use super::volumes::backup::repair::{Attempt, diagnose, with_repair};
+use super::volumes::names_of;
 use super::volumes::saved::Aside;
 use super::words::{self, listed};
 
@@ -153,10 +155,10 @@ enum End {
 /// # Errors
 /// It is refused, nobody answers, the file cannot be written, or Ctrl-C.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    arguments.reach.order(|session| save(session, arguments))
+    with_repair(&arguments.reach, |session| save(session, arguments))
 }
 
-fn save(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
+fn save(session: &mut Session, arguments: &Arguments) -> Result<Attempt<Answer>, Failure> {
     let (guest, look) = (&arguments.guest, session.look()?);
     let (board, name) = find(&look, guest)?;
     let named = || PathBuf::from(format!("{guest}.hearth"));
@@ -174,7 +176,7 @@ fn save(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure>
     if let Some(aside) = aside {
         aside.end(session, &look);
     }
-    saved
+    diagnose(session, (board, &names_of(&look.ledger, name.guest)), saved)
 }
 
 fn save_to(

@@ -103,8 +103,7 @@ impl Contents<'_> {
 fn make_ready(image: &File, place: Extent) -> io::Result<u64> {
     let table = Table::new(place.sectors());
     let mut table = table.ok_or_else(|| io::Error::other("the card has no room for volumes"))?;
-    for _ in 0..2 {
-        let copy = table.commit();
+    for copy in table.commit_pair() {
         let at = place.first().0 + copy.start.0;
         image.write_all_at(&copy.bytes[..], at * SECTOR_BYTES)?;
     }

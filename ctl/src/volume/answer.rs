@@ -53,6 +53,9 @@ pub struct Listed {
 pub struct Shown {
     disk: PathBuf,
     volume: ShownVolume,
+    /// The byte offsets of the 4 KiB blocks that an export found damaged.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    damaged_blocks: Vec<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -100,6 +103,15 @@ impl Shown {
         Self {
             disk: disk.to_path_buf(),
             volume: volume.into(),
+            damaged_blocks: Vec::new(),
+        }
+    }
+
+    /// The same, with the byte offsets of its damaged blocks.
+    pub fn with_damage(self, damaged_blocks: Vec<u64>) -> Self {
+        Self {
+            damaged_blocks,
+            ..self
         }
     }
 }
@@ -129,7 +141,7 @@ impl fmt::Display for Listed {
         if self.whole_copies < 2 {
             writeln!(
                 f,
-                "one of the table's two copies is torn; the next change mends it"
+                "one of the table's two copies is torn or damaged; the next change or boot repairs it"
             )?;
         }
         let widest = self.volumes.iter().map(|volume| volume.name.len()).max();
@@ -153,6 +165,14 @@ impl fmt::Display for Listed {
 impl fmt::Display for Shown {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, size) = (&self.volume.name, mib(self.volume.bytes));
-        write!(f, "volume {name} of {} ({size})", self.disk.display())
+        write!(f, "volume {name} of {} ({size})", self.disk.display())?;
+        if let Some(first) = self.damaged_blocks.first() {
+            write!(
+                f,
+                "\nwarning: {} of its blocks are damaged, or were written just before the board lost power; the first is at byte {first}, and --json lists all",
+                self.damaged_blocks.len()
+            )?;
+        }
+        Ok(())
     }
 }

@@ -1,9 +1,12 @@
 //! The bytes of volumes, to and from image files.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use el2_hyp::volume::checksums::BLOCK_BYTES;
+use el2_hyp::volume::table::Volume;
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
@@ -11,6 +14,7 @@ use hearth_common::whole::write_whole;
 use hearth_pack::DiskImage;
 use hearth_pack::disk::Disk;
 
+use super::checksums::DiskSums;
 use super::length;
 
 /// How much is copied at a time.
@@ -55,12 +59,36 @@ pub fn fill(disk: &Disk, extent: Extent, image: Option<&mut DiskImage>) -> Resul
     disk.sync()
 }
 
-/// Copies `extent` to a new file at `path`, in place of one that may be there. It has holes where there are zeros.
-pub fn export(disk: &Disk, extent: Extent, path: &Path) -> Result<(), Failure> {
-    write_whole(path, |beside| write_export(disk, extent, beside))
+/// What an export does about a damaged block.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OnDamage {
+    /// It fails, and leaves no file.
+    Refuse,
+    /// It copies a block that fails its checksum, but fails on one that cannot be read.
+    Warn,
+    /// It also goes on past a block that cannot be read, and leaves zeros there.
+    Salvage,
 }
 
-fn write_export(disk: &Disk, extent: Extent, path: &Path) -> Result<(), Failure> {
+/// Copies a volume to a new file at `path`, in place of one that may be there. It has holes where there are zeros.
+/// Returns the offsets of the blocks that are damaged.
+pub fn export(
+    disk: &Disk,
+    volume: &Volume,
+    checks: (Option<DiskSums<'_>>, OnDamage),
+    path: &Path,
+) -> Result<Vec<u64>, Failure> {
+    write_whole(path, |beside| write_export(disk, volume, checks, beside))
+}
+
+fn write_export(
+    disk: &Disk,
+    volume: &Volume,
+    (mut sums, on_damage): (Option<DiskSums<'_>>, OnDamage),
+    path: &Path,
+) -> Result<Vec<u64>, Failure> {
+    let extent = volume.extent();
+    let mut damaged = BTreeSet::new();
     let trouble = |error| Failure::file("write", path, error);
     let file = File::create_new(path).map_err(trouble)?;
     file.set_len(length(extent)).map_err(trouble)?;
@@ -69,13 +97,36 @@ fn write_export(disk: &Disk, extent: Extent, path: &Path) -> Result<(), Failure>
     let mut buffer = vec![0; CHUNK];
     for (at, chunk) in chunks(length(extent)) {
         let bytes = &mut buffer[..chunk];
-        disk.read(start + at, bytes)?;
+        match disk.read(start + at, bytes) {
+            Err(_) if on_damage == OnDamage::Salvage => {
+                for (block, at) in bytes
+                    .chunks_mut(BLOCK_BYTES)
+                    .zip((at..).step_by(BLOCK_BYTES))
+                {
+                    if disk.read(start + at, block).is_err() {
+                        block.fill(0);
+                        damaged.insert(at);
+                    }
+                }
+            }
+            read => read?,
+        }
+        if let Some(sums) = &mut sums {
+            damaged.extend(sums.mismatches(extent, at, bytes)?);
+        }
+        if let Some(first) = damaged.first().filter(|_| on_damage == OnDamage::Refuse) {
+            return Err(Failure::Trouble(format!(
+                "the block at byte {first} of volume {} is damaged, and no file was written; --salvage copies the volume as it is",
+                volume.name()
+            )));
+        }
         if !is_zero(bytes) {
             file.write_all_at(bytes, at).map_err(trouble)?;
         }
         bar.show_part(at, length(extent));
     }
-    file.sync_data().map_err(trouble)
+    file.sync_data().map_err(trouble)?;
+    Ok(damaged.into_iter().collect())
 }
 
 /// Where each chunk of `length` bytes begins, and its length.

@@ -5,6 +5,7 @@
 
 mod answer;
 mod bytes;
+mod checksums;
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use cluster_proto::limits::REPLICAS;
 use cluster_proto::replication::Mark;
 use el2_hyp::volume::marks::{self, Marks, PLACE_BYTES};
 use el2_hyp::volume::table::{
-    CreateError, JOURNAL_SECTORS, JOURNAL_START, MAX_VOLUMES, MIN_DISK_SECTORS, Table,
+    Condition, CreateError, JOURNAL_SECTORS, JOURNAL_START, MAX_VOLUMES, MIN_DISK_SECTORS, Table,
     UNIT_SECTORS, Volume,
 };
 use el2_hyp::volume::{Extent, Label, SECTOR_BYTES};
@@ -25,6 +26,8 @@ use crate::cluster::reach::Reach;
 use crate::cluster::volumes::{self, backup, compare, copies, grow};
 use crate::cluster::{force, relocate};
 use answer::{Done, Listed, Shown};
+use bytes::OnDamage;
+use checksums::{DiskSums, EMPTY_CACHE};
 
 /// Make and list the volumes on boards' disks, and choose the copy from which a guest goes on.
 #[derive(clap::Args)]
@@ -140,6 +143,9 @@ enum Verb {
         /// Replace the file if it exists.
         #[arg(long)]
         force: bool,
+        /// Write the file even if blocks are damaged, and list them. Exit code 1: there are some.
+        #[arg(long)]
+        salvage: bool,
         #[command(flatten)]
         on: OnBoards,
     },
@@ -177,6 +183,13 @@ enum Verb {
         size: u64,
         #[command(flatten)]
         on: OnBoards,
+    },
+    /// Write both copies of a disk's table of volumes from the one that is whole, while its board is off.
+    ///
+    /// A board does this by itself when it boots, unless the damaged copy may have held a later change. Then look at `hearth volume list DISK` first: a volume that was made, grown or restored last may be missing or show old data. Replicated volumes are resynced from another copy afterwards.
+    RepairTable {
+        /// The disk.
+        disk: PathBuf,
     },
     Copies(copies::Arguments),
     Move(relocate::Arguments),
@@ -324,15 +337,17 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
             second,
             image,
             force,
+            salvage,
             on,
         } => match named_file(first, second, image.as_deref()) {
             (Some(_), ..) if !on.boards.is_empty() => misplaced("--board", true),
-            (Some(disk), name, image) => export(disk, &name, image, *force),
+            (Some(disk), name, image) => export(disk, &name, (image, *force), *salvage),
             (None, name, image) => {
-                return backup::write_file(&on.reach, &name, (image, *force), &on.boards);
+                return backup::write_file(&on.reach, &name, (image, *force, *salvage), &on.boards);
             }
         },
         Verb::Check { name, mend, reach } => return compare::check(reach, name, *mend),
+        Verb::RepairTable { disk } => repair_table(is_there(disk)?),
         Verb::Snapshot { name, new, on } => {
             return backup::snapshot(&on.reach, (name, new), &on.boards);
         }
@@ -366,7 +381,6 @@ fn init(path: &Path, size: Option<u64>, room: Room, force: bool) -> Result<Done,
     };
     forget_journal(&disk)?;
     disk.commit(&mut table)?;
-    disk.commit(&mut table)?;
     Ok(Done::Init(Listed::new(&disk, &table, 2)))
 }
 
@@ -385,14 +399,19 @@ fn forget_journal(disk: &Disk) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Clears what the disk says of a volume's part in replication: from now on its bytes are others than the cluster knows. Volumes of the same replica are of no use without it.
-fn forget_mark(disk: &Disk, table: &Table, name: &Label) -> Result<(), Failure> {
+/// What the disk says of its replicated volumes.
+fn read_marks(disk: &Disk) -> Result<Marks, Failure> {
     let mut places = [[0; PLACE_BYTES]; 2];
     for (place, start) in places.iter_mut().zip(marks::START) {
         disk.read(start.0 * SECTOR_BYTES, place)?;
     }
     let [first, second] = &places;
-    let marks = Marks::read([first, second]);
+    Ok(Marks::read([first, second]))
+}
+
+/// Clears what the disk says of a volume's part in replication: from now on its bytes are others than the cluster knows. Volumes of the same replica are of no use without it.
+fn forget_mark(disk: &Disk, table: &Table, name: &Label) -> Result<(), Failure> {
+    let marks = read_marks(disk)?;
     let replica = |name: &Label| Mark::read(marks.find(name)?).map(|mark| mark.name);
     let own = replica(name).filter(|replica| *replica != 0);
     let others = table.volumes().iter().map(|it| it.name());
@@ -445,6 +464,7 @@ fn create(
     let volume = made
         .map_err(|error| cannot_create(path, name, error))?
         .clone();
+    checksums::erase(&disk, &table, &volume)?;
     bytes::fill(&disk, volume.extent(), image.as_mut())?;
     forget_mark(&disk, &table, name)?;
     disk.commit(&mut table)?;
@@ -471,9 +491,30 @@ fn cannot_create(path: &Path, name: &Label, error: CreateError) -> Failure {
 
 fn list(path: &Path) -> Result<Done, Failure> {
     let disk = Disk::open(path, Access::Read, Room::Found)?;
-    let table = disk.table()?;
+    let (table, condition) = disk.inspect_table()?;
+    if condition == Condition::MaybeOutdated {
+        tell([format!(
+            "this table may lack the last change, so no board uses it; `hearth volume repair-table {}` accepts it",
+            path.display()
+        )]);
+    }
     let whole = Table::whole_copies(&disk.copies()?);
     Ok(Done::List(Listed::new(&disk, &table, whole)))
+}
+
+fn repair_table(path: &Path) -> Result<Done, Failure> {
+    let disk = Disk::open(path, Access::Write, Room::Found)?;
+    let (mut table, condition) = disk.inspect_table()?;
+    if condition == Condition::MaybeOutdated {
+        // A volume may be back at its former place, and must not pass for an in-sync replica there.
+        for volume in table.volumes() {
+            forget_mark(&disk, &table, volume.name())?;
+        }
+    }
+    if condition != Condition::Paired {
+        disk.commit(&mut table)?;
+    }
+    Ok(Done::List(Listed::new(&disk, &table, 2)))
 }
 
 fn remove(path: &Path, name: &Label) -> Result<Done, Failure> {
@@ -498,17 +539,44 @@ fn import(path: &Path, name: &Label, image: &Path) -> Result<Done, Failure> {
         return Err(Failure::Trouble(what));
     }
     forget_mark(&disk, &table, name)?;
+    checksums::erase(&disk, &table, volume)?;
     bytes::fill(&disk, volume.extent(), Some(&mut image))?;
     Ok(Done::Imported(Shown::new(path, volume)))
 }
 
-fn export(path: &Path, name: &Label, image: &Path, force: bool) -> Result<Done, Failure> {
+fn export(
+    path: &Path,
+    name: &Label,
+    (image, force): (&Path, bool),
+    salvage: bool,
+) -> Result<Done, Failure> {
     let disk = Disk::open(path, Access::Read, Room::Found)?;
     let table = disk.table()?;
     let volume = find(path, &table, name)?;
     not_there(image, force)?;
-    bytes::export(&disk, volume.extent(), image)?;
-    Ok(Done::Exported(Shown::new(path, volume)))
+    let mut cache = EMPTY_CACHE;
+    let mut sums = DiskSums::new(&disk, &table, &mut cache);
+    let is_stamped = sums
+        .as_mut()
+        .map_or(Ok(false), |it| it.is_stamped(volume))?;
+    let mark = read_marks(&disk)
+        .ok()
+        .and_then(|it| Mark::read(it.find(name)?));
+    let is_replica = mark.is_some_and(|it| it.name != 0 && it.members.iter().count() > 1);
+    let sums = sums.filter(|_| is_stamped || is_replica);
+    // Any power cut leaves a replica with stale checksums, which cannot be told from damage without another copy.
+    let on_damage = match (salvage, is_replica) {
+        (true, _) => OnDamage::Salvage,
+        (false, true) => OnDamage::Warn,
+        (false, false) => OnDamage::Refuse,
+    };
+    let damaged = bytes::export(&disk, volume, (sums, on_damage), image)?;
+    let is_sound = damaged.is_empty();
+    let done = Done::Exported(Shown::new(path, volume).with_damage(damaged));
+    match salvage && !is_sound {
+        true => Err(Failure::Found(done.into())),
+        false => Ok(done),
+    }
 }
 
 /// The image at `path`; says what the operator should know of it.

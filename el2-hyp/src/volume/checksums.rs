@@ -133,6 +133,11 @@ impl<'a> Checksums<'a> {
         self.wish(at.0 / BLOCK_SECTORS, Wish::Set(Some(sum)));
     }
 
+    /// Like [`set`](Self::set), but the block has no checksum any more.
+    pub fn clear(&mut self, at: Sector) {
+        self.wish(at.0 / BLOCK_SECTORS, Wish::Set(None));
+    }
+
     /// The checksum of the block with that sector, if it has one. Who has to wait asks again when the disk has answered.
     pub fn find(&mut self, at: Sector) -> Poll<Option<Sum>> {
         let block = at.0 / BLOCK_SECTORS;
@@ -161,6 +166,11 @@ impl<'a> Checksums<'a> {
         if self.written == self.slots.len() {
             self.written = 0;
         }
+    }
+
+    /// Whether the disk has written every change.
+    pub fn is_clean(&self) -> bool {
+        self.wishes.is_empty() && !self.is_underway() && self.slots.iter().all(|it| !it.is_dirty)
     }
 
     /// Whether the disk has a request.

@@ -7,7 +7,7 @@
 //!
 //! What a disk says of volumes that are replicated, it says by [`marks`]. Their blocks have [`checksums`].
 //!
-//! A volume is copied as it is at one moment by [`snapshot`].
+//! A volume is copied as it is at one moment by [`snapshot`]. Whoever copies one checks it with [`verify`].
 //!
 //! A disk with partitions has volumes in one of them; [`place`] finds it. [`slots`] are those that a board boots from.
 //!
@@ -40,6 +40,7 @@ pub mod place;
 pub mod slots;
 pub mod snapshot;
 pub mod table;
+pub mod verify;
 
 use core::fmt;
 

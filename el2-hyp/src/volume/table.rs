@@ -1,14 +1,15 @@
 //! The table at the start of a board's disk that says which extents are volumes, and their names.
 //!
-//! It lies there twice, each copy 8 KiB with a sequence number and a CRC-32C of its own; the copy with the higher number counts. A
-//! change writes the *other* copy, with the next number. So a write that is torn anywhere leaves the old table whole, and the new
-//! one counts from the moment when its last byte is on the disk.
+//! It lies there twice, each copy 8 KiB with a sequence number and a CRC-32C of its own; the copy with the higher
+//! number counts. A change writes one copy and then the other ([`Table::commit_pair`]). So a write that is torn
+//! anywhere leaves the old table or the new one, and afterwards either copy is enough ([`Table::inspect`]).
 //!
 //! A disk is somebody else's bytes: [`Table::read`] trusts nothing. A copy whose checksum is wrong is as if it were not there; a copy
 //! that is whole and still breaks a rule (volumes that overlap, that leave the disk, that have one name) is an error of the whole
 //! table, since falling back to an older one could give a guest the sectors of another.
 
 mod codec;
+mod pair;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use super::{Extent, Label, Sector};
+pub use pair::Condition;
 
 /// Bytes of one copy.
 pub const COPY_BYTES: usize = 8 << 10;
@@ -167,7 +169,7 @@ pub enum CreateError {
 impl Table {
     /// The table of a disk of `disk_sectors` without volumes; `None` if the disk is smaller than [`MIN_DISK_SECTORS`].
     ///
-    /// A disk is made ready by writing both copies: [`commit`](Self::commit) twice.
+    /// A disk is made ready by writing both copies: [`commit_pair`](Self::commit_pair).
     pub fn new(disk_sectors: u64) -> Option<Self> {
         (disk_sectors >= MIN_DISK_SECTORS).then(|| Self {
             sequence: 0,
@@ -327,6 +329,8 @@ impl Table {
     }
 
     /// The next copy to write. Until it is written and flushed, the disk has the table that was committed before.
+    ///
+    /// This leaves the other copy outdated: prefer [`commit_pair`](Self::commit_pair).
     pub fn commit(&mut self) -> CopyWrite {
         // A number that only a forger reaches stays, and is read by nobody.
         self.sequence = self.sequence.saturating_add(1);

@@ -1,17 +1,18 @@
 //! The disk before there are guests: whoever asks waits.
 
+use cluster_proto::service::damage::Subject;
 use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::arch::timer;
 use el2_hyp::volume::marks::{self, Marks, PLACE_BYTES};
 use el2_hyp::volume::place::FirstSector;
-use el2_hyp::volume::table::{COPY_BYTES, Copies, Table};
+use el2_hyp::volume::table::{COPY_BYTES, Condition, Copies, Table, TableError};
 use el2_hyp::volume::{SECTOR_BYTES, Sector, place};
 use platform::bcm2835::power::HANG_US;
 use platform::disk::any::AnyDisk;
-use platform::disk::{Disk, Operation, Segment};
+use platform::disk::{Disk, Flush, Operation, Segment};
 
-use super::JOURNAL;
-use crate::{memory, power, smp};
+use super::{Buffer, JOURNAL};
+use crate::{damage, memory, power, smp, warn};
 
 /// How long the disk may take for one answer, milliseconds.
 const PATIENCE_MS: u64 = 5000;
@@ -60,6 +61,21 @@ impl Frames {
         bytes.copy_from_slice(read);
         Ok(())
     }
+
+    /// Like [`read`](Self::read), but sectors that the disk fails to read come back as zeros.
+    fn read_or_zeros(
+        &mut self,
+        device: &mut AnyDisk,
+        first: Sector,
+        bytes: &mut [u8],
+    ) -> Result<(), &'static str> {
+        match self.read(device, first, bytes) {
+            // The disk has answered, so it can be asked again.
+            Err(_) if !self.is_lent => bytes.fill(0),
+            other => other?,
+        }
+        Ok(())
+    }
 }
 
 impl Drop for Frames {
@@ -78,20 +94,65 @@ pub fn read_sector(device: &mut AnyDisk, at: Sector) -> Option<FirstSector> {
     Some(sector)
 }
 
-/// Finds the place for volumes and reads both copies of its table, while nobody else uses the disk.
+/// Finds the place for volumes, reads its table, and makes both copies the same, while nobody else uses the disk.
 pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Table), &'static str> {
     let mut frames = Frames::new(COPY_BYTES)?;
     let sectors = device.sectors().0;
     let mut first = [0; SECTOR_BYTES as usize];
-    frames.read(device, Sector(0), &mut first)?;
+    // Without partitions this sector is part of the first copy, and the second may serve.
+    frames.read_or_zeros(device, Sector(0), &mut first)?;
     let place = place::find(&first, sectors).map_err(|why| why.text())?;
     let mut copies = Copies::default();
     for (start, bytes) in copies.each_mut() {
-        frames.read(device, Sector(place.first().0 + start.0), bytes)?;
+        frames.read_or_zeros(device, Sector(place.first().0 + start.0), bytes)?;
     }
-    let table = Table::read(&copies, place.sectors())
-        .map_err(|_| "its table is not readable, or it has none (hearth volume init makes one)")?;
+    let (mut table, condition) = Table::inspect(&copies, place.sectors()).map_err(|error| {
+        if error == TableError::Damaged {
+            damage::metadata_damaged(Subject::Table, false);
+        }
+        "its table is not readable, or it has none (hearth volume init makes one)"
+    })?;
+    if condition == Condition::MaybeOutdated {
+        damage::metadata_damaged(Subject::Table, false);
+        return Err(
+            "one copy of its table is damaged, and the other may be outdated (hearth volume repair-table)",
+        );
+    }
+    if condition != Condition::Paired {
+        let is_writable = !device.is_read_only();
+        let is_repaired = is_writable && write_pair(device, place.first(), &mut table).is_ok();
+        if condition == Condition::OneDamaged || is_writable && !is_repaired {
+            let outcome = if is_repaired { "is" } else { "cannot be" };
+            warn!("disk: one copy of its table was damaged, and {outcome} repaired");
+            damage::metadata_damaged(Subject::TableCopy, is_repaired);
+        }
+    }
     Ok((place.first(), table))
+}
+
+/// Writes both copies of a table. The second is touched only when the first reads back right: it may be the only good one.
+fn write_pair(device: &mut AnyDisk, start: Sector, table: &mut Table) -> Result<(), &'static str> {
+    const FAILED: &str = "it cannot be written";
+    let mut frames = Frames::new(COPY_BYTES)?;
+    let mut read_back = alloc::vec![0; COPY_BYTES];
+    // After a failure the next change has to start with the same copy again.
+    let mut next = table.clone();
+    for copy in next.commit_pair() {
+        let at = Sector(start.0 + copy.start.0);
+        let mut buffer = Buffer::new(COPY_BYTES as u32).ok_or("no memory to write it")?;
+        buffer.bytes(COPY_BYTES).copy_from_slice(&*copy.bytes);
+        // A disk that does not answer keeps the buffer.
+        let is_written = transfer_now(device, Operation::Write, at, buffer.piece(0, COPY_BYTES))?;
+        buffer.give_back();
+        let flush = device.flush(JOURNAL).map_err(|_| FAILED)?;
+        let is_flushed = matches!(flush, Flush::Needless) || wait(device)?;
+        frames.read(device, at, &mut read_back)?;
+        if !is_written || !is_flushed || read_back != *copy.bytes {
+            return Err(FAILED);
+        }
+    }
+    *table = next;
+    Ok(())
 }
 
 /// Reads what it says of its replicated volumes, while nobody else uses the disk.
@@ -106,9 +167,19 @@ pub fn read_marks(device: &mut AnyDisk, start: Sector) -> Result<Marks, &'static
 
 /// Reads and waits. A disk that does not answer keeps its memory for ever.
 pub fn read_now(device: &mut AnyDisk, first: Sector, to: Segment) -> Result<bool, &'static str> {
+    transfer_now(device, Operation::Read, first, to)
+}
+
+/// Reads or writes, and waits. Returns whether it went well.
+fn transfer_now(
+    device: &mut AnyDisk,
+    operation: Operation,
+    first: Sector,
+    piece: Segment,
+) -> Result<bool, &'static str> {
     let first = platform::disk::Sector(first.0);
     // SAFETY: the memory was taken for this; nobody refers to it until the disk is done.
-    unsafe { device.submit(JOURNAL, Operation::Read, first, &[to]) }
+    unsafe { device.submit(JOURNAL, operation, first, &[piece]) }
         .map_err(|_| "it cannot be read")?;
     wait(device)
 }

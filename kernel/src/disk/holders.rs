@@ -17,6 +17,13 @@ pub enum Holder {
     Doubt,
 }
 
+/// A guest that writes straight to the disk keeps no checksums, so those of its volume have to go.
+fn note_holder(name: &Label, holder: Holder) {
+    if let Holder::Guest(_) = holder {
+        crate::volumes::sums::erase_later(name);
+    }
+}
+
 /// Each volume has one holder at most. An order may stand behind a set that is about to give it up.
 pub struct Holders(Vec<(Label, Holder)>);
 
@@ -30,6 +37,7 @@ impl Holders {
 
     /// `holder` has a volume, as soon as nobody before it does.
     pub fn add(&mut self, name: Label, holder: Holder) {
+        note_holder(&name, holder);
         self.0.push((name, holder));
     }
 
@@ -55,7 +63,10 @@ impl Holders {
     /// All that one has is another's from now on.
     pub fn pass(&mut self, from: Holder, to: Holder) {
         let its = self.0.iter_mut().filter(|it| it.1 == from);
-        its.for_each(|it| it.1 = to);
+        for (name, holder) in its {
+            note_holder(name, to);
+            *holder = to;
+        }
     }
 
     /// `holder` has none any more.

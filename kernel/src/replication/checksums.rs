@@ -114,6 +114,20 @@ pub fn set(at: Sector, sum: Sum) {
     with(|sums| sums.set(at, sum));
 }
 
+/// The block that begins there has no checksum any more.
+pub fn clear(at: Sector) {
+    with(|sums| sums.clear(at));
+}
+
+/// Has the changed checksums written without waiting for their time. Returns whether the disk has all of them.
+pub fn write_back_now() -> bool {
+    let is_clean = with(|sums| {
+        sums.write_back();
+        sums.is_clean()
+    });
+    is_clean.unwrap_or(true)
+}
+
 /// The checksum of the block with that sector. The sets get a turn when it is worth asking again.
 pub fn find(at: Sector) -> Poll<Option<Sum>> {
     with(|sums| sums.find(at)).unwrap_or(Poll::Ready(None))

@@ -3,17 +3,25 @@
 //! A new volume is cleared first, so that nobody finds there what another guest has left. What it is to hold comes from the tool, while the chunk before is written; or it is a copy of others. Then the
 //! table is written that has the volume, which counts from the moment when its last byte is on the disk. Until then the disk is as it was. A volume that is read stays as it is.
 //! One that grows where it has no room behind it is copied to another place first.
+//!
+//! What is read is verified, and damage ends a snapshot or an export. What is written gets the checksums of its source, or none.
+
+use core::task::Poll;
 
 use cluster_proto::ids::MoveId;
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
 use cluster_proto::service::volumes::{VolumeOrder, VolumeState, VolumeTask, VolumeTrouble};
 use el2_hyp::arch::timer;
+use el2_hyp::volume::checksums::BLOCK_BYTES;
 use el2_hyp::volume::marks::WORDS;
+use el2_hyp::volume::verify::{self, CHUNK_BLOCKS, ChunkSums};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, NotTaken, Operation};
 
 use super::moment;
 use super::plan::Plan;
+use super::sums::{BoardSums, WriteBack};
+use super::verifier::{Verdict, Verifier};
 use crate::disk::{BoardDisk, Buffer, Holder, VOLUMES, disk};
 use crate::replication::{self, checksums};
 
@@ -21,6 +29,8 @@ use crate::replication::{self, checksums};
 const PATIENCE_S: u64 = 30;
 /// Sectors of a chunk.
 const CHUNK_SECTORS: u64 = CHUNK as u64 / SECTOR_BYTES;
+
+const _: () = assert!(CHUNK == CHUNK_BLOCKS * BLOCK_BYTES);
 
 /// What is to be done next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,14 +45,18 @@ enum Step {
     Store(Extent),
     /// The next chunk is looked for that the tool wants and that holds anything: this one, if it is within the volume; or none.
     Seek(Option<u32>),
+    /// A copy whose checksums are complete gets its stamp.
+    Stamp,
+    /// The checksums go to the disk before the table does.
+    WriteSums(WriteBack),
     /// So that no power cut brings back what was there.
     MakeContentsSafe,
     /// What the disk says of an earlier volume of that name is no longer so.
     ForgetMark,
-    /// The next table is written.
-    Write,
-    /// It counts.
-    MakeSafe,
+    /// The first or the second copy of the next table is written,
+    Write(usize),
+    /// and flushed. The change is used only when both are.
+    MakeSafe(usize),
 }
 
 /// What comes from the tool, or goes there.
@@ -87,6 +101,9 @@ pub struct Job {
     copied: u64,
     /// What the disk reads.
     part: Option<Extent>,
+    /// Whether the disk has read that part, which is verified next.
+    is_part_read: bool,
+    verifier: Verifier,
     /// The disk has a request.
     pub waits: bool,
 }
@@ -101,6 +118,19 @@ pub enum Submitted {
     Needless,
     /// The disk does not take it.
     Failed,
+    /// What was read is damaged.
+    Damaged,
+}
+
+/// How a job ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// It is carried out.
+    Done,
+    /// It is not, for that reason.
+    Refused(VolumeTrouble),
+    /// A volume that it read is damaged. The disk as a whole is still in use.
+    Damaged,
 }
 
 impl Job {
@@ -111,7 +141,7 @@ impl Job {
     pub fn new(order: &VolumeOrder) -> Result<Self, VolumeTrouble> {
         let disk = disk().ok_or(VolumeTrouble::NoDisk)?;
         let plan = Plan::new(order, disk)?;
-        let is_passed = matches!(order.task, VolumeTask::Fill | VolumeTask::Read);
+        let is_passed = order.task == VolumeTask::Fill || order.task.is_read();
         let passage = match is_passed {
             true => Some(Passage::new(order.task).ok_or(VolumeTrouble::Busy)?),
             false => None,
@@ -121,13 +151,18 @@ impl Job {
             return Err(VolumeTrouble::Busy);
         };
         buffer.bytes(CHUNK).fill(0);
+        BoardSums::begin(disk);
+        let verifier = match order.task.is_read() {
+            true => Verifier::new(disk, plan.extent.as_slice()),
+            false => Verifier::new(disk, &plan.sources),
+        };
         let job = Self {
             order: order.clone(),
             step: match order.task {
                 _ if !plan.sources.is_empty() => Step::Copy,
-                VolumeTask::Remove => Step::Write,
+                VolumeTask::Remove => Step::Write(0),
                 VolumeTask::Exchange => Step::ForgetMark,
-                VolumeTask::Read => Step::Seek(None),
+                VolumeTask::Read | VolumeTask::Salvage => Step::Seek(None),
                 _ => Step::Clear(plan.kept),
             },
             plan,
@@ -136,6 +171,8 @@ impl Job {
             heard: timer::now(),
             copied: 0,
             part: None,
+            is_part_read: false,
+            verifier,
             waits: false,
         };
         let (sources, is_saved) = (&job.plan.sources, order.task == VolumeTask::CopyWhenSaved);
@@ -165,7 +202,7 @@ impl Job {
 
     /// Whether the disk has another table afterwards.
     pub fn changes_table(&self) -> bool {
-        self.order.task != VolumeTask::Read
+        !self.order.task.is_read()
     }
 
     /// Whether it waits for a guest to be saved.
@@ -193,7 +230,7 @@ impl Job {
 
     /// Whether the disk may have another table, or not, if it fails now.
     pub fn writes_table(&self) -> bool {
-        matches!(self.step, Step::Write | Step::MakeSafe)
+        matches!(self.step, Step::Write(_) | Step::MakeSafe(_))
     }
 
     /// The tool has spoken.
@@ -263,21 +300,26 @@ impl Job {
         if !has_room || disk.holders().keeps_waiting(Holder::Order) || self.awaits_moment() {
             return Submitted::Later;
         }
+        if let Some(part) = self.part.filter(|_| self.is_part_read) {
+            return self.verify(disk, part);
+        }
         let taken = match self.step {
             Step::Clear(next) => {
                 let Some(extent) = self.plan.extent.filter(|it| next < it.sectors()) else {
                     return Submitted::Needless;
                 };
-                let bytes = ((extent.sectors() - next) * SECTOR_BYTES).min(CHUNK as u64);
-                let at = Sector(extent.first().0 + next);
-                self.write(disk, at, bytes as usize)
+                let Some(chunk) = extent.part(next, (extent.sectors() - next).min(CHUNK_SECTORS))
+                else {
+                    return Submitted::Needless;
+                };
+                return self.store(disk, chunk, ChunkSums::NONE);
             }
             Step::Fill => return self.fill(disk),
             Step::Copy => return self.copy(disk),
-            Step::Store(part) => {
-                let bytes = part.sectors() * SECTOR_BYTES;
-                self.write(disk, part.first(), bytes as usize)
-            }
+            Step::Store(chunk) => return self.store(disk, chunk, self.verifier.sums),
+            Step::Stamp => return self.stamp(),
+            Step::WriteSums(wait) if wait.poll().is_pending() => return Submitted::Later,
+            Step::WriteSums(_) => return Submitted::Needless,
             Step::Seek(chunk) => return self.look(disk, chunk),
             Step::ForgetMark => {
                 if disk.marks().find(&self.plan.name).is_none() {
@@ -289,23 +331,92 @@ impl Job {
                 self.buffer.bytes(bytes.len()).copy_from_slice(&bytes);
                 self.write(disk, at, bytes.len())
             }
-            Step::Write => {
-                let copy = self.plan.table.clone().commit();
+            Step::Write(number) => {
+                let copy = &self.plan.table.clone().commit_pair()[number];
                 let length = copy.bytes.len();
                 self.buffer.bytes(length).copy_from_slice(&*copy.bytes);
-                let taken = self.write(disk, copy.start, length);
-                if taken.is_ok() {
-                    self.plan.table.commit();
-                }
-                taken
+                self.write(disk, copy.start, length)
             }
-            Step::MakeContentsSafe | Step::MakeSafe => match disk.flush_for(VOLUMES) {
+            Step::MakeContentsSafe | Step::MakeSafe(_) => match disk.flush_for(VOLUMES) {
                 Ok(Flush::Underway) => Ok(()),
                 Ok(Flush::Needless) => return Submitted::Needless,
                 Err(why) => Err(why),
             },
         };
         Submitted::of(taken)
+    }
+
+    /// Has the buffer written to a chunk, which gets these checksums.
+    fn store(&mut self, disk: &BoardDisk, chunk: Extent, sums: ChunkSums) -> Submitted {
+        match sums.store(&mut BoardSums, chunk) {
+            Poll::Pending => Submitted::Later,
+            Poll::Ready(()) => Submitted::of(self.transfer(disk, Operation::Write, chunk)),
+        }
+    }
+
+    /// Whether it makes a snapshot, as opposed to moving a volume that grows.
+    fn is_snapshot(&self) -> bool {
+        matches!(
+            self.order.task,
+            VolumeTask::Copy | VolumeTask::CopyWhenSaved
+        )
+    }
+
+    /// Gives a snapshot its stamp, also one that has moved.
+    fn stamp(&self) -> Submitted {
+        let table = &self.plan.table;
+        let is_due = self.is_snapshot() || self.verifier.has_stamped_source();
+        match table.find(&self.plan.name).filter(|_| is_due) {
+            Some(it) if verify::stamp(&mut BoardSums, table, it).is_pending() => Submitted::Later,
+            _ => Submitted::Needless,
+        }
+    }
+
+    /// Has the part read that is next, if there is one.
+    fn read_part(&mut self, disk: &BoardDisk) -> Submitted {
+        let Some(part) = self.part else {
+            return Submitted::Needless;
+        };
+        self.is_part_read = false;
+        self.verifier.begin_chunk();
+        Submitted::of(self.transfer(disk, Operation::Read, part))
+    }
+
+    /// Verifies the part that was read. A volume that moves takes its damage along, with the checksums that show it.
+    fn verify(&mut self, disk: &BoardDisk, part: Extent) -> Submitted {
+        let is_snapshot = self.is_snapshot();
+        let bytes = self.buffer.bytes((part.sectors() * SECTOR_BYTES) as usize);
+        match self.verifier.poll(disk, part, bytes) {
+            Poll::Pending => Submitted::Later,
+            Poll::Ready(Verdict::ReadAgain) => self.read_part(disk),
+            Poll::Ready(Verdict::Damaged) if is_snapshot || self.order.task == VolumeTask::Read => {
+                Submitted::Damaged
+            }
+            Poll::Ready(_) => {
+                if is_snapshot {
+                    self.verifier.sums.complete(bytes);
+                }
+                Submitted::Needless
+            }
+        }
+    }
+
+    /// The disk has failed the request. Returns `None` if the job goes on.
+    pub fn fail(&mut self) -> Option<End> {
+        let is_reading = matches!(self.step, Step::Copy | Step::Seek(Some(_)));
+        let Some(part) = self.part.filter(|_| is_reading) else {
+            return Some(End::Refused(VolumeTrouble::Disk));
+        };
+        self.verifier.report(part, u16::MAX);
+        match self.step {
+            Step::Seek(Some(chunk)) if self.order.task == VolumeTask::Salvage => {
+                self.step = Step::Seek(Some(chunk + 1));
+                None
+            }
+            // The cluster grows replicas by itself, and would try for ever on a disk that is still in use.
+            _ if self.order.task == VolumeTask::Grow => Some(End::Refused(VolumeTrouble::Disk)),
+            _ => Some(End::Damaged),
+        }
     }
 
     /// Has the chunk written that has come.
@@ -334,10 +445,7 @@ impl Job {
     /// Has the next piece read of what is copied.
     fn copy(&mut self, disk: &BoardDisk) -> Submitted {
         self.part = moment::next();
-        match self.part {
-            Some(part) => Submitted::of(self.transfer(disk, Operation::Read, part)),
-            None => Submitted::Needless,
-        }
+        self.read_part(disk)
     }
 
     /// The piece is here, if there was one: where it belongs.
@@ -367,10 +475,7 @@ impl Job {
         let extent = self.plan.extent.filter(|it| from < it.sectors());
         let left = extent.map_or(0, |it| it.sectors() - from);
         self.part = extent.and_then(|it| it.part(from, left.min(CHUNK_SECTORS)));
-        match self.part {
-            Some(part) => Submitted::of(self.transfer(disk, Operation::Read, part)),
-            None => Submitted::Needless,
-        }
+        self.read_part(disk)
     }
 
     /// The chunk that may be what the tool looks for is here, or there is none.
@@ -414,29 +519,40 @@ impl Job {
 
     /// The step is done; whether that was the last.
     pub fn advance(&mut self) -> bool {
+        let is_reading = matches!(self.step, Step::Copy | Step::Seek(Some(_)));
+        self.is_part_read = is_reading && self.part.is_some() && !self.is_part_read;
+        if self.is_part_read {
+            return false;
+        }
         self.step = match self.step {
             Step::Clear(next) => {
                 let next = next + CHUNK_SECTORS;
                 match (self.plan.extent, &self.passage) {
                     (Some(extent), _) if next < extent.sectors() => Step::Clear(next),
                     (_, Some(_)) => Step::Fill,
-                    // It is the replica that it was.
-                    _ if self.order.task == VolumeTask::Grow => Step::MakeContentsSafe,
-                    (_, None) => Step::ForgetMark,
+                    (_, None) => Step::Stamp,
                 }
             }
+            Step::Stamp => Step::WriteSums(WriteBack::begin()),
+            // It is the replica that it was.
+            Step::WriteSums(_) if self.order.task == VolumeTask::Grow => Step::MakeContentsSafe,
+            Step::WriteSums(_) => Step::ForgetMark,
             Step::Fill => match &self.passage {
                 Some(it) if !it.has_ended || it.gathered.is_whole() => Step::Fill,
-                _ => Step::ForgetMark,
+                _ => Step::WriteSums(WriteBack::begin()),
             },
             Step::Copy => self.copied(),
             Step::Store(_) => Step::Copy,
             Step::Seek(Some(chunk)) => Step::Seek(self.found(chunk)),
             Step::Seek(None) => return true,
             Step::ForgetMark => Step::MakeContentsSafe,
-            Step::MakeContentsSafe => Step::Write,
-            Step::Write => Step::MakeSafe,
-            Step::MakeSafe => return true,
+            Step::MakeContentsSafe => Step::Write(0),
+            Step::Write(number) => Step::MakeSafe(number),
+            Step::MakeSafe(0) => Step::Write(1),
+            Step::MakeSafe(_) => {
+                self.plan.table.commit_pair();
+                return true;
+            }
         };
         false
     }

@@ -1,6 +1,7 @@
 //! Volumes that are made, grown and removed while guests run: by an operator's order, or to [`provide`] a replica.
 //!
 //! Core 0 does all of it, one request of the disk at a time, and nobody waits. [`plan`] works an order out, [`job`] has its steps, and [`moment`] what keeps a copy of one moment.
+//! [`verifier`] checks what a job reads, and [`sums`] keeps the checksums of volumes that are not replicated.
 //!
 //! **Locks.** The agent's, this one, the disk's.
 
@@ -8,6 +9,8 @@ mod job;
 pub mod moment;
 mod plan;
 mod provide;
+pub mod sums;
+mod verifier;
 
 use core::sync::atomic::{AtomicBool, Ordering};
 
@@ -23,7 +26,7 @@ use heapless::{Deque, Vec};
 
 use crate::disk::{Holder, disk};
 use crate::{damage, info, replication, warn};
-use job::{Job, Submitted};
+use job::{End, Job, Submitted};
 pub use provide::provide;
 
 /// Orders whose end is remembered.
@@ -145,9 +148,11 @@ pub fn go_on() {
     }
     let maker = &mut *MAKER.lock();
     let is_left = maker.job.as_ref().is_some_and(Job::is_left);
-    maker.end_if(is_left, VolumeTrouble::Silent);
+    maker.end_if(is_left, End::Refused(VolumeTrouble::Silent));
     maker.go_on();
-    IS_BUSY.store(maker.job.is_some() || moment::is_kept(), Ordering::Relaxed);
+    let has_job = maker.job.is_some();
+    let has_sums = disk().is_some_and(|disk| sums::poll(disk, has_job));
+    IS_BUSY.store(has_job || has_sums || moment::is_kept(), Ordering::Relaxed);
 }
 
 /// The disk has done what this asked for, or has failed.
@@ -160,10 +165,10 @@ pub fn completed(well: bool) {
         job.waits = false;
         if well {
             let (has_ended, is_left) = (job.advance(), job.is_left());
-            maker.end_if(has_ended, VolumeTrouble::None);
-            maker.end_if(is_left, VolumeTrouble::Silent);
-        } else {
-            maker.end_if(true, VolumeTrouble::Disk);
+            maker.end_if(has_ended, End::Done);
+            maker.end_if(is_left, End::Refused(VolumeTrouble::Silent));
+        } else if let Some(end) = job.fail() {
+            maker.end_if(true, end);
         }
     }
     maker.go_on();
@@ -191,8 +196,7 @@ impl Maker {
     /// The volume that is being made.
     fn being_made(&self) -> Option<DiskVolume> {
         let is_new = |job: &&Job| {
-            job.plan.extent.is_some()
-                && !matches!(job.order.task, VolumeTask::Read | VolumeTask::Grow)
+            job.plan.extent.is_some() && job.changes_table() && job.order.task != VolumeTask::Grow
         };
         let job = self.job.as_ref().filter(is_new)?;
         Some(DiskVolume {
@@ -216,18 +220,24 @@ impl Maker {
                 Submitted::Later => return,
                 Submitted::Needless => {
                     let has_ended = job.advance();
-                    self.end_if(has_ended, VolumeTrouble::None);
+                    self.end_if(has_ended, End::Done);
                 }
-                Submitted::Failed => self.end_if(true, VolumeTrouble::Disk),
+                Submitted::Damaged => self.end_if(true, End::Damaged),
+                Submitted::Failed => self.end_if(true, End::Refused(VolumeTrouble::Disk)),
             }
         }
     }
 
-    fn end_if(&mut self, has_ended: bool, trouble: VolumeTrouble) {
+    fn end_if(&mut self, has_ended: bool, end: End) {
         let Some((job, disk)) = self.job.take_if(|_| has_ended).zip(disk()) else {
             return;
         };
         let name = &job.plan.name;
+        let trouble = match end {
+            End::Done => VolumeTrouble::None,
+            End::Refused(trouble) => trouble,
+            End::Damaged => VolumeTrouble::Disk,
+        };
         let done = match trouble {
             VolumeTrouble::None => VolumeState::DONE,
             _ => 0,
@@ -239,6 +249,9 @@ impl Maker {
         self.note(job.order.id, state);
         let is_unsure = done == 0 && job.writes_table();
         match (trouble, job.order.task) {
+            _ if end == End::Damaged => {
+                warn!("disk: the job for volume {name} met a damaged block, and is given up");
+            }
             _ if !job.changes_table() => {}
             (VolumeTrouble::None, task) => {
                 let what = match task {
@@ -272,7 +285,7 @@ impl Maker {
         match trouble {
             _ if !job.changes_table() => {}
             VolumeTrouble::None => disk.set_table(job.plan.table.clone()),
-            VolumeTrouble::Disk => disk.note_failure(),
+            VolumeTrouble::Disk if end != End::Damaged => disk.note_failure(),
             _ => {}
         }
         job.end(disk);

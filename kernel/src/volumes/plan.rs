@@ -48,7 +48,7 @@ impl Plan {
         };
         let sectors = u64::from(order.mib) * UNIT_SECTORS;
         match (order.task, &order.others[..]) {
-            (VolumeTask::Read, _) => plan.extent = Some(known(table, name)?),
+            (VolumeTask::Read | VolumeTask::Salvage, _) => plan.extent = Some(known(table, name)?),
             (VolumeTask::Remove, _) => drop(table.remove(name).ok_or(VolumeTrouble::Unknown)?),
             (VolumeTask::Exchange, [other, kept]) => {
                 let other = plan.other.insert(label(other)?);
@@ -93,7 +93,7 @@ impl Plan {
             let holder = disk.holders().of(name);
             match (holder, task) {
                 (None, _) => {}
-                (Some(_), VolumeTask::Read) => continue,
+                (Some(_), _) if task.is_read() => continue,
                 (Some(Holder::Set(set)), VolumeTask::Grow | VolumeTask::Exchange)
                     if replication::release(set) => {}
                 (Some(_), _) => return Err(VolumeTrouble::Taken),

@@ -1,5 +1,8 @@
 //! `hearth volume snapshot`, `export` and `import` on boards that run.
 
+pub mod repair;
+mod source;
+
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -8,17 +11,18 @@ use cluster_proto::ledger::types::{Phase, VolumeKind, Wanted};
 use el2_hyp::volume::Label;
 use hearth_common::report::{Answer, Failure};
 use hearth_common::whole::{not_there, write_whole};
-use hearth_pack::{DiskImage, Size};
+use hearth_pack::{DiskImage, Size, tell};
 use serde::Serialize;
 
 use super::super::agreed::{Question, agreed};
+use super::super::damage::Damage;
 use super::super::orders::Done;
 use super::super::reach::Reach;
 use super::super::session::{Look, Session};
-use super::super::words::listed;
 use super::carry_out::Task;
 use super::disks::disks;
-use super::{Changed, change, expected, export, mib, named};
+use super::{Changed, change, export, in_the_way, mib, named};
+use repair::{Attempt, damage_of, diagnose, with_repair};
 
 const QUESTION: Question = Question {
     asks: "Replace what it holds?",
@@ -32,121 +36,166 @@ struct Exported {
     bytes: u64,
     board: String,
     file: PathBuf,
+    /// Where it is known to be damaged, if it was salvaged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    damage: Option<Vec<Damage>>,
 }
 
 impl fmt::Display for Exported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (volume, board, file) = (&self.volume, &self.board, self.file.display());
         let size = Size(self.bytes);
-        write!(f, "wrote volume {volume} of {board} to {file} ({size})")
+        write!(f, "wrote volume {volume} of {board} to {file} ({size})")?;
+        let Some(damage) = &self.damage else {
+            return Ok(());
+        };
+        write!(
+            f,
+            "\nit has blocks that fail their checksums, or zeros where the disk could not be read"
+        )?;
+        damage
+            .iter()
+            .try_for_each(|it| write!(f, "\n  {}", it.place()))
     }
-}
-
-/// Where a volume is.
-struct Found {
-    /// The boards that have it as it is, and its bytes there.
-    boards: Vec<(BoardId, u64)>,
-    /// The guest that writes to it, and the board where it does.
-    writer: Option<(String, BoardId)>,
 }
 
 /// Makes a volume that holds what another one holds at this moment, on the same disk.
 ///
 /// # Errors
-/// There is none of that name, or a board does not do it.
+/// There is none of that name, a board has the new name, the volume is damaged, or a board does not do it.
 pub fn snapshot(
     reach: &Reach,
     (name, new): (&Label, &Label),
     boards: &[String],
 ) -> Result<Answer, Failure> {
-    reach.order(|session| {
+    with_repair(reach, |session| {
         let look = session.look()?;
-        let found = find(session, &look, name, named(session, boards)?)?;
-        let boards = match &found.writer {
-            // Another board's copy is of no moment: it gets writes in any order.
-            Some((_, board)) => vec![*board],
-            None => found.boards.iter().map(|it| it.0).collect(),
-        };
-        let bytes = found.boards.iter().find(|it| boards.contains(&it.0));
-        let Some((_, bytes)) = bytes else {
-            let (guest, board) = found.writer.unwrap_or_default();
-            let board = look.board_name(board);
+        let (named, disks) = (named(session, boards)?, disks(session, &look, &[])?);
+        let mut copies = source::choose(&look, name, &disks, &named)?;
+        // Whoever goes back to a snapshot gives its name alone.
+        if let Some((_, disk)) = disks.iter().find(|it| it.1.volume(new).is_some()) {
+            let board = &disk.board;
             return Err(Failure::Trouble(format!(
-                "{guest} runs on {board}, and a copy of one moment is made there: leave --board out"
+                "{board} has a volume {new} already: choose another name, or remove it first (`hearth volume remove {new} --board {board}`)"
             )));
-        };
-        change(
-            session,
-            new,
-            (mib(*bytes)?, Task::Copy(name.clone())),
-            boards,
-        )
+        }
+        if let Some((guest, owner)) = source::writer(&look, name, &copies) {
+            // Another board's copy is of no moment: it gets writes in any order.
+            copies.retain(|it| it.0 == owner);
+            if copies.is_empty() {
+                let (guest, owner) = (look.guest_name(guest), look.board_name(owner));
+                return Err(Failure::Trouble(format!(
+                    "{guest} runs on {owner}, and a copy of one moment is made there: leave --board out"
+                )));
+            }
+        }
+        first_sound(session, name, &copies, |session, (board, bytes)| {
+            // Several boards get a snapshot only when they are named. Their copies are in sync, so it is the same one.
+            let boards = match named.len() {
+                0 => vec![board],
+                _ => copies.iter().map(|it| it.0).collect(),
+            };
+            change(
+                session,
+                new,
+                (mib(bytes)?, Task::Copy(name.clone())),
+                boards,
+            )
+        })
     })
 }
 
-/// Writes what a volume holds to a file.
+/// Runs `job` on one copy after another, until one is not damaged.
+fn first_sound<T>(
+    session: &mut Session,
+    name: &Label,
+    copies: &[(BoardId, u64)],
+    mut job: impl FnMut(&mut Session, (BoardId, u64)) -> Result<T, Failure>,
+) -> Result<Attempt<T>, Failure> {
+    let Some((&copy, others)) = copies.split_first() else {
+        return Err(Failure::Trouble(format!("no board has a volume {name}")));
+    };
+    let result = job(session, copy);
+    match diagnose(session, (copy.0, std::slice::from_ref(name)), result)? {
+        Err(_) if !others.is_empty() => {
+            let board = session.name(copy.0);
+            tell([format!(
+                "the copy of {name} on {board} fails its checksums: reading another one"
+            )]);
+            first_sound(session, name, others, job)
+        }
+        attempt => Ok(attempt),
+    }
+}
+
+/// Writes what a volume holds to a file. With `salvage`, a volume that is damaged everywhere is written as it is.
 ///
 /// # Errors
-/// A guest writes to it, several boards have one of that name, or the file cannot be written.
+/// A guest writes to it, it is not known which copy is meant, it is damaged, or the file cannot be written. As what
+/// was found: the salvaged file has damaged blocks.
 pub fn write_file(
     reach: &Reach,
     name: &Label,
-    (file, force): (&Path, bool),
+    (file, force, salvage): (&Path, bool, bool),
     boards: &[String],
 ) -> Result<Answer, Failure> {
     not_there(file, force)?;
     reach.order(|session| {
         let look = session.look()?;
-        let found = find(session, &look, name, named(session, boards)?)?;
-        let mut its = guests(&look, name).map(|it| it.0);
-        if let Some(id) = its.find(|it| is_to_run(&look, *it)) {
+        let (named, disks) = (named(session, boards)?, disks(session, &look, &[])?);
+        let copies = source::choose(&look, name, &disks, &named)?;
+        let users = copies.iter().flat_map(|it| source::users(&look, name, it.0));
+        let users: Vec<_> = users.collect();
+        if let Some(&id) = users.iter().find(|it| is_to_run(&look, **it)) {
             let guest = look.guest_name(id);
             let known = look.ledger.guest(id);
             let stops = known.is_some_and(|it| it.wanted == Wanted::Stopped);
-            return Err(Failure::Trouble(match stops {
-                true => format!(
+            return Err(Failure::Trouble(match (stops, salvage) {
+                (true, _) => format!(
                     "{guest} has not stopped yet: `hearth guest stop {guest} --wait` waits for that"
                 ),
-                false => format!(
+                (false, true) => format!(
+                    "{guest} runs, and writes to it: `hearth guest stop {guest} --wait` comes first"
+                ),
+                (false, false) => format!(
                     "{guest} runs, and writes to it: `hearth volume snapshot {name} {name}-copy` makes a copy of one moment, which can be exported"
                 ),
             }));
         }
-        let is_guests = !expected(&look.ledger, name.as_str()).is_empty();
-        let (board, bytes) = match &found.boards[..] {
-            [one] => *one,
-            // They are in step.
-            [first, ..] if is_guests => *first,
-            all => {
-                let names: Vec<_> = all.iter().map(|it| look.board_name(it.0)).collect();
-                let all = listed(&names, "and");
-                return Err(Failure::Trouble(format!(
-                    "{all} have a volume {name}: say which one by --board"
-                )));
-            }
-        };
         // What tells whether the guest was started meanwhile.
         let lives = |look: &Look| {
-            let guests = guests(look, name).map(|it| it.0);
+            let users = copies.iter().flat_map(|it| source::users(look, name, it.0));
             let life = |it: GuestId| (look.ledger.epoch(it), is_to_run(look, it));
-            guests.map(life).collect::<Vec<_>>()
+            users.map(life).collect::<Vec<_>>()
         };
-        write_whole(file, |beside| {
-            export::export(session, board, (name, bytes), beside)?;
-            match lives(&session.look()?) == lives(&look) {
-                true => Ok(()),
-                false => Err(Failure::Trouble(
-                    "its guest was started meanwhile, so what was read is of no moment, and no file was written: export it again".into(),
-                )),
+        let write = |session: &mut Session, (board, bytes), task: Task| {
+            write_whole(file, |beside| {
+                export::export(session, board, (name, bytes), (beside, &task))?;
+                match lives(&session.look()?) == lives(&look) {
+                    true => Ok(()),
+                    false => Err(Failure::Trouble(
+                        "its guest was started meanwhile, so what was read is of no moment, and no file was written: export it again".into(),
+                    )),
+                }
+            })?;
+            Ok(Exported {
+                volume: name.to_string(),
+                bytes,
+                board: look.board_name(board),
+                file: file.to_path_buf(),
+                damage: None,
+            })
+        };
+        match first_sound(session, name, &copies, |session, copy| write(session, copy, Task::Read))? {
+            Ok(exported) => Ok(exported.into()),
+            Err(unreadable) if !salvage => Err(Failure::Trouble(unreadable.why)),
+            Err(_) => {
+                let mut exported = write(session, copies[0], Task::Salvage)?;
+                let names = std::slice::from_ref(name);
+                exported.damage = Some(damage_of(session, &look, copies[0].0, names)?);
+                Err(Failure::Found(exported.into()))
             }
-        })?;
-        Ok(Exported {
-            volume: name.to_string(),
-            bytes,
-            board: look.board_name(board),
-            file: file.to_path_buf(),
         }
-        .into())
     })
 }
 
@@ -162,8 +211,8 @@ pub fn import(
 ) -> Result<Answer, Failure> {
     reach.order(|session| {
         let look = session.look()?;
-        let found = find(session, &look, name, named(session, boards)?)?;
-        let least = found.boards.iter().map(|it| it.1).min().unwrap_or(0);
+        let found = unused(session, &look, name, &named(session, boards)?)?;
+        let least = found.iter().map(|it| it.1).min().unwrap_or(0);
         let length = DiskImage::open(image)?.length();
         if length > least {
             return Err(Failure::Trouble(format!(
@@ -173,20 +222,20 @@ pub fn import(
                 image.display()
             )));
         }
-        let lost = found.boards.iter().map(|it| {
+        let lost = found.iter().map(|it| {
             let on = look.board_name(it.0);
             format!("whatever is on volume {name} of {on} is lost")
         });
         if !is_agreed && !agreed(&lost.collect::<Vec<_>>(), QUESTION)? {
             return Ok(Done::new("nothing was changed").into());
         }
-        let names = found.boards.iter().map(|it| look.board_name(it.0));
+        let names = found.iter().map(|it| look.board_name(it.0));
         let done = Changed {
             volume: name.to_string(),
             bytes: Some(least),
             boards: names.collect(),
         };
-        for (board, bytes) in found.boards {
+        for (board, bytes) in found {
             let remove = Task::Remove { is_agreed: true };
             change(session, name, (0, remove), vec![board])?;
             let task = Task::Fill(DiskImage::open(image)?);
@@ -204,35 +253,30 @@ pub fn import(
     })
 }
 
-/// Looks for a volume, on these boards or on all.
-fn find(
+/// The boards that have a volume of that name, of these or of all, and its bytes there.
+///
+/// # Errors
+/// There is none, or one is a guest's.
+fn unused(
     session: &mut Session,
     look: &Look,
     name: &Label,
-    named: Vec<BoardId>,
-) -> Result<Found, Failure> {
-    let mut boards = Vec::new();
-    for (board, disk) in disks(session, look, &named)? {
-        if let Some(volume) = disk.volume(name)
-            && has_data(look, name, board)
-        {
-            boards.push((board, volume.bytes));
+    named: &[BoardId],
+) -> Result<Vec<(BoardId, u64)>, Failure> {
+    let mut found = Vec::new();
+    for (board, mut disk) in disks(session, look, named)? {
+        disk.note_guests(look, board);
+        if let Some(volume) = disk.volume(name) {
+            in_the_way(&disk, name, 0).map_or(Ok(()), |why| Err(Failure::Trouble(why)))?;
+            found.push((board, volume.bytes));
         }
     }
-    if boards.is_empty() {
+    if found.is_empty() {
         return Err(Failure::Trouble(format!(
-            "no board that answers has a volume {name} with all of its data: `hearth volume list` shows what there is"
+            "no board that answers has a volume {name}: `hearth volume list` shows what there is"
         )));
     }
-    let mut its = guests(look, name);
-    let writer = its.find_map(|(id, kind, home)| {
-        let guest = look.ledger.guest(id)?;
-        let is_here = kind == VolumeKind::Replicated || boards.iter().any(|it| it.0 == home);
-        let runs = guest.phase != Phase::Unowned && is_here;
-        runs.then(|| (look.guest_name(id), guest.owner))
-    });
-    drop(its);
-    Ok(Found { boards, writer })
+    Ok(found)
 }
 
 /// The guests that have a volume of that name, and how it is kept.
@@ -245,19 +289,6 @@ pub(super) fn guests<'a>(
     let its =
         volumes.filter(move |it| it.name == name.as_str() && it.kind != VolumeKind::Ephemeral);
     its.map(|it| (it.guest, it.kind, it.board))
-}
-
-/// Whether a board's copy is not behind another one's.
-fn has_data(look: &Look, name: &Label, board: BoardId) -> bool {
-    guests(look, name).all(|(guest, kind, _)| {
-        let replicas = look
-            .ledger
-            .replicas(guest)
-            .filter(|it| !it.in_sync.is_empty());
-        kind != VolumeKind::Replicated
-            || replicas.is_none()
-            || look.ledger.with_data(guest).has(board)
-    })
 }
 
 /// Whether a guest runs, or is to.

@@ -45,6 +45,8 @@ pub enum Task {
     Exchange([Label; 2]),
     /// What it holds is asked for.
     Read,
+    /// The same, even where it is damaged.
+    Salvage,
 }
 
 impl Task {
@@ -62,6 +64,7 @@ impl Task {
             Self::Grow => (VolumeTask::Grow, &[][..]),
             Self::Exchange(others) => (VolumeTask::Exchange, &others[..]),
             Self::Read => (VolumeTask::Read, &[][..]),
+            Self::Salvage => (VolumeTask::Salvage, &[][..]),
         };
         // Both have as many letters.
         let named = |name: &Label| name.as_str().try_into().unwrap_or_default();
@@ -190,6 +193,11 @@ pub fn refused(session: &Session, board: BoardId, why: VolumeTrouble) -> Failure
     Failure::Trouble(format!("{}: {}", session.name(board), trouble(why)))
 }
 
+/// Whether a board has given a job up because its disk failed, or a volume on it is damaged.
+pub fn is_disk_failure(failure: &Failure) -> bool {
+    matches!(failure, Failure::Trouble(why) if why.contains(trouble(VolumeTrouble::Disk)))
+}
+
 fn trouble(why: VolumeTrouble) -> &'static str {
     match why {
         VolumeTrouble::None => "it does not say why",
@@ -199,7 +207,9 @@ fn trouble(why: VolumeTrouble) -> &'static str {
         VolumeTrouble::Unknown => "it has no volume of that name any more",
         VolumeTrouble::NoRoom => "its disk has no room for that any more",
         VolumeTrouble::Taken => "a guest has the volume by now",
-        VolumeTrouble::Disk => "its disk has failed, and the volumes are as they were",
+        VolumeTrouble::Disk => {
+            "its disk has failed or is damaged (see `hearth status`), and the volumes are as they were"
+        }
         VolumeTrouble::Silent => {
             "it did not hear this tool any more: its volumes are as they were, so try again"
         }

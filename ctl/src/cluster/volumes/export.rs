@@ -34,18 +34,19 @@ struct Incoming {
     bytes: Box<[u8; CHUNK]>,
 }
 
-/// Writes what a volume of so many bytes holds to a new file, with holes where there are zeros.
+/// Writes what a volume of so many bytes holds to a new file, with holes where there are zeros. `task` is
+/// [`Task::Read`] or [`Task::Salvage`].
 ///
 /// # Errors
 /// The board does not tell, the file cannot be written, or somebody called it off.
 pub fn export(
     session: &mut Session,
     board: BoardId,
-    (name, length): (&Label, u64),
-    path: &Path,
+    volume: (&Label, u64),
+    (path, task): (&Path, &Task),
 ) -> Result<(), Failure> {
     let file = File::create_new(path).map_err(|error| Failure::file("write", path, error))?;
-    append(session, board, (name, length), (&file, path, 0))
+    read(session, (board, task), volume, (&file, path, 0))
 }
 
 /// The same to a file that ends before the byte `from`, from there on.
@@ -55,11 +56,20 @@ pub fn export(
 pub fn append(
     session: &mut Session,
     board: BoardId,
+    volume: (&Label, u64),
+    to: (&File, &Path, u64),
+) -> Result<(), Failure> {
+    read(session, (board, &Task::Read), volume, to)
+}
+
+fn read(
+    session: &mut Session,
+    (board, task): (BoardId, &Task),
     (name, length): (&Label, u64),
     (file, path, from): (&File, &Path, u64),
 ) -> Result<(), Failure> {
     let interrupt = Interrupt::catch()?;
-    let order = Task::Read.order(name, 0)?;
+    let order = task.order(name, 0)?;
     let trouble = |error| Failure::file("write", path, error);
     file.set_len(from + length).map_err(trouble)?;
     let mut room = [0; MAX_ORDER];
@@ -98,7 +108,7 @@ pub fn fetched(
         ))
     })?;
     let path = folder.path().join(name.as_str());
-    export(session, board, (name, length), &path)?;
+    export(session, board, (name, length), (&path, &Task::Read))?;
     DiskImage::open(&path)
 }
 

@@ -98,6 +98,28 @@ pub fn whole(bytes: &CopyBytes, place: usize) -> Option<Whole<'_>> {
     sound.then_some(whole)
 }
 
+/// The sequence number that a damaged copy claims, if it still begins like a table.
+pub fn claimed_sequence(bytes: &CopyBytes) -> Option<u64> {
+    has_magic(bytes).then(|| u64_at(bytes, SEQUENCE_AT))
+}
+
+/// A damaged copy with its constant bytes put right, and with this sequence number. The checksum stays as it was, so
+/// the result is [`whole`] only if that was the copy's number and nothing else was damaged.
+pub fn restore(bytes: &CopyBytes, sequence: u64) -> Box<CopyBytes> {
+    let mut copy = zeros();
+    let count = (u32_at(bytes, COUNT_AT) as usize).min(MAX_VOLUMES);
+    let entries = (0..count).map(|index| HEAD_BYTES + index * ENTRY_BYTES);
+    for kept in entries
+        .map(|at| at..at + ENTRY_END)
+        .chain(core::iter::once(VERSION_AT..HEAD_END))
+    {
+        copy[kept.clone()].copy_from_slice(&bytes[kept]);
+    }
+    copy[..MAGIC.len()].copy_from_slice(&MAGIC);
+    copy[SEQUENCE_AT..DISK_AT].copy_from_slice(&sequence.to_le_bytes());
+    copy
+}
+
 impl Whole<'_> {
     /// The greater, the newer. The same in all versions of the format.
     pub fn sequence(&self) -> u64 {

@@ -1,0 +1,228 @@
+//! Which board's copy of a volume a snapshot or an export reads.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ledger::types::{Phase, Replicas, VolumeKind};
+use el2_hyp::volume::Label;
+use hearth_common::report::Failure;
+use hearth_pack::tell;
+
+use super::guests;
+use crate::cluster::session::Look;
+use crate::cluster::volumes::disks::Disk;
+use crate::cluster::volumes::expected;
+use crate::cluster::words::listed;
+
+/// The copies of a volume that hold its current data, each with its size in bytes. All of them hold the same.
+pub type Copies = Vec<(BoardId, u64)>;
+
+/// Chooses among `disks`, which are those of the boards that answer. `named` are the boards of `--board`.
+///
+/// # Errors
+/// None of them has the current data, or it is not known which one is meant.
+pub fn choose(
+    look: &Look,
+    name: &Label,
+    disks: &[(BoardId, Disk)],
+    named: &[BoardId],
+) -> Result<Copies, Failure> {
+    let is_named = |board: BoardId| named.contains(&board);
+    let in_use = expected(&look.ledger, name.as_str());
+    let mut copies = Copies::new();
+    let mut stale = Vec::new();
+    for (board, disk) in disks {
+        // A volume that only shares the name of a guest's is read only when its board is named.
+        let is_meant =
+            is_named(*board) || named.is_empty() && (in_use.is_empty() || in_use.contains(board));
+        let Some(volume) = disk.volume(name).filter(|it| it.ready && is_meant) else {
+            continue;
+        };
+        match replicas(look, name, *board) {
+            Some((guest, set)) if !is_current(look, (guest, set), *board, disk) => {
+                stale.push(*board)
+            }
+            _ => copies.push((*board, volume.bytes)),
+        }
+    }
+    let names = |boards: &[BoardId]| {
+        let names: Vec<_> = boards.iter().map(|it| look.board_name(*it)).collect();
+        listed(&names, "and")
+    };
+    let boards: Vec<_> = copies.iter().map(|it| it.0).collect();
+    let Some(&first) = boards.first() else {
+        return Err(Failure::Trouble(match &stale[..] {
+            [] => format!(
+                "no board that answers has a volume {name} with all of its data: `hearth volume list` shows what there is"
+            ),
+            stale => format!(
+                "the copy of {name} on {} is not in sync, and may hold old data: read a copy that is (`hearth why` names it), or make this one count with `hearth volume force`",
+                names(stale)
+            ),
+        }));
+    };
+    let set = replicas(look, name, first).map(|it| it.1);
+    if let Some(set) = set.filter(|it| it.in_sync.is_empty() && !it.forced) {
+        // Only the disks know which copy is the newest, unless the guest has never run.
+        let is_new = |board| {
+            let disk = disks.iter().find(|it| it.0 == board);
+            disk.is_some_and(|it| it.1.volume(name).is_none_or(|it| it.replica == 0))
+        };
+        if set.boards.iter().all(is_new) {
+            copies.retain(|it| it.0 == set.first || !boards.contains(&set.first));
+        } else if named.len() == 1 {
+            tell([format!(
+                "it is not known whether the copy of {name} on {} is the newest",
+                names(named)
+            )]);
+        } else {
+            return Err(Failure::Trouble(format!(
+                "it is not known which copy of {name} is the newest: start its guest once, or choose one by --board"
+            )));
+        }
+    }
+    let are_in_sync = set.is_some_and(|set| boards.iter().all(|it| set.on(*it).is_some()));
+    if copies.len() > 1 && !are_in_sync {
+        let all = names(&boards);
+        return Err(Failure::Trouble(format!(
+            "{all} have a volume {name}: say which one by --board"
+        )));
+    }
+    Ok(copies)
+}
+
+/// The guest that runs with one of these copies, and the board on which it does.
+pub fn writer(look: &Look, name: &Label, copies: &Copies) -> Option<(GuestId, BoardId)> {
+    let mut users = copies.iter().flat_map(|it| users(look, name, it.0));
+    users.find_map(|id| {
+        let guest = look
+            .ledger
+            .guest(id)
+            .filter(|it| it.phase != Phase::Unowned)?;
+        Some((id, guest.owner))
+    })
+}
+
+/// The guests that have the volume of that name on a board.
+pub fn users(look: &Look, name: &Label, board: BoardId) -> Vec<GuestId> {
+    let volumes = look.ledger.volumes.iter().flatten();
+    let its = volumes.filter(|it| it.name == name.as_str() && look.ledger.boards_of(it).has(board));
+    its.map(|it| it.guest).collect()
+}
+
+/// The replica group to which the volume of that name on a board belongs, and its guest.
+fn replicas<'a>(look: &'a Look, name: &Label, board: BoardId) -> Option<(GuestId, &'a Replicas)> {
+    let replicated = guests(look, name).filter(|it| it.1 == VolumeKind::Replicated);
+    let sets = replicated.filter_map(|it| Some((it.0, look.ledger.replicas(it.0)?)));
+    // A guest that waits to take another's place has no data of its own yet.
+    sets.filter(|it| it.1.boards.has(board))
+        .min_by_key(|it| look.ledger.is_successor(it.0))
+}
+
+/// Whether the cluster state lets a board's copy count, and the board still has the disk that this was said of.
+fn is_current(
+    look: &Look,
+    (guest, set): (GuestId, &Replicas),
+    board: BoardId,
+    disk: &Disk,
+) -> bool {
+    // A volume that was added to the guest has no replica name yet, so any of its volumes may show it.
+    let mut volumes = look.ledger.replicated(guest);
+    let has_replica = |name: u32| {
+        volumes.any(|volume| {
+            disk.volumes
+                .iter()
+                .any(|it| *it.name == *volume.name && it.replica == name)
+        })
+    };
+    let in_sync = set.on(board).map(|it| it.name);
+    look.ledger.has_data_on(guest, board) && in_sync.is_none_or(has_replica)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
+    use crate::cluster::volumes::disks::Shown;
+
+    /// The boards whose volume `data` is chosen, or the refusal. `replicas` has each answering board's replica name.
+    fn chosen(
+        scene: &Scene,
+        replicas: &[(BoardId, u32)],
+        named: &[BoardId],
+    ) -> Result<Vec<BoardId>, String> {
+        let disk = |&(board, replica): &(BoardId, u32)| {
+            let volume = Shown {
+                name: "data".into(),
+                bytes: 1 << 20,
+                read_only: false,
+                used: false,
+                ready: true,
+                replica,
+            };
+            let disk = Disk {
+                board: scene.0.board_name(board),
+                bytes: 8 << 20,
+                free_bytes: 0,
+                volumes: vec![volume],
+            };
+            (board, disk)
+        };
+        let disks: Vec<_> = replicas.iter().map(disk).collect();
+        match choose(&scene.0, &Label::new("data").unwrap(), &disks, named) {
+            Ok(copies) => Ok(copies.iter().map(|it| it.0).collect()),
+            Err(failure) => Err(format!("{failure:?}")),
+        }
+    }
+
+    fn assert_refused(chosen: Result<Vec<BoardId>, String>, why: &str) {
+        assert!(
+            chosen.as_ref().is_err_and(|it| it.contains(why)),
+            "{chosen:?}"
+        );
+    }
+
+    #[test]
+    fn only_copies_in_sync_are_read() {
+        let mut scene = Scene::new();
+        scene.replicate();
+        scene.in_step(&[ALPHA, BETA]);
+        let all = [(ALPHA, 1), (BETA, 1), (GAMMA, 0)];
+        assert_eq!(chosen(&scene, &all, &[]), Ok(vec![ALPHA, BETA]));
+        // Another disk is in the board.
+        assert_eq!(
+            chosen(&scene, &[(ALPHA, 7), (BETA, 1)], &[]),
+            Ok(vec![BETA])
+        );
+        scene.in_step(&[ALPHA]);
+        assert_eq!(chosen(&scene, &all, &[]), Ok(vec![ALPHA]));
+        assert_refused(chosen(&scene, &all, &[BETA]), "on beta is not in sync");
+        assert_refused(chosen(&scene, &all[1..], &[]), "on beta is not in sync");
+    }
+
+    #[test]
+    fn nothing_is_guessed_while_the_in_sync_set_is_unknown() {
+        let mut scene = Scene::new();
+        scene.replicate();
+        assert_eq!(
+            chosen(&scene, &[(ALPHA, 0), (BETA, 0)], &[]),
+            Ok(vec![ALPHA])
+        );
+        let used = [(ALPHA, 1), (BETA, 2)];
+        assert_refused(chosen(&scene, &used, &[]), "not known which copy");
+        assert_refused(chosen(&scene, &[(ALPHA, 0)], &[]), "not known which copy");
+        assert_eq!(chosen(&scene, &used, &[BETA]), Ok(vec![BETA]));
+    }
+
+    #[test]
+    fn an_unused_volume_never_stands_in_for_a_guests() {
+        let mut scene = Scene::new();
+        let both = [(ALPHA, 0), (BETA, 0)];
+        assert_refused(chosen(&scene, &both, &[]), "say which one by --board");
+        scene.replicate();
+        let mut volumes = scene.0.ledger.volumes.iter_mut().flatten();
+        let volume = volumes.find(|it| it.guest == WEB).unwrap();
+        (volume.kind, volume.board) = (VolumeKind::Local, BETA);
+        assert_eq!(chosen(&scene, &both, &[]), Ok(vec![BETA]));
+        assert_refused(chosen(&scene, &both[..1], &[]), "no board that answers");
+        assert_eq!(chosen(&scene, &both, &[ALPHA]), Ok(vec![ALPHA]));
+    }
+}
