@@ -203,8 +203,9 @@ impl Guest {
         }
     }
 
-    /// A byte for the guest's virtio console, if it has one whose driver is ready; handed back otherwise, or when too many wait.
-    pub(super) fn receive_virtio<H: Host>(&self, host: &H, byte: u8) -> Result<(), u8> {
+    /// A byte for the guest's virtio console, if it has one whose driver is ready; none otherwise. The byte is handed
+    /// back when too many wait: on the UART it would overtake them.
+    pub(super) fn receive_virtio<H: Host>(&self, host: &H, byte: u8) -> Option<Result<(), u8>> {
         let found = self
             .devices
             .iter()
@@ -213,12 +214,15 @@ impl Guest {
                 Device::Console(_, console) => Some((slot, console)),
                 _ => None,
             });
-        let Some((slot, console)) = found else {
-            return Err(byte);
-        };
-        console.lock().receive(byte)?;
+        let (slot, console) = found?;
+        let mut locked = console.lock();
+        if !locked.takes_input() {
+            return None;
+        }
+        let result = locked.receive(byte);
+        drop(locked);
         self.serve_console(host, slot, console::RECEIVE);
-        Ok(())
+        Some(result)
     }
 
     /// A write to a card's registers that is no notification to send.

@@ -232,8 +232,8 @@ impl Guest {
     /// A byte for the guest's console: the virtio one if its driver is ready, else the PL011. Handed back when there is no room. It wakes a guest that sleeps.
     pub fn receive<H: Host>(&self, host: &H, byte: u8) -> Result<(), u8> {
         self.wake(host);
-        if self.receive_virtio(host, byte).is_ok() {
-            return Ok(());
+        if let Some(result) = self.receive_virtio(host, byte) {
+            return result;
         }
         let mut uart = self.uart.lock();
         let result = uart.receive(byte);

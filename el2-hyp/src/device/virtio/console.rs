@@ -125,10 +125,16 @@ impl Console {
     /// A byte from the other end, which waits for the next [`notify`](Self::notify) of [`RECEIVE`]: called once, after all that came
     /// together. Handed back when too many wait, or the driver is not there.
     pub fn receive(&mut self, byte: u8) -> Result<(), u8> {
-        if !self.receive.is_running() {
+        if !self.takes_input() {
             return Err(byte);
         }
         self.input.push_back(byte)
+    }
+
+    /// Whether the driver has set up the queue for input.
+    #[must_use]
+    pub fn takes_input(&self) -> bool {
+        self.receive.is_running()
     }
 
     fn queue(&mut self, queue: u16) -> &mut Queue {
