@@ -15,7 +15,7 @@ use platform::tree::{CardHost, Genet, Interrupt, Region, Tree, VirtioSlot};
 use platform::virtio::{Device, Kind, OpenError};
 use platform::{disk, nic};
 
-use crate::{info, memory, warn};
+use crate::{alert, info, memory};
 
 /// A device and the interrupt that is its own.
 pub struct Opened<D, I = Interrupt> {
@@ -46,7 +46,8 @@ pub fn open(tree: &Tree, has_link: bool) -> Found {
     let mut found = Found::default();
     for slot in &tree.virtio {
         if let Err(error) = take(slot, has_link, &mut found) {
-            warn!(
+            alert!(
+                Hardware,
                 "the device at {:#x} is not used: {error}",
                 slot.region.base()
             );
@@ -57,7 +58,7 @@ pub fn open(tree: &Tree, has_link: bool) -> Found {
     {
         match take_genet(genet) {
             Ok(card) => found.card = Some(card),
-            Err(error) => warn!("the board's Ethernet is not used: {error}"),
+            Err(error) => alert!(Nic, "the board's Ethernet is not used: {error}"),
         }
     }
     for host in &tree.card_hosts {
@@ -104,7 +105,7 @@ fn open_card(host: &CardHost) -> Option<Opened<AnyDisk>> {
         }
         Err(NoCard::Absent) => None,
         Err(why) => {
-            warn!("the SD card at {at:#x} is not used: {why}");
+            alert!(Disk, "the SD card at {at:#x} is not used: {why}");
             None
         }
     }
@@ -120,7 +121,10 @@ fn take(slot: &VirtioSlot, has_link: bool, found: &mut Found) -> Result<(), Open
     // A card that fails, for whatever reason, must not have the other one take its place: guests would be on the cluster's link.
     found.cards += usize::from(kind == Kind::Network);
     let Some(interrupt) = slot.interrupt else {
-        warn!("the device at {at:#x} is not used: it has no interrupt");
+        alert!(
+            Hardware,
+            "the device at {at:#x} is not used: it has no interrupt"
+        );
         return Ok(());
     };
     let place = match has_link {

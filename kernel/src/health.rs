@@ -10,7 +10,7 @@ use platform::device::BoardHost;
 use platform::dma::Page;
 use platform::tree::Tree;
 
-use crate::{devices, info, warn};
+use crate::{alert, devices, info};
 
 static FIRMWARE: Mutex<Option<Firmware<BoardHost>>> = Mutex::new(None);
 
@@ -24,7 +24,10 @@ pub fn initialise(tree: &Tree) {
     let Some(mut firmware) = firmware else { return };
     match firmware.speed_up() {
         Some(hz) => info!("the cores' clock: {} MHz", hz / 1_000_000),
-        None => warn!("the firmware does not answer: the cores keep the clock that it gave them"),
+        None => alert!(
+            Hardware,
+            "the firmware does not answer: the cores keep the clock that it gave them"
+        ),
     }
     *FIRMWARE.lock() = Some(firmware);
 }

@@ -85,7 +85,8 @@ pub fn initialise(tree: &Tree) -> Result<(), Unfit> {
     };
     let timers = tree.timer.ok_or(Unfit::Missing("generic timer"))?;
     for erratum in timers.errata.iter().flatten() {
-        crate::warn!(
+        crate::alert!(
+            Hardware,
             "this board's counter has a fault ({erratum}): guests are told, and the board's own clock may err"
         );
     }

@@ -153,7 +153,7 @@ fn read_package(archive: &'static [u8]) -> Option<Package<'static>> {
         .map_err(|error| warn!("the boot package is not usable: {error}"))
         .ok()?;
     if let Some(damage) = package.damage() {
-        warn!("the boot package is damaged: {damage}");
+        alert!(Package, "the boot package is damaged: {damage}");
     }
     console::set_mode(match package.manifest().summary().console {
         ConsoleMode::All => console::Mode::All,
@@ -179,7 +179,8 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     });
     let found = devices::open(tree, has_link);
     if has_link && found.second.is_none() {
-        warn!(
+        alert!(
+            Cabling,
             "this board is to be on the cluster's own link, and has no second network card that can be used"
         );
     }

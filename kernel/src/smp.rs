@@ -109,7 +109,7 @@ pub fn start_others(tree: &Tree) {
         let started = unsafe { platform::smp::start(core, tree.psci, entry, number as u64) };
         let name = core.affinity.get();
         if let Err(error) = started {
-            crate::warn!("core {name:#x} does not start: {error}");
+            crate::alert!(Hardware, "core {name:#x} does not start: {error}");
             continue;
         }
         match wait_for(number + 1, others + 1) {
@@ -118,7 +118,7 @@ pub fn start_others(tree: &Tree) {
                 "core {name:#x} stays off: it is of another kind than the first, and guests run on one kind"
             ),
             Came::Late => {
-                crate::warn!("core {name:#x} was started and does not come up");
+                crate::alert!(Hardware, "core {name:#x} was started and does not come up");
                 // It may still come with this number: give it to nobody else.
                 return;
             }

@@ -7,6 +7,7 @@ use crate::ledger::Ledger;
 use crate::ledger::types::{Digest, Gear, Hindrance, Protection, Reason};
 use crate::node::Journal;
 use crate::replication::comparison::Comparison;
+use crate::service::alerts::Alert;
 use crate::service::card::{CardState, CardStep};
 use crate::service::cards::Cards;
 use crate::service::checkpoints::BoardCheckpoints;
@@ -15,6 +16,7 @@ use crate::service::damage::{DamageLog, DamagePage};
 use crate::service::fetch::Store;
 use crate::service::health::BoardHealth;
 use crate::service::load::{Counts, Totals};
+use crate::service::log::LogRange;
 use crate::service::overlays::FullDisks;
 use crate::service::progress::Progress;
 use crate::service::seal::Seal;
@@ -46,6 +48,16 @@ pub trait Hands<const B: usize, const G: usize, const D: usize>: Guests<B, G, D>
     /// Which image the board runs: the beginning of its digest; 0 if it runs none.
     fn image(&self) -> u64 {
         0
+    }
+
+    /// Reads the board's log from position `from` on into the buffer.
+    fn read_log(&self, _from: u64, _to: &mut [u8]) -> LogRange {
+        LogRange::default()
+    }
+
+    /// The board's alert with that index; none behind the last.
+    fn alert(&self, _index: u8) -> Option<Alert> {
+        None
     }
 
     /// Takes a step of the board's upgrade on its card, if it can, with an image that is sealed; how far that is.
@@ -252,6 +264,15 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
 
     /// Types at a guest's console; whether the guest is here.
     fn type_in(&mut self, guest: GuestId, bytes: &[u8]) -> bool;
+
+    /// Gives a guest's console as many of these bytes as it has space for, and returns how many that is.
+    fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {
+        if self.type_in(guest, bytes) {
+            bytes.len()
+        } else {
+            0
+        }
+    }
 }
 
 /// The journal cannot be written any more.

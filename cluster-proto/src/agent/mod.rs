@@ -12,6 +12,7 @@ mod backup_tests;
 pub mod book;
 mod claim;
 pub mod clock;
+mod console;
 mod hands;
 #[cfg(test)]
 mod image_tests;
@@ -32,15 +33,16 @@ mod steering;
 mod steering_tests;
 #[cfg(test)]
 mod tests;
+mod twin;
 
 use heapless::Deque;
 
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MoveId, Span};
 use crate::ledger::Ledger;
 use crate::ledger::types::{Operation, Reason, RequestId, SetChange};
-use crate::limits::TWIN_FRAMES;
 use crate::manifest::ManifestView;
 use crate::node::{Arrival, CopyState, Effect, Local, Node, Path, Setup, Sink};
+use crate::service::input::InputStreams;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{MAX_BODY, Party, Recipient};
 use book::{Book, Destination, Endpoint, Linked};
@@ -52,6 +54,7 @@ use load::Loads;
 pub use repairs::Provision;
 use repairs::Repairs;
 use steering::Helm;
+use twin::TwinDetector;
 
 /// How long a guest waits for an image that it lacks, or for the tool that is to bring it, while nothing comes.
 const PATIENCE: Span = Span::millis(5_000);
@@ -95,8 +98,8 @@ pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usi
     inbox: Inbox,
     later: Deque<Local, G>,
     now: Micros,
-    /// Another board that has this one's package.
-    twin: Option<Endpoint>,
+    twin: TwinDetector,
+    input: InputStreams,
     upgrades: Claim,
 }
 
@@ -260,7 +263,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             },
             later: Deque::new(),
             now: Micros(0),
-            twin: None,
+            twin: TwinDetector::NEW,
+            input: InputStreams::new(),
             upgrades: Claim::NONE,
         }
     }
@@ -278,7 +282,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.lacking.fill((MoveId(0), Micros(0)));
         self.permits.fill((Epoch(0), Micros(0)));
         self.later.clear();
-        (self.now, self.twin, self.upgrades) = (now, None, Claim::NONE);
+        (self.now, self.twin, self.upgrades) = (now, TwinDetector::NEW, Claim::NONE);
+        self.input = InputStreams::new();
         self.node.boot(setup, now, first);
     }
 
@@ -323,7 +328,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Where another board is that speaks under this one's number, if there is one: both were started with the same package.
     #[must_use]
     pub fn twin(&self) -> Option<Endpoint> {
-        self.twin
+        self.twin.twin(self.now)
     }
 
     /// The Ethernet addresses from which other boards and witnesses were heard; zeros where a socket sees to it.
@@ -361,10 +366,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (node, out) = node_and_out!(self, hands);
         let (twins, twice) = (node.counters().twin, node.counters().twice);
         let accepted = node.receive_by(path, now, datagram, out);
-        // It has an address on each of two networks, and is told by one.
-        let is_news = path == Path::Network || self.twin.is_none();
-        if is_news && node.counters().twin > twins.max(TWIN_FRAMES) {
-            self.twin = Some(from);
+        if node.counters().twin > twins {
+            self.twin.hear(self.now, path, from);
         }
         let is_first = accepted || node.counters().twice > twice;
         let written = self.ask_disk(hands);

@@ -51,6 +51,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     self.post(from, &Parcel::Elsewhere { guest }, hands);
                 }
             }
+            Ok(
+                request @ (Parcel::Input { .. } | Parcel::AskLog { .. } | Parcel::AskAlert { .. }),
+            ) => self.on_console_request(from, &request, hands),
             Ok(Parcel::Follow { guest }) => {
                 let progress = hands.progress(guest);
                 self.post(from, &Parcel::Goes { guest, progress }, hands);
@@ -189,6 +192,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(
                 Parcel::Said { .. }
                 | Parcel::Elsewhere { .. }
+                | Parcel::InputAck { .. }
+                | Parcel::Log { .. }
+                | Parcel::Alert { .. }
                 | Parcel::Goes { .. }
                 | Parcel::Geared { .. }
                 | Parcel::Counted { .. }

@@ -261,6 +261,48 @@ impl<'a> Parcel<'a> {
                 from.put(to)?;
                 to.put(page)
             }
+            Self::Input {
+                guest,
+                stream,
+                from,
+                bytes,
+            } => {
+                64u8.put(to)?;
+                guest.put(to)?;
+                stream.put(to)?;
+                from.put(to)?;
+                to.put(bytes)
+            }
+            Self::InputAck { stream, next } => {
+                65u8.put(to)?;
+                stream.put(to)?;
+                next.put(to)
+            }
+            Self::AskLog { from } => {
+                66u8.put(to)?;
+                from.put(to)
+            }
+            Self::Log {
+                incarnation,
+                from,
+                end,
+                bytes,
+            } => {
+                67u8.put(to)?;
+                incarnation.put(to)?;
+                from.put(to)?;
+                end.put(to)?;
+                to.put(bytes)
+            }
+            Self::AskAlert { index } => {
+                68u8.put(to)?;
+                index.put(to)
+            }
+            Self::Alert { index, page } => {
+                69u8.put(to)?;
+                index.put(to)?;
+                to.put(page)
+            }
         }
     }
 
@@ -449,6 +491,32 @@ impl<'a> Parcel<'a> {
             },
             55 => Self::Damage {
                 from: Wire::get(from)?,
+                page: from.rest(),
+            },
+            64 => Self::Input {
+                guest: Wire::get(from)?,
+                stream: Wire::get(from)?,
+                from: Wire::get(from)?,
+                bytes: limited(from, CONSOLE_BYTES)?,
+            },
+            65 => Self::InputAck {
+                stream: Wire::get(from)?,
+                next: Wire::get(from)?,
+            },
+            66 => Self::AskLog {
+                from: Wire::get(from)?,
+            },
+            67 => Self::Log {
+                incarnation: Wire::get(from)?,
+                from: Wire::get(from)?,
+                end: Wire::get(from)?,
+                bytes: limited(from, CONSOLE_BYTES)?,
+            },
+            68 => Self::AskAlert {
+                index: Wire::get(from)?,
+            },
+            69 => Self::Alert {
+                index: Wire::get(from)?,
                 page: from.rest(),
             },
             _ => return Err(Malformed::Range),

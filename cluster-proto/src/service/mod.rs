@@ -7,9 +7,11 @@
 //! between two questions. A tool that has an image to give offers it, and is asked for it like a board. An image is there when the SHA-256 of all of it is its name.
 //!
 //! **Consoles are read from a position on**, counted in bytes since the guest's first, so that a lost answer loses nothing.
+//! So is a board's own [`log`]. Console [`input`] is acknowledged. [`alerts`] say what is wrong with a board.
 //!
 //! **A guest is saved** by a bulk stream ([`crate::bulk`]) of which only the beginning, and what became of it, is said here.
 
+pub mod alerts;
 pub mod card;
 pub mod cards;
 pub mod checkpoints;
@@ -18,7 +20,9 @@ pub mod contents;
 pub mod damage;
 pub mod fetch;
 pub mod health;
+pub mod input;
 pub mod load;
+pub mod log;
 pub mod overlays;
 pub mod progress;
 pub mod seal;
@@ -28,7 +32,7 @@ mod tests;
 pub mod time;
 pub mod volumes;
 
-use crate::ids::{Epoch, GuestId, MoveId};
+use crate::ids::{Epoch, GuestId, Incarnation, MoveId};
 use crate::ledger::types::Digest;
 use crate::limits::{GUESTS, MAX_FRAME, PATH_FRAME};
 use crate::replication::comparison::Comparison;
@@ -431,6 +435,52 @@ pub enum Parcel<'a> {
         /// As in the request.
         from: u32,
         /// A [`DamagePage`](damage::DamagePage), encoded.
+        page: &'a [u8],
+    },
+    /// From a tool: [`input`] for a guest's console. Older releases answer neither this nor the requests below.
+    Input {
+        /// Which guest's.
+        guest: GuestId,
+        /// A random number that the tool chose.
+        stream: u64,
+        /// The position of the first byte in that stream.
+        from: u64,
+        /// The bytes; none to ask how far the stream has come.
+        bytes: &'a [u8],
+    },
+    /// Answers [`Input`](Self::Input).
+    InputAck {
+        /// As in the request.
+        stream: u64,
+        /// The position of the first byte that the guest has not taken.
+        next: u64,
+    },
+    /// From a tool: what is in the board's [`log`]?
+    AskLog {
+        /// From this position on.
+        from: u64,
+    },
+    /// Answers [`AskLog`](Self::AskLog).
+    Log {
+        /// The boot of the board that positions belong to.
+        incarnation: Incarnation,
+        /// The position of the first byte.
+        from: u64,
+        /// The position at which the whole log ends now.
+        end: u64,
+        /// The text.
+        bytes: &'a [u8],
+    },
+    /// From a tool: a request for one of the board's [`alerts`].
+    AskAlert {
+        /// Which, from 0 on.
+        index: u8,
+    },
+    /// Answers [`AskAlert`](Self::AskAlert).
+    Alert {
+        /// As in the request.
+        index: u8,
+        /// An [`AlertPage`](alerts::AlertPage), encoded.
         page: &'a [u8],
     },
 }

@@ -110,6 +110,25 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
             chunk: 2,
             pieces: 1 << 63
         },
+        Parcel::Input {
+            guest,
+            stream: 5,
+            from: 6,
+            bytes: b"ls"
+        },
+        Parcel::InputAck { stream: 5, next: 8 },
+        Parcel::AskLog { from: 3 },
+        Parcel::Log {
+            incarnation: Incarnation(9),
+            from: 3,
+            end: 70,
+            bytes: b"4 cores"
+        },
+        Parcel::AskAlert { index: 1 },
+        Parcel::Alert {
+            index: 1,
+            page: &[0; 9]
+        },
         Parcel::AskHealth {},
         Parcel::Health { health: None },
         Parcel::Health {
@@ -357,6 +376,9 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | Parcel::Said { .. }
                 | Parcel::Type { .. }
                 | Parcel::Silent { .. }
+                | Parcel::Input { .. }
+                | Parcel::Log { .. }
+                | Parcel::Alert { .. }
                 | Parcel::Full { .. }
                 | Parcel::Checkpoints { .. }
                 | Parcel::Damage { .. }

@@ -1,7 +1,9 @@
 //! `hearth guest console`: what a guest says, and typing at it.
 
+mod input;
+
 use std::io::{Write as _, stdout};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId};
@@ -10,12 +12,14 @@ use cluster_proto::service::{CONSOLE_BYTES, Parcel};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_common::terminal::{Escape, EscapeKey, Raw, type_keys};
+use hearth_pack::secret;
 use lab_clock::Instant;
 use serde::Serialize;
 
 use super::orders::Done;
 use super::reach::Reach;
 use super::session::Session;
+use input::Input;
 
 /// Between two questions for what was said since, while nothing is.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -23,11 +27,11 @@ const AGAIN: Duration = Duration::from_millis(100);
 const SOON: Duration = Duration::from_millis(10);
 /// How long an answer is waited for before the cluster is asked where the guest is now.
 const SILENCE: Duration = Duration::from_millis(400);
-/// How long it is waited for by who only prints what is kept.
+/// How long it is waited for by who only prints what is kept; and how long input gets to arrive when the operator leaves.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 const ABOUT: &str = "\
-Every key goes to the guest, Ctrl-C and Tab, too; Ctrl-\\ x leaves (--escape chooses another key). When the guest moves to another board, or goes on at its backup, the console goes with it, and begins with what was said there.
+Every key goes to the guest, as fast as it reads, Ctrl-C and Tab, too; Ctrl-\\ x leaves (--escape chooses another key). When the guest moves to another board, or goes on at its backup, the console goes with it, and begins with what was said there.
 With --json, or --once, what the board has kept of the guest's output is printed, and nothing is typed.";
 
 /// Show what a guest says, and type at it.
@@ -68,8 +72,7 @@ struct Listening {
     board: BoardId,
     epoch: Epoch,
     position: u64,
-    /// What was typed, until the board has answered once more: a board that is lost would swallow it.
-    keys: Vec<u8>,
+    input: Input,
 }
 
 /// What a board answered.
@@ -101,7 +104,11 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     let interrupt = Interrupt::catch_all().map_err(Failure::Trouble)?;
     let _raw = Raw::console_of(name, arguments.escape.key);
     listening.join(&interrupt, name, arguments.escape.key)?;
-    Ok(Done::new(format!("\nleft the console of {name}")).into())
+    let unsent = match listening.input.pending() {
+        0 => String::new(),
+        bytes => format!("; it had not taken the last {bytes} bytes of input"),
+    };
+    Ok(Done::new(format!("\nleft the console of {name}{unsent}")).into())
 }
 
 /// What comes from the keyboard.
@@ -112,7 +119,7 @@ enum Typed {
 }
 
 /// Has a thread tell what is typed.
-fn keyboard(to: Sender<Typed>, escape: EscapeKey) {
+fn keyboard(to: SyncSender<Typed>, escape: EscapeKey) {
     std::thread::spawn(move || {
         if type_keys(escape, |keys| to.send(Typed::Keys(keys)).is_ok()) {
             // Whoever listened may be gone.
@@ -138,7 +145,7 @@ impl Listening {
             board,
             epoch: look.ledger.epoch(guest),
             position: 0,
-            keys: Vec::new(),
+            input: Input::new(secret::random_number().map_err(Failure::Trouble)?),
         })
     }
 
@@ -150,23 +157,32 @@ impl Listening {
         escape: EscapeKey,
     ) -> Result<(), Failure> {
         // One sender stays here: without any, waiting for keys would not wait.
-        let (to, typed) = channel();
+        let (to, typed) = sync_channel(1);
         keyboard(to.clone(), escape);
         let (mut pause, mut heard_at) = (Duration::ZERO, Instant::now());
+        let mut left_at: Option<Instant> = None;
         while !interrupt.wait(Duration::ZERO) {
-            match typed.recv_timeout(pause) {
-                Ok(Typed::Keys(keys)) => {
-                    self.keys.extend(keys);
-                    pause = Duration::ZERO;
-                }
-                Ok(Typed::Left) => return self.type_in(),
-                Err(_) => {}
+            if left_at.is_some_and(|at| self.input.pending() == 0 || at.elapsed() >= PATIENCE) {
+                break;
             }
+            if self.input.is_full() {
+                interrupt.wait(pause);
+            } else {
+                match typed.recv_timeout(pause) {
+                    Ok(Typed::Keys(keys)) => {
+                        self.input.push(&keys);
+                        pause = Duration::ZERO;
+                    }
+                    Ok(Typed::Left) => left_at = Some(Instant::now()),
+                    Err(_) => {}
+                }
+            }
+            let pending = self.input.pending();
             match self.more()? {
                 Answered::Said(bytes) => {
                     heard_at = Instant::now();
-                    let has_typed = !self.keys.is_empty();
-                    self.type_in()?;
+                    self.type_at_old_board()?;
+                    let has_typed = self.input.pending() < pending || self.input.is_probing();
                     let mut out = stdout();
                     if out.write_all(&bytes).and_then(|()| out.flush()).is_err() {
                         break;
@@ -200,6 +216,7 @@ impl Listening {
         if guest.phase == Phase::Unowned || (guest.owner, epoch) == (self.board, self.epoch) {
             return;
         }
+        self.settle_input();
         let goes_on = matches!(guest.origin, Origin::Arrived { .. } | Origin::Kept {});
         // A snapshot has said less than was read here.
         let went_back =
@@ -209,13 +226,35 @@ impl Listening {
         }
         if went_back || !(goes_on && epoch.0 == self.epoch.0 + 1) {
             self.position = 0;
-            self.keys.clear();
+            let dropped = self.input.discard();
+            if dropped > 0 {
+                eprint!("\r\n[{name} has restarted; {dropped} bytes of input were dropped]\r\n");
+            }
         }
         (self.board, self.epoch) = (guest.owner, epoch);
     }
 
-    fn type_in(&mut self) -> Result<(), Failure> {
-        for bytes in std::mem::take(&mut self.keys).chunks(CONSOLE_BYTES) {
+    /// Asks the board that the guest has left what it took last, so that the next board is not sent that again.
+    fn settle_input(&mut self) {
+        // Acknowledgements that have come already may be out of date.
+        while self.session.next_parcel().is_some() {}
+        if self.input.may_be_in_flight() {
+            let probe = self.input.probe(self.guest);
+            let ack = self.session.told(self.board, &probe, |it| match it {
+                Parcel::InputAck { stream, next } => Some((stream, next)),
+                _ => None,
+            });
+            // A board that is lost cannot say, and its guest goes on without its last moments.
+            if let Ok(Some((stream, next))) = ack {
+                self.input.acknowledge(stream, next);
+            }
+        }
+        self.input.change_board();
+    }
+
+    /// A board of an older release takes input unacknowledged, and only gets it just after it has answered.
+    fn type_at_old_board(&mut self) -> Result<(), Failure> {
+        for bytes in self.input.take_for_old_board().chunks(CONSOLE_BYTES) {
             let guest = self.guest;
             self.session
                 .post(self.board, &Parcel::Type { guest, bytes })?;
@@ -223,9 +262,12 @@ impl Listening {
         Ok(())
     }
 
-    /// Asks for what was said since, and waits a moment for it.
+    /// Offers pending input, asks for what was said since, and waits a moment for that.
     fn more(&mut self) -> Result<Answered, Failure> {
         let (guest, from) = (self.guest, self.position);
+        if let Some(request) = self.input.request(guest) {
+            self.session.post(self.board, &request)?;
+        }
         self.session
             .post(self.board, &Parcel::Listen { guest, from })?;
         let until = Instant::now() + AGAIN;
@@ -243,6 +285,9 @@ impl Listening {
                 {
                     self.position = from + bytes.len() as u64;
                     return Ok(Answered::Said(bytes.to_vec()));
+                }
+                Ok(Parcel::InputAck { stream, next }) if board == self.board => {
+                    self.input.acknowledge(stream, next);
                 }
                 Ok(Parcel::Elsewhere { guest }) if guest == self.guest && board == self.board => {
                     return Ok(Answered::Elsewhere);

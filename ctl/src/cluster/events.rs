@@ -1,6 +1,6 @@
 //! `hearth events`: what the cluster remembers of what happened.
 
-mod damage;
+mod reported;
 
 use std::fmt;
 use std::io::{Write as _, stdout};
@@ -11,7 +11,7 @@ use cluster_proto::ledger::types::{Event, Happening, Reason};
 use cluster_proto::service::time::is_time;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
-use lab_clock::moment;
+use lab_clock::{Instant, moment};
 use serde::Serialize;
 
 use super::orders::Done;
@@ -19,10 +19,13 @@ use super::reach::Reach;
 use super::session::{Look, Session};
 use super::when::{self, FORMATS, Local, Moment};
 use super::words;
-use damage::DamageEvents;
+use reported::ReportedEvents;
 
 /// Between two looks of `--follow`.
 const AGAIN: Duration = Duration::from_millis(500);
+/// How long the cluster is given to date its newest events, and the pause between two looks meanwhile.
+const DATING_TIMEOUT: Duration = Duration::from_secs(3);
+const DATING_PAUSE: Duration = Duration::from_millis(100);
 
 const ABOUT: &str = "\
 Each line begins with the local time at which that happened, and its date if that is not today's. What happened before anybody told the boards the time has none.
@@ -121,6 +124,9 @@ impl Told {
 /// Why it happened.
 fn reason(event: &Event) -> &'static str {
     match event.what {
+        Happening::Founded if event.reason == Reason::Rebooted => {
+            "a majority of its voters had restarted without their state"
+        }
         Happening::Stayed => words::stay(event.reason),
         Happening::Unbacked => words::lapse(event.reason),
         _ => words::reason(event.reason),
@@ -148,10 +154,13 @@ fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> String {
         return format!("{guest} may use up to {cap} % of a core{on}{because}");
     }
     match (event.what, guest, board) {
-        (Happening::Founded, _, Some(board)) if event.reason == Reason::Reformed => {
-            format!("{what} anew around {board}, as an operator ordered")
-        }
-        (Happening::Founded, _, Some(board)) => format!("{what} by {board}{because}"),
+        (Happening::Founded, _, Some(board)) => match event.reason {
+            Reason::Operator => format!("{what} anew around {board}, as an operator ordered"),
+            Reason::Rebooted => format!("the cluster came back by itself around {board}{because}"),
+            // Boards of the previous release give this reason for both of the above.
+            Reason::Reformed => format!("{what} anew around {board}"),
+            _ => format!("{what} by {board}{because}"),
+        },
         (Happening::Unbacked, Some(guest), Some(board)) if event.reason == Reason::StartFailed => {
             format!(
                 "{guest} has lost its memory, and boots anew: it could not go on from its backup on {board} (epoch {})",
@@ -252,6 +261,25 @@ impl Period {
     }
 }
 
+/// Whether the leader has yet to date the newest events. It does so a moment after the last of them, and after a
+/// power cut only when it has been told the time, perhaps by this very command.
+fn awaits_date(look: &Look) -> bool {
+    let newest = look.ledger.events.iter().last().map(|event| event.index);
+    let dated = look.ledger.marks.iter().last().map(|mark| mark.index);
+    look.leader.is_some() && newest > dated
+}
+
+/// Looks at the cluster once its newest events have their time, or after [`DATING_TIMEOUT`].
+fn dated_look(session: &mut Session) -> Result<Look, Failure> {
+    let mut look = session.look()?;
+    let until = Instant::now() + DATING_TIMEOUT;
+    while awaits_date(&look) && Instant::now() < until {
+        std::thread::sleep(DATING_PAUSE);
+        look = session.look()?;
+    }
+    Ok(look)
+}
+
 /// Shows what happened.
 ///
 /// # Errors
@@ -259,15 +287,15 @@ impl Period {
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     let mut session = arguments.reach.open()?;
     let interrupt = arguments.follow.then(Interrupt::catch).transpose()?;
-    let look = session.look()?;
+    let look = dated_look(&mut session)?;
     let period = Period::of(arguments);
-    let mut damage = DamageEvents::default();
+    let mut reported = ReportedEvents::default();
     let Some(interrupt) = interrupt else {
         let all = told(&look);
         let count = all.len();
         let mut events = period.choose(all);
         let is_part = events.len() < count;
-        damage.merge(&mut session, &look, period, &mut events)?;
+        reported.merge(&mut session, &look, period, &mut events)?;
         return Ok(Events { events, is_part }.into());
     };
     let mut follower = Follower::default();
@@ -279,7 +307,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
         };
         let mut events = follower.take(look.era, events, now);
         // A board that cannot be asked now is asked again at the next look.
-        let _ = damage.merge(session, look, period, &mut events);
+        let _ = reported.merge(session, look, period, &mut events);
         for event in stamped(events, now) {
             let line = Answer::from(event).line(json);
             shown = shown.and_then(|()| writeln!(stdout(), "{line}"));

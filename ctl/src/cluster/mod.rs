@@ -5,6 +5,7 @@
 //! [`fitting`] says whether it fits), [`migrate`], [`protect`], [`sleep`], [`scale`], [`balance`], [`volumes`] (on boards' disks), [`force`] (an older copy of them), [`relocate`] (a copy on another board), [`maintain`] (drain, disarm, reform), [`apply`] (a description carried out on a cluster that runs), [`board`] (new hardware), [`upgrade`] (another image) and [`up`], with [`quick`] for who has no description yet. [`agreed`] asks before, [`orders`] gives an order and waits for what follows, [`words`] says in words what the protocol says in numbers, [`replicas`] where replicated volumes are, [`when`] moments, and [`clock`] tells boards the time of day.
 
 mod agreed;
+mod alerts;
 pub mod apply;
 pub mod balance;
 pub mod board;

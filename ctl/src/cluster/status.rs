@@ -81,6 +81,7 @@ pub fn view_and_look(session: &mut Session) -> Result<(View, Look), Failure> {
     };
     view.notes.extend(clock_note(&view, &look));
     view.ask_loads(session, &look)?;
+    view.ask_alerts(session, &look)?;
     view.ask_health(session, &look)?;
     view.ask_damage(session, &look)?;
     for (guest, seconds) in silent::ask(session, &look, None)? {

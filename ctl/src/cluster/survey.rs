@@ -125,6 +125,7 @@ fn board_view(look: &Look, id: BoardId, board: &Board) -> BoardView {
         slowed_by: Vec::new(),
         slowed_earlier_by: Vec::new(),
         damage: None,
+        alerts: Vec::new(),
         guests: look
             .ledger
             .owned_by(id)

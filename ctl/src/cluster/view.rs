@@ -4,6 +4,7 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::ledger::types::{Phase, Share};
 use serde::Serialize;
 
+use super::alerts::Alert;
 use super::clock::ClusterTime;
 use super::damage::BoardDamage;
 use super::links::Links;
@@ -111,6 +112,8 @@ pub struct BoardView {
     pub slowed_earlier_by: Vec<&'static str>,
     /// The damage that it has found on its disk; nothing if it does not report any.
     pub damage: Option<BoardDamage>,
+    /// What it reports to be wrong with it.
+    pub alerts: Vec<Alert>,
     /// Its guests.
     pub guests: Vec<String>,
 }

@@ -21,10 +21,12 @@ use cluster_proto::ledger::types::{
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{FrameKey, Journal, Local, Setup};
 use cluster_proto::package::Package;
+use cluster_proto::service::alerts::Alert;
 use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::damage::{DamageLog, DamagePage};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
+use cluster_proto::service::log::LogRange;
 use cluster_proto::service::overlays::{FullDisk, FullDisks};
 use cluster_proto::service::silent::{SilentGuest, SilentGuests};
 use cluster_proto::service::volumes::{DiskVolume, DiskVolumes};
@@ -33,6 +35,7 @@ use cluster_proto::wire::auth::ClusterKey;
 use serde_json::Value;
 
 use super::protect::Backups;
+use super::visible::Consoles;
 
 type Board = Agent<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>;
 
@@ -58,6 +61,7 @@ pub enum Moves {
 struct Weather {
     moves: Moves,
     backups: Backups,
+    consoles: Consoles,
     off: BTreeSet<usize>,
     /// From whom to whom nothing arrives.
     cut: BTreeSet<(usize, usize)>,
@@ -139,6 +143,16 @@ impl Hands<BOARDS, GUESTS, VOLUMES> for Body {
             Destination::One(to) => self.put(SocketAddrV4::new(to.address.into(), to.port), frame),
         }
     }
+
+    fn read_log(&self, from: u64, to: &mut [u8]) -> LogRange {
+        self.weather.lock().unwrap().consoles.log.read(from, to)
+    }
+
+    fn alert(&self, index: u8) -> Option<Alert> {
+        let weather = self.weather.lock().unwrap();
+        weather.consoles.alerts.get(index).filter(|_| self.at == 0)
+    }
+
     fn persist(&mut self, _: Journal, _: &[u8]) {
         panic!("these boards have no journal");
     }
@@ -344,6 +358,16 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
         Some((from, rest.len()))
     }
 
+    fn offer_input(&mut self, guest: GuestId, keys: &[u8]) -> usize {
+        if !self.copies.contains_key(&guest) {
+            return 0;
+        }
+        let mut weather = self.weather.lock().unwrap();
+        let taken = weather.consoles.take(keys.len());
+        weather.typed.extend(&keys[..taken]);
+        taken
+    }
+
     fn type_in(&mut self, guest: GuestId, keys: &[u8]) -> bool {
         self.weather.lock().unwrap().typed.extend(keys);
         self.copies.contains_key(&guest)
@@ -496,6 +520,11 @@ impl Boards {
         change(weather.damage.entry(self.number(name)).or_default());
     }
 
+    /// Changes what boards log and report, and how guests read their consoles.
+    pub fn consoles(&self, change: impl FnOnce(&mut Consoles)) {
+        change(&mut self.weather.lock().unwrap().consoles);
+    }
+
     /// Where the boards are.
     pub fn addresses(&self) -> &[SocketAddrV4] {
         &self.addresses
@@ -608,6 +637,15 @@ fn turn(agent: &mut Board, body: &mut Body, now: &dyn Fn() -> Micros) -> bool {
     let mut buffer = [0; 2_048];
     while let Ok((length, SocketAddr::V4(from))) = body.socket.recv_from(&mut buffer) {
         busy = true;
+        if body
+            .weather
+            .lock()
+            .unwrap()
+            .consoles
+            .ignores(&buffer[..length])
+        {
+            continue;
+        }
         let from = Endpoint {
             address: from.ip().octets(),
             port: from.port(),

@@ -10,6 +10,7 @@ mod protect;
 mod replicas;
 mod sleep;
 mod upgrade;
+mod visible;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -11,6 +11,7 @@ use cluster_proto::ledger::types::{Digest, Gear, Protection, Reason};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES, WEIGHT_MAX};
 use cluster_proto::node::{Journal, Local};
 use cluster_proto::replication::comparison::Comparison;
+use cluster_proto::service::alerts::Alert;
 use cluster_proto::service::card::{CardState, CardStep};
 use cluster_proto::service::cards::Cards;
 use cluster_proto::service::checkpoints::BoardCheckpoints;
@@ -19,6 +20,7 @@ use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::load::{Counts, Totals};
+use cluster_proto::service::log::LogRange;
 use cluster_proto::service::overlays::{FullDisk, FullDisks, MAX_OVERLAYS};
 use cluster_proto::service::progress::Progress;
 use cluster_proto::service::seal::Seal;
@@ -157,6 +159,14 @@ impl<H: Host> agent::Hands<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
             let image = state.images.find(digest)?.clone();
             Some(Sealed::new(image, (*key, *seal)))
         })
+    }
+
+    fn read_log(&self, from: u64, to: &mut [u8]) -> LogRange {
+        console::remote::read_log(from, to)
+    }
+
+    fn alert(&self, index: u8) -> Option<Alert> {
+        console::remote::alert(index)
     }
 
     fn image(&self) -> u64 {
@@ -486,6 +496,11 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
 
     fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
         console::read(self.state.home_of(guest)?, from, to)
+    }
+
+    fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {
+        let slot = self.state.home_of(guest);
+        slot.map_or(0, |slot| guests::offer_input(self.host, slot, bytes))
     }
 
     fn type_in(&mut self, guest: GuestId, bytes: &[u8]) -> bool {

@@ -47,7 +47,7 @@ use crate::migration::{knocks, news};
 use crate::net;
 use crate::net::datagram::FRAME_BYTES;
 use crate::queue::MAX_BOARD_GUESTS;
-use crate::{day, guests, info, journal, led, memory, random, smp, upgrade, warn};
+use crate::{alert, day, guests, info, journal, led, memory, random, smp, upgrade, warn};
 use state::{Hands, State};
 
 /// The ledger of a board.
@@ -141,7 +141,8 @@ pub fn initialise(package: &Package<'static>, hardware: Hardware) {
         return;
     }
     if !setup.is_random {
-        warn!(
+        alert!(
+            Random,
             "cluster: this board has no vote: without a source of random numbers it cannot be told from its former lives; give it a random seed in its device tree (/chosen, rng-seed)"
         );
     }
@@ -203,7 +204,10 @@ fn remember(agent: &mut BoardAgent, setup: &mut Setup, package: &Package<'static
         ),
     }
     if let Err(why) = opened {
-        warn!("cluster: this board keeps no memory on its disk: {why}");
+        alert!(
+            Journal,
+            "cluster: this board keeps no memory on its disk: {why}"
+        );
         setup.journal = false;
     }
     if outcome != Ok(Recall::Remembered) {

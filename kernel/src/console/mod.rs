@@ -4,12 +4,15 @@
 //! the line takes them. Once it has no room, all that is said waits for its interrupt, which core 0 sees to: it sends what there is room for, and then has each guest's
 //! consoles look how far they have got. Nobody else sends meanwhile, since a guest that waits would not hear of it.
 //!
+//! [`remote`] keeps the board's own messages for tools on the network.
+//!
 //! A core that faults cannot wait for a lock: [`emergency`] writes past all of this.
 
 mod command;
 mod mux;
 mod pace;
 mod record;
+pub mod remote;
 
 use core::fmt::{self, Write};
 use core::sync::atomic::{AtomicU16, Ordering};
@@ -245,6 +248,7 @@ pub fn say(arguments: fmt::Arguments<'_>) {
     // The queue takes everything, or drops what is oldest.
     let _ = writeln!(line.mux.board(), "hearth: {arguments}");
     line.drain();
+    remote::log(arguments);
 }
 
 /// Waits until everything said has left, or the line has taken nothing for a second: before the board stops.

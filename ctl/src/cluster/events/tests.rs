@@ -211,3 +211,16 @@ fn a_lost_backup_is_told_from_lost_memory() {
     assert!(line(Reason::StartFailed).contains("could not go on from its backup on beta"));
     assert!(line(Reason::Silent).starts_with("web has lost its memory with beta, and boots anew"));
 }
+
+#[test]
+fn only_an_ordered_reform_is_put_down_to_an_operator() {
+    let mut event = Scene::new().0.ledger.events.iter().last().unwrap().clone();
+    event.what = Happening::Founded;
+    let mut said = |reason| {
+        event.reason = reason;
+        text(&event, Some("alpha"), None)
+    };
+    assert!(said(Reason::Operator).ends_with("around alpha, as an operator ordered"));
+    assert!(said(Reason::Rebooted).starts_with("the cluster came back by itself around alpha: a"));
+    assert!(said(Reason::Reformed).ends_with("anew around alpha"));
+}

@@ -1,0 +1,96 @@
+//! Events that are not in the cluster state: damage and alerts. Each board is asked for its own, and the answers are
+//! merged by time.
+
+use std::collections::BTreeSet;
+
+use hearth_common::report::Failure;
+
+use super::super::session::{Look, Session};
+use super::super::when::{self, Local};
+use super::super::{alerts, damage};
+use super::{Period, Told};
+
+/// Asks boards what they have to report, and returns each report once.
+#[derive(Default)]
+pub struct ReportedEvents {
+    /// The reports that were returned: board, what tells it from others of that time, and time by the board's clock.
+    seen: BTreeSet<(String, String, u64)>,
+}
+
+impl ReportedEvents {
+    /// Adds the new reports of that period to `events`.
+    ///
+    /// # Errors
+    /// The network is broken.
+    pub(super) fn merge(
+        &mut self,
+        session: &mut Session,
+        look: &Look,
+        period: Period,
+        events: &mut Vec<Told>,
+    ) -> Result<(), Failure> {
+        let within = period.since.unwrap_or(0)..=period.until.unwrap_or(u64::MAX);
+        let mut add = |key, event: Told| {
+            if self.seen.insert(key) && event.at.is_some_and(|at| within.contains(&at)) {
+                let slot = events.iter().position(|it| it.at > event.at);
+                events.insert(slot.unwrap_or(events.len()), event);
+            }
+        };
+        let boards = damage::ask_all(session, look)?;
+        for damage in boards.into_iter().flat_map(|(_, it)| it.findings) {
+            let event = Told {
+                what: "damaged".into(),
+                reason: damage.outcome,
+                guest: damage.guest.clone(),
+                ..event(look, &damage.board, damage.at, damage.to_string())
+            };
+            let finding = &damage.finding;
+            add(
+                (damage.board, finding.number.to_string(), finding.at.0),
+                event,
+            );
+        }
+        for alert in alerts::ask_all(session, look)? {
+            let board = &alert.board;
+            let raised = ("alert", alert.raised, alert.to_string());
+            let cleared = alert.cleared.map(|at| {
+                // The advice behind the colon is no longer needed.
+                let what = alert.text.rsplit_once(": ").map_or(&*alert.text, |it| it.0);
+                ("cleared", at, format!("{board}: no longer so: {what}"))
+            });
+            for (what, at, text) in [raised].into_iter().chain(cleared) {
+                let key = (board.clone(), text.clone(), at.on_board.0);
+                let event = Told {
+                    what: what.into(),
+                    ..event(look, board, at.unix_ms, text)
+                };
+                add(key, event);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// An event of that board at `at`, in milliseconds since 1970.
+fn event(look: &Look, board: &str, at: u64, text: String) -> Told {
+    // No log entry made it happen. It gets the index of the event before it, so that indexes never go back.
+    let indexes = look.ledger.events.iter().map(|event| event.index);
+    let is_earlier = |index: &_| super::happened_at(look, *index).is_none_or(|it| it <= at);
+    Told {
+        index: indexes
+            .take_while(is_earlier)
+            .last()
+            .map_or(0, |index| index.0),
+        what: String::new(),
+        reason: "",
+        board: Some(board.into()),
+        guest: None,
+        epoch: 0,
+        cap_percent: None,
+        text,
+        time: Some(when::rfc3339(at)),
+        seen: None,
+        at: Some(at),
+        when: Local::now().show(at),
+    }
+}
