@@ -53,6 +53,8 @@ const REPLICAS: usize = 1 << 16;
 pub struct BoardDisk {
     device: Mutex<AnyDisk>,
     start: Sector,
+    /// It was made ready for volumes, so the place of the journal is nobody else's.
+    is_ours: bool,
     /// Its interrupt has come, and core 0 has not looked yet.
     called: AtomicBool,
     /// When core 0 is to look even if it does not come, by the counter.
@@ -158,8 +160,16 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>) {
     let mut device = device;
     let sectors = device.sectors().0;
     let mut marks = Marks::NONE;
-    let (start, table) = match read_table(&mut device) {
-        Ok((start, table)) => {
+    let found = read_table(&mut device);
+    let is_ours = found.is_ok();
+    let (start, table) = match found {
+        Ok((start, None)) => {
+            warn!(
+                "disk: no volumes: its table is damaged, and the other copy may be outdated (hearth volume repair-table)"
+            );
+            (start, None)
+        }
+        Ok((start, Some(table))) => {
             info!(
                 "disk: {} MiB, {} volumes",
                 sectors >> 11,
@@ -179,6 +189,7 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>) {
     DISK.call_once(|| BoardDisk {
         device: Mutex::new(device),
         start,
+        is_ours,
         called: AtomicBool::new(false),
         look_at: AtomicU64::new(u64::MAX),
         table: Mutex::new(table),
@@ -378,7 +389,7 @@ impl BoardDisk {
 
     /// Whether the cluster's journal may be written here. A disk without a table is somebody else's.
     pub fn has_room_for_a_journal(&self) -> bool {
-        self.table.lock().is_some() && !self.is_read_only()
+        self.is_ours && !self.is_read_only()
     }
 
     /// Reads into memory that was taken for it and that nobody refers to, and waits: only while there are no guests. Returns whether it can be read.

@@ -95,7 +95,9 @@ pub fn read_sector(device: &mut AnyDisk, at: Sector) -> Option<FirstSector> {
 }
 
 /// Finds the place for volumes, reads its table, and makes both copies the same, while nobody else uses the disk.
-pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Table), &'static str> {
+///
+/// The table is `None` if it may be outdated. The place is still this board's then, and so is the journal.
+pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Option<Table>), &'static str> {
     let mut frames = Frames::new(COPY_BYTES)?;
     let sectors = device.sectors().0;
     let mut first = [0; SECTOR_BYTES as usize];
@@ -114,9 +116,7 @@ pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Table), &'static str>
     })?;
     if condition == Condition::MaybeOutdated {
         damage::metadata_damaged(Subject::Table, false);
-        return Err(
-            "one copy of its table is damaged, and the other may be outdated (hearth volume repair-table)",
-        );
+        return Ok((place.first(), None));
     }
     if condition != Condition::Paired {
         let is_writable = !device.is_read_only();
@@ -127,7 +127,7 @@ pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Table), &'static str>
             damage::metadata_damaged(Subject::TableCopy, is_repaired);
         }
     }
-    Ok((place.first(), table))
+    Ok((place.first(), Some(table)))
 }
 
 /// Writes both copies of a table. The second is touched only when the first reads back right: it may be the only good one.
