@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cluster_proto::ids::{BoardId, Micros};
+use cluster_proto::ids::{BoardId, GuestId, Micros};
 use cluster_proto::ledger::types::VolumeKind;
 use cluster_proto::replication::BLOCK;
 use cluster_proto::service::Parcel;
@@ -15,6 +15,7 @@ use super::clock::own_ms;
 use super::load::telling;
 use super::session::{Look, Session};
 use super::view::View;
+use super::volumes::names_of;
 use super::when;
 
 /// `status` names this many unrepaired findings of a board, and counts the rest.
@@ -190,6 +191,29 @@ pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<(BoardId, Board
         all.extend(ask(session, look, board)?.map(|damage| (board, damage)));
     }
     Ok(all)
+}
+
+/// The unrepaired damage to a guest's volumes and what to do about it, a line each.
+///
+/// # Errors
+/// The network is broken.
+pub fn of_guest(
+    session: &mut Session,
+    look: &Look,
+    guest: GuestId,
+) -> Result<Vec<String>, Failure> {
+    if names_of(&look.ledger, guest).is_empty() {
+        return Ok(Vec::new());
+    }
+    let name = Some(look.guest_name(guest));
+    let findings = ask_all(session, look)?
+        .into_iter()
+        .flat_map(|it| it.1.findings);
+    let its = findings.filter(|it| it.is_unrepaired() && it.guest == name);
+    Ok(its
+        .take(SHOWN)
+        .map(|it| format!("{it}: {}", it.advice()))
+        .collect())
 }
 
 impl BoardDamage {

@@ -102,6 +102,9 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let full = overlays::ask(&mut session, &look, owner)?;
     let full = full.iter().filter(|it| it.0 == id);
     explained.notes.extend(full.flat_map(|it| it.1.notes()));
+    explained
+        .notes
+        .extend(super::damage::of_guest(&mut session, &look, id)?);
     let renewing = replicas::renewing(&mut session, &look, owner)?;
     let renewing = renewing.iter().filter(|it| it.0 == id);
     (explained.notes).extend(renewing.map(|it| format!("the other copy of its volumes: {}", it.1)));

@@ -31,6 +31,8 @@ fn damage_is_reported_and_fails_the_check_until_it_is_repaired() {
         text.contains(found) && text.contains("hearth volume check data"),
         "{text}"
     );
+    let text = boards.says(0, &["why", "web"]);
+    assert!(text.contains(found), "{text}");
     let text = boards.says(0, &["events"]);
     assert!(
         text.contains(&format!("{found}, which is not repaired")),
