@@ -212,10 +212,19 @@ impl Cluster {
     /// If the disk has no such volume.
     #[track_caller]
     pub fn damages(&self, board: &str, block: u64) {
+        self.damages_volume(board, "data", block);
+    }
+
+    /// The same for any volume.
+    ///
+    /// # Panics
+    /// If the disk has no such volume.
+    #[track_caller]
+    pub fn damages_volume(&self, board: &str, volume: &str, block: u64) {
         let disk = self.disk(board).image();
         let listed = self.good(&["volume", "list", &disk, "--json"]);
         let [names, firsts] = ["name", "first_sector"].map(|it| json::values(&listed, it));
-        let at = names.iter().position(|name| *name == "\"data\"");
+        let at = names.iter().position(|name| *name == format!("{volume:?}"));
         let first: u64 = firsts[at.expect("it is there")].parse().expect("a number");
         let disk = File::options().write(true).open(disk);
         let written = disk.and_then(|disk| {

@@ -1,10 +1,12 @@
 //! Volumes of a cluster that runs: made of images, copied while their guest writes, written to files and back.
 
 use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 use std::time::Duration;
 
 use system::cluster::BOARDS;
+use system::disk::Disk;
 use system::writer::Writer;
 use system::{Cluster, Guest, Package, paths, saw};
 
@@ -158,5 +160,76 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     saw!(
         name,
         "a copy with {count} files, of a disk that had {before} before and {after} afterwards"
+    );
+}
+
+#[test]
+fn no_backup_copies_a_damaged_block_without_a_word() {
+    let guest = Guest::bare_metal("answer", 1).with("ip=10.7.0.11").card();
+    let cluster = Cluster::with_volume("volumes_damage", guest.volume_on_two("data"), 384, 4, None);
+    cluster.is_in_step();
+    let owner = cluster.owner("db");
+    let fails = |words: &str, code, with: &str| {
+        let output = cluster.run(&words.split(' ').collect::<Vec<_>>());
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(
+            output.status.code() == Some(code) && said.contains(with),
+            "{words}: {said}"
+        );
+    };
+    let exports_zeros = |volume| {
+        cluster.good(&["volume", "export", volume, "out.img", "--force"]);
+        let exported = fs::read(cluster.folder().join("out.img")).expect("it was written");
+        assert!(exported == vec![0; 4 << 20], "{volume} has other bytes");
+    };
+    cluster.good(&["volume", "snapshot", "data", "monday"]);
+    exports_zeros("monday");
+
+    // One copy is damaged while the guest is stopped: the other one is read.
+    cluster.good(&["guest", "stop", "db", "--wait"]);
+    cluster.damages(BOARDS[0], 40);
+    exports_zeros("data");
+    let place = "4 KiB at byte 163840 of volume data";
+    fails("status --check", 1, place);
+
+    // Both are, and the volume has moved behind its snapshot with its checksums.
+    cluster.damages(BOARDS[1], 40);
+    cluster.good(&["volume", "grow", "data", "--size", "5M"]);
+    fails("volume export data out.img --force", 3, place);
+    fails("volume export data out.img --force --salvage", 1, place);
+    cluster.good(&["guest", "start", "db", "--wait"]);
+    cluster.is_in_step();
+    cluster.damages(BOARDS[0], 20);
+    cluster.damages(BOARDS[1], 20);
+    let place = "4 KiB at byte 81920 of volume data";
+    fails("volume snapshot data tuesday", 3, place);
+    fails("guest save db --force", 3, place);
+    fails(
+        "volume snapshot data monday",
+        3,
+        &format!("{owner} has a volume monday"),
+    );
+
+    // The snapshot's checksums outlive a power cut, and so does the table the loss of its first copy.
+    cluster.good(&["lab", "kill", owner]);
+    cluster.damages_volume(owner, "monday", 7);
+    let disk = File::options()
+        .write(true)
+        .open(Disk::of(cluster.folder(), owner).image());
+    disk.and_then(|disk| disk.write_all_at(&[0; 512], 0))
+        .expect("it is written");
+    cluster.good(&["lab", "restart", owner]);
+    cluster.settles("db");
+    fails(
+        "volume export monday out.img --force",
+        3,
+        "4 KiB at byte 28672 of volume monday",
+    );
+    fails("events", 0, "one copy of the volume table, and repaired it");
+    cluster.good(&["volume", "remove", "monday", "--yes"]);
+    fails(
+        "events",
+        0,
+        "volume monday, which has since been overwritten or removed",
     );
 }
