@@ -149,6 +149,27 @@ mod tests {
     }
 
     #[test]
+    fn every_released_command_and_option_stays() {
+        let mut tool = super::Arguments::command();
+        tool.build();
+        for line in include_str!("../../tests/releases/d9584c5/options.txt").lines() {
+            let (words, options) = line.split_once(": ").expect("a command and its options");
+            let found = words
+                .split(' ')
+                .try_fold(&tool, |it, word| it.find_subcommand(word));
+            let command = found.unwrap_or_else(|| panic!("`hearth {words}` is gone"));
+            for option in options.split(' ') {
+                let mut names = command.get_arguments().flat_map(|it| {
+                    let aliases = it.get_all_aliases().unwrap_or_default();
+                    aliases.into_iter().chain(it.get_long())
+                });
+                let is_known = names.any(|name| option.strip_prefix("--") == Some(name));
+                assert!(is_known, "`hearth {words} {option}` is gone");
+            }
+        }
+    }
+
+    #[test]
     fn the_command_line_is_consistent() {
         super::Arguments::command().debug_assert();
     }

@@ -1,10 +1,12 @@
 #!/bin/bash
-# Boards of the release before are upgraded one by one while a guest runs. It moves between both, each way, and never boots anew.
+# Boards of the release 0dbbcd2 are upgraded one by one while a guest runs. It moves between both, each way, and never boots anew.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 trap 'hearth lab down' EXIT
 export HEARTH_CLUSTER=three.toml
-before=$(../lib/release 0dbbcd2)
+# Another release's drill names its commit, and what `hearth balance` says of a cluster that it has founded.
+before=$(../lib/release "${1-0dbbcd2}")
+balances=${2-guests stay where they are}
 now=$PWD/../../target/hearth.img
 
 hearth lab up three.toml --smp 1 --memory 512 --image "$before"
@@ -23,7 +25,7 @@ for board in alpha beta gamma; do
     hearth migrate web --to "$board" --follow --patience 60
     hearth migrate web --to "$owner" --follow --patience 60
 done
-# The cluster is as it was founded, and does not balance itself.
-hearth balance | grep "guests stay where they are"
+# The cluster is as it was founded.
+hearth balance | grep "$balances"
 hearth lab sleep 2s
 hearth drill judge --stall 2s --boots 1

@@ -31,9 +31,15 @@ const DRILLS: [&str; 19] = [
 
 /// So many of them are a sample.
 const SAMPLE: usize = 2;
-/// Guests leave a busy board by themselves, or would if another had cores to spare; boards are upgraded from the release before, whose image is compiled for that.
+/// Guests leave a busy board by themselves, or would if another had cores to spare; boards are upgraded from earlier releases, whose images are compiled for that.
 /// Each keeps cores busy for minutes, so only a long run has them.
-const BUSY: [&str; 4] = ["balance", "balance-full", "balance-loss", "release-upgrade"];
+const BUSY: [&str; 5] = [
+    "balance",
+    "balance-full",
+    "balance-loss",
+    "release-upgrade",
+    "release-upgrade-d9584c5",
+];
 
 #[test]
 fn boards_that_are_lost_cost_a_pause_and_nothing_else() {

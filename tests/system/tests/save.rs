@@ -333,7 +333,7 @@ fn a_guest_is_stopped_when_its_board_is_lost_while_it_comes_from_a_file() {
         (least..=most).contains(&first),
         "{first} is not of {least} to {most}"
     );
-    assert_eq!(ticks(&cluster, to), [], "it never ran there");
+    assert_eq!(ticks(&cluster, to), [0u64; 0], "it never ran there");
 }
 
 /// Among what is lost is now and then the board's last word, that all has come.
@@ -366,7 +366,7 @@ fn a_guest_is_stopped_when_the_tool_is_lost_that_brings_it() {
         cluster.until(GIVEN_UP, is_stopped),
         "it is waited for without end"
     );
-    assert_eq!(ticks(&cluster, to), [], "it never ran there");
+    assert_eq!(ticks(&cluster, to), [0u64; 0], "it never ran there");
     cluster.good(&["guest", "restore", "mover", "--from", FILE, "--to", to]);
     goes_on(&cluster, to);
     assert!(

@@ -1,5 +1,8 @@
 //! What an earlier release left behind goes on: its boards' packages, its witness' memory, and a guest that was saved (`tests/releases`).
 
+mod d9584c5;
+mod shapes;
+
 use std::fs;
 use std::time::Duration;
 
