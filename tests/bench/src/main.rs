@@ -28,7 +28,7 @@ use figures::{
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N]; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -90,6 +90,13 @@ const SUBJECTS: [Subject; 10] = [
     },
 ];
 
+/// What `migrate --counted` counts.
+const MIGRATE_COUNTED: Subject = Subject {
+    verb: "migrate --counted",
+    figures: &MIGRATE,
+    measure: migrate::counted,
+};
+
 struct Options {
     subject: &'static Subject,
     json: bool,
@@ -107,6 +114,7 @@ fn options(mut words: impl Iterator<Item = String>) -> Option<Options> {
     while let Some(word) = words.next() {
         match word.as_str() {
             "--json" => options.json = true,
+            "--counted" if verb == "migrate" => options.subject = &MIGRATE_COUNTED,
             "--runs" => {
                 options.runs = words.next()?.parse().ok().filter(|n| (1..=9).contains(n))?
             }
@@ -238,7 +246,10 @@ mod tests {
         assert_eq!(parse("io --json"), Some(("io", true, 1)));
         assert_eq!(parse("traps"), Some(("traps", false, 1)));
         assert_eq!(parse("wall"), Some(("wall", false, 1)));
+        let counted = parse("migrate --json --counted");
+        assert_eq!(counted, Some(("migrate --counted", true, 1)));
         for wrong in [
+            "boot --counted",
             "",
             "cluster",
             "boot --runs",

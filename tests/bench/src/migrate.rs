@@ -26,16 +26,25 @@ const MOVES: usize = 100;
 /// Seconds of the guest's over which it looks for what holds it up.
 const GAP_SECONDS: usize = 4;
 
-/// Counts everything once.
+/// Counts everything once, and then times moves between boards.
+///
+/// # Panics
+/// As [`counted`].
+pub fn all() -> Measured {
+    let mut measured = counted();
+    measured.extra.push(noticed());
+    measured
+}
+
+/// Counts every figure that has a budget.
 ///
 /// # Panics
 /// If a board does not do what it should; the message has its console.
-pub fn all() -> Measured {
+pub fn counted() -> Measured {
     let idle = moved("migrate-idle", "busy_kib=0 every_ms=1000");
     let busy = moved("migrate-busy", "busy_kib=1024 every_ms=20");
     let packing = packing();
-    let mut extra = drawn(&[("idle", &idle.course), ("busy", &busy.course)]);
-    extra.push(noticed());
+    let extra = drawn(&[("idle", &idle.course), ("busy", &busy.course)]);
     let data = f64::from(DATA_MIB) * f64::from(1 << 20);
     let mut values = vec![
         ("downtime_idle_ms", idle.still_us / 1e3),
