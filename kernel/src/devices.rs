@@ -69,6 +69,8 @@ pub fn open(tree: &Tree, has_link: bool) -> Found {
     found
 }
 
+// A driver is built on the stack, and moved several times. Inlined, all three kinds would take their share at once.
+#[inline(never)]
 fn take_genet(genet: &Genet) -> Result<OpenedCard, nic::genet::OpenError> {
     let pages = pages(nic::genet::PAGES).ok_or(nic::genet::OpenError::Memory)?;
     Ok(Opened {
@@ -85,6 +87,7 @@ pub fn below(region: Region, coherent: bool) -> BoardHost {
 }
 
 /// The SD card behind a controller, if there is one that can be used.
+#[inline(never)]
 fn open_card(host: &CardHost) -> Option<Opened<AnyDisk>> {
     let at = host.region.base();
     let interrupt = host.interrupt?;
@@ -111,6 +114,7 @@ fn open_card(host: &CardHost) -> Option<Opened<AnyDisk>> {
     }
 }
 
+#[inline(never)]
 fn take(slot: &VirtioSlot, has_link: bool, found: &mut Found) -> Result<(), OpenError> {
     // SAFETY: the final map holds the slots of the tree, and this is their only user.
     let Some(device) = (unsafe { Device::probe(slot) })? else {
