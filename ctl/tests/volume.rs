@@ -346,9 +346,9 @@ fn mistakes_are_told_with_what_to_do() {
             "at least 2048.0 KiB",
         ),
         (
-            &["init", "x.img", "--size", "8g"],
+            &["init", "x.img", "--size", "8x"],
             2,
-            "give a size like 512M or 8G",
+            "give a size like \"512M\" or \"8G\"",
         ),
         (&["list", "plain"], 3, "`hearth volume init plain`"),
         (&["list", "nowhere.img"], 3, "cannot open nowhere.img"),
