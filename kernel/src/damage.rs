@@ -30,7 +30,6 @@ pub fn block_damaged(volume: &str, block: u64) {
 }
 
 /// A damaged block was written again from a good copy. It need not have been reported before.
-#[allow(dead_code, reason = "replication does not report yet")]
 pub fn block_repaired(volume: &str, block: u64) {
     update(|log, now| log.block_repaired(now, volume, block));
 }

@@ -86,6 +86,8 @@ struct Older<M> {
     is_known: bool,
     /// The name of that replica.
     of: u32,
+    /// The [turn number](super::intents) that its disk has at least.
+    turn_number: u32,
 }
 
 fn set(map: &mut [u64], region: u64) {
@@ -111,6 +113,7 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
                 map: map(words),
                 is_known: false,
                 of: 0,
+                turn_number: 0,
             }),
             is_still: true,
             turns: 0,
@@ -123,7 +126,7 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
         self.newer.as_mut().fill(0);
         for older in &mut self.older {
             older.map.as_mut().fill(0);
-            (older.is_known, older.of) = (false, 0);
+            (older.is_known, older.of, older.turn_number) = (false, 0, 0);
         }
         (self.is_still, self.turns) = (true, 0);
     }
@@ -189,6 +192,16 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
             older.is_known = self.turns >= KNOWN_AFTER;
         }
         self.newer.as_mut().fill(0);
+    }
+
+    /// The disk of the replica in that place has completed the turn with this number.
+    pub(super) fn expect_turn_number(&mut self, at: usize, turn_number: u32) {
+        self.older[at].turn_number = turn_number;
+    }
+
+    /// Whether a disk with this turn number lacks a turn that the replica in that place had completed.
+    pub(super) fn has_gone_back(&self, at: usize, turn_number: u32) -> bool {
+        turn_number < self.older[at].turn_number
     }
 
     /// Whether it is known how the replica in that place differs, if its name is still that which it had in the set.

@@ -1,13 +1,15 @@
 //! Copies are compared while they are in step, because somebody wants to know: disks forget, and nobody reads another copy before it is needed. The owner's is compared with one after another.
 
-use super::Verified;
-use super::order::OnDisk;
 use super::owner::{Owner, Part};
 use super::peer::{Progress, Stream};
+use super::repair::Inspection;
 use super::word::Differing;
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros};
 use crate::wire::codec::record;
+
+/// A resync gives up after this many lost blocks, 16 MiB: the disk is failing, and the other copy is left as it is.
+const MAX_LOST_BLOCKS: u32 = 4_096;
 
 record! {
     /// How far that is.
@@ -17,13 +19,13 @@ record! {
         done: u16,
         /// Blocks of 4 KiB that differed, in all other copies together; a wrong one counts once. If that was asked for, they are the same again, as on the board that runs the guest; but for those that are wrong.
         differing: u32,
-        /// Of these, so many are as their checksums say on that board. They are the same again in any case.
+        /// Of these, so many were repaired, on whichever board, from a copy that passes the checksum.
         right: u32,
-        /// So many are not, and stay as they are in any case.
+        /// So many are lost: no copy passes the checksum. They stay as they are in any case.
         wrong: u32,
-        /// The boards on which blocks differed that are not wrong.
+        /// The boards on which blocks differed that are not lost. The owner is among them if its copy was repaired.
         differing_on: BoardSet,
-        /// Pieces of 64 KiB, at most, that the disk of that board could not read.
+        /// Pieces of 64 KiB, at most, with a lost block that the owner's disk could not read.
         unreadable: u32,
         /// It has ended early, since the copies are no longer in step.
         is_broken: bool,
@@ -60,16 +62,19 @@ pub(super) struct Comparing {
 }
 
 impl Comparing {
-    /// These blocks of a piece differ on a board.
-    fn count(&mut self, board: BoardId, blocks: u16, own: Verified) {
-        let (told, others) = (&mut self.told, blocks & !own.wrong);
-        self.wrong += (blocks & own.wrong).count_ones();
+    /// Counts the `blocks` of a piece that differ on `board`, and what was found on the `owner`'s disk.
+    fn count(&mut self, board: BoardId, blocks: u16, owner: BoardId, own: Inspection) {
+        let (told, others) = (&mut self.told, blocks & !own.lost);
+        self.wrong += own.lost.count_ones();
         let more_wrong = self.wrong.saturating_sub(told.wrong);
         told.wrong += more_wrong;
-        told.right += (blocks & own.right).count_ones();
-        told.differing += others.count_ones() + more_wrong;
-        if others != 0 {
-            told.differing_on.set(board, true);
+        told.unreadable += u32::from(own.is_unreadable && more_wrong > 0);
+        told.right += (others & own.right).count_ones() + own.repaired.count_ones();
+        told.differing += others.count_ones() + own.repaired.count_ones() + more_wrong;
+        for (board, blocks) in [(board, others), (owner, own.repaired)] {
+            if blocks != 0 {
+                told.differing_on.set(board, true);
+            }
         }
     }
 
@@ -149,15 +154,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// The peer in that place has compared a piece. While it is brought up to date it gets all blocks that differ.
+    /// The peer in that place has compared a piece. In a resync it gets all blocks that differ, except lost ones.
     pub(super) fn hear_compared(&mut self, now: Micros, at: usize, compared: &Differing) {
         let Some(stream) = &mut self.peers[at].stream else {
             return;
         };
         let was_sent = compared.number < stream.cursor;
-        let entry = self.order.get_mut(compared.number).filter(|it| {
-            was_sent && it.disk == OnDisk::Done && it.part.compares_with(stream.board)
-        });
+        let entry = self
+            .order
+            .get_mut(compared.number)
+            .filter(|it| was_sent && it.part.compares_with(stream.board));
+        let is_read = entry
+            .as_ref()
+            .is_some_and(|it| it.run.widened(&self.sizes) == it.run);
         let Some(Part::Compare {
             differing: differing @ None,
             over,
@@ -167,24 +176,23 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         else {
             return;
         };
-        let mut sent = compared.blocks;
+        let mut sent = compared.blocks & !own.lost;
         if let (Progress::InStep, Some(comparing)) = (stream.progress, &mut self.comparing) {
-            comparing.count(stream.board, sent, *own);
+            comparing.count(stream.board, sent, self.setup.board, *own);
             sent &= match (self.standing.unfit, comparing.mends) {
                 (Some(_), _) => 0,
-                (None, true) => !own.wrong,
+                (None, true) => u16::MAX,
                 (None, false) => own.right,
             };
+        } else {
+            stream.lost += own.lost.count_ones() * u32::from(is_read);
+            if stream.lost > MAX_LOST_BLOCKS {
+                self.standing.given_up.set(stream.board, true);
+            }
         }
         *differing = Some(sent);
         *over |= sent == 0;
         stream.stepped = now;
-    }
-
-    /// The disk could not read a piece that was to be compared `with` a board's. Whether that is only noted, since the two are in step.
-    pub(super) fn note_unreadable(&mut self, with: BoardId) -> bool {
-        let comparing = self.comparing.as_mut().filter(|it| it.is_at(with));
-        comparing.map(|it| it.told.unreadable += 1).is_some()
     }
 
     /// The last piece was compared with that board's.

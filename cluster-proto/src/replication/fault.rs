@@ -43,6 +43,24 @@ pub enum Mutation {
     MembersUnmarked,
     /// A new owner takes it that no member has got more of the former one than itself.
     TailIgnored,
+    /// A resync sends the owner's blocks without verifying them.
+    ResyncUnverified,
+    /// A block that the owner cannot read is sent as whatever the buffer holds.
+    UnreadableIsSent,
+    /// A replica is not told which blocks are lost, and keeps what it had there.
+    LostBlockUntold,
+    /// A block that fails a settled checksum is served if no other replica has a better one.
+    LoneCopyTrusted,
+    /// A block that fails an unsettled checksum counts as lost.
+    StaleChecksumFails,
+    /// An unsettled checksum lets a replica that is out of date repair a block.
+    RepairFromAnyCopy,
+    /// A replica that returns with an old turn number is compared only where the volumes have changed lately.
+    ReturningTurnIgnored,
+    /// A guest starts on a restarted board although another member has a later turn number.
+    OwnTurnIgnored,
+    /// A guest starts on a member whose mark is from before the last confirmed round.
+    StaleMarkCounts,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is compiled away.

@@ -1,13 +1,16 @@
 //! What goes to the owner's disk, to the other replicas, and back to the guest.
 
+use core::task::Poll;
+
 use super::fault::{Fault, Mutation};
 use super::link::Thing;
-use super::order::{Entry, OnDisk, Order};
+use super::order::{Entry, OnDisk, Order, Run};
 use super::owner::{Item, Owner, Part, Send};
 use super::peer::{Progress, Stream};
 use super::record::{DIGEST, HEAD, Record};
+use super::repair::{VOID_CHECKSUM, accept, each_block};
 use super::sweep::next_repair;
-use super::{BLOCK, BLOCKS, Board, Mark, Operation, Position, Verified};
+use super::{BLOCK, BLOCKS, Board, Mark, NO_CHECKSUM, Operation, Position};
 use crate::bulk::Chunk;
 use crate::bulk::frame::Body;
 use crate::ids::{BoardSet, Epoch, Micros};
@@ -32,11 +35,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             Part::Write { .. } if is_early || is_there(&entry.part, waits, fault) => {
                 Some(Operation::Write)
             }
-            Part::Compare { over: false, .. } => Some(Operation::Read),
+            _ if entry.part.holds_sectors() => Some(Operation::Read),
             _ => None,
         };
         let holds = !fault.is(Mutation::ComparisonHoldsNothing);
-        let keeps = |entry: &Entry<Item>| holds && entry.part.compares();
+        let keeps = |entry: &Entry<Item>| holds && entry.part.holds_sectors();
         self.order.submit(board, operation, keeps);
     }
 
@@ -67,6 +70,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
             if core::mem::take(&mut stream.is_mark_due) {
                 stream.begin_mark(stream.mark);
+            } else if let Some(is_whole) = stream.settle_due.take() {
+                (stream.link).begin(&Record::Settle { is_whole }, &[], 0, Thing::Other);
             } else if let Some(record) = self.fetch.as_mut().and_then(|it| it.question(to, now)) {
                 stream.link.begin(&record, &[], 0, Thing::Other);
             } else if let Some((record, at, thing)) = next_repair(&mut self.order, to) {
@@ -78,7 +83,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 stream.link.begin(&record, &[], at, thing);
             } else {
                 let turn = self.turning.filter(|it| it.with.has(to));
-                let (epoch, turn) = (self.setup.epoch, turn.map(|it| it.flush));
+                let (epoch, turn) = (self.setup.epoch, turn.map(|it| (it.flush, it.turn_number)));
                 if !stream.begin_next(&mut self.order, (epoch, turn), board) {
                     return;
                 }
@@ -101,12 +106,17 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 Part::Flush { token, .. } => {
                     self.confirmed = self.confirmed.max(entry.number);
                     let turn = self.turning.as_mut().filter(|it| it.flush == entry.number);
-                    if let Some(turn) = turn.filter(|_| is_there && entry.disk == OnDisk::Done) {
-                        turn.ended_by = Some(entry.part.had);
+                    match turn {
+                        Some(turn) if is_there && entry.disk == OnDisk::Done => {
+                            turn.ended_by = Some(entry.part.had);
+                        }
+                        // The disk has failed, and all streams end for that.
+                        Some(_) => self.turning = None,
+                        None => {}
                     }
                     token
                 }
-                Part::Compare { .. } | Part::Mark(_) => continue,
+                Part::Compare { .. } | Part::Read { .. } | Part::Mark(_) => continue,
             };
             entry.part.answered = true;
             let well = entry.disk == OnDisk::Done && !self.is_closed;
@@ -129,11 +139,30 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         (self.link).begin(&Record::Mark, &mark.to_bytes(), 0, Thing::Other);
     }
 
-    /// Begins the next entry that is owed to it, of an owner in `epoch`; the flush of the number `turn` begins a turn. False: there is none, or it has to wait.
+    /// Whether it understands `Lost`.
+    fn is_told_losses(&self, order: &Order<Item>) -> bool {
+        self.extension.is_some() && !order.fault.is(Mutation::LostBlockUntold)
+    }
+
+    /// Begins to tell it that a block is lost. Returns false if the block's checksum is not in memory yet.
+    fn begin_lost(&mut self, run: Run, board: &mut impl Board) -> bool {
+        let checksum = match board.checksum(run) {
+            Poll::Pending => return false,
+            Poll::Ready(NO_CHECKSUM) => VOID_CHECKSUM,
+            Poll::Ready(checksum) => checksum,
+        };
+        // The next turn has it save that checksum.
+        board.changes().note(&run);
+        (self.link).begin(&Record::Lost { run, checksum }, &[], 0, Thing::Other);
+        true
+    }
+
+    /// Begins the next entry that is owed to it, of an owner in `epoch`; `turn` is the number of the flush that begins
+    /// a turn, and the turn's own. False: there is none, or it has to wait.
     fn begin_next(
         &mut self,
         order: &mut Order<Item>,
-        (epoch, turn): (Epoch, Option<u64>),
+        (epoch, turn): (Epoch, Option<(u64, u32)>),
         board: &mut impl Board,
     ) -> bool {
         let to = self.board;
@@ -154,40 +183,52 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
                 (self.link).begin(&Record::Write { run, position }, &[], at, thing);
             }
             Part::Flush { position, .. } => {
+                let turn = turn.filter(|it| it.0 == number);
                 let record = Record::Flush {
                     number,
                     position,
-                    turns: turn == Some(number),
+                    turns: turn.is_some(),
                 };
                 self.flush_sent = number;
                 self.link.begin(&record, &[], 0, thing);
+                if let Some((_, turn_number)) = turn {
+                    self.turn_sent = number;
+                    self.link.extend(turn_number);
+                }
             }
             Part::Mark(mark) => self.begin_mark(mark),
-            Part::Compare { over: true, .. } => {}
-            Part::Compare { .. } if entry.disk != OnDisk::Done => return false,
-            Part::Compare { .. } => {
-                // A copy that is brought up to date becomes this one, whatever checksums say: those of the last writes before a power cut are old.
-                let verified = match self.progress {
-                    Progress::InStep => board.verify(run, at),
-                    _ => board.accept(run, at).then(Verified::default),
-                };
-                let Some(verified) = verified else {
+            Part::Compare { over: true, .. } | Part::Read { .. } => {}
+            Part::Compare { own, .. } if !own.is_done => return false,
+            Part::Compare { own, told, .. } if own.lost != told && self.is_told_losses(order) => {
+                let index = (own.lost & !told).trailing_zeros() as usize;
+                if !self.begin_lost(run.block(index), board) {
                     return false;
-                };
+                }
+                let part = order.get_mut(number).map(|it| &mut it.part.part);
+                if let Some(Part::Compare { told, .. }) = part {
+                    *told |= 1 << index;
+                }
+                return true;
+            }
+            Part::Compare { own, .. } => {
+                // After a resync all copies agree on the blocks that had no checksum.
+                let unverified = run.all_blocks() & !own.right & !own.lost;
+                let renews = self.progress != Progress::InStep;
+                if renews && !accept(board, run, at, unverified) {
+                    return false;
+                }
                 let mut digests = [[0; DIGEST]; BLOCKS];
                 let blocks = board.memory(at, run.bytes()).chunks(BLOCK);
                 let count = blocks.len();
                 for (to, block) in digests.iter_mut().zip(blocks) {
                     *to = self.key.digest(block).to_le_bytes();
                 }
+                // The replica must not take a lost block for one on which both agree.
+                each_block(own.lost).for_each(|index| digests[index] = [0; DIGEST]);
                 let record = Record::Compare { number, run };
                 self.compare_sent = number;
                 self.swept.1 += (HEAD + record.payload()) as u64;
                 (self.link).begin(&record, digests[..count].as_flattened(), 0, thing);
-                let part = order.get_mut(number).map(|it| &mut it.part.part);
-                if let Some(Part::Compare { own, .. }) = part {
-                    *own = verified;
-                }
             }
         }
         (self.cursor, self.copying) = (number + 1, Some(number));

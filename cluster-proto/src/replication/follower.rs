@@ -6,9 +6,10 @@ use heapless::{Deque, Vec};
 
 use super::fault::Fault;
 use super::order::{ENTRIES, OnDisk, Order, Run};
-use super::record::{DIGEST, HEAD, Record};
-use super::word::{Differing, SLICE, Slice, Standing, Tail, Word};
-use super::{BLOCK, Board, Mark, Operation, Position, RING, Tag};
+use super::record::{DIGEST, EXTENDED, HEAD, Record};
+use super::repair::{accept, each_block, is_settled, verify};
+use super::word::{Differing, Extension, SLICE, Slice, Standing, Tail, Word};
+use super::{BLOCK, Board, Damage, Mark, Operation, PEERS, Position, RING, Tag};
 use crate::bulk::frame::{Body, Key, MAX_WORD, Name};
 use crate::bulk::{Chunk, Incoming, MAX_RING, Seen, Verdict};
 use crate::ids::{BoardId, Incarnation};
@@ -29,14 +30,19 @@ const TELLS_AFTER: u8 = 8;
 enum Part {
     /// Sectors to be written, of which so many bytes have come.
     Write { come: usize },
-    /// Everything before is to be made durable.
-    Flush { number: u64 },
+    /// Everything before is to be made durable. If that begins a turn, it has the turn's number.
+    Flush {
+        number: u64,
+        turn_number: Option<u32>,
+    },
     /// Sectors to be compared. The digests lie behind the room for them.
     Compare { number: u64 },
     /// What the disk is to say; whether the owner counts it, since it came by the present stream.
     Mark { mark: Mark, counts: bool },
     /// Sectors to be read for the owner.
     Fetch { number: u64 },
+    /// A block that is to get this checksum. It is read only to keep its place among the writes.
+    Lost { checksum: u32 },
 }
 
 /// The replica, without the stream.
@@ -62,6 +68,12 @@ struct Desk {
     has_tail: bool,
     mark: Mark,
     word: Word,
+    /// What follows the word, if the owner understands it.
+    extension: Option<Extension>,
+    /// The number of the last turn that has begun in this stream.
+    last_turn_number: u32,
+    /// The flush of the turn whose checksums are being saved.
+    saving: Option<u64>,
     /// The owner is to be told the word again: it has changed, or the owner asks.
     tells: bool,
     /// What was read for the owner and is not sent yet: the number of its question, and the bytes; none of them if the disk has failed to.
@@ -99,6 +111,9 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 has_tail: false,
                 mark,
                 word: Word::new(Standing::Ready, position, mark),
+                extension: None,
+                last_turn_number: 0,
+                saving: None,
                 tells: true,
                 fetched: None,
             },
@@ -160,6 +175,20 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         self.untold = 0;
         let tells = core::mem::take(&mut self.desk.tells);
         Some((seen, Some(&self.desk.word).filter(|_| tells)))
+    }
+
+    /// Sends the owner all that is due: what was read for it, which chunks have come, and the word with its extension.
+    pub fn answer(&mut self, send: &mut dyn FnMut(&Body<'_>)) {
+        self.send_fetched(send);
+        let extension = self.desk.extension;
+        if self.tells()
+            && let Some((seen, word)) = self.says()
+        {
+            send(&Body::Seen(seen));
+            if let Some(word) = word {
+                send(&Body::Word(word.to_extended(extension, &mut [0; MAX_WORD])));
+            }
+        }
     }
 
     /// Sends what was read for the owner, once.
@@ -237,6 +266,7 @@ impl Desk {
         // What has left the tail may not have been mended.
         self.has_tail &= !self.is_swept;
         (self.greeted, self.is_swept, self.fetched) = (false, false, None);
+        (self.extension, self.last_turn_number, self.saving) = (None, 0, None);
         if core::mem::take(&mut self.is_short)
             && let Some(entry) = self.order.iter_mut().last()
         {
@@ -250,11 +280,13 @@ impl Desk {
         for entry in self.order.iter_mut() {
             // Nobody waits for the answer any more.
             match &mut entry.part {
-                Part::Flush { number } | Part::Compare { number } | Part::Fetch { number } => {
-                    *number = 0;
-                }
+                Part::Flush {
+                    number,
+                    turn_number,
+                } => (*number, *turn_number) = (0, None),
+                Part::Compare { number } | Part::Fetch { number } => *number = 0,
                 Part::Mark { counts, .. } => *counts = false,
-                Part::Write { .. } => {}
+                Part::Write { .. } | Part::Lost { .. } => {}
             }
         }
         let standing = match self.has_failed {
@@ -294,6 +326,13 @@ impl Desk {
             };
             // What is known of the owner's disk begins with this stream.
             board.changes().follow(self.owner);
+            let intents = board
+                .intents()
+                .filter(|_| Record::extension(head) == EXTENDED);
+            self.extension = intents.map(|it| Extension {
+                turn_number: it.turn_number(),
+                saved: 0,
+            });
             return self.greet(incarnation, payload);
         }
         match record {
@@ -301,6 +340,9 @@ impl Desk {
             Record::Write { run, position } => {
                 self.push(run, run.bytes(), Part::Write { come: 0 })?;
                 board.changes().note(&run);
+                if let Some(intents) = board.intents() {
+                    intents.expect_write(&run);
+                }
                 // One that is brought up to date joins the set only when all members have what it has.
                 if position.is_some() && !self.is_swept {
                     if self.tail.is_full() {
@@ -316,9 +358,17 @@ impl Desk {
                 position,
                 turns,
             } => {
-                self.push(Run::NONE, 0, Part::Flush { number })?;
-                if turns {
-                    board.changes().hear_turn();
+                let turn_number = turns.then(|| Record::extension(head));
+                self.push(
+                    Run::NONE,
+                    0,
+                    Part::Flush {
+                        number,
+                        turn_number,
+                    },
+                )?;
+                if let Some(turn_number) = turn_number {
+                    self.hear_turn(board, turn_number);
                 }
                 self.has_tail |= !self.is_swept;
                 self.position = position;
@@ -341,6 +391,17 @@ impl Desk {
                 self.push(run, run.bytes(), Part::Fetch { number })?;
                 Ok(())
             }
+            Record::Lost { run, checksum } => {
+                self.push(run, run.bytes(), Part::Lost { checksum })?;
+                board.changes().note(&run);
+                Ok(())
+            }
+            Record::Settle { is_whole } => {
+                if let Some(intents) = board.intents() {
+                    intents.settle(is_whole);
+                }
+                Ok(())
+            }
             Record::Mark => {
                 let mark: Mark = whole(payload)?;
                 self.push(Run::NONE, 0, Part::Mark { mark, counts: true })?;
@@ -350,6 +411,17 @@ impl Desk {
                 self.is_swept = mark.name == 0;
                 Ok(())
             }
+        }
+    }
+
+    /// A turn begins, so the one before has ended on the disks of all members.
+    fn hear_turn(&mut self, board: &mut impl Board, turn_number: u32) {
+        let ended = core::mem::replace(&mut self.last_turn_number, turn_number);
+        board.changes().hear_turn();
+        (0..PEERS).for_each(|at| board.changes().expect_turn_number(at, ended));
+        self.saving = None;
+        if let Some(intents) = board.intents() {
+            intents.begin_turn();
         }
     }
 
@@ -398,7 +470,7 @@ impl Desk {
     fn go_on(&mut self, board: &mut impl Board) {
         let operation = |entry: &super::order::Entry<Part>| match entry.part {
             Part::Write { come } => (come == entry.run.bytes()).then_some(Operation::Write),
-            Part::Compare { .. } | Part::Fetch { .. } => Some(Operation::Read),
+            Part::Compare { .. } | Part::Fetch { .. } | Part::Lost { .. } => Some(Operation::Read),
             Part::Flush { .. } | Part::Mark { .. } => None,
         };
         self.order.submit(board, operation, |_| false);
@@ -407,7 +479,7 @@ impl Desk {
                 let begun = match entry.part {
                     Part::Flush { .. } => board.flush(entry.tag()),
                     Part::Mark { mark, .. } => board.write_mark(entry.tag(), &mark),
-                    Part::Write { .. } | Part::Compare { .. } | Part::Fetch { .. } => false,
+                    _ => false,
                 };
                 if begun {
                     entry.disk = OnDisk::Underway;
@@ -418,6 +490,11 @@ impl Desk {
             }
         }
         self.order.release(super::order::Entry::is_settled);
+        let is_saved = |_: &mut u64| board.intents().is_some_and(|it| it.is_turn_done());
+        if let (Some(flush), Some(extension)) = (self.saving.take_if(is_saved), &mut self.extension)
+        {
+            (extension.saved, self.tells) = (flush, true);
+        }
     }
 
     /// The replica lacks something: it is none until it has been brought up to date, whoever asks. Nothing that comes behind makes it durable or gives it a name.
@@ -438,14 +515,32 @@ impl Desk {
             return;
         };
         self.tells |= !matches!(entry.part, Part::Write { .. });
-        let is_read = matches!(entry.part, Part::Compare { .. } | Part::Fetch { .. });
+        let is_read = matches!(
+            entry.part,
+            Part::Compare { .. } | Part::Fetch { .. } | Part::Lost { .. }
+        );
         if !well && !is_read || self.has_failed {
             self.tells = true;
             return self.fail();
         }
+        let (run, at) = (entry.run, entry.at);
+        // Where the checksums have no room now, the entry is read again: the disk takes it when they have.
         match entry.part {
             Part::Write { .. } => {}
-            Part::Flush { number } => self.word.flushed = self.word.flushed.max(number),
+            Part::Flush {
+                number,
+                turn_number,
+            } => {
+                self.word.flushed = self.word.flushed.max(number);
+                if let Some((turn_number, intents)) = turn_number.zip(board.intents()) {
+                    intents.flushed(turn_number);
+                    self.saving = Some(number);
+                }
+            }
+            Part::Lost { checksum } => match board.set_checksum(run, checksum) {
+                true => board.report(run, Damage::Found),
+                false => entry.disk = OnDisk::Waits,
+            },
             Part::Mark { mark, counts } => {
                 self.word.marked = self.word.marked.saturating_add(counts.into());
                 // While it is compared it has no name.
@@ -454,24 +549,27 @@ impl Desk {
             }
             Part::Compare { number: 0 } | Part::Fetch { number: 0 } => {}
             Part::Fetch { number } => {
-                let read = board.memory(entry.at, if well { entry.run.bytes() } else { 0 });
+                let Some(damaged) = damaged_blocks(board, run, at, well) else {
+                    entry.disk = OnDisk::Waits;
+                    return;
+                };
+                let read = board.memory(at, if damaged == 0 { run.bytes() } else { 0 });
                 self.fetched = Vec::from_slice(read).ok().map(|bytes| (number, bytes));
             }
             Part::Compare { number } => {
-                // What differs is written anew. If there is no room now, old checksums stay, which costs a question each.
-                if well && self.is_swept {
-                    board.accept(entry.run, entry.at);
+                // What the disk cannot read may be written anew.
+                let differ = match well {
+                    true => differing_blocks(board, key, run, at),
+                    false => run.all_blocks(),
+                };
+                // Only bytes on which both copies agree get new checksums. The rest gets them when it is written.
+                if !accept(board, run, at, run.all_blocks() & !differ) {
+                    entry.disk = OnDisk::Waits;
+                    return;
                 }
-                let read = entry.run.bytes();
-                let all = &*board.memory(entry.at, read + read.div_ceil(BLOCK) * DIGEST);
-                let (blocks, digests) = all.split_at(read);
-                let (digests, _) = digests.as_chunks::<DIGEST>();
-                let mut differ = 0;
-                for (at, (block, its)) in blocks.chunks(BLOCK).zip(digests).enumerate() {
-                    // What the disk cannot read may be written anew.
-                    if !well || key.digest(block) != u64::from_le_bytes(*its) {
-                        differ |= 1 << at;
-                    }
+                if differ != 0 && well {
+                    let damaged = damaged_blocks(board, run, at, well).unwrap_or(0);
+                    each_block(damaged).for_each(|it| board.report(run.block(it), Damage::Found));
                 }
                 // There are no more comparisons at once than answers that are kept: of the one that was given first the owner has heard.
                 self.word.compared.rotate_right(1);
@@ -481,5 +579,27 @@ impl Desk {
                 };
             }
         }
+    }
+}
+
+/// The blocks at `at` whose digests are not those that the owner sent, which lie behind them.
+fn differing_blocks(board: &mut impl Board, key: &Key, run: Run, at: usize) -> u16 {
+    let read = run.bytes();
+    let all = &*board.memory(at, read + read.div_ceil(BLOCK) * DIGEST);
+    let (blocks, digests) = all.split_at(read);
+    let (digests, _) = digests.as_chunks::<DIGEST>();
+    let mut differ = 0;
+    for (index, (block, its)) in blocks.chunks(BLOCK).zip(digests).enumerate() {
+        differ |= u16::from(key.digest(block) != u64::from_le_bytes(*its)) << index;
+    }
+    differ
+}
+
+/// The blocks that were not read, or fail settled checksums. None: the checksums are not in memory yet.
+fn damaged_blocks(board: &mut impl Board, run: Run, at: usize, is_read: bool) -> Option<u16> {
+    match (is_read, is_settled(board, &run)) {
+        (false, _) => Some(run.all_blocks()),
+        (true, false) => Some(0),
+        (true, true) => verify(board, run, at).map(|it| it.wrong),
     }
 }

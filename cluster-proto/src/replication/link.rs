@@ -3,7 +3,7 @@
 use heapless::Deque;
 
 use super::order::ENTRIES;
-use super::record::{HEAD, Record};
+use super::record::{EXTENDED, HEAD, Record};
 use super::{BLOCKS, Board};
 use crate::bulk::frame::Body;
 use crate::bulk::{Chunk, Outgoing, SHORT, Seen};
@@ -72,6 +72,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
             volumes: sizes.len() as u8,
         };
         link.begin(&hello, &payload[..bytes], 0, Thing::Other);
+        link.extend(EXTENDED);
         link
     }
 
@@ -104,6 +105,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
             has_begun: false,
             thing,
         });
+    }
+
+    /// Gives the record that has just begun an [extension](Record::extension).
+    pub fn extend(&mut self, extension: u32) {
+        if let Some(sending) = &mut self.sending {
+            Record::extend(&mut sending.head, extension);
+        }
     }
 
     /// Sends what is lost, and more of the record that has begun; how many chunks there may still be in this turn, of so many.

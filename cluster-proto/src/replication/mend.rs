@@ -1,6 +1,9 @@
 //! Sectors that the owner's disk cannot read are fetched from another replica, and written anew: disks put a bad sector elsewhere when it is written.
 //!
-//! So is a block that is not as its checksum says, if another replica's is.
+//! Here the caller names the sectors and judges what comes. A board uses [`repair`](super::repair), which shares the
+//! fetch and judges by the disk's checksums.
+
+use core::task::Poll;
 
 use super::order::{ENTRIES, Run};
 use super::owner::{Item, Owner, Part, Unfit};
@@ -53,7 +56,8 @@ enum Verdict {
 /// Sectors that are fetched.
 pub(super) struct Fetch {
     run: Run,
-    token: u32,
+    /// None: a [repair](super::repair) fetches them, and decides what becomes of them.
+    token: Option<u32>,
     /// Whether they are written unseen.
     is_trusted: bool,
     /// Who is asked, and who has been.
@@ -70,6 +74,46 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
+    fn new(run: Run, token: Option<u32>, is_trusted: bool, from: BoardId, number: u64) -> Self {
+        let mut fetch = Self {
+            run,
+            token,
+            is_trusted,
+            from,
+            tried: BoardSet(0),
+            number,
+            ask_at: Micros(0),
+            missing: 0,
+            verdict: Verdict::Open,
+            bytes: [0; BLOCK],
+        };
+        fetch.ask(from, number);
+        fetch
+    }
+
+    /// Asks one board for a block, with a question of that number.
+    pub fn for_repair(block: Run, from: BoardId, number: u64) -> Self {
+        Self::new(block, None, false, from, number)
+    }
+
+    pub fn is_for_repair(&self) -> bool {
+        self.token.is_none()
+    }
+
+    /// Who is asked, and whether it has sent the sectors or cannot.
+    pub fn progress(&self) -> (BoardId, Poll<bool>) {
+        let outcome = match (self.verdict, self.missing) {
+            (Verdict::Useless, _) => Poll::Ready(false),
+            (_, 0) => Poll::Ready(true),
+            _ => Poll::Pending,
+        };
+        (self.from, outcome)
+    }
+
+    pub fn bytes(&mut self) -> &mut [u8] {
+        &mut self.bytes[..self.run.bytes()]
+    }
+
     /// Turns to a board, with a question of that number.
     fn ask(&mut self, from: BoardId, number: u64) {
         self.tried.set(from, true);
@@ -136,20 +180,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(from) = from.filter(|_| self.fetch.is_none() && self.has_room()) else {
             return Mend::Later;
         };
-        let fetch = self.fetch.insert(Fetch {
-            run,
-            token,
-            is_trusted,
-            from,
-            tried: BoardSet(0),
-            number: 0,
-            ask_at: Micros(0),
-            missing: 0,
-            verdict: Verdict::Open,
-            bytes: [0; BLOCK],
-        });
         self.fetches += 1;
-        fetch.ask(from, self.fetches);
+        self.fetch = Some(Fetch::new(run, Some(token), is_trusted, from, self.fetches));
         Mend::Begun
     }
 
@@ -157,7 +189,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub fn approve(&mut self, token: u32, judge: impl FnOnce(&[u8], bool) -> Opinion) {
         let in_step = self.in_step();
         let has_come =
-            |it: &&mut Fetch| (it.token, it.missing, it.verdict) == (token, 0, Verdict::Open);
+            |it: &&mut Fetch| (it.token, it.missing, it.verdict) == (Some(token), 0, Verdict::Open);
         if let Some(fetch) = self.fetch.as_mut().filter(has_come) {
             let is_last = fetch.tried.covers(in_step);
             fetch.verdict = match judge(&fetch.bytes[..fetch.run.bytes()], is_last) {
@@ -178,14 +210,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// What has come whole is a write that the replicas in step have already.
     pub(super) fn go_on_mending(&mut self, board: &mut impl Board) {
-        if self.fetch.is_none() {
+        let Some(token) = self.fetch.as_ref().and_then(|it| it.token) else {
             return;
-        }
+        };
         let in_step = self.in_step();
         // These may have been compared with what was wrong.
         let owed = self.those(|it| matches!(it, Progress::Sweeps { .. } | Progress::Ends { .. }));
         let Some(fetch) = &mut self.fetch else { return };
-        let (run, token) = (fetch.run, fetch.token);
+        let run = fetch.run;
         match (fetch.verdict, fetch.missing) {
             (Verdict::Approved, 0) => {
                 let mended = true;

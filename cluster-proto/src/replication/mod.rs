@@ -6,6 +6,8 @@
 //! - [`owner`]: the board that runs the guest. [`peer`] is what it has of each other board, and [`link`] its end of the stream there; [`standing`] what it makes of the ledger, and [`newest`] of
 //!   the disks' marks; [`flow`] how writes go their way, [`sweep`] how a replica is brought up to date, [`comparison`] how replicas are compared, and [`mend`] how what cannot be read is fetched.
 //! - [`follower`]: each other board.
+//! - [`intents`]: which checksums can be trusted after a power cut. [`repair`] verifies and repairs what the owner
+//!   reads, and `staleness` recognises a disk that has gone back in time.
 //!
 //! [`fault`] has the deliberate faults that the simulator has to find.
 //!
@@ -16,6 +18,7 @@ pub mod comparison;
 pub mod fault;
 mod flow;
 pub mod follower;
+pub mod intents;
 mod link;
 pub mod mend;
 mod newest;
@@ -23,16 +26,21 @@ pub mod order;
 pub mod owner;
 mod peer;
 pub mod record;
+pub mod repair;
+mod staleness;
 mod standing;
 mod sweep;
 #[cfg(test)]
 mod tests;
 pub mod word;
 
+use core::task::Poll;
+
 use crate::ids::{BoardSet, Epoch};
 use crate::limits::REPLICAS;
 use crate::wire::codec::record;
 use changes::Changes;
+use intents::WriteIntents;
 use order::Run;
 pub use sweep::Swept;
 
@@ -51,6 +59,9 @@ const _: () = assert!(BLOCKS <= u16::BITS as usize);
 pub const RING: usize = 1 << 20;
 /// Pieces that are compared at the same time.
 pub const COMPARES: usize = 4;
+
+/// The checksum of a block that has none.
+pub const NO_CHECKSUM: u32 = 0;
 
 /// Which way data goes between memory and a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +110,33 @@ pub trait Board {
     fn verify(&mut self, _run: Run, _at: usize) -> Option<Verified> {
         Some(Verified::default())
     }
+
+    /// The checksum that the disk has for a block, or [`NO_CHECKSUM`].
+    fn checksum(&mut self, _block: Run) -> Poll<u32> {
+        Poll::Ready(NO_CHECKSUM)
+    }
+
+    /// Gives a block this checksum, or [`NO_CHECKSUM`], whatever it holds. Returns false if that is not possible now.
+    fn set_checksum(&mut self, _block: Run, _checksum: u32) -> bool {
+        true
+    }
+
+    /// The replica's write intents. On a board without them no checksum is ever settled.
+    fn intents(&mut self) -> Option<&mut WriteIntents> {
+        None
+    }
+
+    /// Tells the operator about a damaged block of this disk.
+    fn report(&mut self, _block: Run, _damage: Damage) {}
+}
+
+/// What has become of a damaged block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    /// It stays damaged until it is written again.
+    Found,
+    /// It was written again from another replica.
+    Repaired,
 }
 
 /// Blocks of a piece, a bit each. Those without a checksum are neither.

@@ -3,19 +3,16 @@
 //! Nothing is acknowledged without a member before the disks of all who stay say so, and nobody is let in before the disks of all members name it. So a replica has everything if all whom
 //! its mark names answer, and none of them knows a later generation.
 
-use super::Mark;
 use super::owner::Owner;
 use super::standing::{GREETING, Unfit};
+use super::{Board, Mark};
 use crate::bulk::Chunk;
 use crate::ids::{BoardSet, Micros};
 use crate::ledger::types::Replicas;
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Asks for a set of this replica alone, if it turns out to be the newest.
-    pub(super) fn find_newest(&mut self, now: Micros, set: &Replicas) {
-        if !self.standing.is_wanted {
-            return;
-        }
+    pub(super) fn find_newest(&mut self, now: Micros, set: &Replicas, disk: &mut impl Board) {
         let (own, board) = (self.mark, self.setup.board);
         let (is_first, others) = (set.first == board, set.boards.without(board));
         let heard = self.answering(|_| true);
@@ -32,7 +29,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let is_member = own.name != 0 && own.members.has(board);
         let fellows = own.members.without(board);
         if is_member && fellows.is_empty() {
-            return self.ask(set, &[]);
+            return self.claim(set);
         }
         let is_new = own.generation == 0 && is_first;
         let may_count = is_member || is_new;
@@ -40,13 +37,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             true => its.generation > own.generation,
             false => its.generation >= own.generation,
         };
-        if !self.answering(is_newer).is_empty() {
-            self.standing.unfit = Some(Unfit::Older);
-        } else if is_new {
-            if heard.covers(others) {
-                self.found(set);
-            }
-        } else if is_member {
+        // Within a generation only the turn numbers tell that this disk has gone back in time.
+        let fellow_is_ahead = self.streams().any(|stream| {
+            let its = stream.word.as_ref().map(|word| word.mark);
+            let is_member = |its: Mark| its.name != 0 && its.members.has(stream.board);
+            its.is_some_and(|its| its.generation == own.generation && is_member(its))
+                && self.has_later_turn_number(stream)
+        });
+        if !self.answering(is_newer).is_empty() || fellow_is_ahead {
+            return self.defer(disk);
+        }
+        if is_new && heard.covers(others) {
+            return self.claim(set);
+        }
+        if is_member {
             // A member whose disk says nothing of it has lost its replica, which may have been the newest.
             let kept = self.answering(|its| its.name != 0 || its.generation >= own.generation);
             // Where a member's copy was given up, any board may have gone on from it. If this disk knows more than the ledger, that member itself may have the newest.
@@ -54,8 +58,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 || self.answering(|its| its.generation != 0).covers(others)
                     && own.generation <= set.generation;
             if is_sure && kept.covers(fellows & others) {
-                self.ask(set, &[]);
+                return self.claim(set);
             }
+        }
+        // Nobody is left to ask, as when two disks have changed boards. The guest must not seem to run meanwhile.
+        if heard.covers(others) {
+            self.standing.unfit = Some(Unfit::Lost);
+        }
+    }
+
+    /// This replica is the newest. Until the guest wants its volumes, any other that is as new will do, too.
+    fn claim(&mut self, set: &Replicas) {
+        if self.standing.is_wanted {
+            self.found(set);
         }
     }
 
@@ -68,10 +83,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// What this board has is what counts. Its replica has a name on its disk before the ledger knows that.
     fn found(&mut self, set: &Replicas) {
-        if self.mark.name != 0 {
-            return self.ask(set, &[]);
+        let mut mark = self.mark;
+        if mark.name == 0 {
+            mark.name = self.setup.name;
         }
-        let name = self.setup.name;
-        self.marking = Some((Mark { name, ..self.mark }, false));
+        // Else a power cut just after the agreement would leave the only member stale.
+        let generation = self.newest_generation(set);
+        if set.forced && mark.is_stale_in(generation.saturating_add(1)) {
+            (mark.generation, mark.members) = (generation, BoardSet::of(self.setup.board));
+        }
+        match mark == self.mark {
+            true => self.ask(set, &[]),
+            false => self.marking = Some((mark, false)),
+        }
     }
 }

@@ -5,11 +5,14 @@
 use heapless::Deque;
 
 use super::fault::{Fault, Mutation};
-use super::{Board, Operation, PIECE, RING, SECTOR, Tag};
+use super::{BLOCK, Board, Operation, PIECE, RING, SECTOR, Tag};
 use crate::manifest::MAX_DISKS;
 
 /// Entries at once, at most.
 pub const ENTRIES: usize = 128;
+
+/// Sectors of a block.
+const BLOCK_SECTORS: u32 = (BLOCK / SECTOR) as u32;
 
 /// Sectors of one of a guest's volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +52,39 @@ impl Run {
         (1..=PIECE / SECTOR).contains(&(self.sectors as usize))
             && usize::from(self.volume) < MAX_DISKS
             && self.first.checked_add(self.sectors.into()).is_some()
+    }
+
+    /// Whether it begins where a block does.
+    #[must_use]
+    pub fn is_aligned(&self) -> bool {
+        self.first.is_multiple_of(BLOCK_SECTORS.into())
+    }
+
+    /// One bit for each block of a run of at most a [`PIECE`].
+    pub(super) fn all_blocks(&self) -> u16 {
+        ((1_u32 << self.sectors.div_ceil(BLOCK_SECTORS)) - 1) as u16
+    }
+
+    /// The run's block of that index. The last one may be short.
+    pub(super) fn block(&self, index: usize) -> Self {
+        let skipped = index as u32 * BLOCK_SECTORS;
+        Self {
+            volume: self.volume,
+            first: self.first + u64::from(skipped),
+            sectors: self.sectors.saturating_sub(skipped).min(BLOCK_SECTORS),
+        }
+    }
+
+    /// The whole blocks that it touches, within volumes of so many sectors.
+    pub(super) fn widened(&self, sizes: &[u64]) -> Self {
+        let first = self.first - self.first % u64::from(BLOCK_SECTORS);
+        let end = (self.first + u64::from(self.sectors)).next_multiple_of(BLOCK_SECTORS.into());
+        let size = sizes.get(usize::from(self.volume)).copied().unwrap_or(end);
+        Self {
+            volume: self.volume,
+            first,
+            sectors: (end.min(size) - first) as u32,
+        }
     }
 
     /// Whether the two share a sector.

@@ -8,10 +8,11 @@ use super::link::{Link, Thing};
 use super::mend::Fetch;
 use super::order::{ENTRIES, Entry, OnDisk, Order, Run};
 use super::peer::{Peer, Progress, Stream};
+use super::repair::{Inspection, Repair};
 use super::standing::Standing;
 use super::sweep::Turn;
-use super::word::{Slice, Word};
-use super::{Board, Mark, PEERS, PIECE, Position, RING, Tag, Verified};
+use super::word::{Extension, Slice, Word};
+use super::{Board, Mark, PEERS, PIECE, Position, RING, Tag};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, Key, Name};
 use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
@@ -38,8 +39,12 @@ pub(super) enum Part {
         with: BoardId,
         differing: Option<u16>,
         over: bool,
-        own: Verified,
+        own: Inspection,
+        /// Lost blocks of which the replica has been told.
+        told: u16,
     },
+    /// A block that is read, verified and repaired for the guest.
+    Read { token: u32, own: Inspection },
     /// What another board's disk is to say.
     Mark(Mark),
 }
@@ -60,6 +65,11 @@ impl Item {
     /// Whether it is a comparison that has not ended.
     pub fn compares(&self) -> bool {
         matches!(self.part, Part::Compare { over: false, .. })
+    }
+
+    /// Whether it reads sectors, and keeps later writes away from them for now.
+    pub fn holds_sectors(&self) -> bool {
+        self.compares() || matches!(self.part, Part::Read { .. }) && !self.answered
     }
 
     /// Whether it is one with that board.
@@ -114,6 +124,15 @@ pub struct Owner<R> {
     /// What is fetched from another replica, and how often something was.
     pub(super) fetch: Option<Fetch>,
     pub(super) fetches: u64,
+    pub(super) repair: Option<Repair>,
+    /// There may be entries that have yet to be verified.
+    pub(super) inspects: bool,
+    /// Verified reads that have not been answered.
+    pub(super) reads: u32,
+    /// The disk's [turn number](super::intents) when this owner took its first step.
+    pub(super) turn_number_at_start: Option<u32>,
+    /// A member with a later turn number than this has more than this board.
+    pub(super) tolerated_turn_number: u32,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
@@ -139,6 +158,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             comparing: None,
             fetch: None,
             fetches: 0,
+            repair: None,
+            inspects: false,
+            reads: 0,
+            turn_number_at_start: None,
+            tolerated_turn_number: 0,
         }
     }
 
@@ -199,6 +223,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let entry = entry.expect("who writes has asked for room");
         fill(board.memory(entry.at, run.bytes()));
         board.changes().note(&run);
+        if let Some(intents) = board.intents() {
+            intents.expect_write(&run);
+        }
         self.position = Position {
             epoch: self.setup.epoch,
             number: entry.number,
@@ -282,14 +309,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         };
         match &mut entry.part.part {
-            Part::Compare { with, over, .. } => {
-                *over = true;
-                let with = *with;
-                // What cannot be read cannot be brought to another one.
-                if !self.note_unreadable(with) {
-                    self.standing.given_up.set(with, true);
-                }
-            }
+            // The block is repaired, or lost.
+            Part::Compare { .. } | Part::Read { .. } => {}
             // The guest goes on elsewhere, where all of it is.
             _ if self.standing.may_leave => self.standing.unfit = Some(Unfit::DiskFailed),
             // It hears of the failure. What differs now may have been compared already, and this replica has not what it stands for.
@@ -357,8 +378,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     note_seen(&mut self.order, from, thing);
                 }
             }
-            Body::Word(bytes) => match (Word::from_bytes(bytes), &mut self.fetch) {
-                (Ok(word), _) => self.hear_word(now, at, word),
+            Body::Word(bytes) => match (Word::from_extended(bytes), &mut self.fetch) {
+                (Ok((word, extension)), _) => self.hear_word(now, at, word, extension),
                 (Err(_), Some(fetch)) => fetch.hear(from, Slice::from_bytes(bytes)),
                 (Err(_), None) => {}
             },
@@ -367,7 +388,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Words may overtake one another.
-    fn hear_word(&mut self, now: Micros, at: usize, word: Word) {
+    fn hear_word(&mut self, now: Micros, at: usize, word: Word, extension: Option<Extension>) {
         let Some(stream) = &mut self.peers[at].stream else {
             return;
         };
@@ -382,8 +403,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 }
             }
         }
+        if extension.map(|it| it.saved) > stream.extension.map(|it| it.saved) {
+            stream.extension = extension;
+        }
         let compared = word.compared;
-        stream.word = Some(word);
+        if stream.word.replace(word).is_none() {
+            let stream = self.peers[at].stream.as_ref();
+            let recent = stream.filter(|it| self.shows_recent_replica(it));
+            let peer_in = recent.map(|it| it.link.to);
+            self.peers[at].recent_in = peer_in.or(self.peers[at].recent_in);
+        }
         for compared in compared.iter().filter(|it| it.number != 0) {
             self.hear_compared(now, at, compared);
         }
@@ -415,6 +444,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         send: &mut Send<'_>,
     ) -> Micros {
         (self.looks_on, self.wants_room) = (false, false);
+        self.note_start(board);
         self.decide(now, known, board);
         if let Some((mark, begun)) = &mut self.marking
             && !*begun
@@ -422,6 +452,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             *begun = board.write_mark(Tag::OWN, mark);
         }
         self.go_on_mending(board);
+        self.inspect(board);
         for at in 0..PEERS {
             self.go_on_comparing(at, board);
         }
@@ -434,6 +465,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.order.release(|entry| {
             let is_over = match entry.part.part {
                 Part::Compare { over, .. } => over && entry.disk != OnDisk::Underway,
+                Part::Read { .. } => entry.part.answered && entry.disk != OnDisk::Underway,
                 _ => entry.part.answered,
             };
             is_over && entry.part.owed.is_empty()
@@ -459,7 +491,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let mut next = self.standing.deadline(now);
         for peer in &self.peers {
             if let Some(stream) = &peer.stream {
-                next = next.min(stream.link.deadline(self.awaits(stream)));
+                // Writing checksums may take long, so it is asked about but does not count as a step that is owed.
+                let asks = self.awaits(stream) || !stream.has_saved(stream.turn_sent);
+                next = next.min(stream.link.deadline(asks));
             } else if peer.rest_until > now {
                 next = next.min(peer.rest_until);
             }
@@ -480,8 +514,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 entry.disk = OnDisk::Failed;
                 self.position = Position::UNKNOWN;
             }
+            // Nobody is left to take the answer.
+            entry.part.answered |= matches!(entry.part.part, Part::Read { .. });
         }
-        self.is_closed = true;
+        (self.is_closed, self.reads) = (true, 0);
         (0..PEERS).for_each(|at| self.disconnect(at));
     }
 

@@ -1,7 +1,7 @@
 //! Another board with a replica, as the owner has it: the stream there, and how far that replica is.
 
 use super::link::Link;
-use super::word::Word;
+use super::word::{Extension, Word};
 use super::{Mark, Position};
 use crate::bulk::Chunk;
 use crate::bulk::frame::Key;
@@ -40,6 +40,8 @@ pub(super) struct Peer<R> {
     pub connects: Option<Incarnation>,
     /// From when on.
     pub rest_until: Micros,
+    /// In which incarnation the board has shown every write that was flushed before this owner began.
+    pub recent_in: Option<Incarnation>,
 }
 
 impl<R> Peer<R> {
@@ -48,6 +50,7 @@ impl<R> Peer<R> {
         stream: None,
         connects: None,
         rest_until: Micros(0),
+        recent_in: None,
     };
 }
 
@@ -58,6 +61,14 @@ pub(super) struct Stream<R> {
     pub key: Key,
     /// What the board has said last.
     pub word: Option<Word>,
+    /// What followed that. A board of release `d9584c5` sends none.
+    pub extension: Option<Extension>,
+    /// A `Settle` is to be sent, for all of the volumes or for what had changed.
+    pub settle_due: Option<bool>,
+    /// The flush of the last turn whose checksums it is expected to save.
+    pub turn_sent: u64,
+    /// Lost blocks that its resync has met.
+    pub lost: u32,
     /// The random name that its replica gets when it joins the set.
     pub name: u32,
     pub progress: Progress,
@@ -92,6 +103,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             link,
             key,
             word: None,
+            extension: None,
+            settle_due: None,
+            turn_sent: 0,
+            lost: 0,
             name,
             progress: Progress::None,
             scope: Scope::All,
@@ -123,6 +138,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             (self.mark, self.is_mark_due) = (mark, true);
         }
         !self.is_mark_due && self.marked >= self.marks_sent
+    }
+
+    /// Whether its checksums are durable as of the turn with that flush, or it keeps no account of them.
+    pub fn has_saved(&self, flush: u64) -> bool {
+        self.extension.is_none_or(|it| it.saved >= flush)
     }
 
     /// Whether it has yet to answer something that it was sent, comparisons and fetches aside.

@@ -7,6 +7,9 @@
 //! └──────┴────────┴───┴─────────┴───────┴────────┴───────┴─────────┘
 //! ```
 //! Little-endian. What a kind has no use for is zero.
+//!
+//! `Hello` and `Flush` have no use for `sectors`, and release `d9584c5` ignores the field there. It carries their
+//! [extension](Record::extension). An owner sends `Lost` and `Settle` only to a board that has answered the extension.
 
 use super::order::Run;
 use super::{BLOCK, Mark, Position};
@@ -18,6 +21,9 @@ use crate::wire::codec::{Malformed, Reader, Wire, Writer, whole};
 pub const HEAD: usize = 32;
 /// Bytes of a block's digest.
 pub const DIGEST: usize = 8;
+
+/// The extension of a `Hello`: the owner numbers its turns and understands an extended [word](super::word::Extension).
+pub const EXTENDED: u32 = 1;
 
 /// A record's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +67,18 @@ pub enum Record {
         /// Which.
         run: Run,
     },
+    /// No replica has the right bytes of a block. Whatever the disk holds there is to fail its checksum.
+    Lost {
+        /// The block.
+        run: Run,
+        /// The checksum of the right bytes.
+        checksum: u32,
+    },
+    /// A comparison has ended, and the checksums that it covered are [settled](super::intents).
+    Settle {
+        /// It covered all of the volumes, not just what had changed.
+        is_whole: bool,
+    },
 }
 
 impl Record {
@@ -71,7 +89,7 @@ impl Record {
             Self::Hello { volumes, .. } => usize::from(*volumes) * size_of::<u64>(),
             Self::Write { run, .. } => run.bytes(),
             Self::Compare { run, .. } => run.bytes().div_ceil(BLOCK) * DIGEST,
-            Self::Flush { .. } | Self::Fetch { .. } => 0,
+            Self::Flush { .. } | Self::Fetch { .. } | Self::Lost { .. } | Self::Settle { .. } => 0,
             Self::Mark => Mark::BYTES,
         }
     }
@@ -108,6 +126,14 @@ impl Record {
             Self::Compare { number, run } => (3, run, Position { number, ..none }),
             Self::Mark => (4, Run::NONE, none),
             Self::Fetch { number, run } => (5, run, Position { number, ..none }),
+            Self::Lost { run, checksum } => {
+                let number = checksum.into();
+                (6, run, Position { number, ..none })
+            }
+            Self::Settle { is_whole } => {
+                let number = is_whole.into();
+                (7, Run::NONE, Position { number, ..none })
+            }
         };
         let mut bytes = [0; HEAD];
         (bytes[0], bytes[1]) = (kind, run.volume);
@@ -116,6 +142,19 @@ impl Record {
         bytes[16..24].copy_from_slice(&position.number.to_le_bytes());
         bytes[24..32].copy_from_slice(&position.epoch.0.to_le_bytes());
         bytes
+    }
+
+    /// The extension in the `head` of a `Hello` ([`EXTENDED`] or 0) or of a `Flush` that begins a turn (its turn number
+    /// or 0).
+    #[must_use]
+    pub fn extension(head: &[u8]) -> u32 {
+        let field = head.get(4..).and_then(<[u8]>::first_chunk);
+        field.map_or(0, |it| u32::from_le_bytes(*it))
+    }
+
+    /// Puts an [extension](Self::extension) into an encoded head.
+    pub(super) fn extend(head: &mut [u8], extension: u32) {
+        head[4..8].copy_from_slice(&extension.to_le_bytes());
     }
 
     /// Reads the head of a record.
@@ -157,6 +196,13 @@ impl Record {
             3 if is_piece => Self::Compare { number, run },
             4 => Self::Mark,
             5 if is_piece && run.bytes() <= BLOCK => Self::Fetch { number, run },
+            6 if is_piece && run.is_aligned() && run.bytes() <= BLOCK => Self::Lost {
+                run,
+                checksum: number.try_into().map_err(|_| Malformed::Range)?,
+            },
+            7 if number <= 1 => Self::Settle {
+                is_whole: number == 1,
+            },
             _ => return Err(Malformed::Range),
         })
     }

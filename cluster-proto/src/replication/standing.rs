@@ -9,6 +9,7 @@ use super::fault::Mutation;
 use super::order::Entry;
 use super::owner::{Owner, Part};
 use super::peer::{Peer, Progress, Scope};
+use super::staleness::Rounds;
 use super::word::{Standing as Takes, Tail};
 use super::{Board, Mark, PEERS, SECTOR};
 use crate::bulk::Chunk;
@@ -111,10 +112,12 @@ pub(super) struct Standing {
     /// In which generation it has asked for these boards to be let in.
     lets_in: (u32, BoardSet),
     pub unfit: Option<Unfit>,
-    /// Boards whose streams are to end, since a piece of its own volumes could not be read, or written.
+    /// Boards whose streams are to end, since too much of its own volumes could not be read, or a piece could not be
+    /// written.
     pub given_up: BoardSet,
     /// In which generation all replicas were found in step, with their disks saying so. Nothing is to be decided until that changes, or a stream ends.
     pub whole_in: Option<(u32, ReplicaRules)>,
+    rounds: Rounds,
     /// Those for which the peers have places.
     seated: BoardSet,
     /// Since when the volumes are wanted.
@@ -137,9 +140,18 @@ impl Standing {
             unfit: has_failed.then_some(Unfit::DiskFailed),
             given_up: BoardSet(0),
             whole_in: None,
+            rounds: Rounds::default(),
             seated: BoardSet(0),
             since: None,
             began: now,
+        }
+    }
+
+    /// A turn begins. If the guest `has_written` since the last one, a [confirmation](super::staleness) may be due.
+    pub fn count_turn(&mut self, has_written: bool) {
+        if has_written {
+            self.rounds.count_turn();
+            self.whole_in = None;
         }
     }
 
@@ -166,6 +178,8 @@ struct Members {
     may_answer: bool,
     /// The disk of one does not say yet what the owner's does.
     are_unmarked: bool,
+    /// One has come further than this board, which has restarted.
+    is_ahead: bool,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
@@ -183,6 +197,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if standing.lets_in.0 != set.generation {
             standing.lets_in = (set.generation, BoardSet(0));
         }
+        standing.rounds.follow(set);
         if self.is_closed {
             return;
         }
@@ -195,7 +210,17 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if set.in_sync.is_empty() {
             // Another may have gone on without this one.
             (0..PEERS).for_each(|at| board.changes().belong_to(at, 0));
-            return self.find_newest(now, set);
+            // The volumes may have been local, restored or imported since their checksums were kept.
+            if let Some(intents) = board
+                .intents()
+                .filter(|_| set.forced || set.generation == 0)
+            {
+                intents.unsettle();
+                if !intents.is_recorded() {
+                    return;
+                }
+            }
+            return self.find_newest(now, set, board);
         }
         if self.standing.whole_in == Some((set.generation, set.rules)) {
             return;
@@ -205,6 +230,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             Some(own)
                 if own.name != self.mark.name
                     && !self.order.fault.is(Mutation::BlankDiskCounts) =>
+            {
+                self.standing.unfit = Some(Unfit::Lost);
+            }
+            Some(own)
+                if own.incarnation != self.setup.incarnation
+                    && self.mark.is_stale(set)
+                    && !self.order.fault.is(Mutation::StaleMarkCounts) =>
             {
                 self.standing.unfit = Some(Unfit::Lost);
             }
@@ -237,6 +269,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         let is_own_life = own.incarnation == self.setup.incarnation;
         let others = self.look_at_members(now, known, (mark, is_own_life), board);
+        if others.is_ahead && self.standing.asked.is_none() {
+            return self.defer(board);
+        }
         let is_marked = !others.are_unmarked || fault.is(Mutation::MembersUnmarked);
         let ends = self.those(|it| matches!(it, Progress::Ends { .. }));
         let forgets = fault.is(Mutation::LateQuestionForgotten);
@@ -273,6 +308,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             self.ask(set, &others.in_step);
         } else if !ready.is_empty() && is_marked {
             self.let_in(set, others.in_step, ready);
+        } else if let Some(to) = self.standing.rounds.next_generation(set)
+            && !others.are_unmarked
+        {
+            self.ask(set, &others.in_step);
+            if let Some(asked) = &mut self.standing.asked {
+                asked.to = to;
+            }
         } else if members == set.boards && !others.are_unmarked {
             self.standing.whole_in = Some((set.generation, set.rules));
         }
@@ -293,7 +335,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if self.peers[at].board.is_some_and(|it| !boards.has(it)) {
                 self.disconnect(at);
                 let peer = &mut self.peers[at];
-                (peer.board, peer.rest_until) = (None, Micros(0));
+                (peer.board, peer.rest_until, peer.recent_in) = (None, Micros(0), None);
             }
         }
         for board in boards.iter() {
@@ -360,6 +402,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             board.changes().belong_to(at, replica.name);
             self.standing.may_leave |= known.life(replica.board) == Some(replica.incarnation);
             let is_in_step = is_own_life && self.is_in_step(at, replica, set, board);
+            members.is_ahead |= !is_own_life && self.is_behind(at, replica, set);
             let peer = &mut self.peers[at];
             if let Some(stream) = peer.stream.as_mut().filter(|_| is_in_step) {
                 let name = replica.name;
@@ -367,7 +410,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 members.in_step.extend([*replica]);
             } else {
                 let is_heard = peer.stream.as_ref().is_some_and(|it| it.word.is_some());
-                let is_there = is_own_life && peer.connects == Some(replica.incarnation);
+                // After a restart any member that is there has to show its turn number.
+                let is_there =
+                    (peer.connects).is_some_and(|life| !is_own_life || life == replica.incarnation);
                 members.may_answer |= is_there && !is_heard && !is_late;
                 (members.lack, members.are_unmarked) = (true, true);
             }
@@ -414,11 +459,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         true
     }
 
-    /// Asks for a set of this board and `others`.
-    pub(super) fn ask(&mut self, set: &Replicas, others: &[Replica]) {
+    /// The highest generation that the cluster state or any disk that has answered knows.
+    pub(super) fn newest_generation(&self, set: &Replicas) -> u32 {
         let words = self.streams().filter_map(|it| it.word.as_ref());
         let known = words.map(|it| it.mark.generation);
-        let newest = known.fold(set.generation.max(self.mark.generation), u32::max);
+        known.fold(set.generation.max(self.mark.generation), u32::max)
+    }
+
+    /// Asks for a set of this board and `others`.
+    pub(super) fn ask(&mut self, set: &Replicas, others: &[Replica]) {
+        let newest = self.newest_generation(set);
         let own = [self.own_replica()];
         self.standing.asked = Some(SetChange {
             from: set.generation,
@@ -466,7 +516,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 let changes = board.changes();
                 let may_be_ahead = changes.may_be_ahead(stream.board)
                     && !self.order.fault.is(Mutation::TailIgnored);
-                stream.scope = match (changes.knows(at, mark.name), may_be_ahead) {
+                let has_gone_back = (stream.extension)
+                    .is_some_and(|it| changes.has_gone_back(at, it.turn_number))
+                    && !self.order.fault.is(Mutation::ReturningTurnIgnored);
+                let is_known = changes.knows(at, mark.name) && !has_gone_back;
+                stream.scope = match (is_known, may_be_ahead) {
                     (true, false) => Scope::Changes,
                     (true, true) if tail != Tail::Unknown => Scope::ChangesAndTail,
                     _ => Scope::All,

@@ -2,17 +2,20 @@
 
 use super::fault::Mutation;
 use super::link::Thing;
-use super::order::{ENTRIES, Order, Run};
+use super::order::{ENTRIES, OnDisk, Order, Run};
 use super::owner::{Item, Owner, Part};
-use super::peer::{Progress, Scope};
+use super::peer::{Progress, Scope, Stream};
 use super::record::Record;
+use super::repair::Inspection;
 use super::word::Tail;
-use super::{BLOCK, Board, COMPARES, Mark, PIECE, RING, SECTOR, Verified};
+use super::{BLOCK, Board, COMPARES, Mark, PIECE, RING, SECTOR};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 
 /// How often a [turn](super::changes) begins while the guest writes.
 const TURN_EVERY: Span = Span::millis(5_000);
+/// How soon another turn follows once the guest has stopped writing. It clears the [write intents](super::intents).
+const CLEARING_TURN_AFTER: Span = Span::millis(1_000);
 /// Pieces at which one step looks for what may differ: some tens of microseconds.
 const LOOKS: usize = 1_024;
 /// Turns of a stream that follow one another at once: then the other end knows what this disk may lack.
@@ -23,6 +26,8 @@ const FIRST_TURNS: u32 = 2;
 pub(super) struct Turn {
     /// The number of its flush.
     pub flush: u64,
+    /// The number that it leaves on the disks.
+    pub turn_number: u32,
     /// The boards that take part.
     pub with: BoardSet,
     /// Who had flushed when this board's disk and all members had.
@@ -47,35 +52,41 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if self.standing.unfit.is_some() {
             return;
         }
-        let changes = board.changes();
-        if let Some(Turn { with, ended_by, .. }) = self.turning {
-            let Some(flushed) = ended_by else { return };
-            for (at, peer) in self.peers.iter().enumerate() {
-                if peer.board.is_some_and(|it| with.has(it) && flushed.has(it)) {
-                    changes.end_turn(at);
-                }
-            }
-            self.turning = None;
+        if self.turning.is_some_and(|turn| !self.end_turn(turn, board)) {
+            return;
         }
-        let is_time = now.since(self.turned) >= TURN_EVERY && !changes.is_still();
-        let is_due = (self.streams())
-            .any(|it| it.progress == Progress::InStep && (is_time || it.turns < FIRST_TURNS));
+        let since = now.since(self.turned);
+        let is_time = match board.changes().is_still() {
+            false => since >= TURN_EVERY,
+            true => {
+                since >= CLEARING_TURN_AFTER && board.intents().is_some_and(|it| it.wants_turn())
+            }
+        };
+        let is_first = |it: &Stream<R>| it.progress == Progress::InStep && it.turns < FIRST_TURNS;
+        // Before the volumes are open, a new turn number would hide that this disk is behind another one.
+        let is_due =
+            is_time && self.standing.is_open && !self.is_closed || self.streams().any(is_first);
         if !is_due || self.order.room() < ENTRIES / 4 {
             return;
         }
         let Some(flush) = self.push_flush(None) else {
             return;
         };
+        let turn_number = board.intents().map_or(0, |intents| {
+            intents.begin_turn();
+            intents.turn_number().saturating_add(1)
+        });
+        let changes = board.changes();
+        self.standing.count_turn(!changes.is_still());
         changes.begin_turn();
-        let (with, ended_by) = (self.in_step(), None);
-        (self.turning, self.turned) = (
-            Some(Turn {
-                flush,
-                with,
-                ended_by,
-            }),
-            now,
-        );
+        let with = self.in_step();
+        self.turned = now;
+        self.turning = Some(Turn {
+            flush,
+            turn_number,
+            with,
+            ended_by: None,
+        });
         for (at, peer) in self.peers.iter_mut().enumerate() {
             if let Some(stream) = peer.stream.as_mut().filter(|it| with.has(it.board)) {
                 stream.turns += 1;
@@ -86,12 +97,50 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// The stream to a board has ended. A turn goes on while anybody takes part: the next one tells that this one has ended.
-    pub(super) fn leave_turn(&mut self, board: BoardId) {
-        self.turning.take_if(|turn| {
-            turn.with.set(board, false);
-            turn.with.is_empty()
+    /// Ends the turn if all who take part have flushed it and saved its checksums. Returns whether it has ended.
+    fn end_turn(&mut self, turn: Turn, board: &mut impl Board) -> bool {
+        let Some(flushed) = turn.ended_by else {
+            return false;
+        };
+        let is_saved_here = board.intents().is_none_or(|intents| {
+            intents.flushed(turn.turn_number);
+            intents.is_turn_done()
         });
+        let has_ended = |it: &&Stream<R>| turn.with.has(it.board) && flushed.has(it.board);
+        let is_saved = (self.streams().filter(has_ended)).all(|it| it.has_saved(turn.flush));
+        if !is_saved_here || !is_saved {
+            return false;
+        }
+        for (at, peer) in self.peers.iter().enumerate() {
+            if let Some(stream) = peer.stream.as_ref().filter(has_ended) {
+                let turn_number = stream.extension.map_or(0, |_| turn.turn_number);
+                board.changes().end_turn(at);
+                board.changes().expect_turn_number(at, turn_number);
+            }
+        }
+        self.turning = None;
+        true
+    }
+
+    /// The stream to a board has ended. The turn goes on without it.
+    pub(super) fn leave_turn(&mut self, board: BoardId) {
+        if let Some(turn) = &mut self.turning {
+            turn.with.set(board, false);
+        }
+    }
+
+    /// A comparison with the peer in that place has ended, and has corrected the checksums that were stale on either
+    /// disk.
+    fn settle(&mut self, at: usize, is_whole: bool, board: &mut impl Board) {
+        if let Some(stream) = &mut self.peers[at].stream {
+            stream.settle_due = stream.extension.map(|_| is_whole);
+            // Turns follow at once, and save the corrected checksums.
+            stream.turns = 0;
+        }
+        // The owner's own stale checksums are not in its map of changes.
+        if let Some(intents) = board.intents().filter(|_| is_whole) {
+            intents.settle(true);
+        }
     }
 
     /// The replica of the peer in that place loses its name, and is compared. Its disk has said that `generation`.
@@ -158,6 +207,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         else {
             return;
         };
+        // Repairs are cut short then, so a comparison would pass over blocks.
+        if self.standing.unfit.is_some() {
+            return;
+        }
         let (with, is_sweep) = (stream.board, stream.progress != Progress::InStep);
         let is_all = !is_sweep || stream.scope == Scope::All;
         let entries = self.order.iter();
@@ -167,8 +220,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let (volume, first) = place;
             let Some(&sectors) = self.sizes.get(usize::from(volume)) else {
                 match (under_way, is_sweep) {
-                    (0, true) => self.compare_tail(at),
-                    (0, false) => self.end_comparing(with),
+                    (0, true) if self.compare_tail(at) => {
+                        self.settle(at, is_all, board);
+                        self.end_sweep(at);
+                    }
+                    (0, false) => {
+                        self.settle(at, is_all, board);
+                        self.end_comparing(with);
+                    }
                     _ => {}
                 }
                 return;
@@ -194,16 +253,44 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.looks_on = true;
     }
 
-    /// All was compared that this board knows of. What is left of the replica's tail comes next, and then the end.
-    fn compare_tail(&mut self, at: usize) {
+    /// All was compared that this board knows of. What is left of the replica's tail comes next. Returns true if
+    /// nothing is.
+    fn compare_tail(&mut self, at: usize) -> bool {
         let Some(stream) = &self.peers[at].stream else {
-            return;
+            return false;
         };
         match stream.word.as_ref().map(|it| it.tail) {
-            _ if stream.scope != Scope::ChangesAndTail => self.end_sweep(at),
-            Some(Tail::Empty) => self.end_sweep(at),
-            Some(Tail::Next(run)) if run.is_within(&self.sizes) => _ = self.push_compare(at, run),
+            _ if stream.scope != Scope::ChangesAndTail => return true,
+            Some(Tail::Empty) => return true,
+            Some(Tail::Next(run)) if run.is_within(&self.sizes) => self.push_tail(at, run),
             _ => self.standing.given_up.set(stream.board, true),
+        }
+        false
+    }
+
+    /// Has the sectors of a write in the tail compared. Only whole blocks can be verified, so those around them are.
+    fn push_tail(&mut self, at: usize, run: Run) {
+        let blocks = run.widened(&self.sizes);
+        let first = Run {
+            sectors: blocks.sectors.min((PIECE / SECTOR) as u32),
+            ..blocks
+        };
+        let rest = Run {
+            first: first.first + u64::from(first.sectors),
+            sectors: blocks.sectors - first.sectors,
+            ..blocks
+        };
+        let is_pushed =
+            self.push_compare(at, first) && (rest.sectors == 0 || self.push_compare(at, rest));
+        // The replica drops a write from its tail when it is named exactly. Nothing is read or sent for that.
+        if is_pushed
+            && blocks != run
+            && self.push_compare(at, run)
+            && let Some(entry) = self.order.iter_mut().last()
+            && let Part::Compare { own, told, .. } = &mut entry.part.part
+        {
+            (own.is_done, own.lost, *told) = (true, u16::MAX, u16::MAX);
+            entry.disk = OnDisk::Done;
         }
     }
 
@@ -217,8 +304,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             with,
             differing: None,
             over: false,
-            own: Verified::default(),
+            own: Inspection::default(),
+            told: 0,
         };
+        self.inspects = true;
         let is_pushed = self.push_for(with, run, part);
         let stream = self.peers[at].stream.as_mut();
         if let Some(stream) = stream.filter(|it| is_pushed && it.progress != Progress::InStep) {

@@ -1,5 +1,7 @@
 //! Single rules of both ends. What they do together, with all that may go wrong, is the simulator's to find.
 
+use std::collections::BTreeMap;
+
 use super::changes::{Changes, Regions};
 use super::comparison::Comparison;
 use super::follower::{Follower, may_follow};
@@ -7,10 +9,10 @@ use super::mend::{Mend, Opinion};
 use super::order::{OnDisk, Order, Run};
 use super::owner::{Known, Other, Owner, Setup};
 use super::record::Record;
-use super::word::{Standing, Tail, Word};
+use super::word::{Extension, Standing, Tail, Word};
 use super::{BLOCK, Board, Mark, Operation, Position, RING, SECTOR, Tag, Verified};
 use crate::bulk::Chunk;
-use crate::bulk::frame::{Body, Key, Name, Secret};
+use crate::bulk::frame::{Body, Key, MAX_WORD, Name, Secret};
 use crate::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MoveId};
 use crate::ledger::types::{Replica, Replicas};
 
@@ -25,9 +27,8 @@ struct Disk {
     is_unreadable: bool,
     /// The next slice that its board sends is lost.
     loses_slice: bool,
-    /// What its checksums say of each piece, and how many sectors it has accepted.
-    verified: Verified,
-    accepted: u64,
+    /// What each block is expected to hold, if the disk keeps checksums.
+    expected: Option<BTreeMap<u64, Vec<u8>>>,
 }
 
 impl Disk {
@@ -40,8 +41,7 @@ impl Disk {
             ended: Vec::new(),
             is_unreadable: false,
             loses_slice: false,
-            verified: Verified::default(),
-            accepted: 0,
+            expected: None,
         }
     }
 }
@@ -64,6 +64,9 @@ impl Board for Disk {
             Operation::Read => memory.copy_from_slice(volume),
             Operation::Write => volume.copy_from_slice(memory),
         }
+        if operation == Operation::Write {
+            self.accept(run, at);
+        }
         self.begun.push((tag, operation, run));
         self.ended.push(tag);
         true
@@ -79,13 +82,25 @@ impl Board for Disk {
         true
     }
 
-    fn accept(&mut self, run: Run, _: usize) -> bool {
-        self.accepted += u64::from(run.sectors);
+    fn accept(&mut self, run: Run, at: usize) -> bool {
+        let blocks = self.memory[at..at + run.bytes()].chunks(BLOCK);
+        if let Some(expected) = &mut self.expected {
+            expected.extend((run.first / 8..).zip(blocks.map(<[u8]>::to_vec)));
+        }
         true
     }
 
-    fn verify(&mut self, _: Run, _: usize) -> Option<Verified> {
-        Some(self.verified)
+    fn verify(&mut self, run: Run, at: usize) -> Option<Verified> {
+        let mut verified = Verified::default();
+        for (index, block) in (0..).zip(self.memory[at..at + run.bytes()].chunks(BLOCK)) {
+            let expected = self.expected.as_ref();
+            match expected.and_then(|it| it.get(&(run.first / 8 + index))) {
+                Some(expected) if expected == block => verified.right |= 1 << index,
+                Some(_) => verified.wrong |= 1 << index,
+                None => {}
+            }
+        }
+        Some(verified)
     }
 }
 
@@ -365,21 +380,21 @@ fn what_cannot_be_read_is_written_anew_as_the_other_replica_has_it() {
     assert_eq!(pair.owner.next_done(), Some((3, false)));
 }
 
+/// The other end answers like a board of release `d9584c5`, without an extension.
 #[test]
-fn checksums_say_which_copy_is_right_only_while_both_are_in_step() {
+fn a_check_repairs_whichever_copy_fails_its_checksum() {
     let mut pair = Pair::new();
-    pair.own.verified = Verified {
-        right: 0b001,
-        wrong: 0b010,
-    };
-    let differ = |pair: &mut Pair| (0..3).for_each(|block| pair.own.volume[block * BLOCK] ^= 1);
-    differ(&mut pair);
+    pair.own.expected = Some(BTreeMap::new());
     let both = pair.joins();
-    assert!(pair.own.volume == pair.its.volume);
-    differ(&mut pair);
+    let expected = pair.own.expected.as_mut().expect("it keeps checksums");
+    assert_eq!(expected.len() as u64, Pair::SECTORS / 8, "all copies agree");
+    expected.remove(&2);
+    pair.its.volume[0] = 1;
+    pair.own.volume[BLOCK] = 1;
+    pair.own.volume[2 * BLOCK] = 1;
     for (id, mends, found, left) in [
-        (1, false, [3, 1, 1], [false, true, true]),
-        (2, true, [2, 0, 1], [false, true, false]),
+        (1, false, [3, 2, 0], [false, false, true]),
+        (2, true, [1, 0, 0], [false; 3]),
     ] {
         pair.owner.compare(id, mends);
         pair.live(200_000 * id, 2, &both);
@@ -388,7 +403,24 @@ fn checksums_say_which_copy_is_right_only_while_both_are_in_step() {
         let differs = |block| pair.own.volume[block * BLOCK] != pair.its.volume[block * BLOCK];
         assert_eq!([0, 1, 2].map(differs), left);
     }
-    assert_eq!([pair.own.accepted, pair.its.accepted], [Pair::SECTORS; 2]);
+    assert_eq!([0, 1, 2].map(|it| pair.its.volume[it * BLOCK]), [0, 0, 1]);
+}
+
+#[test]
+fn a_mark_is_stale_only_if_a_later_round_was_confirmed() {
+    let is_stale = |own, generation| {
+        let mark = Mark {
+            generation: own,
+            ..Mark::NONE
+        };
+        mark.is_stale(&Replicas {
+            generation,
+            ..Replicas::NONE
+        })
+    };
+    // Changes that a member has missed, also across the start of a round and after a confirmation.
+    assert!(!is_stale(0, 255) && !is_stale(254, 258) && !is_stale(257, 520));
+    assert!(is_stale(256, 512) && is_stale(9, 513) && is_stale(512, 768));
 }
 
 #[test]
@@ -440,16 +472,39 @@ fn records_and_words_are_read_as_they_were_written() {
             run: run(0, 9),
         },
         Record::Mark,
+        Record::Lost {
+            run: run(8, 8),
+            checksum: u32::MAX,
+        },
+        Record::Settle { is_whole: true },
     ];
     for record in records {
         assert_eq!(Record::from_bytes(&record.to_bytes()), Ok(record));
         assert!(Record::from_bytes(&record.to_bytes()[1..]).is_err());
+    }
+    for record in [records[0], records[3]] {
+        let mut head = record.to_bytes();
+        Record::extend(&mut head, 77);
+        assert_eq!(
+            (Record::from_bytes(&head), Record::extension(&head)),
+            (Ok(record), 77)
+        );
     }
     let mut word = Word::new(Standing::DiskFailed, position, Mark::NONE);
     (word.flushed, word.compared[2].blocks) = (77, 0x8001);
     (word.marked, word.tail) = (3, Tail::Next(run(9, 128)));
     let mut bytes = word.to_bytes();
     assert_eq!(Word::from_bytes(&bytes), Ok(word.clone()));
+    let extension = Extension {
+        turn_number: 5,
+        saved: 6,
+    };
+    for extension in [None, Some(extension)] {
+        let mut room = [0; MAX_WORD];
+        let sent = word.to_extended(extension, &mut room);
+        assert_eq!(Word::from_extended(sent), Ok((word.clone(), extension)));
+        assert_eq!(sent == bytes, extension.is_none());
+    }
     word.tail = Tail::Next(run(9, 129));
     assert!(Word::from_bytes(&word.to_bytes()).is_err());
     bytes[0] = 200;
@@ -466,7 +521,7 @@ fn what_is_no_record_is_refused() {
         assert!(Record::from_bytes(&write(run)).is_err(), "{run:?}");
     }
     let mut bytes = write(run(0, 1));
-    bytes[0] = 6;
+    bytes[0] = 8;
     assert!(Record::from_bytes(&bytes).is_err());
 }
 

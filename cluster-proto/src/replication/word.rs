@@ -3,7 +3,7 @@
 use super::order::Run;
 use super::{COMPARES, Mark, Position};
 use crate::bulk::frame::MAX_WORD;
-use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, whole};
 
 choice! {
     /// How the other board stands to what it is sent.
@@ -97,6 +97,17 @@ pub struct Word {
     pub compared: [Differing; COMPARES],
 }
 
+record! {
+    /// What follows a word if the owner's `Hello` was [extended](super::record::EXTENDED).
+    #[derive(Copy)]
+    Extension {
+        /// The [turn number](super::intents) that the disk had when the stream began.
+        turn_number: u32,
+        /// The flush of the last turn whose checksums and turn number are durable.
+        saved: u64,
+    }
+}
+
 /// Bytes of a slice: two are a sector, and each passes any network whole.
 pub const SLICE: usize = 256;
 /// What a slice begins with, and no word does.
@@ -180,6 +191,30 @@ impl Word {
             .and(self.compared.iter().try_for_each(|it| it.put(&mut to)));
         debug_assert!(fits.is_ok(), "a word is as long");
         bytes
+    }
+
+    /// As it is sent, in `room`, followed by its extension if it has one.
+    pub fn to_extended<'r>(
+        &self,
+        extension: Option<Extension>,
+        room: &'r mut [u8; MAX_WORD],
+    ) -> &'r [u8] {
+        let mut to = Writer::new(room);
+        let fits = to.put(&self.to_bytes());
+        let fits = fits.and(extension.map_or(Ok(()), |it| it.put(&mut to)));
+        debug_assert!(fits.is_ok(), "an extension is short");
+        let length = to.used();
+        &room[..length]
+    }
+
+    /// Reads a word and its extension, if it has one.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the bytes are neither.
+    pub fn from_extended(bytes: &[u8]) -> Result<(Self, Option<Extension>), Malformed> {
+        let (word, rest) = bytes.split_at_checked(WORD).ok_or(Malformed::Short)?;
+        let extension = (!rest.is_empty()).then(|| whole(rest));
+        Ok((Self::from_bytes(word)?, extension.transpose()?))
     }
 
     /// Reads a word.

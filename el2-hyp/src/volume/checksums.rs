@@ -1,7 +1,8 @@
 //! A checksum for each block of 4 KiB of a disk, and those of them that are in memory (`docs/volumes.md`, "Checksums").
 //!
-//! They lie in the last thousandth of the disk, as long as no volume does. Nobody waits for one to be written, so a checksum may be of what its block held before:
-//! it is a reason to ask the other replica, and no proof. A page of them that is not whole holds none, so the area needs no clearing.
+//! They lie in the last thousandth of the disk, as long as no volume does. No write waits for its checksum, so after a
+//! power cut one may be of what its block held before; a replica's write intents say where. A page of them that is not
+//! whole holds none, so the area needs no clearing.
 //!
 //! All numbers of a page are little-endian:
 //!
@@ -47,6 +48,16 @@ impl Sum {
     pub fn of(block: &[u8]) -> Self {
         Self(NonZero::new(checksum([block, &[]])).unwrap_or(NonZero::<u32>::MIN))
     }
+
+    /// The checksum as it is stored, which is never 0.
+    pub fn to_bits(self) -> u32 {
+        self.0.get()
+    }
+
+    /// The stored checksum `bits`; none for 0.
+    pub fn from_bits(bits: u32) -> Option<Self> {
+        NonZero::new(bits).map(Self)
+    }
 }
 
 /// Where a disk with this table has its checksums; none if a volume lies there.
@@ -75,6 +86,16 @@ struct Slot {
     is_dirty: bool,
 }
 
+/// Counts the passes over all slots for which somebody [waits](Checksums::request_save).
+#[derive(Clone, Copy, Default)]
+struct Saves {
+    wanted: u64,
+    begun: u64,
+    done: u64,
+    /// A page could not be written, so the disk may keep stale checksums from now on.
+    has_failed: bool,
+}
+
 /// The checksums of a disk. A page has one slot of the memory that it can be in, and the disk gets one request at a time.
 pub struct Checksums<'a> {
     area: Extent,
@@ -86,6 +107,7 @@ pub struct Checksums<'a> {
     underway: Option<(Operation, u64)>,
     /// Slots from this one on are written if they are dirty.
     written: usize,
+    saves: Saves,
 }
 
 impl<'a> Checksums<'a> {
@@ -106,6 +128,7 @@ impl<'a> Checksums<'a> {
             slots,
             wishes,
             underway: None,
+            saves: Saves::default(),
         })
     }
 
@@ -168,6 +191,39 @@ impl<'a> Checksums<'a> {
         }
     }
 
+    /// Has every change so far written. Returns the number with which to [ask](Self::poll_save) how that goes.
+    pub fn request_save(&mut self) -> u64 {
+        self.saves.wanted = self.saves.begun + 1;
+        self.saves.wanted
+    }
+
+    /// Whether the save of that number has succeeded, once it has ended. Later changes do not hold it up.
+    pub fn poll_save(&mut self, number: u64) -> Poll<bool> {
+        self.advance_saves();
+        match self.saves.done >= number {
+            true => Poll::Ready(!self.saves.has_failed),
+            false => Poll::Pending,
+        }
+    }
+
+    /// Ends the pass that has no dirty slot left, and begins the next once no earlier change waits for its page.
+    fn advance_saves(&mut self) {
+        while !self.is_underway() && self.saves.done < self.saves.wanted {
+            let clean = self.slots[self.written..]
+                .iter()
+                .take_while(|it| !it.is_dirty);
+            self.written += clean.count();
+            if self.written < self.slots.len() {
+                return;
+            }
+            self.saves.done = self.saves.begun;
+            if self.saves.begun == self.saves.wanted || !self.wishes.is_empty() {
+                return;
+            }
+            (self.saves.begun, self.written) = (self.saves.wanted, 0);
+        }
+    }
+
     /// Whether the disk has written every change.
     pub fn is_clean(&self) -> bool {
         self.wishes.is_empty() && !self.is_underway() && self.slots.iter().all(|it| !it.is_dirty)
@@ -184,6 +240,7 @@ impl<'a> Checksums<'a> {
     /// If it [has a request](Self::is_underway).
     pub fn next_request(&mut self, buffer: &mut Block) -> Option<(Operation, Sector)> {
         assert!(!self.is_underway(), "one request at a time");
+        self.advance_saves();
         let wanted = self.wishes.front().map(|it| it.0 / PER_PAGE);
         let at = match wanted {
             Some(page) => self.slot(page),
@@ -217,6 +274,7 @@ impl<'a> Checksums<'a> {
     /// The disk is done with the request. A page that it cannot read holds no checksums; of one that it cannot write it may keep the old ones.
     pub fn complete(&mut self, well: bool, buffer: &Block) {
         let Some((Operation::Read, page)) = self.underway.take() else {
+            self.saves.has_failed |= !well;
             return;
         };
         let at = self.slot(page);

@@ -99,6 +99,21 @@ fn with<T>(body: impl FnOnce(&mut Checksums<'static>) -> T) -> Option<T> {
     kept.map(|it| body(&mut it.sums))
 }
 
+/// Whether the board keeps checksums.
+pub fn are_kept() -> bool {
+    with(|_| ()).is_some()
+}
+
+/// Has every change so far written. Returns the number for [`poll_save`].
+pub fn request_save() -> u64 {
+    with(Checksums::request_save).unwrap_or(0)
+}
+
+/// Whether that save has succeeded, once it has ended. It fails on a board that keeps no checksums.
+pub fn poll_save(number: u64) -> Poll<bool> {
+    with(|sums| sums.poll_save(number)).unwrap_or(Poll::Ready(false))
+}
+
 /// Whether a piece can be [noted](note) now.
 pub fn has_room() -> bool {
     with(|sums| sums.has_room()).unwrap_or(true)

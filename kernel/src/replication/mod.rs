@@ -348,6 +348,23 @@ pub fn may_count(ledger: &BoardLedger, id: GuestId) -> bool {
     known.is_none_or(|((set, guest), mark)| mark.may_count(set, guest.owner))
 }
 
+/// What it means if the block at that sector fails its checksum. No lock is held.
+pub fn mismatch_at(at: Sector) -> Mismatch {
+    let ask = |place: &Mutex<Option<Box<Set>>>| place.lock().as_ref()?.mismatch_at(at);
+    sets().iter().find_map(ask).unwrap_or(Mismatch::Damage)
+}
+
+/// What it means that a block fails its checksum.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mismatch {
+    /// The block is damaged.
+    Damage,
+    /// The checksum may be stale, and a comparison with a copy that is in sync would tell.
+    Undecided,
+    /// The checksum may be stale, and no other copy can be asked. A guest would get the bytes.
+    Tolerated,
+}
+
 /// A frame of a stream of writes has come.
 pub fn receive(frame: &[u8]) {
     let Some((name, chunk)) = claim(frame) else {

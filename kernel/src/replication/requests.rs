@@ -35,9 +35,6 @@ enum Kind {
     Flush,
 }
 
-/// In the token of sectors that are mended, beside their request's place.
-const MENDS: u32 = 1 << 8;
-
 /// Where the bytes of a request are. On the heap, since a request would take long to move with them.
 type Pieces = Box<heapless::Vec<Piece, MAX_PIECES>>;
 
@@ -165,7 +162,7 @@ impl Requests {
             };
             match request.kind {
                 Kind::Read if request.parts > 0 => {
-                    let well = request.go_on_reading(MENDS | u32::from(place), owner);
+                    let well = request.go_on_reading(u32::from(place), owner);
                     ended |= u64::from(well.is_some()) << place;
                     failed |= u64::from(well == Some(false)) << place;
                 }
@@ -207,11 +204,13 @@ impl Requests {
             }
         }
         while let Some((token, well)) = owner.next_done() {
-            match token & MENDS {
-                0 => self.answer(token, well, answers),
-                _ => self.has_mended(token & !MENDS, well, answers),
-            }
+            self.answer(token, well, answers);
         }
+        owner.finish_reads(board, |place, outcome| {
+            if let Some(Some(request)) = self.places.get_mut(place as usize) {
+                request.take_block(outcome);
+            }
+        });
     }
 
     /// Whether the request of a place has yet to write what the disk reads.
@@ -232,16 +231,6 @@ impl Requests {
             Some(Some(request)) if !request.has_failed => request.has_read(well),
             _ => self.end_read(place, well, answers),
         }
-    }
-
-    /// The owner has written sectors of such a request anew, or cannot.
-    fn has_mended(&mut self, place: u32, well: bool, answers: &mut Answers) {
-        if let Some(Some(request)) = self.places.get_mut(place as usize)
-            && !request.has_mended(well)
-        {
-            self.end_read(place, false, answers);
-        }
-        super::go_on();
     }
 
     fn end_read(&mut self, place: u32, well: bool, answers: &mut Answers) {
@@ -310,7 +299,7 @@ impl Requests {
 impl Request {
     /// Whether an answer is to come: of the disk, or of an owner if there is one.
     fn is_under_way(&self, has_owner: bool) -> bool {
-        let is_read = matches!(self.reading, Reading::First | Reading::Again);
+        let is_read = self.reading == Reading::First;
         self.parts > 0
             && if self.kind == Kind::Read {
                 is_read

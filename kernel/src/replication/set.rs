@@ -21,9 +21,9 @@ use cluster_proto::service::volumes::Renewal;
 use el2_hyp::device::virtio::block::disk::{self, Operation, Piece, Refused};
 use el2_hyp::volume::{Extent, Sector};
 
-use super::Device;
 use super::requests::{Answers, Requests};
 use super::store::Store;
+use super::{Device, Mismatch};
 use crate::disk::{NoVolume, Purpose};
 use crate::net::datagram::Room;
 use crate::{guests, info, net, random};
@@ -158,6 +158,15 @@ impl Set {
         self.store.mark()
     }
 
+    /// What it means if the block at that sector fails its checksum. None if none of its volumes has the sector.
+    pub fn mismatch_at(&self, at: Sector) -> Option<Mismatch> {
+        Some(match (self.store.is_checksum_settled(at)?, &self.role) {
+            (true, _) => Mismatch::Damage,
+            (false, Role::Owner(owner)) if !owner.in_step().is_empty() => Mismatch::Undecided,
+            (false, _) => Mismatch::Tolerated,
+        })
+    }
+
     /// Where its volumes lie, in their order.
     pub fn extents(&self) -> heapless::Vec<Extent, MAX_DISKS> {
         self.store.volumes.iter().map(|it| it.extent).collect()
@@ -231,7 +240,10 @@ impl Set {
 
     /// Whether nothing is under way.
     pub fn is_idle(&self) -> bool {
-        matches!(self.role, Role::None) && self.requests.is_empty() && self.place.is_none()
+        matches!(self.role, Role::None)
+            && self.requests.is_empty()
+            && self.place.is_none()
+            && self.store.is_idle()
     }
 
     /// Gives back what it has of the board.
@@ -339,7 +351,7 @@ impl Set {
         }
         answers.extend(self.answers.iter().copied());
         self.answers.clear();
-        self.store.go_on_marking();
+        self.store.poll();
         while let Some((tag, well)) = self.store.next_ended() {
             self.ended(tag, well);
         }
@@ -417,17 +429,11 @@ impl Set {
                 let Some((key, at)) = stream.and_then(|it| Some((&it.0, known.at(it.1)?))) else {
                     return due;
                 };
-                follower.send_fetched(&mut |body| send(at, (key, body), &mut self.room));
-                if follower.tells()
-                    && let Some((seen, word)) = follower.says()
-                {
-                    send(at, (key, &Body::Seen(seen)), &mut self.room);
-                    if let Some(word) = word {
-                        send(at, (key, &Body::Word(&word.to_bytes())), &mut self.room);
-                    }
-                }
+                follower.answer(&mut |body| send(at, (key, body), &mut self.room));
             }
         }
+        // The turn may have come to its checksums just now.
+        self.store.poll();
         due
     }
 

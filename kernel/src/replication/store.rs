@@ -5,8 +5,11 @@ use alloc::vec::Vec;
 use core::task::Poll;
 
 use cluster_proto::replication::changes::{Changes, Regions};
+use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
 use cluster_proto::replication::order::Run;
-use cluster_proto::replication::{BLOCK, Board, Mark, Operation, RING, Tag, Verified};
+use cluster_proto::replication::{
+    BLOCK, Board, Damage, Mark, NO_CHECKSUM, Operation, RING, Tag, Verified,
+};
 use el2_hyp::addr::PAGE_SIZE;
 use el2_hyp::volume::checksums::Sum;
 use el2_hyp::volume::marks::{self, WORDS};
@@ -15,7 +18,12 @@ use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, NotTaken};
 
 use super::checksums;
-use crate::disk::{self, Buffer, Holder, NoVolume, Purpose};
+use crate::disk::{self, BoardDisk, Buffer, Holder, NoVolume, Purpose};
+use crate::{damage, warn};
+
+/// This many errors of the disk are each told on the console, and then ever fewer.
+const ALL_TOLD: u64 = 16;
+const _: () = assert!(Mark::BYTES + IntentRecord::BYTES <= WORDS);
 
 /// A replicated volume, as this board's disk has it.
 pub struct Volume {
@@ -25,8 +33,9 @@ pub struct Volume {
 
 /// Marks that are being written: one for each volume, and then a flush.
 struct Marking {
-    tag: Tag,
-    mark: Mark,
+    /// None if it is written only for the sake of its write intents.
+    tag: Option<Tag>,
+    says: [u8; WORDS],
     /// Where the next lies that the disk is to be given, if it is made.
     next: Option<Sector>,
     /// How many the disk has been given, and how many it has written.
@@ -45,8 +54,21 @@ pub struct Store {
     sectors: Buffer,
     marking: Option<Marking>,
     changes: Changes<Box<[u64]>>,
+    intents: WriteIntents,
+    /// The save of the disk's checksums for which the intents wait.
+    save: u64,
     /// Requests that ended without the disk.
     ended: heapless::Deque<(Tag, bool), 16>,
+}
+
+/// The write intents that the marks of these volumes hold.
+fn read_intents(disk: &BoardDisk, volumes: &[Volume]) -> WriteIntents {
+    let extents = volumes
+        .iter()
+        .map(|it| (it.extent.first().0, it.extent.sectors()));
+    let marks = disk.marks();
+    let record = |it: &Volume| IntentRecord::read(&marks.find(&it.name)?[Mark::BYTES..]);
+    WriteIntents::new(&extents.collect::<Vec<_>>(), volumes.iter().map(record))
 }
 
 impl Store {
@@ -87,8 +109,14 @@ impl Store {
         checksums::begin(disk);
         let sizes: Vec<u64> = volumes.iter().map(|it| it.extent.sectors()).collect();
         let map = |words| alloc::vec![0; words].into_boxed_slice();
+        let mut intents = read_intents(disk, &volumes);
+        if from.is_some() || !checksums::are_kept() {
+            intents.unsettle();
+        }
         Ok(Self {
             at,
+            intents,
+            save: 0,
             changes: Changes::new(Regions::of(&sizes), map),
             volumes,
             ring,
@@ -133,6 +161,26 @@ impl Store {
         Some(volume.extent.part(run.first, run.sectors.into())?.first())
     }
 
+    /// Whether a mismatch of the block at that sector proves damage. None if none of its volumes has the sector.
+    pub fn is_checksum_settled(&self, at: Sector) -> Option<bool> {
+        let mut volumes = (0..).zip(self.volumes.iter().map(|it| it.extent));
+        let (volume, extent) = volumes.find(|it| (it.1.first()..it.1.end()).contains(&at))?;
+        Some(self.intents.is_settled(&Run {
+            volume,
+            first: at.0 - extent.first().0,
+            sectors: 1,
+        }))
+    }
+
+    /// These sectors hold good bytes now, so damage that was reported for their whole blocks is past.
+    fn clear_damage(&self, run: Run) {
+        let first = run.first.div_ceil(BLOCK_SECTORS);
+        let end = (run.first + u64::from(run.sectors)) / BLOCK_SECTORS;
+        if let Some(volume) = self.volumes.get(usize::from(run.volume)) {
+            damage::blocks_written(volume.name.as_str(), first, end.saturating_sub(first));
+        }
+    }
+
     /// Whether a request may end without the disk, and there is still a place for a mark.
     fn has_place(&self) -> bool {
         self.ended.len() + 1 < self.ended.capacity()
@@ -146,7 +194,13 @@ impl Store {
     /// The disk does nothing any more.
     pub fn lose_disk(&mut self) {
         self.marking = None;
+        self.intents.end_record(false);
         self.ended.clear();
+    }
+
+    /// Whether the disk has none of its marks to write.
+    pub fn is_idle(&self) -> bool {
+        self.marking.is_none()
     }
 
     /// The disk has written a mark, or made them durable.
@@ -158,8 +212,40 @@ impl Store {
         self.go_on_marking();
     }
 
+    /// Has the checksums and the marks written that the write intents want.
+    pub fn poll(&mut self) {
+        if self.intents.take_save_request() {
+            self.save = checksums::request_save();
+        }
+        if self.intents.awaits_checksums()
+            && let Poll::Ready(succeeded) = checksums::poll_save(self.save)
+        {
+            self.intents.checksums_written(succeeded);
+        }
+        if self.marking.is_none() && self.intents.is_due() {
+            self.begin_marking(None, &self.mark());
+        }
+        self.go_on_marking();
+    }
+
+    fn begin_marking(&mut self, tag: Option<Tag>, mark: &Mark) {
+        let mut says = [0; WORDS];
+        says[..Mark::BYTES].copy_from_slice(&mark.to_bytes());
+        says[Mark::BYTES..][..IntentRecord::BYTES]
+            .copy_from_slice(&self.intents.begin_record().to_bytes());
+        self.marking = Some(Marking {
+            tag,
+            says,
+            next: None,
+            given: 0,
+            written: 0,
+            flushes: false,
+            has_failed: false,
+        });
+    }
+
     /// Gives the disk what it takes now of the marks.
-    pub fn go_on_marking(&mut self) {
+    fn go_on_marking(&mut self) {
         let (Some(marking), Some(disk)) = (&mut self.marking, disk::disk()) else {
             return;
         };
@@ -169,9 +255,7 @@ impl Store {
             let at = marking.given;
             let offset = at * SECTOR_BYTES as usize;
             if marking.next.is_none() {
-                let mut says = [0; WORDS];
-                says[..Mark::BYTES].copy_from_slice(&marking.mark.to_bytes());
-                let made = disk.mark(&self.volumes[at].name, &says);
+                let made = disk.mark(&self.volumes[at].name, &marking.says);
                 let Some((sector, bytes)) = made else {
                     (marking.given, marking.written, marking.has_failed) = (all, all, true);
                     break;
@@ -202,10 +286,13 @@ impl Store {
             }
         }
         if marking.has_failed || marking.written > all {
-            let ended = (marking.tag, !marking.has_failed);
+            let ended = marking.tag.map(|tag| (tag, !marking.has_failed));
+            self.intents.end_record(!marking.has_failed);
             self.marking = None;
-            let kept = self.ended.push_back(ended).is_ok();
+            let kept = ended.is_none_or(|it| self.ended.push_back(it).is_ok());
             assert!(kept, "others leave a place for it");
+            // Writes may have waited for it.
+            super::go_on();
         }
     }
 }
@@ -228,12 +315,25 @@ impl Board for Store {
         let Some(first) = self.first(run) else {
             return self.ended.push_back((tag, false)).is_ok();
         };
+        if operation == Operation::Write {
+            match self.intents.may_write(&run) {
+                Poll::Ready(true) => {}
+                Poll::Ready(false) => return self.ended.push_back((tag, false)).is_ok(),
+                Poll::Pending => {
+                    self.poll();
+                    return false;
+                }
+            }
+        }
         let piece = self.ring.piece(at, run.bytes());
         let its = disk::replica_tag(self.at, Purpose::Order, tag.0);
         match disk.submit_piece(its, operation, first, piece) {
             Ok(()) => {
                 match operation {
-                    Operation::Write => checksums::note(first, self.ring.read(at, run.bytes())),
+                    Operation::Write => {
+                        checksums::note(first, self.ring.read(at, run.bytes()));
+                        self.clear_damage(run);
+                    }
                     // They are here by the time that the sectors are.
                     Operation::Read => _ = checksums::find(first),
                 }
@@ -259,15 +359,7 @@ impl Board for Store {
         if self.marking.is_some() || self.ended.is_full() {
             return false;
         }
-        self.marking = Some(Marking {
-            tag,
-            mark: *mark,
-            next: None,
-            given: 0,
-            written: 0,
-            flushes: false,
-            has_failed: false,
-        });
+        self.begin_marking(Some(tag), mark);
         self.go_on_marking();
         true
     }
@@ -276,6 +368,7 @@ impl Board for Store {
         let has_room = checksums::has_room();
         if let Some(first) = self.first(run).filter(|_| has_room) {
             checksums::note(first, self.ring.read(at, run.bytes()));
+            self.clear_damage(run);
         }
         has_room
     }
@@ -293,5 +386,53 @@ impl Board for Store {
             }
         }
         Some(verified)
+    }
+
+    fn checksum(&mut self, block: Run) -> Poll<u32> {
+        let sum = self.first(block).map_or(Poll::Ready(None), checksums::find);
+        sum.map(|it| it.map_or(NO_CHECKSUM, Sum::to_bits))
+    }
+
+    fn set_checksum(&mut self, block: Run, checksum: u32) -> bool {
+        let has_room = checksums::has_room();
+        match (
+            self.first(block).filter(|_| has_room),
+            Sum::from_bits(checksum),
+        ) {
+            (Some(first), Some(sum)) => checksums::set(first, sum),
+            (Some(first), None) => checksums::clear(first),
+            (None, _) => {}
+        }
+        has_room
+    }
+
+    fn intents(&mut self) -> Option<&mut WriteIntents> {
+        Some(&mut self.intents)
+    }
+
+    fn report(&mut self, block: Run, found: Damage) {
+        let (Some(volume), Some(disk)) =
+            (self.volumes.get(usize::from(block.volume)), disk::disk())
+        else {
+            return;
+        };
+        let (name, number) = (volume.name.as_str(), block.first / BLOCK_SECTORS);
+        let outcome = match found {
+            Damage::Found => {
+                damage::block_damaged(name, number);
+                "is not repaired so far"
+            }
+            Damage::Repaired => {
+                damage::block_repaired(name, number);
+                "was repaired from another copy"
+            }
+        };
+        let errors = disk.count_error();
+        if errors <= ALL_TOLD || errors.is_power_of_two() {
+            let byte = number * BLOCK as u64;
+            warn!(
+                "disk: error {errors}: the block at byte {byte} of volume {name} is damaged, and {outcome}"
+            );
+        }
     }
 }

@@ -13,6 +13,7 @@ use super::sums::BoardSums;
 use crate::clock::now;
 use crate::damage;
 use crate::disk::{BoardDisk, Holder};
+use crate::replication::{self, Mismatch};
 
 /// A write that was in flight when the job began has its checksum before the disk has its bytes. After this time it
 /// is taken to be complete.
@@ -23,7 +24,7 @@ const WRITE_TIMEOUT: Span = Span::millis(1_000);
 pub enum Verdict {
     /// No block fails its checksum.
     Sound,
-    /// Some do, and have been reported.
+    /// Some do. They have been reported, unless their checksums may be stale.
     Damaged,
     /// It has to be read again before anything can be said.
     ReadAgain,
@@ -114,10 +115,17 @@ impl Verifier {
             }
             _ if now() < self.writes_done_at => Poll::Pending,
             _ if !self.is_read_late => Poll::Ready(Verdict::ReadAgain),
-            blocks => {
-                self.report(chunk, blocks);
-                Poll::Ready(Verdict::Damaged)
-            }
+            blocks => Poll::Ready(match replication::mismatch_at(chunk.first()) {
+                Mismatch::Damage => {
+                    self.report(chunk, blocks);
+                    Verdict::Damaged
+                }
+                Mismatch::Undecided => Verdict::Damaged,
+                Mismatch::Tolerated => {
+                    self.sums = ChunkSums::NONE;
+                    Verdict::Sound
+                }
+            }),
         }
     }
 

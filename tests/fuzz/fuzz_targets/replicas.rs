@@ -11,7 +11,7 @@ use cluster_proto::replication::follower::Follower;
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::{Known, Other, Owner, Setup};
 use cluster_proto::replication::record::Record;
-use cluster_proto::replication::word::{Standing, Tail, Word};
+use cluster_proto::replication::word::{Extension, Standing, Tail, Word};
 use cluster_proto::replication::{Board, Mark, Operation, Position, RING, Tag};
 use libfuzzer_sys::arbitrary::{self, Arbitrary, Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
@@ -145,7 +145,7 @@ fn follow(steps: &[Step], key: &Key) {
                 payload,
             } => {
                 let mut chunk = vec![0; 32];
-                (chunk[0], chunk[1], chunk[4]) = (kind % 6, volume % 3, *sectors);
+                (chunk[0], chunk[1], chunk[4]) = (kind % 8, volume % 3, *sectors);
                 chunk[8..10].copy_from_slice(&first.to_le_bytes());
                 chunk.extend(payload.iter().take(1_300));
                 chunks.push(chunk);
@@ -171,10 +171,7 @@ fn follow(steps: &[Step], key: &Key) {
                 next += 1;
             }
         }
-        if follower.tells() {
-            follower.says();
-        }
-        follower.send_fetched(&mut |_| {});
+        follower.answer(&mut |_| {});
     }
     follower.end();
     follower.go_on(&mut disk);
@@ -242,7 +239,12 @@ fn own(steps: &[Step], key: &Key) {
                     })
                 });
                 (word.compared[0].number, word.compared[0].blocks) = (compared.0.into(), compared.1);
-                owner.hear(now, from(second), &Body::Word(&word.to_bytes()));
+                let extension = (name & 4 != 0).then_some(Extension {
+                    turn_number: u32::from(name >> 3),
+                    saved: word.flushed,
+                });
+                let room = &mut [0; MAX_WORD];
+                owner.hear(now, from(second), &Body::Word(word.to_extended(extension, room)));
             }
             Step::Seen {
                 second,
@@ -270,6 +272,10 @@ fn own(steps: &[Step], key: &Key) {
                     sectors: u32::from(sectors % 40) + 1,
                 };
                 owner.write(&mut disk, run, token, |bytes| bytes.fill(1));
+            }
+            Step::Flush if token % 3 == 1 && owner.has_room() => {
+                token += 1;
+                owner.read_verified(Run { volume: 0, first: 8, sectors: 8 }, token);
             }
             Step::Flush if token % 2 == 1 => {
                 token += 1;
@@ -312,6 +318,7 @@ fn own(steps: &[Step], key: &Key) {
         };
         owner.turn(now, &known, &mut disk, &mut |_, _, _| {});
         while owner.next_done().is_some() {}
+        owner.finish_reads(&mut disk, |_, _| {});
     }
 }
 

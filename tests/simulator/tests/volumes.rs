@@ -1,5 +1,7 @@
 //! Replicated volumes through everything that may happen to them, and that each deliberate fault of theirs is seen.
 
+mod damage;
+
 use std::num::NonZero;
 use std::thread;
 
@@ -8,7 +10,7 @@ use simulator::dice::Dice;
 use simulator::stats::Stats;
 use simulator::volumes::scenes::{
     design, given_up, late_questions, outage, silence, silent_destination, slow_flush,
-    third_unmarked, too_few, uneven, unheard, unmarked,
+    stalled_question, third_unmarked, too_few, uneven, unheard, unmarked,
 };
 use simulator::volumes::{Plan, RARE, Strikes, run, run_seed};
 
@@ -62,7 +64,15 @@ fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
             strikes,
         };
         let violation = run(seed, &plan, Some(mutation)).1.err()?;
-        (violation.property != "wholeness").then_some((seed, violation))
+        let is_the_faults = violation.property != "wholeness";
+        if is_the_faults {
+            let faultless = run(seed, &plan, None).1;
+            assert!(
+                faultless.is_ok(),
+                "without the fault: {faultless:?}, {plan:?}"
+            );
+        }
+        is_the_faults.then_some((seed, violation))
     });
     println!("{mutation:?}: {seen:?}");
     assert!(seen.is_some(), "{mutation:?} was not seen");
@@ -97,7 +107,7 @@ fn volumes_opens_unasked_is_seen() {
 
 #[test]
 fn volumes_late_question_forgotten_is_seen() {
-    demand(Mutation::LateQuestionForgotten, 2, late_questions);
+    demand(Mutation::LateQuestionForgotten, 2, stalled_question);
 }
 
 #[test]

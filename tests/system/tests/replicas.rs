@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use system::campaign::{campaign, kills, some};
 use system::cluster::BOARDS;
-use system::replicas::GUEST;
+use system::replicas::{GUEST, WHOLE};
 use system::writer::Writer;
 use system::{Cluster, Guest, json, saw, seed};
 
@@ -334,7 +334,8 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     );
     let log = cluster.log(other);
     assert!(
-        log.contains("were written anew from the other copy") && !log.contains("I/O error"),
+        log.contains("is damaged, and was repaired from another copy")
+            && !log.contains("I/O error"),
         "{log}"
     );
 
@@ -349,7 +350,7 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     reads(WHOLE, "it has", "8");
     cluster.said(
         other,
-        "409600 of volume data is not as its checksum says, and is written anew",
+        "409600 of volume data is damaged, and was repaired from another copy",
     );
     let check = |more: &[&str]| {
         let said = cluster.run(&[&["volume", "check", "data", "--json"], more].concat());
@@ -367,8 +368,8 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     cluster.damages(other, UNUSED[0]);
     cluster.damages(owner, UNUSED[1]);
     cluster.damages(owner, PART);
-    assert_eq!(check(&[]), ["3", "1", "1"]);
-    assert_eq!(check(&["--mend"]), ["2", "0", "1"]);
+    assert_eq!(check(&[]), ["3", "2", "0"]);
+    assert_eq!(check(&["--mend"]), ["1", "0", "0"]);
     reads(UNUSED[0], "and that", "0");
     assert_eq!(check(&[]), ["0", "0", "0"]);
 }
@@ -388,11 +389,6 @@ fn a_block_that_two_disks_have_lost_comes_from_the_third() {
         || String::from_utf8(cluster.run(&["volume", "check", "data"]).stdout).expect("text");
     cluster.damages(owner, BLOCK);
     cluster.damages(others[0], BLOCK);
-    let found = check();
-    assert!(
-        found.contains(&format!("the disk of {owner} has lost 4 KiB")),
-        "{found}"
-    );
     let read = format!(
         r"\x1dnecho it has $(dd if=/dev/vdb bs=4096 skip={BLOCK} count=1 | tr -d '\\0' | wc -c) bytes\n"
     );
@@ -404,4 +400,90 @@ fn a_block_that_two_disks_have_lost_comes_from_the_third() {
         "{found}"
     );
     assert!(check().contains("all three copies of data are the same"));
+}
+
+/// The checksums of a board that has restarted decide, with or without another copy.
+#[test]
+fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
+    const BLOCK: u64 = 100;
+    /// Two turns without a write, after which all checksums are durable and the cluster has confirmed the copies.
+    const REST: Duration = Duration::from_secs(8);
+    let guest = Guest::debian_on("root.ext4", GUEST, "shell")
+        .quick()
+        .volume_on_two("data");
+    let cluster = Cluster::with_volume("replicas_good_copy", guest, MEMORY, 4, None);
+    let starts = || BOARDS.map(|it| cluster.log(it).matches("hearth-guest: vdb has").count());
+    let restarts = |trouble: &dyn Fn()| {
+        let before = starts();
+        trouble();
+        let is_back = cluster.until(WHOLE, || starts() != before);
+        assert!(is_back, "{}", cluster.good(&["why", GUEST]));
+    };
+    let types = |line: &str, answer: &str| {
+        let owner = cluster.owner(GUEST);
+        cluster.good(&["lab", "type", owner, &format!(r"\x1dn{line}\n")]);
+        cluster.said(owner, answer);
+    };
+    let writes = |word: &str| {
+        let write = format!("dd of=/dev/vdb bs=4096 seek={BLOCK} conv=sync,fsync");
+        types(
+            &format!("echo {word} | {write}; echo wrote-$(echo {word})"),
+            &format!("wrote-{word}"),
+        );
+        cluster.sleep(REST);
+    };
+    let reads = |tag: &str, wanted: &str| {
+        let read = format!("dd if=/dev/vdb bs=4096 skip={BLOCK} count=1 iflag=direct 2>/dev/null");
+        types(
+            &format!("echo {tag}=$({read} | head -c 3)."),
+            &format!("{tag}={wanted}."),
+        );
+    };
+    let all = |verb| {
+        BOARDS
+            .iter()
+            .for_each(|it| drop(cluster.good(&["lab", verb, it])))
+    };
+    cluster.is_in_step();
+    cluster.said(cluster.owner(GUEST), "hearth-guest: vdb has");
+    writes("old");
+
+    let [owner, _] = first_two(&cluster);
+    let (card, backup) = (
+        cluster.folder().join(format!("{owner}.img")),
+        cluster.folder().join("card.bak"),
+    );
+    restarts(&|| {
+        all("kill");
+        fs::copy(&card, &backup).expect("it is copied");
+        cluster.damages(owner, BLOCK);
+        all("restart");
+    });
+    cluster.is_in_step();
+    reads("repaired", "old");
+    assert!(cluster.good(&["events"]).contains("repaired"));
+    writes("new");
+
+    restarts(&|| {
+        all("kill");
+        fs::copy(&backup, &card).expect("it is put back");
+        all("restart");
+    });
+    cluster.is_in_step();
+    reads("kept", "new");
+    let checked = cluster.good(&["volume", "check", "data"]);
+    assert!(
+        checked.contains("both copies of data are the same"),
+        "{checked}"
+    );
+
+    let [owner, other] = first_two(&cluster);
+    cluster.good(&["lab", "kill", other]);
+    cluster.tells("has all of its data");
+    cluster.damages(owner, BLOCK);
+    reads("alone", "");
+    cluster.good(&["lab", "restart", other]);
+    cluster.is_in_step();
+    cluster.run(&["volume", "check", "data"]);
+    reads("checked", "new");
 }

@@ -36,18 +36,18 @@ struct Compared {
     board: String,
     /// Where the other copies are that were compared: those in step.
     other_boards: Vec<String>,
-    /// Those of them on which blocks differed that are not wrong on `board`.
+    /// The boards on which blocks differed that are not lost. `board` is among them if its own copy was repaired.
     differing_on: Vec<String>,
     bytes: u64,
     /// Blocks of 4 KiB that differed.
     differing_blocks: u32,
-    /// Of these, so many are as their checksums say on `board`, and were sent to the other one.
+    /// Of these, so many were repaired from a copy that passes the checksum.
     right_blocks: u32,
-    /// So many are not, and stay as they are.
+    /// So many fail the checksum in every copy, and stay as they are.
     wrong_blocks: u32,
     /// The rest has no checksums. It is the same again, as on `board`.
     mended: bool,
-    /// Pieces of 64 KiB that the disk of `board` could not read.
+    /// Pieces of 64 KiB with a block that the disk of `board` cannot read and no other copy has.
     unreadable_pieces: u32,
 }
 
@@ -59,7 +59,6 @@ impl fmt::Display for Compared {
             .differing_blocks
             .saturating_sub(right)
             .saturating_sub(wrong);
-        let other = listed(&self.other_boards, "or");
         let (both, copy) = match self.other_boards.len() {
             1 => ("both", "copy"),
             _ => ("all three", "copies"),
@@ -71,13 +70,18 @@ impl fmt::Display for Compared {
         }
         if right > 0 {
             lines.push(format!(
-                "the disk of {} had lost {}: they are written anew from {board}",
+                "the disk of {} had lost {}: they were repaired from a good copy",
                 listed(&self.differing_on, "and that of"),
                 of(right)
             ));
         }
         if wrong > 0 {
-            lines.push(format!("the disk of {board} has lost {}: if {other} has them, {guest} gets those when it reads. To mend all now, have it go to each other board in turn (`hearth migrate {guest} --follow --to BOARD`), and check there. What is lost everywhere has to be written anew or restored", of(wrong)));
+            lines.push(format!(
+                "the disk of {board} has lost {}, and they were not repaired: {guest} gets an error when it reads them, \
+                 and `hearth status` says where they are. Check again when all copies are in sync and all boards are \
+                 upgraded. What no copy has must be written again or restored from a backup",
+                of(wrong)
+            ));
         }
         match (unknown, self.mended) {
             (0, _) if lines.is_empty() => lines.push(format!("{both} copies of {volumes} are the same")),
@@ -89,7 +93,8 @@ impl fmt::Display for Compared {
     }
 }
 
-/// Has the copies of a volume compared, and of the others of its guest; what differs is as on the guest's board then, if its checksums say so; without any, if `mend` does.
+/// Has the copies of a volume compared, and of the others of its guest; a damaged block is repaired on whichever board,
+/// by its checksum. One without a checksum becomes as on the guest's board if `mend` says so.
 ///
 /// # Errors
 /// There are no two copies in step; or, as what was found, they differed.

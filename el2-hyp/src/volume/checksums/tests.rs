@@ -119,6 +119,40 @@ fn a_page_that_is_damaged_or_in_another_place_holds_none() {
 }
 
 #[test]
+fn a_save_writes_all_earlier_changes_while_later_ones_keep_coming() {
+    let (mut memory, mut disk) = ([[0; BLOCK_BYTES]; 2], Disk::default());
+    let mut sums = Checksums::new(whole_area(), &mut memory).unwrap();
+    let blocks = [1, PER_PAGE + 1, 2 * PER_PAGE + 1];
+    for block in blocks {
+        sums.note(Sector(block * BLOCK_SECTORS), &[1; BLOCK_BYTES]);
+    }
+    let save = sums.request_save();
+    for fill in 0.. {
+        if sums.poll_save(save) == Poll::Ready(true) {
+            break;
+        }
+        assert!(disk.step(&mut sums) && fill < 100);
+        sums.note(Sector((PER_PAGE + 2) * BLOCK_SECTORS), &[fill; BLOCK_BYTES]);
+    }
+    disk.underway = None;
+    let mut sums = Checksums::new(whole_area(), &mut memory).unwrap();
+    for block in blocks {
+        assert_eq!(
+            disk.find(&mut sums, block),
+            Some(Sum::of(&[1; BLOCK_BYTES]))
+        );
+    }
+
+    sums.clear(Sector(blocks[2] * BLOCK_SECTORS));
+    let save = sums.request_save();
+    let request = sums.next_request(&mut [0; _]);
+    assert!(matches!(request, Some((Operation::Write, _))));
+    assert!(sums.poll_save(save).is_pending());
+    sums.complete(false, &[0; _]);
+    assert_eq!(sums.poll_save(save), Poll::Ready(false));
+}
+
+#[test]
 fn a_volume_takes_their_room() {
     let mut table = Table::new(SECTORS).unwrap();
     let name = |text| Label::new(text).unwrap();

@@ -76,7 +76,7 @@ pub fn go_on(host: &impl Host, place: &Mutex<Option<Box<Set>>>) {
             return;
         }
         (Some(Passage::Leaves), Some(guest), Role::Owner(owner))
-            if in_flight == 0 && owner.is_drained() =>
+            if in_flight == 0 && owner.is_drained() && set.store.is_idle() =>
         {
             info!("guest {}: its volumes are on this board alone", set.guest);
             if let Some(disk) = disk() {

@@ -56,7 +56,7 @@ pub fn comparisons(guest: GuestId, owner: &mut Owner<Ring>) {
             guest
         ),
         Some(it) if it.differing + it.unreadable > 0 => warn!(
-            "guest {}: {} blocks of its volumes differed on other boards; by their checksums {} are right here, and {} wrong. This board's disk could not read {} pieces",
+            "guest {}: {} blocks of its volumes differed between the copies: {} were repaired, and {} are lost. This board's disk could not read {} pieces",
             guest, it.differing, it.right, it.wrong, it.unreadable
         ),
         _ => {}
@@ -67,7 +67,9 @@ pub fn comparisons(guest: GuestId, owner: &mut Owner<Ring>) {
 pub fn unfit(guest: GuestId, why: Unfit) {
     let why = match why {
         Unfit::Older => "another board has newer data of its volumes",
-        Unfit::Lost => "this board's disk is not the one that had its volumes",
+        Unfit::Lost => {
+            "this board's disk is not the one that had its volumes, or is an older state of it"
+        }
         Unfit::DiskFailed => "this board's disk has failed",
     };
     warn!("guest {guest}: {why}");

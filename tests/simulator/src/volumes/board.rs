@@ -8,9 +8,11 @@ use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::follower::{Follower, may_follow};
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::{Known, Other, Owner, Setup, Unfit};
-use cluster_proto::replication::{Position, Swept};
+use cluster_proto::replication::repair::ReadOutcome;
+use cluster_proto::replication::{Position, SECTOR, Swept};
 
-use super::disk::Disk;
+use super::checksums::BLOCK_SECTORS;
+use super::disk::{Disk, number};
 use super::world::{Agreed, GUEST, SIZES};
 use crate::dice::Dice;
 
@@ -32,6 +34,8 @@ pub struct Running {
     pub has_started: bool,
     /// Sectors that are written anew as another board has them, as if they could not be read.
     pub mended: Option<Run>,
+    /// A sector that the guest reads through the owner, since its block is suspect.
+    pub reading: Option<Run>,
 }
 
 /// The key of a stream that is followed, and whose that is.
@@ -83,6 +87,8 @@ pub struct Turn {
     pub swept: Vec<Swept>,
     /// What the guest asked for and has got, and whether it went well.
     pub done: Vec<(u32, bool)>,
+    /// A sector that the guest has read through the owner, and the number in it. None: it got an error.
+    pub read: Option<(Run, Option<u64>)>,
 }
 
 impl Board {
@@ -167,16 +173,7 @@ impl Board {
             return Vec::new();
         };
         let mut frames = Vec::new();
-        let mut send = |body: &Body<'_>| frames.push((*owner, frame(key, body)));
-        follower.send_fetched(&mut send);
-        if follower.tells()
-            && let Some((seen, word)) = follower.says()
-        {
-            send(&Body::Seen(seen));
-            if let Some(word) = word {
-                send(&Body::Word(&word.to_bytes()));
-            }
-        }
+        follower.answer(&mut |body| frames.push((*owner, frame(key, body))));
         frames
     }
 
@@ -185,7 +182,6 @@ impl Board {
         let mut turn = Turn::default();
         self.disk.clock = now;
         self.take_role(now, known, dice, &mut turn);
-        let mut says = false;
         while let Some((tag, well)) = self.disk.next_done() {
             if let Some(owner) = &mut self.owner {
                 owner.it.complete(tag, well);
@@ -197,17 +193,15 @@ impl Board {
                 });
                 let key = key.as_ref().map_or(&none, |it| &it.0);
                 follower.complete(&mut self.disk, key, tag, well);
-                says = true;
             }
-        }
-        if says {
-            turn.frames = self.answer();
         }
         if let Some((follower, _)) = &mut self.follower {
             follower.go_on(&mut self.disk);
         }
+        turn.frames = self.answer();
         self.due = Micros(u64::MAX);
         self.run(now, known, dice, &mut turn);
+        self.disk.poll();
         turn
     }
 
@@ -252,6 +246,17 @@ impl Board {
         owner
             .mended
             .take_if(|_| turn.done.iter().any(|it| it.0 == MENDED));
+        owner.it.finish_reads(&mut self.disk, |_, outcome| {
+            let run = owner.reading.take().expect("the guest has asked");
+            turn.read = match outcome {
+                ReadOutcome::Verified(block) => {
+                    let skipped = run.first as usize % BLOCK_SECTORS;
+                    Some((run, Some(number(&block[skipped * SECTOR..]))))
+                }
+                ReadOutcome::Lost => Some((run, None)),
+                ReadOutcome::Retry => None,
+            };
+        });
         turn.unfit = owner.it.unfit().map(|why| (owner.epoch, why));
         if owner.it.unfit() == Some(Unfit::DiskFailed) {
             (self.has_failed, self.stands) = (true, Position::UNKNOWN);
@@ -313,6 +318,7 @@ impl Board {
                 streams: 0,
                 has_started: false,
                 mended: None,
+                reading: None,
             });
         } else if self.owner.is_none() && self.follower.is_none() {
             let mut it = Follower::new(self.incarnation, &SIZES, self.disk.mark, self.stands);

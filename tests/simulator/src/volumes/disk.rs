@@ -1,21 +1,48 @@
-//! A board's disk that answers in any order, forgets part of what it was not told to keep, and may fail.
+//! A board's disk that answers in any order, forgets part of what it was not told to keep, may fail, and may be
+//! damaged.
+
+use std::collections::BTreeSet;
+use std::task::Poll;
 
 use cluster_proto::ids::Micros;
 use cluster_proto::replication::changes::{Changes, Regions};
+use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
 use cluster_proto::replication::order::Run;
-use cluster_proto::replication::{Board, Mark, Operation, RING, SECTOR, Tag};
+use cluster_proto::replication::{
+    BLOCK, Board, Mark, NO_CHECKSUM, Operation, RING, SECTOR, Tag, Verified,
+};
 
+use super::checksums::{BLOCK_SECTORS, BlockId, Checksums, Table, blocks_of, checksum};
+use super::damage::Decay;
 use crate::dice::Dice;
 use crate::oracle::Violation;
 
 /// Requests that it takes at once.
 const ROOM: usize = 16;
+/// The tags of what the board does for its write intents.
+const SAVE: Tag = Tag(u32::MAX);
+const RECORD: Tag = Tag(u32::MAX - 1);
+/// What a rotten sector is filled with. No write has this number.
+const GARBAGE: u64 = u64::MAX;
 
 enum Request {
     Transfer(Operation, Run, usize),
     /// Its number, and what the disk had when it began.
     Flush(u64, Vec<Vec<u64>>),
-    Mark(Mark),
+    Mark(Mark, IntentRecord),
+    /// The checksums as they were when it began.
+    Save(Table),
+    /// A write whose intent could not be recorded.
+    Refused,
+}
+
+/// What a disk held at one time.
+#[derive(Clone)]
+pub struct Image {
+    sectors: Vec<Vec<u64>>,
+    checksums: Table,
+    mark: Mark,
+    record: Option<IntentRecord>,
 }
 
 /// A disk with the volumes of one guest. Every sector is filled with one number.
@@ -27,6 +54,16 @@ pub struct Disk {
     flushes: (u64, u64),
     /// What it says of its replica.
     pub mark: Mark,
+    record: Option<IntentRecord>,
+    intents: WriteIntents,
+    checksums: Checksums,
+    /// Blocks that were damaged or declared lost, and not written as a whole since.
+    damaged: BTreeSet<BlockId>,
+    unreadable: BTreeSet<BlockId>,
+    /// Damaged blocks that have lost their checksums in one of the ways that the limits allow.
+    pub unguarded: Vec<BlockId>,
+    /// What it goes back to when it loses its power: it has kept no write since.
+    pub keeps_only: Option<Image>,
     under_way: Vec<(Tag, Micros, Request)>,
     memory: Vec<u8>,
     /// The time.
@@ -52,6 +89,13 @@ impl Disk {
             safe: all,
             flushes: (0, 0),
             mark: Mark::NONE,
+            record: None,
+            intents: intents(sizes.iter().copied(), None),
+            checksums: Checksums::new(sizes),
+            damaged: BTreeSet::new(),
+            unreadable: BTreeSet::new(),
+            unguarded: Vec::new(),
+            keeps_only: None,
             under_way: Vec::new(),
             memory: vec![0; RING],
             clock: Micros(0),
@@ -75,7 +119,9 @@ impl Disk {
         for (_, _, request) in std::mem::take(&mut self.under_way) {
             match request {
                 Request::Transfer(Operation::Write, run, at) => self.write(&run, at, 2),
-                Request::Mark(mark) if self.dice.below(2) == 0 => self.mark = mark,
+                Request::Mark(mark, record) if self.dice.below(2) == 0 => {
+                    (self.mark, self.record) = (mark, Some(record));
+                }
                 _ => {}
             }
         }
@@ -86,6 +132,140 @@ impl Disk {
                 }
                 *safe = *now;
             }
+        }
+        self.checksums.lose_power(&mut self.dice);
+        if let Some(image) = self.keeps_only.take() {
+            (self.now, self.safe) = (image.sectors.clone(), image.sectors);
+            (self.mark, self.record) = (image.mark, image.record);
+            self.checksums.current.clone_from(&image.checksums);
+            self.checksums.written.clone_from(&image.checksums);
+            self.checksums.durable = image.checksums;
+        }
+        self.intents = intents(self.now.iter().map(|it| it.len() as u64), self.record);
+        // A block that was declared lost in the last seconds may have its former checksum again.
+        let forgotten = self.damaged.iter().filter(|it| !self.is_suspect(**it));
+        let forgotten: Vec<_> = forgotten.copied().collect();
+        self.unguarded.extend(forgotten);
+    }
+
+    /// What it has made durable so far.
+    pub fn image(&self) -> Image {
+        Image {
+            sectors: self.safe.clone(),
+            checksums: self.checksums.durable.clone(),
+            mark: self.mark,
+            record: self.record,
+        }
+    }
+
+    fn blocks(&self) -> impl Iterator<Item = BlockId> + use<> {
+        let counts: Vec<_> = self.checksums.current.iter().map(Vec::len).collect();
+        let volumes = counts.into_iter().enumerate();
+        volumes.flat_map(|(volume, count)| (0..count).map(move |block| (volume, block)))
+    }
+
+    /// The blocks whose checksums on the disk are not those of their last writes, or may not be.
+    pub fn recent_blocks(&self) -> Vec<BlockId> {
+        let (sums, durable) = (&self.checksums.current, &self.checksums.durable);
+        let is_recent = |&id @ (volume, block): &BlockId| {
+            sums[volume][block] != durable[volume][block]
+                || self.is_suspect(id) && !self.damaged.contains(&id)
+        };
+        self.blocks().filter(is_recent).collect()
+    }
+
+    /// Damages one in `of` of the blocks whose checksums are durable, other than the `spared` ones.
+    pub fn decay(&mut self, how: Decay, of: u64, spared: &[BlockId]) {
+        let is_busy = |request: &Request, id| match request {
+            Request::Transfer(_, run, _) => blocks_of(run).any(|it| it == id),
+            _ => false,
+        };
+        for id @ (volume, block) in self.blocks() {
+            let sectors = block * BLOCK_SECTORS..(block + 1) * BLOCK_SECTORS;
+            if !self.checksums.is_durable(id)
+                || spared.contains(&id)
+                || self.now[volume][sectors.clone()] != self.safe[volume][sectors.clone()]
+                || self.under_way.iter().any(|it| is_busy(&it.2, id))
+                || self.dice.below(of) != 0
+            {
+                continue;
+            }
+            let sector = sectors.start + self.dice.pick(BLOCK_SECTORS);
+            for all in [&mut self.now, &mut self.safe] {
+                match how {
+                    Decay::Rot | Decay::Unreadable => all[volume][sector] = GARBAGE,
+                    Decay::LostWrites => all[volume][sectors.clone()].fill(0),
+                }
+            }
+            if how == Decay::Unreadable {
+                self.unreadable.insert(id);
+            }
+            if self.is_suspect(id) {
+                self.damaged.insert(id);
+            }
+        }
+    }
+
+    /// Whether a block cannot be read or fails its checksum, so that a guest gets it only through the owner.
+    pub fn is_suspect(&self, id @ (volume, block): BlockId) -> bool {
+        let expected = self.checksums.current[volume][block];
+        let sectors = self.now[volume]
+            .iter()
+            .skip(block * BLOCK_SECTORS)
+            .take(BLOCK_SECTORS);
+        self.unreadable.contains(&id)
+            || expected != NO_CHECKSUM && expected != checksum(sectors.copied())
+    }
+
+    fn is_durably_sound(&self, id @ (volume, block): BlockId) -> bool {
+        let sectors = self.safe[volume]
+            .iter()
+            .skip(block * BLOCK_SECTORS)
+            .take(BLOCK_SECTORS);
+        let expected = self.checksums.current[volume][block];
+        self.checksums.is_durable(id)
+            && !self.is_suspect(id)
+            && checksum(sectors.copied()) == expected
+    }
+
+    /// The first block that [is suspect](Self::is_suspect), of those that `counts` accepts.
+    pub fn first_suspect(&self, counts: impl Fn(BlockId) -> bool) -> Option<BlockId> {
+        self.blocks().find(|it| counts(*it) && self.is_suspect(*it))
+    }
+
+    /// Takes the checksums of sectors in memory, as a board does when it writes them.
+    fn note(&mut self, run: &Run, at: usize) {
+        let (first, end) = (
+            run.first as usize,
+            run.first as usize + run.sectors as usize,
+        );
+        for id @ (volume, block) in blocks_of(run) {
+            let start = block * BLOCK_SECTORS;
+            let is_whole = start >= first && start + BLOCK_SECTORS <= end;
+            self.checksums.current[volume][block] = match is_whole {
+                true => self.checksum_at(at + (start - first) * SECTOR),
+                false => NO_CHECKSUM,
+            };
+            if !is_whole && self.damaged.contains(&id) {
+                self.unguarded.push(id);
+            }
+        }
+    }
+
+    /// The checksum of the block that lies in memory at `at`.
+    fn checksum_at(&self, at: usize) -> u32 {
+        checksum(self.memory[at..at + BLOCK].chunks(SECTOR).map(number))
+    }
+
+    /// Does what a board does for its write intents.
+    pub fn poll(&mut self) {
+        let is_saving = self.under_way.iter().any(|it| it.0 == SAVE);
+        if !is_saving && self.under_way.len() < ROOM && self.intents.take_save_request() {
+            self.begin(SAVE, Request::Save(self.checksums.current.clone()));
+        }
+        if self.intents.is_due() {
+            let mark = self.mark;
+            self.write_mark(RECORD, &mark);
         }
     }
 
@@ -114,13 +294,15 @@ impl Disk {
         self.now[volume][sector]
     }
 
-    /// The first sector in which two disks differ.
-    pub fn difference(&self, other: &Self) -> Option<String> {
+    /// The first sector in which two disks differ, in the blocks that `counts` accepts and that neither suspects.
+    pub fn difference(&self, other: &Self, counts: impl Fn(BlockId) -> bool) -> Option<String> {
         let sectors = |disk: &Self| disk.now.clone().into_iter().enumerate();
         sectors(self)
             .zip(sectors(other))
             .find_map(|((volume, a), (_, b))| {
-                let at = a.iter().zip(&b).position(|(a, b)| a != b)?;
+                let is_sound = |id| counts(id) && !self.is_suspect(id) && !other.is_suspect(id);
+                let at = (0..a.len())
+                    .find(|at| a[*at] != b[*at] && is_sound((volume, at / BLOCK_SECTORS)))?;
                 let (a, b) = (a[at], b[at]);
                 Some(format!(
                     "sector {at} of volume {volume}: one has {a}, the other {b}"
@@ -130,8 +312,10 @@ impl Disk {
 
     /// Whether a mark is being written.
     pub fn is_marking(&self) -> bool {
-        let is_mark = |request: &Request| matches!(request, Request::Mark(_));
-        self.under_way.iter().any(|it| is_mark(&it.2))
+        let is_mark = |request: &Request| matches!(request, Request::Mark(..));
+        self.under_way
+            .iter()
+            .any(|it| it.0 != RECORD && is_mark(&it.2))
     }
 
     /// When the next request ends.
@@ -141,19 +325,44 @@ impl Disk {
 
     /// The next request that has ended, and whether it went well.
     pub fn next_done(&mut self) -> Option<(Tag, bool)> {
-        let clock = self.clock;
-        let at = self.under_way.iter().position(|it| it.1 <= clock)?;
-        let (tag, _, request) = self.under_way.swap_remove(at);
+        loop {
+            let clock = self.clock;
+            let at = self.under_way.iter().position(|it| it.1 <= clock)?;
+            let (tag, _, request) = self.under_way.swap_remove(at);
+            let is_mark = matches!(request, Request::Mark(..));
+            let well = self.carry_out(request);
+            if is_mark {
+                self.intents.end_record(well);
+            }
+            match tag {
+                SAVE => self.intents.checksums_written(well),
+                RECORD => {}
+                _ => return Some((tag, well)),
+            }
+        }
+    }
+
+    /// Returns whether the request succeeds.
+    fn carry_out(&mut self, request: Request) -> bool {
         if self.dice.below(100) < self.failures {
             self.has_failed_to_read |= matches!(request, Request::Transfer(Operation::Read, ..));
             if let Request::Transfer(Operation::Write, run, at) = request {
                 self.write(&run, at, 2);
             }
-            return Some((tag, false));
+            return false;
         }
         match request {
-            Request::Transfer(Operation::Write, run, at) => self.write(&run, at, 1),
+            Request::Transfer(Operation::Write, run, at) => {
+                self.write(&run, at, 1);
+                for id in blocks_of(&run) {
+                    self.unreadable.remove(&id);
+                }
+            }
             Request::Transfer(Operation::Read, run, at) => {
+                if blocks_of(&run).any(|it| self.unreadable.contains(&it)) {
+                    fill(&mut self.memory[at..at + run.bytes()], GARBAGE);
+                    return false;
+                }
                 let sectors = self.memory[at..at + run.bytes()]
                     .as_chunks_mut::<SECTOR>()
                     .0;
@@ -165,11 +374,19 @@ impl Disk {
             Request::Flush(number, then) => {
                 if number > self.flushes.1 {
                     (self.flushes.1, self.safe) = (number, then);
+                    // A repair counts once it is durable.
+                    let damaged = std::mem::take(&mut self.damaged).into_iter();
+                    self.damaged = damaged.filter(|it| !self.is_durably_sound(*it)).collect();
                 }
             }
-            Request::Mark(mark) => self.mark = mark,
+            Request::Mark(mark, record) => {
+                (self.mark, self.record) = (mark, Some(record));
+                self.checksums.durable.clone_from(&self.checksums.written);
+            }
+            Request::Save(checksums) => self.checksums.written = checksums,
+            Request::Refused => return false,
         }
-        Some((tag, true))
+        true
     }
 
     fn begin(&mut self, tag: Tag, request: Request) -> bool {
@@ -183,7 +400,7 @@ impl Disk {
             return false;
         }
         // A mark is written for each volume, and flushed then.
-        let parts = if matches!(request, Request::Mark(_)) {
+        let parts = if matches!(request, Request::Mark(..)) {
             4
         } else {
             1
@@ -192,6 +409,17 @@ impl Disk {
         self.under_way.push((tag, due, request));
         true
     }
+}
+
+/// The write intents of volumes with so many sectors, each of which has this record.
+fn intents(sizes: impl Iterator<Item = u64>, record: Option<IntentRecord>) -> WriteIntents {
+    let extents: Vec<_> = sizes.map(|sectors| (0, sectors)).collect();
+    WriteIntents::new(&extents, [record])
+}
+
+/// The number that a sector is filled with.
+pub fn number(sector: &[u8]) -> u64 {
+    u64::from_le_bytes(*sector.first_chunk().expect("a sector"))
 }
 
 /// Fills sectors with a number.
@@ -223,7 +451,20 @@ impl Board for Disk {
     }
 
     fn submit(&mut self, tag: Tag, operation: Operation, run: Run, at: usize) -> bool {
-        self.begin(tag, Request::Transfer(operation, run, at))
+        if operation == Operation::Read {
+            return self.begin(tag, Request::Transfer(operation, run, at));
+        }
+        match self.intents.may_write(&run) {
+            Poll::Pending => false,
+            Poll::Ready(false) => self.begin(tag, Request::Refused),
+            Poll::Ready(true) => {
+                let is_begun = self.begin(tag, Request::Transfer(operation, run, at));
+                if is_begun {
+                    self.note(&run, at);
+                }
+                is_begun
+            }
+        }
     }
 
     fn flush(&mut self, tag: Tag) -> bool {
@@ -233,6 +474,52 @@ impl Board for Disk {
     }
 
     fn write_mark(&mut self, tag: Tag, mark: &Mark) -> bool {
-        self.begin(tag, Request::Mark(*mark))
+        let is_marking = self
+            .under_way
+            .iter()
+            .any(|it| matches!(it.2, Request::Mark(..)));
+        if is_marking || self.under_way.len() == ROOM {
+            return false;
+        }
+        let record = self.intents.begin_record();
+        self.begin(tag, Request::Mark(*mark, record))
+    }
+
+    fn accept(&mut self, run: Run, at: usize) -> bool {
+        self.note(&run, at);
+        true
+    }
+
+    fn verify(&mut self, run: Run, at: usize) -> Option<Verified> {
+        let mut verified = Verified::default();
+        for (index, (volume, block)) in blocks_of(&run).take(run.bytes() / BLOCK).enumerate() {
+            match self.checksums.current[volume][block] {
+                NO_CHECKSUM => {}
+                it if it == self.checksum_at(at + index * BLOCK) => verified.right |= 1 << index,
+                _ => verified.wrong |= 1 << index,
+            }
+        }
+        Some(verified)
+    }
+
+    fn checksum(&mut self, run: Run) -> Poll<u32> {
+        Poll::Ready(
+            self.checksums.current[usize::from(run.volume)][run.first as usize / BLOCK_SECTORS],
+        )
+    }
+
+    fn set_checksum(&mut self, run: Run, checksum: u32) -> bool {
+        let id @ (volume, block) = (usize::from(run.volume), run.first as usize / BLOCK_SECTORS);
+        self.checksums.current[volume][block] = checksum;
+        if checksum != NO_CHECKSUM {
+            self.damaged.insert(id);
+        } else if self.damaged.contains(&id) && !self.intents.is_settled(&run) {
+            self.unguarded.push(id);
+        }
+        true
+    }
+
+    fn intents(&mut self) -> Option<&mut WriteIntents> {
+        Some(&mut self.intents)
     }
 }

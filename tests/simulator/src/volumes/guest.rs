@@ -1,7 +1,10 @@
 //! A guest that remembers of each sector what it was told: what it finds there later must be that, or newer.
 
+use std::collections::BTreeSet;
+
 use cluster_proto::replication::order::Run;
 
+use super::checksums::{BLOCK_SECTORS, BlockId};
 use super::disk::{Disk, fill};
 use crate::oracle::{Violation, violation};
 
@@ -25,6 +28,10 @@ pub struct Guest {
     token: u32,
     /// Writes that have failed since it started: the disk may have what they wrote, or not.
     failed: Vec<u64>,
+    /// Sectors whose blocks were suspect when it started, and that it has neither read nor written since.
+    unseen: BTreeSet<(usize, usize)>,
+    /// Blocks about which nothing is promised any more: they were damaged, and have lost their checksums.
+    pub unguarded: BTreeSet<BlockId>,
     /// Writes that were answered, and went well.
     pub acknowledged: u64,
     /// The newest write of which it was told that it is durable.
@@ -42,6 +49,8 @@ impl Guest {
             flushes: Vec::new(),
             token: 0,
             failed: Vec::new(),
+            unseen: BTreeSet::new(),
+            unguarded: BTreeSet::new(),
             acknowledged: 0,
             durable: 0,
         }
@@ -79,6 +88,9 @@ impl Guest {
                 self.failed.push(number);
             } else {
                 self.acknowledged += 1;
+                for sector in run.first..run.first + u64::from(run.sectors) {
+                    self.unseen.remove(&(run.volume.into(), sector as usize));
+                }
                 for history in self.histories(&run) {
                     if let Some(its) = history.iter_mut().find(|it| it.0 == number) {
                         its.1 = Told::Written;
@@ -115,26 +127,41 @@ impl Guest {
         self.writes.clear();
         self.flushes.clear();
         self.failed.clear();
-        let least = if is_cut { Told::Durable } else { Told::Written };
-        for (volume, sectors) in self.sectors.iter_mut().enumerate() {
-            for (sector, history) in sectors.iter_mut().enumerate() {
-                let found = disk.read(volume, sector);
-                let at = history.iter().position(|it| it.0 == found);
-                let needed = history.iter().rposition(|it| it.1 >= least);
-                if at.is_none() || at < needed {
-                    let known = &history[needed.unwrap_or(0)..];
-                    let detail = format!(
-                        "sector {sector} of volume {volume} has {found}, and was {known:?}, {least:?}"
-                    );
-                    return violation("what was told", detail);
+        self.unseen.clear();
+        for volume in 0..self.sectors.len() {
+            for sector in 0..self.sectors[volume].len() {
+                let history = self.sectors[volume][sector].iter_mut();
+                for its in history.filter(|it| is_cut && it.1 == Told::Written) {
+                    its.1 = Told::Nothing;
                 }
-                history.truncate(at.unwrap_or(0) + 1);
-                if let Some(last) = history.last_mut() {
-                    last.1 = last.1.max(Told::Written);
+                match disk.is_suspect((volume, sector / BLOCK_SECTORS)) {
+                    true => _ = self.unseen.insert((volume, sector)),
+                    false => self.find(volume, sector, disk.read(volume, sector))?,
                 }
-                forget_old(history);
             }
         }
+        Ok(())
+    }
+
+    /// It sees a sector for the first time since it started. What it finds has to stay.
+    fn find(&mut self, volume: usize, sector: usize, found: u64) -> Result<(), Violation> {
+        if self.unguarded.contains(&(volume, sector / BLOCK_SECTORS)) {
+            return Ok(());
+        }
+        let history = &mut self.sectors[volume][sector];
+        let at = history.iter().position(|it| it.0 == found);
+        let needed = history.iter().rposition(|it| it.1 >= Told::Written);
+        if at.is_none() || at < needed {
+            let known = &history[needed.unwrap_or(0)..];
+            let detail =
+                format!("sector {sector} of volume {volume} has {found}, and was {known:?}");
+            return violation("what was told", detail);
+        }
+        history.truncate(at.unwrap_or(0) + 1);
+        if let Some(last) = history.last_mut() {
+            last.1 = last.1.max(Told::Written);
+        }
+        forget_old(history);
         Ok(())
     }
 
@@ -177,14 +204,31 @@ impl Guest {
         Ok(())
     }
 
-    /// It reads a sector that it does not write.
+    /// It reads a sector that it does not write. If its block is suspect, the disk does not tell what it would get.
     ///
     /// # Errors
-    /// `what is read`, if it is not what was written last.
+    /// As [`get`](Self::get).
     pub fn read(&mut self, disk: &Disk, run: &Run) -> Result<(), Violation> {
         let (volume, sector) = (usize::from(run.volume), run.first as usize);
+        match disk.is_suspect((volume, sector / BLOCK_SECTORS)) {
+            true => Ok(()),
+            false => self.get(run, disk.read(volume, sector)),
+        }
+    }
+
+    /// It is given the number `found` for a sector that it does not write.
+    ///
+    /// # Errors
+    /// `what is read`, if that is not what was written last.
+    pub fn get(&mut self, run: &Run, found: u64) -> Result<(), Violation> {
+        let (volume, sector) = (usize::from(run.volume), run.first as usize);
+        if self.unseen.remove(&(volume, sector))
+            || self.unguarded.contains(&(volume, sector / BLOCK_SECTORS))
+        {
+            return self.find(volume, sector, found);
+        }
         let history = &self.sectors[volume][sector];
-        let (newest, found) = (history.last().map(|it| it.0), disk.read(volume, sector));
+        let newest = history.last().map(|it| it.0);
         let has_failed = |it: &&(u64, Told)| self.failed.contains(&it.0);
         let unsure = history.iter().rev().take_while(has_failed).count();
         let mut possible = history.iter().rev().take(unsure + 1);

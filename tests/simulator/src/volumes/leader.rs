@@ -65,14 +65,15 @@ impl World {
     /// Has the guest start, on that board if any would do.
     fn start(&mut self, first: usize) {
         let ledger = self.newest();
-        // A sound replica whose board is out for a moment is waited for.
+        // A member whose board is about to join is waited for, unless another one is sound: it may not have restarted.
         let set = ledger.replicas(GUEST).expect("it has some");
         let is_away = |board: BoardId| {
             let own = &self.boards[self.place(board)];
             let its = set.on(board);
+            let is_any_sound = set.in_sync.iter().any(|it| ledger.is_sound(it));
             ledger.tenure(board).0 == 0
                 && own.is_up
-                && its.is_some_and(|it| it.incarnation == own.incarnation)
+                && its.is_some_and(|it| it.incarnation == own.incarnation || !is_any_sound)
         };
         if self.boards.iter().any(|it| is_away(it.id)) {
             return;

@@ -1,10 +1,14 @@
 //! Replicated volumes: a guest that relies on what it was told, while two or three boards with a copy of its volumes, their disks, the network and the ledger go through everything
 //! that may happen to them (`docs/replication.md`).
 //!
-//! [`world`] has time, the network, the ledger and the guest's course; [`leader`] decides where the guest runs, and [`operator`] where its copies are; [`board`] is a board around the engine; [`disk`] its disk; [`guest`] what the guest was told; [`scenes`] what goes wrong. Here is a run: first
+//! [`world`] has time, the network, the ledger and the guest's course; [`leader`] decides where the guest runs, and
+//! [`operator`] where its copies are; [`board`] is a board around the engine; [`disk`] its disk, with its [`checksums`]
+//! and its [`damage`]; [`guest`] what the guest was told; [`scenes`] what goes wrong. Here is a run: first
 //! [strikes](Strike), then a healed world, in which all replicas have to become the same.
 
 pub mod board;
+pub mod checksums;
+pub mod damage;
 pub mod disk;
 pub mod guest;
 pub mod leader;
@@ -18,6 +22,7 @@ use cluster_proto::replication::fault::{Fault, Mutation};
 
 use crate::oracle::{Violation, violation};
 use crate::stats::Stats;
+use damage::Decay;
 use world::{FAIR, GUEST, WITHOUT, World};
 
 /// What goes wrong, and how many microseconds after what went wrong before.
@@ -80,6 +85,22 @@ pub enum Strike {
     MinCopies(u8),
     /// And after how many seconds without an answer it goes on without one.
     Patience(u16),
+    /// No change of the set is agreed, or they are again.
+    Stall(bool),
+    /// The guest leaves its volumes alone, or uses them again.
+    Idle(bool),
+    /// One in so many blocks of a board's disk is damaged, of those whose checksums are durable.
+    Damage(usize, Decay, u64),
+    /// Every damaged block has a good copy that stays, so none may be left in the end.
+    ExpectRepair,
+    /// Somebody copies a board's disk.
+    TakeImage(usize),
+    /// The board is switched off, and gets that copy back.
+    PutBack(usize),
+    /// A board's disk acknowledges writes, and has none of them after its next loss of power.
+    KeepNothing(usize),
+    /// Two boards are switched off, and their disks change places.
+    Swap(usize, usize),
 }
 
 /// What a long campaign must have met.
@@ -219,6 +240,46 @@ impl World {
                 self.rule(|rules| rules.patience_s = seconds);
                 "patience"
             }
+            Strike::Stall(is_stalled) => {
+                self.weather.is_stalled = is_stalled;
+                "stall"
+            }
+            Strike::Idle(is_idle) => {
+                self.is_idle = is_idle;
+                "idle"
+            }
+            Strike::Damage(at, how, of) => {
+                // Nothing is promised for the last seconds' writes, whichever disk has yet to get their checksums.
+                let spared: Vec<_> = self
+                    .boards
+                    .iter()
+                    .flat_map(|it| it.disk.recent_blocks())
+                    .collect();
+                self.boards[at].disk.decay(how, of, &spared);
+                self.is_damaged = true;
+                "damage"
+            }
+            Strike::ExpectRepair => {
+                self.expects_repair = true;
+                "expect_repair"
+            }
+            Strike::TakeImage(at) => {
+                self.images[at] = Some(self.boards[at].disk.image());
+                "image"
+            }
+            Strike::PutBack(at) => {
+                self.boards[at].disk.keeps_only = self.images[at].take();
+                self.kill(at);
+                "put_back"
+            }
+            Strike::KeepNothing(at) => {
+                self.boards[at].disk.keeps_only = Some(self.boards[at].disk.image());
+                "keeps_nothing"
+            }
+            Strike::Swap(one, other) => {
+                self.swap_disks(one, other);
+                "swap"
+            }
             Strike::Reform | Strike::Replace(_) | Strike::Relocate(_) | Strike::Resize(_) => {
                 "not_now"
             }
@@ -255,7 +316,26 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         world.mend(at);
         world.boot(at);
     }
-    settle(world)
+    world.is_idle = false;
+    settle(world)?;
+    if world.has_seen_damage() {
+        world.check_volumes()?;
+        settle(world)?;
+    }
+    // Without damage, a resync has to leave no stale checksum behind.
+    if world.expects_repair || !world.has_seen_damage() {
+        let is_guarded = |id| !world.guest.unguarded.contains(&id);
+        if let Some(block) = world
+            .keeping()
+            .find_map(|it| it.disk.first_suspect(is_guarded))
+        {
+            return violation(
+                "the good copy wins",
+                format!("block {block:?} stays damaged"),
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Goes on until all replicas are in step and the same.
@@ -266,7 +346,10 @@ fn settle(world: &mut World) -> Result<(), Violation> {
         if world.are_in_step() && world.is_quiet() {
             let one = world.place(world.keeping().next().expect("there are some").id);
             let one = &world.boards[one].disk;
-            let difference = world.keeping().find_map(|it| one.difference(&it.disk));
+            let is_guarded = |id| !world.guest.unguarded.contains(&id);
+            let difference = world
+                .keeping()
+                .find_map(|it| one.difference(&it.disk, is_guarded));
             return match difference {
                 Some(detail) => violation("sameness", detail),
                 None => world.guest.look(one),
@@ -280,7 +363,12 @@ fn settle(world: &mut World) -> Result<(), Violation> {
 /// Runs a seed; a failure is shrunk.
 #[must_use]
 pub fn run_seed(seed: u64) -> (Stats, Option<Failure>) {
-    let plan = scenes::design(seed);
+    run_plan(seed, scenes::design(seed))
+}
+
+/// Runs a plan; a failure is shrunk.
+#[must_use]
+pub fn run_plan(seed: u64, plan: Plan) -> (Stats, Option<Failure>) {
     let (stats, result) = run(seed, &plan, None);
     let failure = result.err().map(|violation| shrink(seed, plan, violation));
     (stats, failure)

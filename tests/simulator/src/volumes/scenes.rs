@@ -63,6 +63,22 @@ pub fn late_questions(dice: &mut Dice) -> Strikes {
     ]
 }
 
+/// A board is lost again while the request to let it in waits. The owner is lost as soon as that is agreed.
+#[must_use]
+pub fn stalled_question(dice: &mut Dice) -> Strikes {
+    let at = dice.pick(2);
+    vec![
+        (dice.below(20_000), Strike::Kill(at)),
+        (500_000, Strike::Stall(true)),
+        (1, Strike::Boot(at)),
+        (700_000, Strike::Cut(at, true)),
+        (1, Strike::Fence(at)),
+        (700_000, Strike::Stall(false)),
+        (1, Strike::Kill(1 - at)),
+        (1, Strike::Cut(at, false)),
+    ]
+}
+
 /// A board is not heard for so long that the other one asks to go on without it, and is lost before that is agreed.
 #[must_use]
 pub fn silence(dice: &mut Dice) -> Strikes {
@@ -214,6 +230,7 @@ pub fn design(seed: u64) -> Plan {
     let (count, copies) = (1 + dice.below(STRIKES), 2 + dice.below(2) as u8);
     let broken = dice.pick(copies.into());
     let mut strikes = match seed % 4 {
+        1 if seed % 16 == 5 => stalled_question(&mut dice),
         1 => late_questions(&mut dice),
         2 if seed % 16 == 2 => silence(&mut dice),
         2 if seed % 16 == 10 => silent_destination(&mut dice),

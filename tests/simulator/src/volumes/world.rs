@@ -16,6 +16,8 @@ use cluster_proto::replication::{PIECE, SECTOR};
 
 use super::Plan;
 use super::board::{Board, Frames, MENDED, Turn};
+use super::checksums::BLOCK_SECTORS;
+use super::disk::Image;
 use super::guest::Guest;
 use crate::dice::Dice;
 use crate::oracle::{Violation, violation};
@@ -55,6 +57,8 @@ pub struct Weather {
     pub loss: u64,
     /// A change of the set is agreed within so many microseconds.
     pub late: u64,
+    /// None is, for now.
+    pub is_stalled: bool,
 }
 
 /// That of a healed world.
@@ -63,6 +67,7 @@ pub const FAIR: Weather = Weather {
     deaf: [false; REPLICAS],
     loss: 0,
     late: 20_000,
+    is_stalled: false,
 };
 
 #[derive(Clone)]
@@ -105,7 +110,13 @@ pub struct World {
     /// As its [`Plan`] says.
     leisure: u64,
     /// It writes nothing for a while.
-    is_idle: bool,
+    pub(super) is_idle: bool,
+    /// A disk was damaged on purpose.
+    pub(super) is_damaged: bool,
+    /// Every damaged block has a good copy, so all have to be repaired in the end.
+    pub(super) expects_repair: bool,
+    /// What somebody has copied of each board's disk.
+    pub(super) images: [Option<Image>; REPLICAS],
     /// It could do something in the last step.
     is_busy: bool,
     /// Whether a strike has shown something wrong.
@@ -139,6 +150,9 @@ impl World {
             writes_at: (0, 0),
             leisure: plan.leisure,
             is_idle: false,
+            is_damaged: false,
+            expects_repair: false,
+            images: Default::default(),
             is_busy: false,
             wrong: Ok(()),
             told: None,
@@ -336,7 +350,9 @@ impl World {
         self.is_busy = false;
         self.stats.steps += 1;
         self.lead();
-        while let Some(at) = self.questions.iter().position(|it| it.0 <= self.now) {
+        while !self.weather.is_stalled
+            && let Some(at) = self.questions.iter().position(|it| it.0 <= self.now)
+        {
             let (_, epoch, change) = self.questions.swap_remove(at);
             self.decree(Decree::Observe {
                 guest: GUEST,
@@ -361,6 +377,9 @@ impl World {
             if self.boards[at].is_up {
                 self.turn(at)?;
             }
+            self.guest
+                .unguarded
+                .extend(self.boards[at].disk.unguarded.drain(..));
             if let Some(wrong) = self.boards[at].disk.wrong.take() {
                 return Err(wrong);
             }
@@ -416,6 +435,7 @@ impl World {
             unfit,
             done,
             differing,
+            read,
             swept,
         } = board.turn(self.now, &self.ledgers[board.sees], &mut self.dice);
         let set = self.ledgers[board.sees].replicas(GUEST);
@@ -428,6 +448,18 @@ impl World {
             .filter(|_| done.iter().any(|it| it.1))
         {
             return violation("enough copies", format!("board {at} answers with {set:?}"));
+        }
+        self.guest.unguarded.extend(board.disk.unguarded.drain(..));
+        match read.filter(|_| self.owner() == Some(at) && !self.boards[at].is_frozen) {
+            Some((run, Some(found))) => {
+                self.stats.see("read_verified");
+                self.guest.get(&run, found)?;
+            }
+            Some((run, None)) if !self.has_seen_damage() => {
+                return violation("no error without damage", format!("board {at}: {run:?}"));
+            }
+            Some(_) => self.stats.see("read_lost"),
+            None => {}
         }
         for swept in swept {
             let all = SIZES.iter().sum::<u64>() * SECTOR as u64;
@@ -451,7 +483,7 @@ impl World {
             self.questions.push((due, epoch, change));
         }
         // What a disk could not read counts as different.
-        if differing > 0 && !self.boards.iter().any(|it| it.disk.has_failed_to_read) {
+        if differing > 0 && !self.has_seen_damage() {
             let detail = format!("board {at}: {differing} blocks differ");
             return violation("copies in step are the same", detail);
         }
@@ -550,11 +582,19 @@ impl World {
                 continue;
             }
             let run = any_run(&mut self.dice, &mut self.writes_at);
-            if owner.mended.is_some_and(|it| it.overlaps(&run)) {
+            if [owner.mended, owner.reading]
+                .iter()
+                .flatten()
+                .any(|it| it.overlaps(&run))
+            {
                 continue;
             }
             // The scenes in which a deliberate fault shows stay as they are.
-            if is_faultless && owner.mended.is_none() && self.dice.below(UNREADABLE) == 0 {
+            if is_faultless
+                && !self.is_damaged
+                && owner.mended.is_none()
+                && self.dice.below(UNREADABLE) == 0
+            {
                 let run = Run {
                     sectors: run.sectors.min(8),
                     ..run
@@ -572,8 +612,25 @@ impl World {
                 }
                 1..4 => {
                     let run = Run { sectors: 1, ..run };
-                    if !owner.it.is_written(&run) {
+                    let block = run.first as usize / BLOCK_SECTORS;
+                    if owner.it.is_written(&run) {
+                        continue;
+                    }
+                    if !board.disk.is_suspect((run.volume.into(), block)) {
                         self.guest.read(&board.disk, &run)?;
+                    } else if owner.reading.is_none() {
+                        let first = (block * BLOCK_SECTORS) as u64;
+                        let sectors = (SIZES[usize::from(run.volume)] - first)
+                            .min(BLOCK_SECTORS as u64) as u32;
+                        owner.it.read_verified(
+                            Run {
+                                first,
+                                sectors,
+                                ..run
+                            },
+                            0,
+                        );
+                        owner.reading = Some(run);
                     }
                 }
                 _ => {

@@ -1,0 +1,464 @@
+//! Which checksums of a replica can be trusted after a power cut, and how far the replica has come.
+//!
+//! Checksums reach the disk seconds after their blocks. To tell a stale checksum from a rotten block, the volumes are
+//! divided into [`REGIONS`] regions, and a region's bit is on the disk before anything is written there. The bit is
+//! cleared once a [turn](super::changes) has made the region's data and checksums durable. Regions whose bits are set
+//! when the board starts are *unsettled* until they have been compared with another replica. Everywhere else, a block
+//! that fails its checksum is damaged.
+//!
+//! Each turn also leaves its number on the disk. A disk that was put back from an image, or that has kept
+//! none of its writes, gives itself away by an old turn number.
+
+use core::task::Poll;
+
+use heapless::Vec;
+
+use super::order::Run;
+use super::{PIECE, SECTOR};
+use crate::manifest::MAX_DISKS;
+
+/// The number of regions into which all volumes of a replica are divided together.
+pub const REGIONS: u64 = u64::BITS as u64;
+/// The size of the smallest region, in sectors.
+const MIN_REGION_SECTORS: u64 = (PIECE / SECTOR) as u64;
+/// The bits of a record that identify the volumes' layout.
+const LAYOUT_MASK: u32 = (1 << 24) - 1;
+/// Set in every record. A board of an earlier release leaves zeros in its place.
+const PRESENT: u32 = 1 << 24;
+/// See [`IntentRecord::is_tracked`].
+const TRACKED: u32 = 1 << 25;
+
+/// What is stored behind a replica's [`Mark`](super::Mark).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IntentRecord {
+    /// The regions whose checksums may be stale, one bit each.
+    regions: u64,
+    /// The number of the last turn that the disk has completed, or 0 if that is not known.
+    turn_number: u32,
+    /// Identifies the places and sizes of the volumes for which `regions` was computed.
+    layout: u32,
+    /// Every stale checksum belongs to a write that the other members still have in their maps of changes.
+    is_tracked: bool,
+}
+
+impl IntentRecord {
+    /// The size of a record on the disk.
+    pub const BYTES: usize = 16;
+
+    /// Encodes the record for the disk.
+    #[must_use]
+    pub fn to_bytes(&self) -> [u8; Self::BYTES] {
+        let head = self.layout | PRESENT | if self.is_tracked { TRACKED } else { 0 };
+        let mut bytes = [0; Self::BYTES];
+        bytes[..4].copy_from_slice(&head.to_le_bytes());
+        bytes[4..8].copy_from_slice(&self.turn_number.to_le_bytes());
+        bytes[8..].copy_from_slice(&self.regions.to_le_bytes());
+        bytes
+    }
+
+    /// Decodes the record at the start of `bytes`. Returns `None` if the mark was written without one.
+    #[must_use]
+    pub fn read(bytes: &[u8]) -> Option<Self> {
+        let (head, rest) = bytes.split_first_chunk()?;
+        let (turn_number, rest) = rest.split_first_chunk()?;
+        let head = u32::from_le_bytes(*head);
+        (head & PRESENT != 0).then_some(Self {
+            regions: u64::from_le_bytes(*rest.first_chunk()?),
+            turn_number: u32::from_le_bytes(*turn_number),
+            layout: head & LAYOUT_MASK,
+            is_tracked: head & TRACKED != 0,
+        })
+    }
+
+    /// Combines the records of two volumes of one replica, which differ if power failed between their writes.
+    fn merge(self, other: Self) -> Self {
+        Self {
+            regions: self.regions | other.regions,
+            turn_number: self.turn_number.min(other.turn_number),
+            layout: self.layout,
+            is_tracked: self.is_tracked && other.is_tracked,
+        }
+    }
+}
+
+/// How far the current turn is on this disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Done,
+    Flushing,
+    ChecksumsDue { turn_number: u32 },
+    WritingChecksums { turn_number: u32 },
+    RecordDue,
+    WritingRecord,
+}
+
+/// The write-intent bitmap and the turn number of one replica. It outlives the board's roles as owner and follower.
+///
+/// The engine drives the turns. The board asks [`may_write`](Self::may_write) before each write, writes checksums when
+/// [`take_save_request`](Self::take_save_request) says so, and writes the mark when a [record is due](Self::is_due).
+#[derive(Clone, Debug)]
+pub struct WriteIntents {
+    /// Where each volume begins if all are laid end to end, in sectors.
+    starts: Vec<u64, MAX_DISKS>,
+    /// A region has `1 << shift` sectors.
+    shift: u32,
+    layout: u32,
+    /// Regions whose checksums may be stale even in memory.
+    unsettled: u64,
+    /// Regions written since the current turn began.
+    written: u64,
+    /// Regions written before it began, whose checksums it saves.
+    saving: u64,
+    /// Regions that the last turn saved. They stay set for one more turn, so that a busy region is never cleared.
+    lingering: u64,
+    turn_number: u32,
+    is_tracked: bool,
+    /// The guest was left to a replica with a later turn number since the last turn.
+    has_deferred: bool,
+    step: Step,
+    on_disk: IntentRecord,
+    in_flight: Option<IntentRecord>,
+    /// The last record could not be written. It is not tried again until a write or a turn needs it.
+    has_failed: bool,
+}
+
+impl WriteIntents {
+    /// Takes up the records that the disk has for each volume. `extents` holds each volume's first sector and length.
+    /// If a volume has no record, or has moved or grown since, everything is unsettled.
+    #[must_use]
+    pub fn new(
+        extents: &[(u64, u64)],
+        records: impl IntoIterator<Item = Option<IntentRecord>>,
+    ) -> Self {
+        let (mut starts, mut sectors, mut hash) = (Vec::new(), 0_u64, 0_u64);
+        for &(first, length) in extents.iter().take(MAX_DISKS) {
+            starts.extend([sectors]);
+            sectors += length;
+            for number in [first, length] {
+                // Fibonacci hashing: the high bits depend on all bits of the input.
+                hash = (hash.rotate_left(32) ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            }
+        }
+        let layout = (hash >> 40) as u32;
+        let unknown = IntentRecord {
+            regions: u64::MAX,
+            turn_number: 0,
+            layout,
+            is_tracked: false,
+        };
+        let records = records.into_iter().map(|record| match record {
+            Some(record) if record.layout == layout => record,
+            Some(IntentRecord { turn_number, .. }) => IntentRecord {
+                turn_number,
+                ..unknown
+            },
+            None => unknown,
+        });
+        let on_disk = records.reduce(IntentRecord::merge).unwrap_or(unknown);
+        let region = sectors.div_ceil(REGIONS).next_power_of_two();
+        Self {
+            starts,
+            shift: region.max(MIN_REGION_SECTORS).ilog2(),
+            layout,
+            unsettled: on_disk.regions,
+            written: 0,
+            saving: 0,
+            lingering: 0,
+            turn_number: on_disk.turn_number,
+            is_tracked: on_disk.is_tracked,
+            has_deferred: false,
+            step: Step::Done,
+            on_disk,
+            in_flight: None,
+            has_failed: false,
+        }
+    }
+
+    fn regions_of(&self, run: &Run) -> u64 {
+        let start = self.starts.get(usize::from(run.volume)).copied();
+        let first = start.unwrap_or(0).saturating_add(run.first);
+        let last = first.saturating_add(u64::from(run.sectors.max(1)) - 1);
+        let [first, last] = [first, last].map(|it| (it >> self.shift).min(REGIONS - 1));
+        u64::MAX << first & u64::MAX >> (REGIONS - 1 - last)
+    }
+
+    /// Whether a block of `run` that fails its checksum is certainly damaged.
+    #[must_use]
+    pub fn is_settled(&self, run: &Run) -> bool {
+        self.unsettled & self.regions_of(run) == 0
+    }
+
+    /// Notes a write that has entered the order, so that one record can cover all that wait.
+    pub(super) fn expect_write(&mut self, run: &Run) {
+        self.written |= self.regions_of(run);
+    }
+
+    /// Notes that `run` is about to be written. Pending until the disk has a record that says so. False if that record
+    /// could not be written: then the write fails.
+    pub fn may_write(&mut self, run: &Run) -> Poll<bool> {
+        let regions = self.regions_of(run);
+        self.written |= regions;
+        let durable = self.on_disk.regions & self.in_flight.map_or(u64::MAX, |it| it.regions);
+        match regions & !durable {
+            0 => Poll::Ready(true),
+            _ if core::mem::take(&mut self.has_failed) => Poll::Ready(false),
+            _ => Poll::Pending,
+        }
+    }
+
+    /// Distrusts all checksums: the volumes may have been written without them, or are going to be.
+    pub fn unsettle(&mut self) {
+        (self.unsettled, self.is_tracked) = (u64::MAX, false);
+    }
+
+    /// A comparison with another replica has ended. It covered all of the volumes (`is_whole`), or what had changed.
+    pub(super) fn settle(&mut self, is_whole: bool) {
+        if is_whole || self.is_tracked {
+            // The corrected checksums are only in memory so far.
+            self.written |= core::mem::take(&mut self.unsettled);
+        }
+        // What the comparison has written is in nobody's map of changes.
+        self.is_tracked = false;
+    }
+
+    /// The number of the last turn that this disk has completed, or 0 if that is not known.
+    #[must_use]
+    pub fn turn_number(&self) -> u32 {
+        self.turn_number
+    }
+
+    /// The guest is left to a replica that has come further.
+    pub(super) fn defer(&mut self) {
+        self.has_deferred = true;
+    }
+
+    /// The latest turn number of another member beside which a guest may start here. A power cut during a turn leaves
+    /// good disks one turn apart, and the later one may be unable to run the guest, so it is preferred only once.
+    pub(super) fn tolerated_turn_number(&self) -> u32 {
+        self.turn_number.saturating_add(self.has_deferred.into())
+    }
+
+    /// Whether another turn would clear bits on the disk.
+    pub(super) fn wants_turn(&self) -> bool {
+        (self.written | self.saving | self.lingering) & !self.unsettled != 0
+    }
+
+    /// A turn begins. Its flush follows every write that was submitted so far.
+    pub(super) fn begin_turn(&mut self) {
+        self.saving |= core::mem::take(&mut self.written);
+        self.step = Step::Flushing;
+    }
+
+    /// The turn's flush is done. An owner of an earlier release numbers no turns, and gives 0.
+    pub(super) fn flushed(&mut self, turn_number: u32) {
+        if self.step == Step::Flushing {
+            self.step = Step::ChecksumsDue { turn_number };
+        }
+    }
+
+    /// Whether the turn's checksums and number are durable.
+    pub(super) fn is_turn_done(&self) -> bool {
+        self.step == Step::Done
+    }
+
+    /// Returns true once for each turn: the board is to write every checksum that has changed until now.
+    pub fn take_save_request(&mut self) -> bool {
+        let Step::ChecksumsDue { turn_number } = self.step else {
+            return false;
+        };
+        self.step = Step::WritingChecksums { turn_number };
+        true
+    }
+
+    /// Whether the board has yet to call [`checksums_written`](Self::checksums_written).
+    #[must_use]
+    pub fn awaits_checksums(&self) -> bool {
+        matches!(self.step, Step::WritingChecksums { .. })
+    }
+
+    /// The checksums were written, or could not be. The flush of the next mark makes them durable.
+    pub fn checksums_written(&mut self, succeeded: bool) {
+        let Step::WritingChecksums { turn_number } = self.step else {
+            return;
+        };
+        if !succeeded {
+            self.unsettle();
+        }
+        self.lingering = core::mem::take(&mut self.saving);
+        // An owner of an earlier release forgets changes without waiting for their checksums.
+        self.is_tracked = turn_number != 0 && self.unsettled == 0;
+        (self.turn_number, self.has_deferred, self.step) = (turn_number, false, Step::RecordDue);
+    }
+
+    fn record(&self) -> IntentRecord {
+        IntentRecord {
+            regions: self.unsettled | self.written | self.saving | self.lingering,
+            turn_number: self.turn_number,
+            layout: self.layout,
+            is_tracked: self.is_tracked,
+        }
+    }
+
+    /// Whether the board is to write the replica's mark again, for the sake of its record.
+    #[must_use]
+    pub fn is_due(&self) -> bool {
+        let has_changed = !self.has_failed && self.record() != self.on_disk;
+        self.in_flight.is_none() && (self.step == Step::RecordDue || has_changed)
+    }
+
+    /// Whether no record is due or being written.
+    pub(super) fn is_recorded(&self) -> bool {
+        self.in_flight.is_none() && !self.is_due()
+    }
+
+    /// Returns the record for a mark that the board begins to write, for whatever reason.
+    pub fn begin_record(&mut self) -> IntentRecord {
+        if self.step == Step::RecordDue {
+            self.step = Step::WritingRecord;
+        }
+        *self.in_flight.insert(self.record())
+    }
+
+    /// That mark is written and flushed, or has failed.
+    pub fn end_record(&mut self, succeeded: bool) {
+        let Some(record) = self.in_flight.take() else {
+            return;
+        };
+        match succeeded {
+            true => self.on_disk = record,
+            false => self.on_disk.regions &= record.regions,
+        }
+        self.has_failed = !succeeded;
+        if self.step == Step::WritingRecord {
+            self.step = Step::Done;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXTENTS: [(u64, u64); 2] = [(2048, 4096), (8192, 4096)];
+
+    fn block(volume: u8, first: u64) -> Run {
+        Run {
+            volume,
+            first,
+            sectors: 8,
+        }
+    }
+
+    fn write_record(intents: &mut WriteIntents) -> IntentRecord {
+        assert!(intents.is_due());
+        let record = intents.begin_record();
+        intents.end_record(true);
+        IntentRecord::read(&record.to_bytes()).expect("it was just encoded")
+    }
+
+    fn turn(intents: &mut WriteIntents, turn_number: u32) -> IntentRecord {
+        intents.begin_turn();
+        intents.flushed(turn_number);
+        assert!(intents.take_save_request());
+        intents.checksums_written(true);
+        assert!(!intents.is_turn_done());
+        write_record(intents)
+    }
+
+    fn restart(record: IntentRecord) -> WriteIntents {
+        WriteIntents::new(&EXTENTS, [Some(record); 2])
+    }
+
+    /// A replica that was compared as a whole and has been idle since, with its record.
+    fn idle() -> (WriteIntents, IntentRecord) {
+        let mut intents = WriteIntents::new(&EXTENTS, [None; 2]);
+        intents.settle(true);
+        turn(&mut intents, 1);
+        let record = turn(&mut intents, 2);
+        (intents, record)
+    }
+
+    #[test]
+    fn only_regions_written_in_the_last_turns_are_unsettled_after_a_restart() {
+        let (mut intents, _) = idle();
+        let (written, idle) = (block(1, 128), block(0, 128));
+        assert!(intents.may_write(&written).is_pending());
+        let restarted = restart(write_record(&mut intents));
+        assert_eq!(intents.may_write(&written), Poll::Ready(true));
+        assert!(intents.is_settled(&written));
+        assert!(!restarted.is_settled(&written) && restarted.is_settled(&idle));
+        assert!(!restart(turn(&mut intents, 3)).is_settled(&written));
+        assert!(intents.wants_turn());
+        let restarted = restart(turn(&mut intents, 4));
+        assert!(restarted.is_settled(&written) && !intents.wants_turn());
+        assert_eq!(restarted.turn_number(), 4);
+    }
+
+    #[test]
+    fn a_write_waits_while_its_bit_is_being_cleared() {
+        let (mut intents, _) = idle();
+        assert!(intents.may_write(&block(0, 0)).is_pending());
+        turn(&mut intents, 3);
+        intents.begin_turn();
+        intents.flushed(4);
+        assert!(intents.take_save_request());
+        intents.checksums_written(true);
+        intents.begin_record();
+        assert!(intents.may_write(&block(0, 0)).is_pending());
+        intents.end_record(true);
+        write_record(&mut intents);
+        assert_eq!(intents.may_write(&block(0, 0)), Poll::Ready(true));
+    }
+
+    #[test]
+    fn a_write_fails_if_its_record_does() {
+        let (mut intents, _) = idle();
+        assert!(intents.may_write(&block(0, 0)).is_pending());
+        intents.begin_record();
+        intents.end_record(false);
+        assert!(!intents.is_due(), "a dead disk is not tried in a loop");
+        assert_eq!(intents.may_write(&block(0, 0)), Poll::Ready(false));
+        assert!(intents.may_write(&block(0, 0)).is_pending() && intents.is_due());
+    }
+
+    #[test]
+    fn other_volumes_or_an_earlier_release_leave_everything_unsettled() {
+        let (_, record) = idle();
+        assert_eq!(IntentRecord::read(&[0; IntentRecord::BYTES]), None);
+        let grown = [EXTENTS[0], (8192, 6144)];
+        for mut intents in [
+            WriteIntents::new(&EXTENTS, [Some(record), None]),
+            WriteIntents::new(&grown, [Some(record); 2]),
+        ] {
+            intents.settle(false);
+            assert!(!intents.is_settled(&block(0, 0)));
+            intents.settle(true);
+            assert!(intents.is_settled(&block(0, 0)));
+        }
+    }
+
+    #[test]
+    fn a_partial_resync_settles_only_what_the_owner_has_tracked() {
+        for (turn_number, is_settled) in [(3, true), (0, false)] {
+            let (mut intents, _) = idle();
+            assert!(intents.may_write(&block(0, 0)).is_pending());
+            let mut restarted = restart(turn(&mut intents, turn_number));
+            restarted.settle(false);
+            assert_eq!(restarted.is_settled(&block(0, 0)), is_settled);
+        }
+    }
+
+    #[test]
+    fn a_record_has_these_bytes() {
+        let record = IntentRecord {
+            regions: 1 << 63 | 5,
+            turn_number: 0x0102,
+            layout: 0x00ab_cdef,
+            is_tracked: true,
+        };
+        let bytes = [0xef, 0xcd, 0xab, 3, 2, 1, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0x80];
+        assert_eq!(record.to_bytes(), bytes);
+        assert_eq!(IntentRecord::read(&bytes), Some(record));
+        assert_eq!(idle().1.layout, 0x10_7828, "the hash is part of the format");
+    }
+}

@@ -1,0 +1,498 @@
+//! The owner verifies what it reads before anybody gets it, and repairs what fails from another replica.
+//!
+//! Comparisons and [verified reads](Owner::read_verified) are entries of the order that keep later writes away from
+//! their sectors. A block of such an entry that cannot be read, or fails its checksum, is fetched from one replica
+//! after another. The owner's checksum decides which bytes are right ([`intents`](super::intents) says when it can).
+//! A block for which no replica has them is *lost*: its reader gets an error, and it is never sent to a replica.
+
+use core::task::Poll;
+
+use super::fault::Mutation;
+use super::mend::Fetch;
+use super::order::{Entry, OnDisk, Run};
+use super::owner::{Item, Owner, Part, Unfit};
+use super::peer::Progress;
+use super::word::Standing;
+use super::{BLOCK, Board, Damage, NO_CHECKSUM, Operation, Tag, Verified};
+use crate::bulk::Chunk;
+use crate::ids::{BoardId, BoardSet};
+
+/// What a replica gets for a lost block whose checksum is not known. It says that the bytes there were never right.
+pub(super) const VOID_CHECKSUM: u32 = u32::MAX;
+
+/// What is known of the blocks of an entry, one bit each.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Inspection {
+    /// Every block is verified, repaired or lost.
+    pub is_done: bool,
+    /// Blocks that pass their checksums.
+    pub right: u16,
+    /// Blocks that were written again from another replica.
+    pub repaired: u16,
+    /// Blocks that no replica has.
+    pub lost: u16,
+    /// One of the lost blocks could not be read at all.
+    pub is_unreadable: bool,
+}
+
+/// The answer to a [verified read](Owner::read_verified).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadOutcome<'a> {
+    /// The block's bytes.
+    Verified(&'a [u8]),
+    /// No replica has the bytes that were written.
+    Lost,
+    /// The block was written meanwhile, or the volumes are closing. The reader is to ask again.
+    Retry,
+}
+
+/// What happens next to the block that is being repaired.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// It is read by itself, since the read of the whole entry has failed.
+    Read,
+    Verify,
+    /// Other replicas are asked for it.
+    Fetch,
+    /// The bytes of another replica are written.
+    Write,
+    /// They are read back, since the disk could not read the block before.
+    ReadBack,
+}
+
+/// The repair of one entry's blocks. There is one at a time.
+#[derive(Clone, Copy)]
+pub(super) struct Repair {
+    /// The entry's number and tag, its sectors, and where they are in the ring.
+    number: u64,
+    tag: Tag,
+    run: Run,
+    at: usize,
+    /// The blocks that are left. The lowest is being repaired.
+    suspects: u16,
+    /// How each block begins.
+    first_step: Step,
+    found: Inspection,
+    block: BlockRepair,
+}
+
+#[derive(Clone, Copy)]
+struct BlockRepair {
+    step: Step,
+    /// The disk has been given this step's request.
+    is_submitted: bool,
+    is_readable: bool,
+    asked: BoardSet,
+    /// Replicas in sync that have the same bytes as this board, and those that have others.
+    agreeing: BoardSet,
+    dissenting: BoardSet,
+}
+
+impl BlockRepair {
+    fn new(step: Step) -> Self {
+        Self {
+            step,
+            is_submitted: false,
+            is_readable: true,
+            asked: BoardSet(0),
+            agreeing: BoardSet(0),
+            dissenting: BoardSet(0),
+        }
+    }
+
+    fn advance(&mut self, step: Step) {
+        (self.step, self.is_submitted) = (step, false);
+    }
+}
+
+impl Repair {
+    /// The sectors of the current block, and where they are in the ring.
+    fn current(&self) -> (Run, usize) {
+        let index = self.suspects.trailing_zeros() as usize;
+        (self.run.block(index), self.at + index * BLOCK)
+    }
+
+    /// Turns to the next block. Returns the bit of the one that is done.
+    fn finish_block(&mut self) -> u16 {
+        let bit = 1 << self.suspects.trailing_zeros();
+        self.suspects &= !bit;
+        self.block = BlockRepair::new(self.first_step);
+        bit
+    }
+}
+
+impl Item {
+    /// What is known of the entry's blocks, if it reads any and is still wanted.
+    fn inspection(&mut self) -> Option<&mut Inspection> {
+        match &mut self.part {
+            Part::Compare {
+                over: false, own, ..
+            } => Some(own),
+            Part::Read { own, .. } if !self.answered => Some(own),
+            _ => None,
+        }
+    }
+}
+
+impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
+    /// Reads one aligned block, verifies it, and repairs it if need be. [`finish_reads`](Self::finish_reads) answers.
+    ///
+    /// # Panics
+    /// If there is no [room](Self::has_room), or `block` is not a block.
+    pub fn read_verified(&mut self, block: Run, token: u32) {
+        assert!(block.is_aligned() && (1..=BLOCK).contains(&block.bytes()));
+        let own = Inspection::default();
+        let item = Item {
+            part: Part::Read { token, own },
+            answered: false,
+            owed: BoardSet(0),
+            had: BoardSet(0),
+        };
+        let entry = self.order.push(block, block.bytes(), item);
+        assert!(entry.is_some(), "the reader has asked for room");
+        self.inspects = true;
+        self.reads += 1;
+    }
+
+    /// Calls `answer` with the token and the outcome of each verified read that has ended.
+    pub fn finish_reads(
+        &mut self,
+        board: &mut impl Board,
+        mut answer: impl FnMut(u32, ReadOutcome<'_>),
+    ) {
+        while self.reads > 0 {
+            let is_stopped = self.is_closed || self.standing.unfit.is_some();
+            let ended = self.order.iter().find_map(|entry| match entry.part.part {
+                Part::Read { token, own } if !entry.part.answered && own.is_done => {
+                    Some((entry.number, token, own.lost != 0, entry.run))
+                }
+                _ => None,
+            });
+            let Some((number, token, is_lost, run)) = ended else {
+                return;
+            };
+            let is_superseded = self.is_written_after(number, &run);
+            let Some(entry) = self.order.get_mut(number) else {
+                return;
+            };
+            entry.part.answered = true;
+            self.reads -= 1;
+            let outcome = match is_lost {
+                false => ReadOutcome::Verified(board.memory(entry.at, run.bytes())),
+                true if is_superseded || is_stopped => ReadOutcome::Retry,
+                true => ReadOutcome::Lost,
+            };
+            answer(token, outcome);
+        }
+    }
+
+    /// Whether a write to `run` follows the entry of that number. Other replicas may have it already.
+    fn is_written_after(&self, number: u64, run: &Run) -> bool {
+        let is_later =
+            |it: &Entry<Item>| it.number > number && matches!(it.part.part, Part::Write { .. });
+        self.order.overlaps(run, is_later)
+    }
+
+    /// Verifies the entries that the disk has read, and advances the repair.
+    pub(super) fn inspect(&mut self, board: &mut impl Board) {
+        if !self.inspects {
+            return;
+        }
+        self.poll_repair(board);
+        self.inspects = false;
+        let trusts_all = self.order.fault.is(Mutation::ResyncUnverified);
+        for entry in self.order.iter_mut() {
+            let (number, tag, run, at) = (entry.number, entry.tag(), entry.run, entry.at);
+            let is_compare = matches!(entry.part.part, Part::Compare { .. });
+            let Some(own) = entry.part.inspection().filter(|it| !it.is_done) else {
+                continue;
+            };
+            self.inspects = true;
+            let (suspects, first_step) = match entry.disk {
+                _ if self.repair.is_some_and(|it| it.number == number) => continue,
+                OnDisk::Waits | OnDisk::Underway => continue,
+                OnDisk::Failed => (run.all_blocks(), Step::Read),
+                OnDisk::Done if trusts_all && is_compare => (0, Step::Verify),
+                OnDisk::Done => {
+                    let Some(verified) = verify(board, run, at) else {
+                        continue;
+                    };
+                    own.right = verified.right;
+                    (verified.wrong, Step::Verify)
+                }
+            };
+            own.is_done = suspects == 0;
+            if suspects != 0 && self.repair.is_none() {
+                self.repair = Some(Repair {
+                    number,
+                    tag,
+                    run,
+                    at,
+                    suspects,
+                    first_step,
+                    found: *own,
+                    block: BlockRepair::new(first_step),
+                });
+                self.looks_on = true;
+            }
+        }
+    }
+
+    fn poll_repair(&mut self, board: &mut impl Board) {
+        let Some(mut repair) = self.repair.take() else {
+            return;
+        };
+        while let Some(entry) = self.order.get_mut(repair.number) {
+            let is_stopped = self.is_closed || self.standing.unfit.is_some();
+            let is_busy = entry.disk == OnDisk::Underway;
+            let Some(own) = entry.part.inspection() else {
+                break;
+            };
+            if !is_busy && (repair.suspects == 0 || is_stopped) {
+                *own = repair.found;
+                (own.is_done, own.lost) = (true, own.lost | repair.suspects);
+                // A comparison that was cut short says nothing about its blocks.
+                if let Part::Compare { over, .. } = &mut entry.part.part {
+                    *over = is_stopped;
+                }
+                entry.disk = OnDisk::Done;
+                break;
+            }
+            if is_busy || self.step(&mut repair, board).is_pending() {
+                self.repair = Some(repair);
+                return;
+            }
+        }
+        self.fetch.take_if(|it| it.is_for_repair());
+    }
+
+    /// Takes the next step with the current block.
+    fn step(&mut self, repair: &mut Repair, board: &mut impl Board) -> Poll<()> {
+        let (block, at) = repair.current();
+        match repair.block.step {
+            Step::Read => match core::task::ready!(self.transfer(repair, Operation::Read, board)) {
+                true => repair.block.advance(Step::Verify),
+                false if self.order.fault.is(Mutation::UnreadableIsSent) => {
+                    repair.finish_block();
+                }
+                false => {
+                    repair.block.is_readable = false;
+                    repair.block.advance(Step::Fetch);
+                }
+            },
+            Step::Verify => match verify(board, block, at) {
+                None => return Poll::Pending,
+                Some(Verified { wrong: 0, right }) => {
+                    repair.found.right |= right * repair.finish_block();
+                }
+                Some(_) => repair.block.advance(Step::Fetch),
+            },
+            Step::Fetch => return self.poll_fetch(repair, board),
+            Step::Write => {
+                let is_written = core::task::ready!(self.transfer(repair, Operation::Write, board));
+                match is_written && !repair.block.is_readable {
+                    true => repair.block.advance(Step::ReadBack),
+                    false => self.end_rewrite(repair, is_written, board),
+                }
+            }
+            Step::ReadBack => {
+                let is_read = core::task::ready!(self.transfer(repair, Operation::Read, board));
+                self.end_rewrite(repair, is_read, board);
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Has the disk read or write the current block under the entry's tag. Returns whether that succeeded.
+    fn transfer(
+        &mut self,
+        repair: &mut Repair,
+        operation: Operation,
+        board: &mut impl Board,
+    ) -> Poll<bool> {
+        let (block, at) = repair.current();
+        let Some(entry) = self.order.get_mut(repair.number) else {
+            return Poll::Pending;
+        };
+        if repair.block.is_submitted {
+            return Poll::Ready(entry.disk == OnDisk::Done);
+        }
+        if board.submit(repair.tag, operation, block, at) {
+            (entry.disk, repair.block.is_submitted) = (OnDisk::Underway, true);
+        }
+        Poll::Pending
+    }
+
+    /// The right bytes were written, with or without success. The entry has them in any case.
+    fn end_rewrite(&mut self, repair: &mut Repair, succeeded: bool, board: &mut impl Board) {
+        let (block, at) = repair.current();
+        if let Some(mut fetch) = self.fetch.take_if(|it| it.is_for_repair()) {
+            board
+                .memory(at, block.bytes())
+                .copy_from_slice(fetch.bytes());
+        }
+        // The next turn flushes the block.
+        board.changes().note(&block);
+        board.report(
+            block,
+            if succeeded {
+                Damage::Repaired
+            } else {
+                Damage::Found
+            },
+        );
+        if !succeeded && self.standing.may_leave {
+            self.standing.unfit = Some(Unfit::DiskFailed);
+        }
+        let bit = repair.finish_block();
+        repair.found.repaired |= bit;
+        repair.found.right |= bit;
+    }
+
+    /// Asks one replica after another, and judges what each has.
+    fn poll_fetch(&mut self, repair: &mut Repair, board: &mut impl Board) -> Poll<()> {
+        let Some(fetch) = &self.fetch else {
+            let unasked = self
+                .streams()
+                .filter(|it| !repair.block.asked.has(it.board));
+            let next = unasked.max_by_key(|it| it.progress == Progress::InStep);
+            let Some(from) = next.map(|it| it.board) else {
+                return self.give_up_block(repair, board);
+            };
+            repair.block.asked.set(from, true);
+            self.fetches += 1;
+            self.fetch = Some(Fetch::for_repair(repair.current().0, from, self.fetches));
+            return Poll::Pending;
+        };
+        if !fetch.is_for_repair() {
+            return Poll::Pending;
+        }
+        let (from, has_come) = fetch.progress();
+        let stream = self.streams().find(|it| it.board == from);
+        // Its first word tells whether the replica is recent enough.
+        let standing = stream.map(|it| it.word.as_ref().map(|word| word.standing));
+        let is_right = match (standing, has_come) {
+            (Some(None), _) | (Some(Some(Standing::Ready)), Poll::Pending) => return Poll::Pending,
+            (Some(Some(Standing::Ready)), Poll::Ready(true)) => {
+                core::task::ready!(self.judge(repair, from, board))
+            }
+            _ => false,
+        };
+        match is_right {
+            true => repair.block.advance(Step::Write),
+            false => self.fetch = None,
+        }
+        Poll::Ready(())
+    }
+
+    /// Decides whether the bytes that came from a replica are the right ones. If so, the entry has them.
+    fn judge(&mut self, repair: &mut Repair, from: BoardId, board: &mut impl Board) -> Poll<bool> {
+        let (block, at) = repair.current();
+        let is_superseded = self.is_written_after(repair.number, &block);
+        let is_in_sync = self.in_step().has(from);
+        // Such a replica has every write that was flushed before this board started.
+        let is_recent = is_in_sync
+            || self.was_in_sync_at_start(from)
+            || self.order.fault.is(Mutation::RepairFromAnyCopy);
+        let place = self.place(from);
+        let is_untouched = place.is_some_and(|it| !board.changes().may_differ(it, &block));
+        let is_settled = is_settled(board, &block);
+        let is_void = is_void(board, &block);
+        let Some(theirs) = self.fetch.as_mut().map(Fetch::bytes) else {
+            return Poll::Ready(false);
+        };
+        board.memory(at, block.bytes()).swap_with_slice(theirs);
+        let verified = verify(board, block, at);
+        let own = board.memory(at, block.bytes());
+        own.swap_with_slice(theirs);
+        let Some(verified) = verified else {
+            return Poll::Pending;
+        };
+        let is_right = if verified.right != 0 {
+            // A stale checksum is that of bytes which were overwritten since, and an old replica still has those.
+            is_settled || is_recent
+        } else {
+            let is_refuted = verified.wrong != 0 && is_settled && !is_void;
+            let is_current = is_in_sync || is_recent && is_untouched;
+            (is_void || !repair.block.is_readable) && !is_refuted && is_current && !is_superseded
+        };
+        if is_right {
+            own.copy_from_slice(theirs);
+        } else if is_in_sync {
+            repair.block.agreeing.set(from, own == theirs);
+            repair.block.dissenting.set(from, own != theirs);
+        }
+        Poll::Ready(is_right)
+    }
+
+    /// No replica has bytes that pass the checksum: either that is stale, or the block is lost.
+    fn give_up_block(&mut self, repair: &mut Repair, board: &mut impl Board) -> Poll<()> {
+        let (block, at) = repair.current();
+        let state = repair.block;
+        let is_agreed = !state.agreeing.is_empty() && state.dissenting.is_empty();
+        let fault = self.order.fault;
+        let may_be_stale = match is_settled(board, &block) {
+            true => fault.is(Mutation::LoneCopyTrusted),
+            false => !fault.is(Mutation::StaleChecksumFails),
+        };
+        if state.is_readable && (is_agreed || may_be_stale) {
+            // Without its old checksum the block cannot be rolled back after the guest has seen it.
+            let is_noted = match is_agreed {
+                true => board.accept(block, at),
+                false => board.set_checksum(block, NO_CHECKSUM),
+            };
+            if !is_noted {
+                return Poll::Pending;
+            }
+            repair.finish_block();
+        } else {
+            // The comparison settles this checksum, which may describe what an old replica still holds.
+            let is_compared = self
+                .order
+                .get_mut(repair.number)
+                .is_some_and(|it| it.part.compares());
+            if is_compared && !is_settled(board, &block) && !board.set_checksum(block, NO_CHECKSUM)
+            {
+                return Poll::Pending;
+            }
+            if !self.is_written_after(repair.number, &block) {
+                board.report(block, Damage::Found);
+            }
+            repair.found.is_unreadable |= !state.is_readable;
+            repair.found.lost |= repair.finish_block();
+        }
+        Poll::Ready(())
+    }
+}
+
+/// What the checksums say of the blocks at `at`. Sectors that do not begin at a block have none.
+pub(super) fn verify(board: &mut impl Board, run: Run, at: usize) -> Option<Verified> {
+    match run.is_aligned() {
+        true => board.verify(run, at),
+        false => Some(Verified::default()),
+    }
+}
+
+/// Whether a block of `run` that fails its checksum is certainly damaged.
+pub(super) fn is_settled(board: &mut impl Board, run: &Run) -> bool {
+    board.intents().is_some_and(|it| it.is_settled(run))
+        || run.bytes() <= BLOCK && is_void(board, run)
+}
+
+fn is_void(board: &mut impl Board, block: &Run) -> bool {
+    board.checksum(*block) == Poll::Ready(VOID_CHECKSUM)
+}
+
+/// Renews the checksums of these `blocks` of `run`, one bit each. Returns false if the board cannot take them now.
+pub(super) fn accept(board: &mut impl Board, run: Run, at: usize, blocks: u16) -> bool {
+    if blocks == run.all_blocks() && run.is_aligned() {
+        return board.accept(run, at);
+    }
+    let blocks = if run.is_aligned() { blocks } else { 0 };
+    each_block(blocks).all(|index| board.accept(run.block(index), at + index * BLOCK))
+}
+
+/// The indices of the bits that are set.
+pub(super) fn each_block(blocks: u16) -> impl Iterator<Item = usize> {
+    (0..u16::BITS as usize).filter(move |index| blocks >> index & 1 != 0)
+}

@@ -1,0 +1,136 @@
+//! Recognises a disk that is behind what the cluster knows it had: one that was put back from an image, or that has
+//! acknowledged writes and kept none. Its mark has the right name, so the name cannot tell.
+//!
+//! Other replicas know it by its [turn number](super::intents). The cluster state knows it by its generation, which is
+//! counted in *rounds* of [`ROUND`]. Changes of the set add one. When the disks of all members have a generation of the
+//! current round, the owner *confirms* that: it asks for the same set under the first generation of the next round. So
+//! a member whose mark is from before the last confirmed round is stale, whichever release applies the log.
+
+use super::fault::Mutation;
+use super::owner::{Owner, Unfit};
+use super::peer::Stream;
+use super::word::Standing;
+use super::{Board, Mark};
+use crate::bulk::Chunk;
+use crate::ids::BoardId;
+use crate::ledger::types::{Replica, Replicas};
+
+/// Generations in a round: far more than a member's mark can lag behind by changes of the set alone.
+const ROUND: u32 = 256;
+/// While the guest writes, a round is confirmed after this many turns: once a minute.
+const TURNS_PER_ROUND: u32 = 12;
+
+impl Mark {
+    /// Whether the cluster state proves that the disk of this member once had a newer mark.
+    #[must_use]
+    pub fn is_stale(&self, set: &Replicas) -> bool {
+        self.is_stale_in(set.generation)
+    }
+
+    /// Whether it would be stale in a set of that generation.
+    pub(super) fn is_stale_in(&self, generation: u32) -> bool {
+        let confirmed_round = (generation / ROUND).checked_sub(1);
+        confirmed_round.is_some_and(|round| self.generation <= round * ROUND)
+    }
+}
+
+/// Decides when an owner confirms a round.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Rounds {
+    current: u32,
+    /// Turns with writes that have begun in it. Without any, an earlier state of a disk holds the same data.
+    turns: u32,
+}
+
+impl Rounds {
+    /// Takes in the set's generation.
+    pub fn follow(&mut self, set: &Replicas) {
+        if core::mem::replace(&mut self.current, set.generation / ROUND) != self.current {
+            self.turns = 0;
+        }
+    }
+
+    pub fn count_turn(&mut self) {
+        self.turns = self.turns.saturating_add(1);
+    }
+
+    /// The generation to ask for, if one is due, now that the disks of all members have the set's.
+    pub fn next_generation(&self, set: &Replicas) -> Option<u32> {
+        match set.generation % ROUND {
+            _ if self.turns == 0 => None,
+            // A replica that is away may be of another history, and only its higher generation protects it.
+            0 if set.members() != set.boards => None,
+            // Marks have to move on within the round before it can be confirmed.
+            0 => (self.turns >= TURNS_PER_ROUND).then(|| set.generation.saturating_add(1)),
+            _ => set.generation.checked_next_multiple_of(ROUND),
+        }
+    }
+}
+
+impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
+    /// Notes what the disk says before this owner changes it.
+    pub(super) fn note_start(&mut self, board: &mut impl Board) {
+        if self.turn_number_at_start.is_none() {
+            let intents = board.intents();
+            self.tolerated_turn_number =
+                intents.as_ref().map_or(0, |it| it.tolerated_turn_number());
+            self.turn_number_at_start = Some(intents.map_or(0, |it| it.turn_number()));
+        }
+    }
+
+    /// The guest cannot start here, since another replica has more.
+    pub(super) fn defer(&mut self, board: &mut impl Board) {
+        self.standing.unfit = Some(Unfit::Older);
+        if let Some(intents) = board.intents() {
+            intents.defer();
+        }
+    }
+
+    /// Whether the first word of a stream shows a replica that has every write which was flushed before this owner
+    /// began.
+    pub(super) fn shows_recent_replica(&self, stream: &Stream<R>) -> bool {
+        let Some(its) = stream.word.as_ref().map(|word| word.mark) else {
+            return false;
+        };
+        let own = self.setup.mark;
+        // A power cut may fall between the two boards' writes of a mark.
+        let is_level = match (stream.extension, self.turn_number_at_start) {
+            (Some(extension), Some(own @ 1..)) => extension.turn_number >= own - 1,
+            _ => its.generation >= own.generation.saturating_sub(1),
+        };
+        own.members.has(stream.board) && its.name != 0 && is_level
+    }
+
+    /// Whether that board's present incarnation has [shown](Self::shows_recent_replica) such a replica.
+    pub(super) fn was_in_sync_at_start(&self, board: BoardId) -> bool {
+        let peer = self.place(board).map(|at| &self.peers[at]);
+        peer.is_some_and(|peer| {
+            let stream = peer.stream.as_ref();
+            stream.is_some_and(|it| peer.recent_in == Some(it.link.to))
+        })
+    }
+
+    /// Whether the member in that place has completed a later turn than this disk. Then it is the better one to start
+    /// from.
+    pub(super) fn is_behind(&self, at: usize, member: &Replica, set: &Replicas) -> bool {
+        let Some(stream) = &self.peers[at].stream else {
+            return false;
+        };
+        let is_usable = stream.word.as_ref().is_some_and(|word| {
+            let is_member = word.mark.name == member.name && !word.mark.is_stale(set);
+            is_member && word.standing == Standing::Ready
+        });
+        // Then the cluster state itself has gone back in time.
+        let knows_more =
+            (stream.word.as_ref()).is_some_and(|it| it.mark.generation > set.generation);
+        knows_more || is_usable && self.has_later_turn_number(stream)
+    }
+
+    /// Whether the replica at the end of a stream has completed a later turn than this one had at the start.
+    pub(super) fn has_later_turn_number(&self, stream: &Stream<R>) -> bool {
+        stream
+            .extension
+            .is_some_and(|it| it.turn_number > self.tolerated_turn_number)
+            && !self.order.fault.is(Mutation::OwnTurnIgnored)
+    }
+}

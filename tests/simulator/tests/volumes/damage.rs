@@ -1,0 +1,217 @@
+//! Replicated volumes on disks that rot, lose writes, cannot be read, go back in time or change boards: the guest gets
+//! the bytes that it wrote or an error, and each deliberate fault against that is seen.
+
+use cluster_proto::replication::fault::Mutation;
+use simulator::dice::Dice;
+use simulator::volumes::damage::Decay;
+use simulator::volumes::scenes::design;
+use simulator::volumes::{Plan, Strike, Strikes, run, run_plan};
+
+use crate::sample::{campaign, seed};
+
+/// Seeds for each scene in a usual run, and in the whole campaign.
+const SEEDS: (u64, u64) = (8, 300);
+/// Seeds after which a fault that was not seen counts as missed.
+const FAULT_SEEDS: u64 = 300;
+/// Microseconds in which the guest writes a good deal, and in which a resync ends.
+const BUSY: u64 = 600_000;
+/// Microseconds without a write after which all checksums are durable and all write intents cleared.
+const QUIET: u64 = 6_500_000;
+
+type Scene = fn(&mut Dice, usize) -> Strikes;
+
+fn plan(seed: u64, scene: Scene) -> Plan {
+    let mut dice = Dice::new(seed);
+    let copies = 2 + dice.pick(2);
+    Plan {
+        copies: copies as u8,
+        leisure: [4, 16][dice.pick(2)],
+        strikes: scene(&mut dice, copies),
+    }
+}
+
+fn holds(scene: Scene) {
+    let first = seed();
+    for seed in first..first + campaign(SEEDS.0, SEEDS.1) {
+        let failure = run_plan(seed, plan(seed, scene)).1;
+        assert!(failure.is_none(), "{failure:#?}");
+    }
+}
+
+fn is_seen(mutation: Mutation, scene: Scene) {
+    let seen = (1..FAULT_SEEDS).find_map(|seed| {
+        let violation = run(seed, &plan(seed, scene), Some(mutation)).1.err()?;
+        (violation.property != "wholeness").then_some((seed, violation))
+    });
+    println!("{mutation:?}: {seen:?}");
+    assert!(seen.is_some(), "{mutation:?} was not seen");
+}
+
+fn any_decay(dice: &mut Dice) -> Decay {
+    [Decay::Rot, Decay::LostWrites, Decay::Unreadable][dice.pick(3)]
+}
+
+/// The guest writes, and then rests until everything is durable. The next strike comes after `QUIET`.
+fn work_and_rest() -> Strikes {
+    vec![(1, Strike::Idle(false)), (BUSY, Strike::Idle(true))]
+}
+
+fn boot_all(copies: usize) -> impl Iterator<Item = (u64, Strike)> {
+    (0..copies).map(|at| (1, Strike::Boot(at)))
+}
+
+/// One disk is damaged, and all boards lose their power, at rest or under load.
+fn damage_and_outage(dice: &mut Dice, copies: usize) -> Strikes {
+    let mut strikes = work_and_rest();
+    strikes.extend([
+        (QUIET, Strike::Damage(dice.pick(copies), any_decay(dice), 3)),
+        (1, Strike::ExpectRepair),
+        (1, Strike::Idle(dice.below(2) == 0)),
+        (dice.below(BUSY), Strike::Outage),
+        (1, Strike::Idle(false)),
+    ]);
+    strikes.extend(boot_all(copies));
+    strikes.push((BUSY, Strike::Kill(dice.pick(copies))));
+    strikes
+}
+
+/// The only copy is damaged. The others are made from it, and take over.
+fn damage_of_the_only_copy(dice: &mut Dice, copies: usize) -> Strikes {
+    let only = dice.pick(copies);
+    let others = || (0..copies).filter(move |at| *at != only);
+    let mut strikes = work_and_rest();
+    strikes.extend(others().map(|at| (1, Strike::Replace(at))));
+    strikes.extend(work_and_rest());
+    strikes.push((QUIET, Strike::Damage(only, any_decay(dice), 2)));
+    strikes.push((1, Strike::Idle(false)));
+    strikes.extend(others().map(|at| (BUSY / 4, Strike::Boot(at))));
+    strikes.push((2 * BUSY, Strike::Kill(only)));
+    strikes.push((BUSY, Strike::Boot(only)));
+    strikes
+}
+
+/// A board goes on alone and loses its power under load. Its checksums are stale, and describe what the others hold.
+fn outage_of_the_only_copy(dice: &mut Dice, copies: usize) -> Strikes {
+    let only = dice.pick(copies);
+    let others = (0..copies).filter(|at| *at != only);
+    let mut strikes: Strikes = others.map(|at| (1, Strike::Kill(at))).collect();
+    strikes.push((BUSY + dice.below(BUSY), Strike::Outage));
+    strikes.extend(boot_all(copies));
+    strikes
+}
+
+/// Any disk is damaged at any time, among everything else that may happen.
+fn damage_among_anything(dice: &mut Dice, copies: usize) -> Strikes {
+    let mut plans = std::iter::repeat_with(|| design(dice.roll()));
+    let plan = plans.find(|it| usize::from(it.copies) == copies);
+    let mut strikes = plan.expect("there is no end of them").strikes;
+    for _ in 0..3 {
+        let damage = Strike::Damage(dice.pick(copies), any_decay(dice), 4);
+        strikes.insert(dice.pick(strikes.len() + 1), (dice.below(BUSY), damage));
+    }
+    strikes
+}
+
+/// A disk goes back to an earlier state when its board restarts. The others run on, and are lost afterwards.
+fn one_board_goes_back(dice: &mut Dice, copies: usize) -> Strikes {
+    let old = dice.pick(copies);
+    let mut strikes = vec![(BUSY, Strike::KeepNothing(old))];
+    strikes.extend(work_and_rest());
+    strikes.extend([
+        (QUIET, Strike::Kill(old)),
+        (1, Strike::Idle(false)),
+        (dice.below(BUSY), Strike::Boot(old)),
+        (3 * BUSY, Strike::Kill((old + 1) % copies)),
+    ]);
+    strikes
+}
+
+/// A disk keeps nothing, all boards lose their power, and all come back together.
+fn outage_of_a_disk_that_kept_nothing(dice: &mut Dice, copies: usize) -> Strikes {
+    let mut strikes = work_and_rest();
+    strikes.push((QUIET, Strike::KeepNothing(dice.pick(copies))));
+    strikes.extend(work_and_rest());
+    strikes.extend([(QUIET, Strike::Outage), (1, Strike::Idle(false))]);
+    strikes.extend(boot_all(copies));
+    strikes
+}
+
+/// A disk is copied while all boards are off, and put back after a later outage. Its board is the first to return.
+fn cold_backup_put_back(dice: &mut Dice, copies: usize) -> Strikes {
+    let old = dice.pick(copies);
+    let mut strikes = vec![(BUSY, Strike::Outage), (1, Strike::TakeImage(old))];
+    strikes.extend(boot_all(copies));
+    strikes.push((BUSY, Strike::Idle(false)));
+    strikes.extend(work_and_rest());
+    strikes.extend([
+        (QUIET, Strike::Outage),
+        (1, Strike::PutBack(old)),
+        (1, Strike::Idle(false)),
+        (1, Strike::Boot(old)),
+        (3 * BUSY, Strike::Idle(false)),
+    ]);
+    strikes
+}
+
+/// Two disks change boards while one is behind, perhaps with a reform, and change back later.
+fn swapped_disks(dice: &mut Dice, copies: usize) -> Strikes {
+    let mut strikes = vec![
+        (BUSY, Strike::Kill(dice.pick(2))),
+        (BUSY, Strike::Outage),
+        (1, Strike::Swap(0, 1)),
+    ];
+    let reform = (dice.below(2) == 0).then_some((1, Strike::Reform));
+    strikes.extend(boot_all(copies).chain(reform));
+    strikes.push((4 * BUSY, Strike::Swap(0, 1)));
+    strikes.extend(boot_all(copies).chain(reform));
+    strikes
+}
+
+#[test]
+fn damage_is_repaired_after_an_outage() {
+    holds(damage_and_outage);
+    is_seen(Mutation::ResyncUnverified, damage_and_outage);
+}
+
+#[test]
+fn damage_of_the_only_copy_is_an_error_on_every_later_copy() {
+    holds(damage_of_the_only_copy);
+    is_seen(Mutation::LoneCopyTrusted, damage_of_the_only_copy);
+    is_seen(Mutation::UnreadableIsSent, damage_of_the_only_copy);
+    is_seen(Mutation::LostBlockUntold, damage_of_the_only_copy);
+}
+
+#[test]
+fn stale_checksums_cause_neither_errors_nor_a_rollback() {
+    holds(outage_of_the_only_copy);
+    is_seen(Mutation::StaleChecksumFails, outage_of_the_only_copy);
+    is_seen(Mutation::RepairFromAnyCopy, outage_of_the_only_copy);
+}
+
+#[test]
+fn damage_never_reaches_the_guest_whatever_else_happens() {
+    holds(damage_among_anything);
+}
+
+#[test]
+fn a_disk_that_has_gone_back_is_compared_as_a_whole() {
+    holds(one_board_goes_back);
+    is_seen(Mutation::ReturningTurnIgnored, one_board_goes_back);
+}
+
+#[test]
+fn no_guest_starts_on_a_disk_that_is_behind_another() {
+    holds(outage_of_a_disk_that_kept_nothing);
+    is_seen(Mutation::OwnTurnIgnored, outage_of_a_disk_that_kept_nothing);
+}
+
+#[test]
+fn no_guest_starts_on_a_disk_that_is_behind_the_cluster_state() {
+    holds(cold_backup_put_back);
+    is_seen(Mutation::StaleMarkCounts, cold_backup_put_back);
+}
+
+#[test]
+fn disks_that_change_boards_lose_nothing() {
+    holds(swapped_disks);
+}
