@@ -402,6 +402,31 @@ fn a_guests_own_place_is_not_counted_against_it() {
 }
 
 #[test]
+fn a_guest_that_has_not_used_its_replicated_volumes_fits_nowhere_else() {
+    let mut ledger = boards(&[600, 600]);
+    let guest = add(&mut ledger, spec(100, 1));
+    let volume = Volume {
+        name: "data".try_into().unwrap(),
+        guest,
+        kind: VolumeKind::Replicated,
+        board: BoardId(0),
+        size_mib: 0,
+        image: [0; 32],
+    };
+    assert!(ledger.create_volume(&volume).is_ok());
+    own(&mut ledger, guest, 0);
+    assert!(!fits_elsewhere(&ledger, guest, BoardId(0)));
+    let replica = |board| cluster_proto::ledger::types::Replica {
+        board,
+        incarnation: ledger.board(board).unwrap().incarnation,
+        name: 1,
+    };
+    let in_sync = [BoardId(0), BoardId(1)].map(replica).into_iter().collect();
+    ledger.outfits[guest.at()].replicas.in_sync = in_sync;
+    assert!(fits_elsewhere(&ledger, guest, BoardId(0)));
+}
+
+#[test]
 fn a_spare_board_is_missed_when_the_others_cannot_take_its_guests() {
     let mut ledger = boards(&[1_000, 1_000, 1_000]);
     for at in 0..3 {

@@ -479,6 +479,18 @@ pub fn fits_elsewhere<const B: usize, const G: usize, const D: usize>(
     fits_except(ledger, id, BoardSet(from.bit()))
 }
 
+/// True if guest `id` has an owner and replicated volumes without an in-sync set, which is formed when the guest first
+/// uses them. Until then no other board is known to be able to open them.
+#[must_use]
+pub fn awaits_first_use<const B: usize, const G: usize, const D: usize>(
+    ledger: &Ledger<B, G, D>,
+    id: GuestId,
+) -> bool {
+    let is_owned = |guest: &Guest| guest.phase != Phase::Unowned;
+    ledger.guest(id).is_some_and(is_owned)
+        && ledger.replicas(id).is_some_and(|it| it.in_sync.is_empty())
+}
+
 /// Whether guest `id` could run on a board that is not one of `away`, without displacing anybody.
 #[must_use]
 pub fn fits_except<const B: usize, const G: usize, const D: usize>(
@@ -486,7 +498,7 @@ pub fn fits_except<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
     away: BoardSet,
 ) -> bool {
-    ledger.boards().any(|(board, _)| {
-        !away.has(board) && matches!(verdict(ledger, id, board), Verdict::Fits { .. })
-    })
+    let fits = |board| matches!(verdict(ledger, id, board), Verdict::Fits { .. });
+    let mut others = ledger.boards().filter(|it| !away.has(it.0));
+    !awaits_first_use(ledger, id) && others.any(|it| fits(it.0))
 }

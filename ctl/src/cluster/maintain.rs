@@ -196,6 +196,11 @@ pub fn staying(look: &Look, board: BoardId) -> Vec<String> {
                 "{name} stays: its local volume is on {holder} (`hearth migrate {name}` takes it along)"
             );
         }
+        if placement::awaits_first_use(&look.ledger, id) {
+            return format!(
+                "{name} stays: it has not used its volumes yet, so no other board has a copy that is in sync. It leaves once it has"
+            );
+        }
         if !placement::fits_elsewhere(&look.ledger, id, board) {
             return format!("{name} stays: no other board can run it (`hearth why {name}`)");
         }
