@@ -168,6 +168,7 @@ fn read_disk(
                     name,
                     image: None,
                     bytes: 0,
+                    size: size.as_ref().map(|it| u64::from(it.value) << 20),
                 })
             });
             if has_image {
@@ -217,8 +218,8 @@ fn read_new_volume(
     size: Option<Placed<u32>>,
 ) -> Option<NewVolume> {
     let length = disk_length(keys, folder, image)?;
-    let bytes = match size {
-        Some(size) => holding(keys, length, &size)?,
+    let bytes = match &size {
+        Some(size) => holding(keys, length, size)?,
         None if keys.has("size") => return None,
         None => length,
     };
@@ -227,6 +228,7 @@ fn read_new_volume(
         name: Name::new(volume.as_ref()?.value).ok()?,
         image: Some(resolve(folder, image.value)),
         bytes,
+        size: size.map(|_| bytes),
     })
 }
 

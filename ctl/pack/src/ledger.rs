@@ -78,6 +78,9 @@ impl Plan {
             if let (Some(former), None) = (&planned.former, lock.names.get(name)) {
                 let first = lock.seed(former.as_str()).to_string();
                 lock.names.insert(name.into(), first);
+                if let Some(pinned) = lock.addresses.get(former.as_str()).cloned() {
+                    lock.addresses.entry(name.into()).or_insert(pinned);
+                }
             }
         }
         // Every board's package is of the same edition.

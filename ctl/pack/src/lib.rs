@@ -162,6 +162,10 @@ pub struct Packed {
 const LONE_VOTE: &str = "one of two boards has the only vote: when it is lost, the other one's guests stand still. \
 A witness (`[[witness]]`, and `hearth witness` on any machine) or a third board changes that";
 
+/// Why a missing lock matters.
+const NO_LOCK: &str = "the cluster has a key but no cluster.lock. If that was lost, this package gives guests other \
+Ethernet addresses: put it back, or have `hearth apply --dry-run` rebuild it from the running cluster, and pack again";
+
 /// A guest that was packed.
 #[derive(Debug, Serialize)]
 struct PackedGuest {
@@ -304,6 +308,10 @@ pub fn run(arguments: &Arguments) -> Result<Packed, Failure> {
         kept => kept.unwrap_or_default(),
     };
     let mut plan = plan_with(&lock)?;
+    let has_nics = plan.guests.iter().any(|it| !it.guest.nics.is_empty());
+    if has_nics && lock == Lock::default() {
+        plan.images.note(NO_LOCK);
+    }
     let secret = secret::read_or_make(&key)?;
     if is_new {
         // Where it cannot be kept, or another was made meanwhile, the guests' addresses are others.

@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use cluster_proto::manifest::{MAX_BOARDS, Name};
+use cluster_proto::manifest::{MAX_BOARDS, Mac, Name};
 use cluster_proto::pace::Pace;
 use hearth_common::report::Failure;
 use serde::Deserialize;
@@ -41,6 +41,10 @@ pub struct Lock {
     /// Guests whose addresses were made for another name.
     #[serde(default)]
     pub names: BTreeMap<String, String>,
+    /// Guests whose Ethernet addresses are not derived from `id`, with one address for each NIC: those that the cluster
+    /// had when this file was rebuilt, or that a restored guest has brought.
+    #[serde(default)]
+    pub addresses: BTreeMap<String, Vec<String>>,
     /// What a later `hearth` keeps here, as it is.
     #[serde(flatten)]
     pub later: BTreeMap<String, toml::Value>,
@@ -75,18 +79,23 @@ impl Lock {
             Err(error) => return Err(Failure::file("read", &path, error)),
         };
         let lock: Result<Self, _> = toml::from_str(&text);
-        match lock {
-            Ok(lock) if lock.boards.len() <= MAX_BOARDS => Ok(Some(lock)),
-            other => {
-                let why = other.err().map_or_else(
-                    || format!("it names more than {MAX_BOARDS} boards"),
-                    |error| error.message().to_string(),
-                );
-                Err(Failure::Trouble(format!(
-                    "{} is not as hearth wrote it: {why}. Put it back as it was, from version control or a copy",
-                    path.display()
-                )))
-            }
+        let lock = lock.map_err(|error| error.message().to_string());
+        lock.and_then(Self::checked).map(Some).map_err(|why| {
+            Failure::Trouble(format!(
+                "{} is not as hearth wrote it: {why}. Put it back as it was, from version control or a copy; or remove it while the cluster runs, and `hearth apply` rebuilds it",
+                path.display()
+            ))
+        })
+    }
+
+    fn checked(self) -> Result<Self, String> {
+        if self.boards.len() > MAX_BOARDS {
+            return Err(format!("it names more than {MAX_BOARDS} boards"));
+        }
+        let mut addresses = self.addresses.values().flatten();
+        match addresses.find(|it| it.parse::<Mac>().is_err()) {
+            Some(wrong) => Err(format!("\"{wrong}\" is no Ethernet address")),
+            None => Ok(self),
         }
     }
 
@@ -123,6 +132,7 @@ impl Lock {
             .tempfile_in(folder)
             .and_then(|mut file| {
                 file.write_all(self.text().as_bytes())?;
+                file.as_file().sync_all()?;
                 match new {
                     true => file.persist_noclobber(&path),
                     false => file.persist(&path),
@@ -162,7 +172,21 @@ impl Lock {
                 let _ = writeln!(text, "{name} = \"{former}\"");
             }
         }
+        if !self.addresses.is_empty() {
+            let _ = writeln!(text, "\n[addresses]");
+            for (guest, addresses) in &self.addresses {
+                let _ = writeln!(text, "{guest:?} = {addresses:?}");
+            }
+        }
         text
+    }
+
+    /// Records that a guest's NICs keep these addresses, unless the configuration gives them a `mac`.
+    pub fn pin(&mut self, guest: &str, addresses: &[[u8; 6]]) {
+        if !addresses.is_empty() {
+            let addresses = addresses.iter().map(super::written).collect();
+            self.addresses.insert(guest.into(), addresses);
+        }
     }
 
     /// The numbers of these boards and witnesses: those that they have, and for a new one the first that nobody had, or else that nobody has. None where there are too many.
@@ -260,6 +284,7 @@ mod tests {
         assert!(lock.follow("12ab".into(), vec!["alpha".into(), String::new()]));
         assert!(!lock.follow("12ab".into(), lock.boards.clone()));
         lock.names.insert("shop".into(), "web".into());
+        lock.pin("db", &[[2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]]);
         lock.allow(Pace::new(900).unwrap());
         lock.allow(Pace::USUAL);
         assert_eq!(lock.pace().milliseconds(), 900);
@@ -282,6 +307,8 @@ mod tests {
             (1, "web", "db")
         );
         fs::write(path_of(&description), "edition = \"many\"\n").unwrap();
+        assert!(Lock::read(&description).is_err());
+        fs::write(path_of(&description), "addresses.db = [\"02:00\"]\n").unwrap();
         assert!(Lock::read(&description).is_err());
     }
 

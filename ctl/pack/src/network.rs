@@ -131,7 +131,11 @@ pub fn check_listed(macs: &Macs, problems: &mut Vec<Problem>) {
 }
 
 /// From what a guest's addresses are made: the cluster's id, or its name where it has none, and the name that the guest had first.
-pub struct Seed(Option<String>);
+pub struct Seed {
+    text: Option<String>,
+    /// The addresses that the lock records for the guest, which take precedence.
+    pinned: Vec<String>,
+}
 
 impl Seed {
     /// That of `guest`, which was called `former` before. None for a guest or a cluster without a name.
@@ -146,17 +150,23 @@ impl Seed {
             (None, Some(former)) => lock.seed(former.as_str()).to_string(),
             _ => lock.seed(guest.as_str()).to_string(),
         };
-        Self(
-            cluster
+        let mut names = [guest, former].into_iter().flatten();
+        let pinned = names.find_map(|name| lock.addresses.get(name.as_str()));
+        Self {
+            text: cluster
                 .zip(guest)
                 .map(|(cluster, guest)| format!("{cluster}/{}", first(guest))),
-        )
+            pinned: pinned.cloned().unwrap_or_default(),
+        }
     }
 
     /// The address of network card `index` if the description gives none: the same whenever and wherever it is packed. 02,
     /// and the first five bytes of the SHA-256 of `CLUSTER/GUEST/INDEX`.
     fn mac(&self, index: usize) -> Option<Mac> {
-        let hash = Sha256::digest(format!("{}/{index}", self.0.as_ref()?));
+        if let Some(pinned) = self.pinned.get(index) {
+            return pinned.parse().ok();
+        }
+        let hash = Sha256::digest(format!("{}/{index}", self.text.as_ref()?));
         Mac::new([2, hash[0], hash[1], hash[2], hash[3], hash[4]]).ok()
     }
 }
@@ -223,5 +233,9 @@ mod tests {
         let other = mac(&lock, "web", None, 0);
         assert_ne!(web, other, "two clusters of one name on one network");
         assert_eq!(other, mac(&lock, "shop", None, 0));
+        lock.pin("web", &[web.octets()]);
+        assert_eq!(web, mac(&lock, "web", None, 0));
+        assert_eq!(web, mac(&lock, "store", Some("web"), 0));
+        assert_ne!(web, mac(&lock, "web", None, 1));
     }
 }

@@ -14,16 +14,25 @@ pub struct Question {
     pub nobody: &'static str,
 }
 
-/// Shows what would happen, a line each, and asks; whether the answer is yes.
+/// Prints a plan to standard error, a line each.
+pub fn show(plan: &[impl Display]) {
+    for line in plan {
+        // Nobody may be reading.
+        let _ = writeln!(stderr(), "  {line}");
+    }
+}
+
+/// Prints a plan, and asks whether to carry it out unless `--yes` has said so. The plan is the same either way, so
+/// that a script's log shows what was destroyed.
 ///
 /// # Errors
 /// Nobody is there to ask.
-pub fn agreed(what: &[impl Display], question: Question) -> Result<bool, Failure> {
-    let mut out = stderr();
-    for line in what {
-        // Nobody may be reading.
-        let _ = writeln!(out, "  {line}");
+pub fn confirmed(plan: &[impl Display], question: Question, yes: bool) -> Result<bool, Failure> {
+    show(plan);
+    if yes {
+        return Ok(true);
     }
+    let mut out = stderr();
     if !stdin().is_terminal() {
         return Err(Failure::Trouble(format!(
             "nobody is there to ask: {}",

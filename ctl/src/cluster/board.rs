@@ -17,7 +17,7 @@ pub struct Arguments {
 enum Verb {
     /// Give a board's name to new hardware
     ///
-    /// The old board has to be off, and stays outside if it comes back. The new one gets a number of its own, its package, and then guests, without anything else being stopped.
+    /// The old board has to be off, and stays outside if it comes back. The new one gets a number of its own, its package, and then guests, without anything else being stopped. Other differences between the configuration and the cluster are left to `hearth apply`.
     Replace {
         /// The board.
         name: String,
@@ -44,12 +44,15 @@ fn replace(name: &str, reach: &Reach) -> Result<Answer, Failure> {
             "{name} answers: switch it off first; its guests go elsewhere by themselves, and by `hearth drain {name} --wait` without a pause"
         )));
     }
-    let mut lock = match Lock::read(&reach.cluster)? {
-        Some(lock) if !lock.boards.is_empty() => lock,
-        _ => apply::lock_of(&session.look()?),
-    };
+    let before = apply::lock::kept_or_rebuilt(&reach.cluster, &session.look()?)?;
     drop(session);
+    let mut lock = before.clone();
     lock.renumber(name).map_err(Failure::Trouble)?;
     lock.write(&reach.cluster)?;
-    apply::run(&apply::Arguments::of(reach))
+    let answer = apply::run(&apply::Arguments::replacing(reach, board));
+    // `apply` writes the lock before its first change, so an untouched lock means that it has refused.
+    if answer.is_err() && Lock::read(&reach.cluster)? == Some(lock) {
+        before.write(&reach.cluster)?;
+    }
+    answer
 }

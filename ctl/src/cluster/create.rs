@@ -13,15 +13,17 @@ use cluster_proto::manifest::{Image, ImageNumber};
 use cluster_proto::placement::left;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_common::source::Source;
-use hearth_pack::{self as pack, FoundImage, GuestFiles};
+use hearth_pack::{self as pack, FoundImage, GuestFiles, tell};
 use lab_clock::Instant;
 use serde::Serialize;
 
-use super::orders::order;
+use super::agreed::show;
+use super::orders::{order, rehearse};
 use super::reach::Reach;
 use super::session::{Look, Session};
 use super::upload::upload;
 use super::volumes::from_images;
+use super::volumes::provision::{Configured, Growth, Provision, Scope, survey};
 use super::why::{self, Explained};
 
 /// How long it may take until the cluster knows who has an image.
@@ -167,16 +169,59 @@ fn create(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failur
         )));
     }
     let starts = files.guest.starts && !arguments.stopped;
+    let volumes = volumes_for(session, &look, &files)?;
+    show(
+        &volumes
+            .effects
+            .iter()
+            .map(|it| &it.text)
+            .collect::<Vec<_>>(),
+    );
+    tell(volumes.notes);
+    tell(volumes.small.iter().map(Growth::advice));
+    // The volumes come first, so that an interrupted command leaves no guest and can be repeated.
+    from_images::make(session, volumes.new)?;
     let guest = bring(session, &look, &files, (name.as_str(), starts))?;
-    // Now the cluster knows where its volumes are to be.
-    let look = session.look()?;
-    from_images::provide(session, &look, files.new_volumes)?;
     Ok(Made {
         done: format!("guest {name} is made (number {guest})"),
         number: guest.0,
         explained: placed(session, guest, starts),
     }
     .into())
+}
+
+/// Creates the guest in a copy of the cluster state, which says where its volumes would be, and checks them there.
+fn volumes_for(
+    session: &mut Session,
+    look: &Look,
+    files: &GuestFiles,
+) -> Result<Provision, Failure> {
+    if files.new_volumes.is_empty() {
+        return Ok(Provision::default());
+    }
+    let (mut goal, spec) = (look.ledger.clone(), spec_of(files)?);
+    receiver(look, &spec, &files.all())?;
+    // The images are not uploaded yet.
+    for found in files.all() {
+        let (digest, size) = (found.image.digest.0, found.image.length.into());
+        let held = BoardSet(0);
+        if !goal.images.iter().any(|it| it.digest == digest) {
+            // If there is no room, the rehearsal says so.
+            let _ = goal.images.push(types::Image { digest, size, held });
+        }
+    }
+    let place = make(&mut |it| rehearse(&mut goal, it), files, spec, false)?;
+    let configured = Configured::of((&goal, place), None, &files.guest, &files.new_volumes);
+    survey(session, look, &configured, Scope::Listed)
+}
+
+fn spec_of(files: &GuestFiles) -> Result<GuestSpec, Failure> {
+    let spec = guest_spec(&files.guest, &|number| digest_of(files, number));
+    spec.ok_or_else(|| Failure::Trouble("an image of the guest is missing".into()))
+}
+
+fn digest_of(files: &GuestFiles, number: ImageNumber) -> Option<[u8; 32]> {
+    files.image(number).map(|image| image.digest.0)
 }
 
 /// Where a new guest is and why, as soon as a board was chosen if it is to start. The guest is made, even if nobody tells.
@@ -202,10 +247,7 @@ pub fn bring(
     files: &GuestFiles,
     (name, starts): (&str, bool),
 ) -> Result<GuestId, Failure> {
-    let digest = |number: ImageNumber| files.image(number).map(|image| image.digest.0);
-    let spec = guest_spec(&files.guest, &digest);
-    let mut spec =
-        spec.ok_or_else(|| Failure::Trouble("an image of the guest is missing".into()))?;
+    let mut spec = spec_of(files)?;
     spec.name = name.try_into().unwrap_or_default();
     let images = files.all();
     let board = receiver(look, &spec, &images)?;
@@ -214,7 +256,7 @@ pub fn bring(
         upload(session, board, found)?;
         known(session, &found.image, board)?;
     }
-    make(session, files, spec, starts, &digest)
+    make(&mut |it| order(session, it), files, spec, starts)
 }
 
 /// The board that is given the images: of those that may run the guest and answer, the one with the most memory left behind them.
@@ -273,53 +315,53 @@ fn known(session: &mut Session, image: &Image, board: BoardId) -> Result<(), Fai
 
 /// Has guest and volumes agreed; a guest that comes only half into being is removed.
 fn make(
-    session: &mut Session,
+    order: &mut dyn FnMut(Operation) -> Result<u16, Failure>,
     files: &GuestFiles,
     mut spec: GuestSpec,
     starts: bool,
-    digest: &dyn Fn(ImageNumber) -> Option<[u8; 32]>,
 ) -> Result<GuestId, Failure> {
     // Volumes are given to a guest that has no owner yet.
     spec.wanted = Wanted::Stopped;
     // It takes over the protection of the guest whose place it takes.
     let is_successor = spec.name != files.guest.name.as_str();
     let stays = files.guest.stay.then(|| spec.clone());
-    let guest = GuestId(order(session, Operation::CreateGuest { spec })?);
+    let guest = GuestId(order(Operation::CreateGuest { spec })?);
+    let digest = |number| digest_of(files, number);
     let disks = files.guest.disks.iter();
-    let volumes = disks.map(|disk| guest_volume(&files.guest, disk, guest, digest));
+    let volumes = disks.map(|disk| guest_volume(&files.guest, disk, guest, &digest));
     let volumes: Option<Vec<Volume>> = volumes.collect();
     let gear = gear_of(&files.guest);
     let mut made = volumes
         .ok_or_else(|| Failure::Trouble("an image of a disk is missing".into()))
         .and_then(|volumes| {
             let special = gear != usual_gear(&volumes);
-            volumes.into_iter().try_for_each(|volume| {
-                order(session, Operation::CreateVolume { volume }).map(|_| ())
-            })?;
+            volumes
+                .into_iter()
+                .try_for_each(|volume| order(Operation::CreateVolume { volume }).map(|_| ()))?;
             // Boards of an older release know no order for that, nor for the next, and need none for other guests.
             if special {
-                order(session, Operation::Equip { guest, gear })?;
+                order(Operation::Equip { guest, gear })?;
             }
             if let Some(rules) = replica_rules(&files.guest).filter(|it| *it != ReplicaRules::USUAL)
             {
-                order(session, Operation::SetRules { guest, rules })?;
+                order(Operation::SetRules { guest, rules })?;
             }
             let wanted = files.guest.protect;
             if wanted != Protection::None && !is_successor {
-                order(session, Operation::Protect { guest, wanted })?;
+                order(Operation::Protect { guest, wanted })?;
             }
             match stays {
-                Some(spec) => order(session, Operation::revise(guest, spec, true)).map(|_| ()),
+                Some(spec) => order(Operation::revise(guest, spec, true)).map(|_| ()),
                 None => Ok(()),
             }
         });
     if made.is_ok() && starts {
         let wanted = Wanted::Running;
-        made = order(session, Operation::Want { guest, wanted }).map(|_| ());
+        made = order(Operation::Want { guest, wanted }).map(|_| ());
     }
     if let Err(failure) = made {
         // What stopped it may stop this, too.
-        let _ = order(session, Operation::DeleteGuest { guest });
+        let _ = order(Operation::DeleteGuest { guest });
         return Err(failure);
     }
     Ok(guest)

@@ -4,13 +4,13 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
 use cluster_proto::ledger::types::{Happening, Operation, Phase, Wanted};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
-use super::agreed::{Question, agreed};
+use super::agreed::{Question, confirmed};
 use super::events::happened_at;
 use super::orders::{Done, order};
 use super::reach::Reach;
 use super::replicas;
 use super::session::{Look, Session};
-use super::volumes::{Kept, kept};
+use super::volumes::{Kept, kept, with_sizes};
 use super::when::Local;
 use super::words::{self, listed};
 
@@ -62,7 +62,12 @@ fn force(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure
     if let Some(why) = worthless(&look, guest, board, &copies) {
         return Err(Failure::Trouble(why));
     }
-    if !arguments.yes && !agreed(&losses(&look, guest, board, &copies), QUESTION)? {
+    let mut plan = losses(&look, guest, board, &copies);
+    plan.push(format!(
+        "this concerns {}",
+        with_sizes(session, &look, guest)?
+    ));
+    if !confirmed(&plan, QUESTION, arguments.yes)? {
         return Ok(Done::new("nothing was changed").into());
     }
     order(session, Operation::Force { guest, board })?;

@@ -14,6 +14,8 @@ use super::orders::{Done, Waited, order, wait_until};
 use super::reach::Reach;
 use super::session::Session;
 use super::view::{GuestView, View};
+use super::volumes::{board_names, boards_of, names_of};
+use super::words::listed;
 use super::{console, create, restore, save, sleep, status, table, why};
 use crate::row;
 
@@ -42,7 +44,7 @@ enum Verb {
     /// Wake a guest that has put itself to sleep (`systemctl suspend` in it).
     #[command(after_long_help = EXIT_CODES)]
     Wake(sleep::Arguments),
-    /// Remove a guest that does not run, and its volumes.
+    /// Remove a guest that does not run. Its volumes stay on the boards' disks until `hearth volume remove`.
     #[command(after_long_help = EXIT_CODES)]
     Delete(Delete),
     Console(console::Arguments),
@@ -213,7 +215,21 @@ fn follow(
 }
 
 fn remove(session: &mut Session, name: &str) -> Result<Answer, Failure> {
-    let guest = find(session, name)?;
+    let look = session.look()?;
+    let guest = look.guest_called(name)?;
     order(session, Operation::DeleteGuest { guest })?;
-    Ok(Done::new(format!("{name} is no more, nor are its volumes")).into())
+    let volumes = names_of(&look.ledger, guest);
+    let volumes: Vec<_> = volumes.iter().map(ToString::to_string).collect();
+    let boards = board_names(&look, boards_of(&look.ledger, guest));
+    let kept = match &volumes[..] {
+        [] => String::new(),
+        [one] => {
+            format!("; kept its volume {one} on {boards} (`hearth volume remove {one}` removes it)")
+        }
+        all => format!(
+            "; kept its volumes {} on {boards} (`hearth volume remove` removes them)",
+            listed(all, "and")
+        ),
+    };
+    Ok(Done::new(format!("deleted guest {name}{kept}")).into())
 }

@@ -10,6 +10,7 @@ use cluster_proto::placement::{Verdict, verdict_in_class, verdict_live};
 use cluster_proto::wire::frame::NEWEST;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
+use hearth_pack::FullLedger;
 use lab_clock::Instant;
 use serde::Serialize;
 
@@ -79,19 +80,25 @@ pub fn accepted(outcome: Outcome) -> Result<u16, Failure> {
 /// # Errors
 /// Why not.
 pub fn would_accept(look: &Look, operation: &Operation) -> Result<(), Failure> {
-    let mut ledger = look.ledger.clone();
+    rehearse(&mut look.ledger.clone(), operation.clone()).map(drop)
+}
+
+/// Applies an operation to a private copy of the cluster state, and returns the number of what was made.
+///
+/// # Errors
+/// Why the cluster would refuse it.
+pub fn rehearse(ledger: &mut FullLedger, operation: Operation) -> Result<u16, Failure> {
     let id = RequestId {
         operator: 0,
         request: 0,
     };
-    let operation = operation.clone();
     let entry = Entry {
         term: Term(0),
         decree: Decree::Operate { id, operation },
     };
     match ledger.apply(ledger.index.next(), &entry) {
-        Some((_, outcome)) => accepted(outcome).map(drop),
-        None => Ok(()),
+        Some((_, outcome)) => accepted(outcome),
+        None => Ok(0),
     }
 }
 

@@ -6,7 +6,7 @@ use el2_hyp::volume::Label;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::tell;
 
-use super::agreed::{Question, agreed};
+use super::agreed::{Question, confirmed};
 use super::orders::{Done, order, would_accept};
 use super::reach::Reach;
 use super::replicas;
@@ -14,6 +14,7 @@ use super::session::{Look, Session};
 use super::volumes::disks::{Disk, disks};
 use super::volumes::given_up::remove_given_up;
 use super::volumes::make;
+use super::volumes::{loss, with_sizes};
 use super::words::listed;
 
 const ABOUT: &str = "\
@@ -173,9 +174,10 @@ pub fn take_away(
     would_accept(look, &relocate)?;
     let (name, on) = (look.guest_name(guest), look.board_name(from));
     let lost = format!(
-        "the copy on {on} of the volumes of {name} is to go; `hearth volume check` tells whether those that stay are sound"
+        "the copy on {on} of the volumes of {name} is removed: {}. `hearth volume check` tells whether those that stay are sound",
+        with_sizes(session, look, guest)?
     );
-    if !is_agreed && !agreed(&[lost], REMOVAL)? {
+    if !confirmed(&[lost], REMOVAL, is_agreed)? {
         return Ok(false);
     }
     order(session, relocate)?;
@@ -260,9 +262,9 @@ impl Change {
     fn order(&self, session: &mut Session, look: &Look, is_agreed: bool) -> Result<bool, Failure> {
         let new = look.board_name(self.to);
         let there = self.volumes.iter().filter(|it| it.2);
-        let lost = there.map(|it| format!("whatever is on volume {} of {new} is lost", it.0));
+        let lost = there.map(|it| loss(&it.0, &new, it.1));
         let lost: Vec<_> = lost.collect();
-        if !lost.is_empty() && !is_agreed && !agreed(&lost, QUESTION)? {
+        if !lost.is_empty() && !confirmed(&lost, QUESTION, is_agreed)? {
             return Ok(false);
         }
         for (volume, bytes, _) in self.volumes.iter().filter(|it| !it.2) {

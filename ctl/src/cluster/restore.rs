@@ -1,47 +1,49 @@
-//! `hearth guest restore`: a stopped guest goes on from a file.
+//! `hearth guest restore`: a stopped guest goes on from a file. [`stream`] sends the file, and [`addresses`] gives the
+//! guest the Ethernet addresses that it was saved with.
+
+mod addresses;
+mod stream;
 
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name};
-use cluster_proto::bulk::{Chunk, MAX_RING, Outgoing, Refusal, Verdict};
-use cluster_proto::ids::{BoardId, Epoch, GuestId, MoveId, Span};
-use cluster_proto::ledger::types::{Operation, Origin, Outcome, Phase, Reason, Wanted};
+use cluster_proto::bulk::Refusal;
+use cluster_proto::bulk::frame::Name;
+use cluster_proto::ids::{BoardId, Epoch, GuestId, MoveId};
+use cluster_proto::ledger::types::{Happening, Operation, Origin, Outcome, Phase, Reason, Wanted};
+use el2_hyp::volume::table::UNIT_SECTORS;
 use hearth_common::interrupt::Interrupt;
-use hearth_common::progress::Bar;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::{Size, secret, tell};
 use lab_clock::Instant;
 use serde::Serialize;
 
-use super::agreed::{Question, agreed};
-use super::fitting::{class, fits, refusal};
+use super::agreed::{Question, confirmed};
+use super::fitting::{class, fits, has_board, refusal};
 use super::orders::{Done, Waited, order, share_cores, wait_until};
 use super::reach::Reach;
-use super::saved::{Contents, Sections, inspect};
+use super::saved::devices::Disk;
+use super::saved::{Contents, inspect};
 use super::session::{Look, Session};
 use super::volumes::saved::Return;
 use super::words::listed;
-use super::{why, words};
+use super::{apply, why, words};
+use stream::Bringing;
 
-/// A board that says nothing for so long is given up.
-const PATIENCE: Span = Span::millis(8_000);
-/// How often it is asked how it stands when all has come and it has not said.
-const ASK_EVERY: Span = Span::millis(20);
-/// Chunks that are sent before what the board says is looked at.
-const BATCH: usize = 16;
 /// How long a guest that is to stop first, and one that has come, is waited for.
 const RUN_PATIENCE: Duration = Duration::from_secs(60);
 
 const ABOUT: &str = "\
 The guest goes on from what `hearth guest save` wrote: with its memory, processors and devices, what its disks had beyond their images, and what its console had shown; its clock
-goes on from that moment, too, and connections that it had then are over. It must be known to the cluster as it was when it was saved (vCPUs, memory, devices, images), and be
+goes on from that moment, too, and connections that it had then are over. It must be known to the cluster as it was when it was saved (vCPUs, memory, devices, images, volumes), and be
 stopped: `hearth guest stop`, or --force. It goes to the board that suits it best, of the class of the one that it was saved on.
+
+It may have another name by now, or be in a new cluster: it then takes the Ethernet addresses that it was saved with, and cluster.lock keeps them.
 
 Its volumes go back to that moment, too, since old memory on newer disks destroys a file system. That is asked first, and what they hold now is kept as other volumes.
 
-All of the file is checked before anything is sent, and again by the board. Until the board has all of it nothing runs; if that comes to nothing, also by Ctrl-C, the guest stays stopped.
+All of the file is checked before anything is sent, and again by the board. Until the board has all of it nothing runs; if that comes to nothing, also by Ctrl-C, the guest stays stopped, and its volumes are put back.
 A file can be restored any number of times; each time the guest is the same, down to the random numbers that its kernel will draw next.";
 
 const QUESTION: Question = Question {
@@ -64,7 +66,7 @@ pub struct Arguments {
     /// Stop the guest first if it runs: what it has in memory is lost.
     #[arg(long)]
     force: bool,
-    /// Do not ask before its volumes are put back.
+    /// Do not ask before its volumes are rolled back. The plan is printed all the same.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -134,16 +136,23 @@ fn restore(
     let to = to.map(|name| session.board(name)).transpose()?;
     let look = session.look()?;
     let id = look.guest_called(guest)?;
-    fits(&look, id, contents, path)?;
+    let disks = fits(session, &look, id, (contents, path))?;
+    let saved_addresses = &contents.devices.addresses;
+    let mut changes = addresses::plan(&look, id, saved_addresses)?;
+    let takes_addresses = !changes.is_empty();
     let (stored, class) = ((id, &contents.volumes[..]), class(&contents.header));
     let planned = Return::plan(session, &look, stored, (&class, to))?;
-    let changes = planned
-        .as_ref()
-        .map(|it| it.changes(&look))
-        .unwrap_or_default();
+    has_board(&look, id, (class, to))?;
+    changes.extend(planned.iter().flat_map(|it| it.changes(&look)));
     // One that may not be stopped is refused below.
     let is_asked = !changes.is_empty() && (arguments.force || is_stopped(&look, id));
-    if is_asked && !arguments.yes && !agreed(&changes, QUESTION)? {
+    if look.is_owned(id) {
+        changes.insert(
+            0,
+            format!("guest {guest} is stopped, and what it has in memory is lost"),
+        );
+    }
+    if is_asked && !confirmed(&changes, QUESTION, arguments.yes)? {
         return Ok(Done::new("nothing was changed").into());
     }
     let interrupt = Interrupt::catch()?;
@@ -155,38 +164,26 @@ fn restore(
     if let Some(volumes) = &volumes {
         volumes.carry_out(session, &look, path)?;
     }
-    let kept = volumes.map(|it| it.kept()).unwrap_or_default();
+    let kept = volumes.as_ref().map(Return::kept).unwrap_or_default();
     if !kept.is_empty() {
-        // Now, since it holds whatever becomes of the rest.
+        // Now, in case this program is killed before it has finished.
         let kept = listed(&kept, "and");
         tell([format!(
             "the volumes of {guest} are those of the file; what they held before is there as {kept}"
         )]);
     }
-    let (board, stream) = give_owner(session, id, contents, to)?;
-    let key = session.stream_key(stream);
-    let out = Outgoing::new(vec![Chunk::EMPTY; MAX_RING], session.now());
-    let mut bringing = Bringing {
-        session: &mut *session,
-        board,
-        key,
-        out,
-        sections: Sections::open(path, contents.bytes)?,
-        section: Vec::new(),
-        at: 0,
-        is_read: false,
-        sent: 0,
-        total: contents.bytes,
+    let target = Target {
+        id,
+        to,
+        arguments,
+        contents,
+        interrupt: &interrupt,
     };
-    let runs = match bringing.go(guest, &interrupt) {
-        Ok(()) => until_it_runs(session, id, stream, &interrupt),
-        // The stream ends when the guest starts, and its last word may be lost.
-        Err(Fails::Silent) if has_started(session, stream) => Ok(()),
-        Err(why) => Err(why),
-    };
-    let name = session.name(board);
-    if let Err(why) = runs {
-        return Err(give_up(session, (guest, id), stream, &name, why));
+    let started =
+        addresses::set(session, id, saved_addresses).and_then(|()| target.start(session, disks));
+    let (name, stream) = started.inspect_err(|_| target.undo(session, &look, volumes.as_ref()))?;
+    if takes_addresses {
+        addresses::pin(&arguments.reach.cluster, &session.look()?, id)?;
     }
     let (epoch, seconds) = (Epoch(stream.epoch.0 + 1), begun.elapsed().as_secs_f64());
     Ok(Told {
@@ -203,6 +200,104 @@ fn restore(
         seconds: (seconds * 10.0).round() / 10.0,
     }
     .into())
+}
+
+/// A stopped guest, and the file that it is to go on from.
+struct Target<'a> {
+    id: GuestId,
+    to: Option<BoardId>,
+    arguments: &'a Arguments,
+    contents: &'a Contents,
+    interrupt: &'a Interrupt,
+}
+
+impl Target<'_> {
+    /// Has a board take the file, and waits until the guest runs. Returns the board's name and the stream's.
+    fn start(
+        &self,
+        session: &mut Session,
+        mut disks: Vec<Disk>,
+    ) -> Result<(String, Name), Failure> {
+        let (id, guest) = (self.id, &self.arguments.guest);
+        loop {
+            let (board, stream) = give_owner(session, id, self.contents, self.to)?;
+            let name = session.name(board);
+            let Err(why) = self.send(session, (board, stream), &disks) else {
+                return Ok((name, stream));
+            };
+            // A disk over an image has the image's exact size only while the guest is as it was packed. After a rename
+            // the board builds it from the cluster state, which has whole MiB.
+            let tries_again = matches!(why, Fails::Refused(Refusal::Other))
+                && disks.iter().any(|it| it.sectors % UNIT_SECTORS != 0);
+            let failure = give_up(session, (guest, id), stream, &name, why);
+            if !tries_again || wait_stopped(session, id, self.interrupt)? != Waited::Complete {
+                return Err(failure);
+            }
+            for disk in &mut disks {
+                disk.sectors = disk.sectors.next_multiple_of(UNIT_SECTORS);
+            }
+        }
+    }
+
+    fn send(
+        &self,
+        session: &mut Session,
+        (board, stream): (BoardId, Name),
+        disks: &[Disk],
+    ) -> Result<(), Fails> {
+        let record = (self.arguments.from.as_path(), self.contents.bytes);
+        let mut bringing = Bringing::open(session, (board, stream), record, disks)?;
+        match bringing.go(&self.arguments.guest, self.interrupt) {
+            Ok(()) => until_it_runs(session, self.id, stream, self.interrupt),
+            // The stream ends when the guest starts, and its last word may be lost.
+            Err(Fails::Silent) if has_started(session, stream) => Ok(()),
+            Err(why) => Err(why),
+        }
+    }
+
+    /// After a failure, gives the guest the volumes and addresses that it had `before`, and says how that went.
+    fn undo(&self, session: &mut Session, before: &Look, volumes: Option<&Return>) {
+        let (id, guest) = (self.id, &self.arguments.guest);
+        let volumes = volumes.filter(|it| !it.kept().is_empty());
+        let former = apply::lock::addresses(&before.ledger, id);
+        if volumes.is_none() && former == self.contents.devices.addresses {
+            return;
+        }
+        self.interrupt.forget();
+        let undone = wait_stopped(session, id, self.interrupt).and_then(|waited| {
+            let look = session.look()?;
+            let mut since = look
+                .ledger
+                .events
+                .iter()
+                .filter(|it| it.index > before.ledger.index);
+            // A guest that has run may have written what is nowhere else.
+            if waited != Waited::Complete
+                || since.any(|it| (it.what, it.guest) == (Happening::Ran, Some(id)))
+            {
+                return Err(Failure::Trouble("it may have run since".into()));
+            }
+            volumes.iter().try_for_each(|it| it.undo(session, &look))?;
+            addresses::set(session, id, &former)
+        });
+        tell([match undone {
+            Err(Failure::Trouble(why)) => {
+                format!("{guest} keeps the volumes and addresses of the file: {why}")
+            }
+            _ => format!("{guest} has the volumes and addresses that it had before the restore"),
+        }]);
+    }
+}
+
+fn wait_stopped(
+    session: &mut Session,
+    id: GuestId,
+    interrupt: &Interrupt,
+) -> Result<Waited, Failure> {
+    wait_until(session, interrupt, Some(RUN_PATIENCE), &mut |look| {
+        let waits = why::explain(look, id).filter(|_| !is_stopped(look, id));
+        waits.map(|why| why.in_short()).into_iter().collect()
+    })
 }
 
 fn is_stopped(look: &Look, id: GuestId) -> bool {
@@ -234,11 +329,7 @@ fn be_stopped(
     }
     let wanted = Wanted::Stopped;
     order(session, Operation::Want { guest: id, wanted })?;
-    let waited = wait_until(session, interrupt, Some(RUN_PATIENCE), &mut |look| {
-        let waits = why::explain(look, id).filter(|_| !is_stopped(look, id));
-        waits.map(|why| why.in_short()).into_iter().collect()
-    })?;
-    match waited {
+    match wait_stopped(session, id, interrupt)? {
         Waited::Complete => Ok(()),
         Waited::Interrupted(_) => Err(called_off(name)),
         Waited::TooLong(_) => Err(Failure::Trouble(format!(
@@ -284,115 +375,6 @@ fn give_owner(
                 "the guest was given to a board and left it again: `hearth events` tells".into(),
             ));
         }
-    }
-}
-
-/// A guest on its way from a file to a board.
-struct Bringing<'a> {
-    session: &'a mut Session,
-    board: BoardId,
-    key: Key,
-    out: Outgoing<Vec<Chunk>>,
-    sections: Sections,
-    /// The section that is being sent, and how much of it has been.
-    section: Vec<u8>,
-    at: usize,
-    /// There are no more.
-    is_read: bool,
-    sent: u64,
-    total: u64,
-}
-
-impl Bringing<'_> {
-    /// Until the board has all of it.
-    fn go(&mut self, guest: &str, interrupt: &Interrupt) -> Result<(), Fails> {
-        let bar = Bar::new(guest);
-        let mut asked = self.session.now();
-        loop {
-            if interrupt.wait(Duration::ZERO) {
-                return Err(Fails::CalledOff);
-            }
-            let sent = self.send_again()? + self.send()?;
-            let now = self.session.now();
-            if self.is_read && self.out.is_all_seen() && now.since(asked) >= ASK_EVERY {
-                asked = now;
-                if let Some(last) = self.out.last() {
-                    self.send_chunk(last)?;
-                }
-            }
-            let due = self.out.deadline().min(now.after(ASK_EVERY)).since(now);
-            self.hear(if sent > 0 { Span(0) } else { due })?;
-            match self.out.verdict() {
-                Verdict::Whole => return Ok(()),
-                Verdict::Refused(why) => return Err(Fails::Refused(why)),
-                Verdict::Going => {}
-            }
-            if self.session.now().since(self.out.heard()) > PATIENCE {
-                return Err(Fails::Silent);
-            }
-            bar.show_part(self.sent, self.total);
-        }
-    }
-
-    /// Sends what is taken for lost; how much.
-    fn send_again(&mut self) -> Result<usize, Failure> {
-        for count in 0..BATCH {
-            let now = self.session.now();
-            let Some(number) = self.out.next_lost(now) else {
-                return Ok(count);
-            };
-            self.send_chunk(number)?;
-        }
-        Ok(BATCH)
-    }
-
-    /// Sends what there is room for; how much.
-    fn send(&mut self) -> Result<usize, Failure> {
-        let mut count = 0;
-        while count < BATCH && self.out.has_room() && self.has_more()? {
-            let end = self.section.len().min(self.at + self.out.length());
-            let now = self.session.now();
-            let number = self.out.push(now, &self.section[self.at..end]);
-            self.sent += (end - self.at) as u64;
-            self.at = end;
-            self.send_chunk(number)?;
-            count += 1;
-        }
-        Ok(count)
-    }
-
-    /// Whether there is something to be sent; reads the next section if there is one.
-    fn has_more(&mut self) -> Result<bool, Failure> {
-        if self.at == self.section.len() && !self.is_read {
-            let read = self.sections.next(&mut self.section);
-            let changed =
-                |why| Failure::Trouble(format!("the file has changed while it was sent: {why}"));
-            self.is_read = !read.map_err(changed)?;
-            self.at = if self.is_read { self.section.len() } else { 0 };
-        }
-        Ok(self.at < self.section.len())
-    }
-
-    fn send_chunk(&mut self, number: u32) -> Result<(), Failure> {
-        let mut frame = [0; MAX_FRAME];
-        for body in self.out.frames(number) {
-            let length = self.key.write(&body, &mut frame);
-            self.session.send_bulk(self.board, &frame[..length])?;
-        }
-        Ok(())
-    }
-
-    /// Hears what the board says; waits for it up to `patience`.
-    fn hear(&mut self, patience: Span) -> Result<(), Failure> {
-        let mut patience = Duration::from_micros(patience.0);
-        while let Some(frame) = self.session.bulk(patience)? {
-            patience = Duration::ZERO;
-            if let Some(Body::Seen(seen)) = self.key.read(&frame) {
-                let now = self.session.now();
-                self.out.hear(now, &seen);
-            }
-        }
-        Ok(())
     }
 }
 

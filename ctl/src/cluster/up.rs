@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
+use cluster_proto::ledger::types::VolumeKind;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_lab as lab;
@@ -17,9 +18,10 @@ use super::orders::{Done, Waited, wait_until};
 use super::protect::lack;
 use super::quick::{self, Choice};
 use super::reach::Reach;
-use super::session::Look;
+use super::session::{Look, Session};
 use super::view::{GuestView, View};
-use super::volumes::{from_images, waits_for_one};
+use super::volumes::from_images;
+use super::volumes::provision::{Configured, Growth, Scope, survey};
 
 const ABOUT: &str = "\
 Starts a lab (see `hearth lab --help`) with the boards of the cluster, a witness process for each [[witness]], and waits until there is a leader, all boards are let in and
@@ -92,15 +94,14 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
     let cluster = session.outline.cluster.to_string();
     let mut want_volumes = false;
     let mut waited = wait_until(&mut session, &interrupt, patience, &mut |look| {
-        want_volumes = waits_for_volumes(look);
+        want_volumes = can_provide_volumes(look);
         if want_volumes {
             return Vec::new();
         }
         still_to_come(&cluster, look)
     })?;
     if waited == Waited::Complete && want_volumes {
-        let (plan, look) = (pack::whole(&reach.cluster)?.0, session.look()?);
-        from_images::provide(&mut session, &look, plan.new_volumes())?;
+        provide_volumes(&mut session, &reach.cluster)?;
         waited = wait_until(&mut session, &interrupt, patience, &mut |look| {
             still_to_come(&cluster, look)
         })?;
@@ -232,12 +233,30 @@ impl fmt::Display for Begun {
     }
 }
 
-/// Whether all boards are there, and guests that are to run have no volumes.
-fn waits_for_volumes(look: &Look) -> bool {
+/// Whether all boards are there, and any guest has a volume.
+fn can_provide_volumes(look: &Look) -> bool {
     let boards = look.ledger.boards();
     let mut hosts = boards.filter(|it| !it.1.witness);
     let are_in = look.leader.is_some() && hosts.all(|it| it.1.tenure.0 != 0);
-    are_in && look.ledger.guests().any(|it| waits_for_one(it.2))
+    let mut volumes = look.ledger.volumes.iter().flatten();
+    are_in && volumes.any(|it| it.kind != VolumeKind::Ephemeral)
+}
+
+/// Creates the volumes that the cluster's guests have never had. The cluster state says which and where; the
+/// configuration only supplies their images, since changing the cluster is left to `hearth apply`.
+fn provide_volumes(session: &mut Session, description: &Path) -> Result<(), Failure> {
+    let (plan, look) = (pack::whole(description)?.0, session.look()?);
+    let mut configured = Vec::new();
+    for planned in &plan.guests {
+        if let Ok(id) = look.guest_called(planned.guest.name.as_str()) {
+            let (guest, sources) = (&planned.guest, &planned.new_volumes);
+            configured.extend(Configured::of((&look.ledger, id), Some(id), guest, sources));
+        }
+    }
+    let volumes = survey(session, &look, &configured, Scope::Listed)?;
+    pack::tell(volumes.notes);
+    pack::tell(volumes.small.iter().map(Growth::advice));
+    from_images::make(session, volumes.new)
 }
 
 /// What a cluster that is coming up still lacks.

@@ -198,8 +198,10 @@ impl Target {
                 disk,
                 yes,
             } => {
-                if !yes {
-                    ask(&path, &disk, board)?;
+                match yes {
+                    // Nobody may be reading.
+                    true => _ = writeln!(stderr(), "{}", losses(&path, &disk)),
+                    false => ask(&path, &disk, board)?,
                 }
                 to_card(&image, &ranges, &file).map_err(|why| trouble(&path, told(&why)))?;
                 Ok(path)
@@ -227,6 +229,11 @@ fn ask(path: &Path, disk: &Disk, board: &str) -> Result<(), Failure> {
 }
 
 fn question(path: &Path, disk: &Disk, board: &str) -> String {
+    losses(path, disk) + &format!(" Write the card of board {board} to it? Type yes: ")
+}
+
+/// What is on a disk, and that it will be lost.
+fn losses(path: &Path, disk: &Disk) -> String {
     let mut text = format!("{}: {disk}\n", path.display());
     for partition in &disk.partitions {
         text += &format!("  {partition}\n");
@@ -236,7 +243,7 @@ fn question(path: &Path, disk: &Disk, board: &str) -> String {
     } else {
         "All of that will be lost."
     };
-    text + &format!("{what} Write the card of board {board} to it? Type yes: ")
+    text + what
 }
 
 fn is_yes(question: &str, answers: &mut impl BufRead) -> bool {

@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{
     Gear, Guest, GuestSpec, Protection, ReplicaRules, Volume, VolumeKind, Wanted,
 };
-use hearth_pack::{FullLedger, protect};
+use hearth_pack::{FullLedger, protect, written};
 
 use crate::cluster::protect::against;
 
@@ -177,6 +177,13 @@ fn differ<T: PartialEq + std::fmt::Display>(what: &str, (now, wanted): (T, T)) -
     (now != wanted).then(|| format!("{what} {now} -> {wanted}"))
 }
 
+/// " (what a -> b)" for each value of `now` whose place another one takes; empty if there is none.
+fn replaced(what: &str, now: Vec<String>, wanted: Vec<String>) -> String {
+    let pairs = now.into_iter().zip(wanted);
+    let differences = pairs.filter_map(|pair| differ(what, pair));
+    differences.map(|it| format!(" ({it})")).collect()
+}
+
 fn protection(
     now: &FullLedger,
     (guest, name): (GuestId, &str),
@@ -291,15 +298,23 @@ fn at_next_start(
         let home = |board| now.present_home(guest, board);
         let disks =
             volumes(now, of, &home) != volumes(goal, id, &home) || old_gear.disks != gear.disks;
+        // A guest's network and its mounts may depend on these, so the plan names them.
+        let addresses = |spec: &GuestSpec, gear: &Gear| -> Vec<String> {
+            let all = [&spec.mac].into_iter().chain(&gear.cards);
+            all.filter(|it| **it != [0; 6]).map(written).collect()
+        };
+        let serials = |gear: &Gear| gear.disks.iter().map(|it| it.serial.to_string()).collect();
+        let addresses = replaced("address", addresses(old, old_gear), addresses(new, gear));
+        let serials = replaced("serial", serials(old_gear), serials(gear));
         let says = [
             differ("memory", (mib(old), mib(new))),
             differ("vCPUs", (old.vcpus, new.vcpus)),
             another(old.kernel != new.kernel, "another kernel"),
             another(old.initrd != new.initrd, "another initrd"),
             another(old.command_line != new.command_line, "another command line"),
-            another(cards, "other network cards"),
+            another(cards, &format!("other network cards{addresses}")),
             another(rules && !cards, "other rules for its network cards"),
-            another(disks, "other disks"),
+            another(disks, &format!("other disks{serials}")),
             differ(
                 "virtio console",
                 (old_gear.virtio_console, gear.virtio_console),

@@ -1,7 +1,9 @@
-//! `hearth apply`: makes a cluster that runs as its description says. [`changes`] works out what that takes, [`steps`] does it.
+//! `hearth apply`: makes a cluster that runs as its description says. [`changes`] works out what that takes, [`checks`] and [`fits`] refuse what would fail halfway, and [`steps`] does it. [`lock`] rebuilds a lost `cluster.lock`.
 
 mod changes;
+mod checks;
 mod fits;
+pub mod lock;
 mod starting;
 mod steps;
 
@@ -10,25 +12,23 @@ use std::path::PathBuf;
 
 use cluster_proto::from_manifest::gear_of;
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Guest, Phase};
-use cluster_proto::manifest::Name;
-use cluster_proto::placement::held_by_volume;
+use cluster_proto::ledger::types::{Guest, Phase, Wanted};
 use cluster_proto::wire::frame::NEWEST;
 use cluster_proto::wire::message::Status;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
-use hearth_pack::{self as pack, FullLedger, Lock, Plan};
+use hearth_pack::{self as pack, FullLedger, Plan, Size};
 use serde::Serialize;
 
-use super::agreed::{Question, agreed};
+use super::agreed::{Question, confirmed};
 use super::reach::Reach;
 use super::session::{Look, Session};
-use super::volumes::from_images::{self, Absent};
-use super::volumes::names_of;
-use super::words::listed;
-use super::{protect, replicas};
+use super::volumes::from_images;
+use super::volumes::provision::{Configured, Growth, Provision, Scope, survey};
 use changes::{Change, Goal, Step, changes, find};
+use checks::{boards_can_go, data_for_all, protection_for_all, volumes_for_all};
 use fits::all_fit;
+pub use steps::successor_name;
 
 const ABOUT: &str = "\
 It shows what differs, asks, and does it: how patient it is, boards and witnesses that are new or removed, guests that are new, removed, renamed (`was = \"NAME\"`) or described otherwise.
@@ -54,25 +54,29 @@ pub struct Arguments {
     /// Only show what differs.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask.
+    /// Do not ask. The plan is printed all the same.
     #[arg(long, short)]
     yes: bool,
-    /// Start guests anew that have to for what changes, one after another.
+    /// Restart the guests that need it for what changes, one after another; also to grow their volumes.
     #[arg(long)]
     restart: bool,
     #[command(flatten)]
     reach: Reach,
+    /// Carry out only what follows from giving this board's name to new hardware.
+    #[arg(skip)]
+    replaced: Option<BoardId>,
 }
 
 impl Arguments {
-    /// To carry out the description of that cluster without asking.
-    pub fn of(reach: &Reach) -> Self {
+    /// For `hearth board replace`, which does not ask, and so must leave all other differences alone.
+    pub fn replacing(reach: &Reach, board: BoardId) -> Self {
         Self {
             file: None,
             dry_run: false,
             yes: true,
             restart: false,
             reach: reach.clone(),
+            replaced: Some(board),
         }
     }
 }
@@ -138,40 +142,26 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     if let Some(file) = &arguments.file {
         reach.cluster.clone_from(file);
     }
-    if Lock::read(&reach.cluster)?.is_none() {
-        // The boards that run have their numbers from it from here on, whatever is written before them.
-        let look = reach.open()?.look()?;
-        lock_of(&look).make(&reach.cluster)?;
+    if lock::kept(&reach.cluster)?.is_none() {
+        lock::kept_or_rebuilt(&reach.cluster, &reach.open()?.look()?)?;
     }
     reach.order(|session| apply(session, &reach, arguments))
-}
-
-/// What is to stay as it is in a cluster that has kept nothing yet.
-pub fn lock_of(look: &Look) -> Lock {
-    let last = look.ledger.boards().map(|it| it.0.at()).max();
-    let names = (0..=last.unwrap_or(0)).map(|at| {
-        let board = look.ledger.boards[at].as_ref();
-        board.map_or_else(String::new, |board| board.name.to_string())
-    });
-    Lock {
-        edition: look.ledger.terms.edition,
-        boards: names.collect(),
-        ..Lock::default()
-    }
 }
 
 fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<Answer, Failure> {
     let (mut plan, mut lock) = pack::whole(&reach.cluster)?;
     let look = session.look()?;
     let wanted = plan.first_ledger().map_err(Failure::Trouble)?;
-    let found = compare(session, &look, &plan, &wanted)?;
+    let mut found = compare(session, &look, &plan, &wanted)?;
+    let kept = lock.clone();
     // No board has a longer lease than that any more.
     lock.patience = Some(look.ledger.terms.promise_ms);
-    if arguments.dry_run {
-        plan.count(&mut lock)?;
-    } else {
-        plan.keep(&mut lock, &reach.cluster)?;
-    }
+    plan.count(&mut lock)?;
+    // A refused plan must not reach the lock: a board that was left out by mistake would lose its number.
+    let keep_lock = || match arguments.dry_run || lock == kept {
+        true => Ok(()),
+        false => lock.write(&reach.cluster),
+    };
     let edition = lock.edition;
     if edition < look.ledger.terms.edition {
         return Err(Failure::Trouble(format!(
@@ -179,55 +169,56 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
             look.ledger.terms.edition
         )));
     }
-    let waits = |change: &Change| !arguments.restart && matches!(change.step, Step::Replace { .. });
-    let volumes = from_images::missing(session, &look, &wanted, plan.new_volumes())?;
-    let made = volumes.new.iter().map(|volume| Told {
-        name: volume.name().into(),
-        change: volume.told(&look),
-        at_next_start: false,
-    });
-    let overwritten = volumes.overwritten.iter().map(|(name, board)| Told {
-        name: name.to_string(),
-        change: format!(
-            "volume {name}: what {} has under that name is overwritten",
-            look.board_name(*board)
-        ),
-        at_next_start: !arguments.restart,
-    });
-    let told = made
-        .chain(overwritten)
-        .chain(found.iter().map(|change| Told {
-            name: change.name.clone(),
-            change: change.text.clone(),
-            at_next_start: waits(change),
-        }));
+    let mut volumes = match arguments.replaced {
+        Some(board) => only_replacement(&look, board, &mut found),
+        None => survey(
+            session,
+            &look,
+            &configured(&look, &plan, &wanted),
+            Scope::Cluster,
+        )?,
+    };
+    let needs_stop = |it: &mut Growth| it.guest.is_some_and(|guest| is_to_run(&look, guest));
+    let postponed = volumes
+        .small
+        .extract_if(.., |it| !arguments.restart && needs_stop(it));
+    volumes.notes.extend(postponed.map(|it| it.advice()));
     let mut answer = Applied {
         done: String::new(),
-        changes: told.collect(),
+        changes: lines(&look, &volumes, &found, arguments.restart),
         applied: false,
         edition,
-        next: volumes.unknown.clone(),
+        next: volumes.notes,
+    };
+    let is_lost = volumes.absent.iter().any(|it| it.is_lost);
+    let finish = |answer: Applied| match is_lost {
+        true => Err(Failure::Found(answer.into())),
+        false => Ok(answer.into()),
+    };
+    let except = if answer.next.is_empty() {
+        ""
+    } else {
+        ", except:"
     };
     if answer.changes.is_empty() {
-        answer.done = "the cluster is as its description says".into();
-        return Ok(answer.into());
+        keep_lock()?;
+        answer.done = format!("the cluster is as its description says{except}");
+        return finish(answer);
     }
     known_by_all(session, &look)?;
     all_fit(&look, &wanted, &found, arguments.restart)?;
     data_for_all(&look, &wanted, &found)?;
+    boards_can_go(&look, &found)?;
     if arguments.restart {
-        volumes_for_all(&plan, &found, &volumes.absent)?;
+        volumes_for_all(&look, &found, &volumes.absent)?;
     } else {
         protection_for_all(&look, &found)?;
     }
-    if arguments.dry_run {
+    if arguments.dry_run || !confirmed(&answer.changes, QUESTION, arguments.yes)? {
         answer.done = "nothing was changed".into();
-        return Ok(answer.into());
+        return finish(answer);
     }
-    if !arguments.yes && !agreed(&answer.changes, QUESTION)? {
-        answer.done = "nothing was changed".into();
-        return Ok(answer.into());
-    }
+    keep_lock()?;
     // Guests that need them start with what follows.
     from_images::make(session, volumes.new)?;
     let interrupt = Interrupt::catch()?;
@@ -239,23 +230,93 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         restart: arguments.restart,
         interrupt: &interrupt,
     };
-    carrying.all(&found)?;
+    carrying.all(&volumes.small, &found)?;
     answer.applied = true;
-    answer.done = if answer.changes.iter().any(|told| told.at_next_start) {
+    answer.done = if let Some(board) = arguments.replaced {
+        format!("{} is replaced:", look.board_name(board))
+    } else if answer.changes.iter().any(|told| told.at_next_start) {
         format!("description {edition} is carried out, but for what waits for a start:")
     } else if found.iter().any(|it| it.step == Step::Pack) {
         format!(
             "description {edition} is carried out, but for what waits for the boards' packages:"
         )
     } else {
-        format!("the cluster is as its description says (number {edition})")
+        format!("the cluster is as its description says (number {edition}){except}")
     };
     answer.next.extend(next(&found, reach, arguments.restart));
     answer.next.extend(misplaced(&session.look()?));
     if found.iter().any(|it| it.step.concerns_packages()) {
         answer.next.extend(packed_before(session, &look, &wanted));
     }
-    Ok(answer.into())
+    finish(answer)
+}
+
+/// The volumes of all guests of the configuration.
+fn configured(look: &Look, plan: &Plan, wanted: &FullLedger) -> Vec<Configured> {
+    let mut all = Vec::new();
+    for ((place, ..), planned) in wanted.guests().zip(&plan.guests) {
+        let names = [Some(&planned.guest.name), planned.former.as_ref()];
+        let mut names = names.into_iter().flatten();
+        let id = names.find_map(|name| Some(find(&look.ledger, name.as_str())?.0));
+        let (guest, sources) = (&planned.guest, &planned.new_volumes);
+        all.extend(Configured::of((wanted, place), id, guest, sources));
+    }
+    all
+}
+
+/// Drops the changes that do not follow from replacing `board`, and notes that they are left.
+fn only_replacement(look: &Look, board: BoardId, found: &mut Vec<Change>) -> Provision {
+    let name = look.board_name(board);
+    let names_it = |id: GuestId| {
+        look.ledger
+            .guest(id)
+            .is_some_and(|it| it.spec.allowed.has(board))
+    };
+    let unrelated = found.extract_if(.., |change| match change.step {
+        Step::Admit { .. } | Step::Dismiss { .. } => change.name != name,
+        Step::Revise { guest } => !names_it(guest),
+        _ => true,
+    });
+    let notes = unrelated.map(|it| format!("left to `hearth apply`: {}", it.text));
+    Provision {
+        notes: notes.collect(),
+        ..Provision::default()
+    }
+}
+
+/// The plan: first what happens to volumes, then to boards and guests.
+fn lines(look: &Look, volumes: &Provision, found: &[Change], restart: bool) -> Vec<Told> {
+    let line = |name: &str, change, waits: bool| Told {
+        name: name.into(),
+        change,
+        at_next_start: waits && !restart,
+    };
+    let new = (volumes.new.iter()).map(|it| line(it.name(), it.told(look), false));
+    let grown = volumes.small.iter().map(|it| {
+        let (name, from, to) = (it.name.as_str(), Size(it.from), Size(it.to));
+        let stopped = it.guest.filter(|guest| is_to_run(look, *guest));
+        let stopped =
+            stopped.map(|it| format!("; guest {} is stopped meanwhile", look.guest_name(it)));
+        let stopped = stopped.unwrap_or_default();
+        line(
+            name,
+            format!("volume {name}: grows from {from} to {to}{stopped}"),
+            false,
+        )
+    });
+    let effects = volumes.effects.iter();
+    let effects = effects.map(|it| line(&it.name, it.text.clone(), it.at_next_start));
+    let changes = found.iter().map(|it| {
+        let waits = matches!(it.step, Step::Replace { .. });
+        line(&it.name, it.text.clone(), waits)
+    });
+    new.chain(grown).chain(effects).chain(changes).collect()
+}
+
+/// Whether a guest runs, or is about to.
+fn is_to_run(look: &Look, id: GuestId) -> bool {
+    let is_wanted = |it: &Guest| it.wanted == Wanted::Running;
+    look.is_owned(id) || look.ledger.guest(id).is_some_and(is_wanted)
 }
 
 /// The names of the boards that say something of themselves of which `is_so` holds; nothing if there are none.
@@ -336,112 +397,6 @@ fn compare(
     Ok(changes(&look.ledger, &goal, &|guest| {
         geared.get(&guest).cloned()
     }))
-}
-
-/// That a guest's local volumes are on another board than its description says, where that matters: they are to get a second copy, or others beside them. That board.
-fn moved_home(
-    now: &FullLedger,
-    guest: GuestId,
-    wanted: &FullLedger,
-    id: GuestId,
-) -> Option<BoardId> {
-    let home = held_by_volume(now, guest)?;
-    let (has, wants) = (names_of(now, guest), names_of(wanted, id));
-    let (kept, new): (Vec<_>, Vec<_>) = wants.iter().partition(|it| has.contains(it));
-    let is_wrong = match (wanted.replicas(id), held_by_volume(wanted, id)) {
-        (Some(set), _) => set.first != home,
-        (None, Some(board)) => !new.is_empty() && now.present_home(guest, board) != board,
-        (None, None) => false,
-    };
-    (is_wrong && !kept.is_empty()).then_some(home)
-}
-
-/// Whether each guest finds all of its data on the boards that its volumes are to be on.
-fn data_for_all(look: &Look, wanted: &FullLedger, found: &[Change]) -> Result<(), Failure> {
-    for Change { step, name, .. } in found {
-        let Step::Replace { guest, .. } = step else {
-            continue;
-        };
-        let home = find(wanted, name).and_then(|it| moved_home(&look.ledger, *guest, wanted, it.0));
-        if let Some(home) = home.map(|it| look.board_name(it)) {
-            return Err(Failure::Trouble(format!(
-                "the volumes of guest {name} are on {home}: give it `board = \"{home}\"` before its disks change. Nothing was changed"
-            )));
-        }
-        let id = find(wanted, name).map(|it| it.0);
-        let names = id.map(|it| names_of(wanted, it)).unwrap_or_default();
-        let mut replicated = look.ledger.replicated(*guest);
-        let Some(kept) = replicated.find(|it| names.iter().any(|name| name.as_str() == it.name))
-        else {
-            continue;
-        };
-        let holder = id.and_then(|it| held_by_volume(wanted, it));
-        // Until it starts anew, the copy that is to stay could fall behind.
-        if holder.is_some() && look.is_owned(*guest) {
-            return Err(Failure::Trouble(format!(
-                "guest {name} runs, and is to keep one copy of its volumes: `hearth volume copies {} 1` comes first, or `hearth guest stop {name} --wait`. Nothing was changed",
-                kept.name
-            )));
-        }
-        if let Some(holder) = holder.filter(|it| replicas::lacks_data(look, *guest, *it)) {
-            let holder = look.board_name(holder);
-            return Err(Failure::Trouble(format!(
-                "guest {name} is to have its volumes on {holder} only, which does not have all of its data: `hearth why {name}` names a `board` that has. Nothing was changed"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Whether each guest can be protected as it is described without starting anew.
-fn protection_for_all(look: &Look, found: &[Change]) -> Result<(), Failure> {
-    for Change { step, name, .. } in found {
-        if let Step::Protect { guest, wanted } = *step
-            && look.is_owned(guest)
-            && let Some((why, _)) = protect::against(&look.ledger, guest, wanted)
-        {
-            return Err(Failure::Trouble(format!(
-                "guest {name} cannot be protected before it has its new disks: {why}. --restart does both. Nothing was changed"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Whether there is a volume for each guest that is to be started anew: else it would be stopped, and not come back.
-fn volumes_for_all(plan: &Plan, found: &[Change], absent: &[Absent]) -> Result<(), Failure> {
-    let replaced = found
-        .iter()
-        .filter(|it| matches!(it.step, Step::Replace { .. }));
-    for name in replaced.map(|it| &it.name) {
-        let planned = plan
-            .guests
-            .iter()
-            .find(|it| it.guest.name.as_str() == *name);
-        let needs = |volume: &Name| {
-            let mut volumes = planned.into_iter().flat_map(|it| &it.new_volumes);
-            volumes.any(|it| it.name == *volume)
-        };
-        if let Some(Absent {
-            name: volume,
-            silent,
-        }) = absent.iter().find(|it| needs(&it.name))
-        {
-            let why = match silent.as_slice() {
-                [] => format!(
-                    "no board has: `hearth volume create {volume} --size 8G --board BOARD`, say, makes it on its board, or on both"
-                ),
-                silent => format!(
-                    "is not there: {} does not answer, or has no disk with volumes",
-                    listed(silent, "and")
-                ),
-            };
-            return Err(Failure::Trouble(format!(
-                "guest {name} is to have a volume {volume}, which {why}. Nothing was changed"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Whether all boards know the orders that this takes.

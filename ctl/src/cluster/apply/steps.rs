@@ -18,6 +18,8 @@ use crate::cluster::maintain::staying;
 use crate::cluster::orders::{Waited, order, wait_for};
 use crate::cluster::relocate;
 use crate::cluster::session::{Look, Session};
+use crate::cluster::volumes::grow;
+use crate::cluster::volumes::provision::Growth;
 
 /// What a guest is called that waits to take another's place. No guest of a description has a dot in its name.
 const NEXT: &str = ".next";
@@ -42,9 +44,10 @@ impl Carrying<'_> {
     ///
     /// # Errors
     /// The cluster refuses one, nobody answers, or Ctrl-C.
-    pub fn all(&mut self, changes: &[Change]) -> Result<(), Failure> {
+    pub fn all(&mut self, small: &[Growth], changes: &[Change]) -> Result<(), Failure> {
         let edition = self.edition;
         order(self.session, Operation::Follow { edition })?;
+        small.iter().try_for_each(|growth| self.grow(growth))?;
         for change in changes {
             // Nobody may be reading.
             let _ = writeln!(std::io::stderr(), "{}", change.text);
@@ -164,8 +167,7 @@ impl Carrying<'_> {
 
     /// A guest as the description has it, which waits. One that an interrupted order left behind is removed first.
     fn successor(&mut self, name: &str) -> Result<GuestId, Failure> {
-        let kept = name.len().min(NAME_BYTES - NEXT.len());
-        let next = format!("{}{NEXT}", &name[..kept]);
+        let next = successor_name(name);
         let look = self.session.look()?;
         let left = look
             .ledger
@@ -177,13 +179,33 @@ impl Carrying<'_> {
         self.create(name, &next)
     }
 
-    fn delete(&mut self, guest: GuestId, name: &str) -> Result<(), Failure> {
+    /// Grows a volume. Its guest is stopped for that, and started again even if growing fails or is interrupted.
+    fn grow(&mut self, growth: &Growth) -> Result<(), Failure> {
+        let look = self.session.look()?;
+        let Some(guest) = growth.guest else {
+            return grow::to_size(self.session, growth);
+        };
+        let name = look.guest_name(guest);
+        let wanted = look.ledger.guest(guest).map(|it| it.wanted);
+        let stopped = self.stop(guest, &name);
+        let grown = stopped.and_then(|()| grow::to_size(self.session, growth));
+        if let Some(wanted @ Wanted::Running) = wanted {
+            order(self.session, Operation::Want { guest, wanted })?;
+        }
+        grown.and_then(|()| starting::wait(self, guest, &name))
+    }
+
+    fn stop(&mut self, guest: GuestId, name: &str) -> Result<(), Failure> {
         let wanted = Wanted::Stopped;
         order(self.session, Operation::Want { guest, wanted })?;
         self.wait(|_, look| {
             let wait = look.is_owned(guest).then(|| format!("{name} is stopping"));
             Ok(wait.into_iter().collect())
-        })?;
+        })
+    }
+
+    fn delete(&mut self, guest: GuestId, name: &str) -> Result<(), Failure> {
+        self.stop(guest, name)?;
         order(self.session, Operation::DeleteGuest { guest }).map(|_| ())
     }
 
@@ -201,6 +223,12 @@ impl Carrying<'_> {
         })?;
         Ok(())
     }
+}
+
+/// The name of the guest that waits to take the place of the guest called `name`.
+pub fn successor_name(name: &str) -> String {
+    let kept = name.len().min(NAME_BYTES - NEXT.len());
+    format!("{}{NEXT}", &name[..kept])
 }
 
 fn not_described(name: &str) -> Failure {

@@ -1,5 +1,6 @@
 //! A guest in a file: its record, checked as it is written, and all of it before any of it is sent. Its [`volumes`] follow the record.
 
+pub mod devices;
 pub mod volumes;
 
 use std::fs::{self, File};
@@ -16,6 +17,8 @@ use el2_hyp::record::{MAX_SECTION, Malformed};
 use el2_hyp::vgic::{Intid, MappedInterrupt};
 use hearth_common::report::Failure;
 
+use devices::Devices;
+
 /// A board's interrupt behind its guests' timers. Which it is there makes no difference to what a record may hold.
 const ANY_TIMER: MappedInterrupt = MappedInterrupt {
     virtual_intid: Intid::VIRTUAL_TIMER,
@@ -28,6 +31,7 @@ const LENGTH_AT: usize = 8;
 pub struct Checker {
     intake: Intake,
     images: Vec<Digest>,
+    devices: Devices,
     /// The highest page so far, and whether pages have begun anew: further rounds.
     page: u32,
     is_again: bool,
@@ -40,6 +44,7 @@ impl Checker {
         Self {
             intake: Intake::new(ANY_TIMER),
             images: Vec::new(),
+            devices: Devices::default(),
             page: 0,
             is_again: false,
             bytes: 0,
@@ -59,6 +64,8 @@ impl Checker {
             return Err("something follows a section".into());
         }
         self.bytes += length as u64;
+        let noted = self.devices.note(bytes);
+        noted.map_err(|error| format!("a device is damaged: {error}"))?;
         match event {
             Event::Images(images) => self.images = images.digests().to_vec(),
             Event::Pages(units) => {
@@ -97,6 +104,7 @@ impl Checker {
         Ok(Contents {
             header: parts.header,
             images,
+            devices: self.devices,
             bytes,
             volumes: Vec::new(),
         })
@@ -135,6 +143,8 @@ pub struct Contents {
     pub header: Header,
     /// The digests of its kernel, its initial RAM disk, and its disks' images.
     pub images: Vec<Digest>,
+    /// Its disks and NICs.
+    pub devices: Devices,
     /// The length of its record.
     pub bytes: u64,
     /// What the guest had on boards' disks, in the order of its disks.

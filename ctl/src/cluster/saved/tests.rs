@@ -6,7 +6,10 @@ use super::*;
 
 /// The record that the format's own tests compare.
 fn golden() -> Vec<u8> {
-    let text = include_str!("../../../../el2-hyp/src/record/golden.txt");
+    from_hex(include_str!("../../../../el2-hyp/src/record/golden.txt"))
+}
+
+fn from_hex(text: &str) -> Vec<u8> {
     let digits = text.chars().filter_map(|digit| digit.to_digit(16));
     let digits: Vec<_> = digits.map(|digit| digit as u8).collect();
     digits
@@ -38,6 +41,28 @@ fn a_whole_record_is_taken() {
     let contents = inspect(&path).expect("a record");
     assert_eq!(contents.header.vcpus, 2);
     assert_eq!(contents.images, [[0xab; 32], [0; 32]]);
+}
+
+#[test]
+fn a_disk_takes_another_serial_and_size_and_the_record_stays_valid() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("web.hearth");
+    let golden = include_str!("../../../../el2-hyp/src/record/golden-disk.txt");
+    fs::write(&path, from_hex(golden)).expect("a file");
+    let before = inspect(&path).expect("a record");
+    let mut disks = before.devices.disks.clone();
+    disks[0].serial = el2_hyp::device::virtio::block::Serial::new("shop-root");
+    disks[0].sectors += 8;
+    let mut sections = Sections::open(&path, before.bytes).expect("a file");
+    let (mut section, mut adapted) = (Vec::new(), Vec::new());
+    while sections.next(&mut section).expect("a section") {
+        devices::adapt(&mut section, &disks);
+        adapted.extend(&section);
+    }
+    fs::write(&path, adapted).expect("a file");
+    let after = inspect(&path).expect("a record");
+    assert_eq!(after.devices.disks, disks);
+    assert_eq!(after.devices.addresses, before.devices.addresses);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::{self as pack, secret};
 use serde::Serialize;
 
-use super::agreed::{Question, agreed};
+use super::agreed::{Question, confirmed};
 use super::reach::Reach;
 use super::session::Session;
 use crate::image::BoardImage;
@@ -47,7 +47,7 @@ pub struct Arguments {
     /// Only show what would happen.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask.
+    /// Do not ask. The plan is printed all the same.
     #[arg(long, short)]
     yes: bool,
     /// Boards that have image and description already, too.
@@ -110,6 +110,7 @@ fn upgrade(
     let (plan, _) = pack::whole(&reach.cluster)?;
     let described = plan.first_ledger().map_err(Failure::Trouble)?;
     let look = session.look()?;
+    super::apply::lock::refuse_if_lost(&reach.cluster, &look, &described)?;
     let only = arguments.board.as_deref().map(|name| session.board(name));
     let wish = due::Wish {
         image: image.id,
@@ -142,7 +143,7 @@ fn upgrade(
     for due in &answer.boards {
         card::check_package(session, due, plan.images.total_bytes())?;
     }
-    if arguments.dry_run || !arguments.yes && !agreed(&answer.boards, QUESTION)? {
+    if arguments.dry_run || !confirmed(&answer.boards, QUESTION, arguments.yes)? {
         answer.done = told(&answer.boards) + "nothing was changed";
         return Ok(answer.into());
     }

@@ -14,14 +14,14 @@ use hearth_common::whole::{not_there, write_whole};
 use hearth_pack::{DiskImage, Size, tell};
 use serde::Serialize;
 
-use super::super::agreed::{Question, agreed};
+use super::super::agreed::{Question, confirmed};
 use super::super::damage::Damage;
 use super::super::orders::Done;
 use super::super::reach::Reach;
 use super::super::session::{Look, Session};
 use super::carry_out::Task;
 use super::disks::disks;
-use super::{Changed, change, export, in_the_way, mib, named};
+use super::{Changed, change, export, in_the_way, loss, mib, named};
 use repair::{Attempt, damage_of, diagnose, with_repair};
 
 const QUESTION: Question = Question {
@@ -222,11 +222,8 @@ pub fn import(
                 image.display()
             )));
         }
-        let lost = found.iter().map(|it| {
-            let on = look.board_name(it.0);
-            format!("whatever is on volume {name} of {on} is lost")
-        });
-        if !is_agreed && !agreed(&lost.collect::<Vec<_>>(), QUESTION)? {
+        let lost = found.iter().map(|it| loss(name, &look.board_name(it.0), it.1));
+        if !confirmed(&lost.collect::<Vec<_>>(), QUESTION, is_agreed)? {
             return Ok(Done::new("nothing was changed").into());
         }
         let names = found.iter().map(|it| look.board_name(it.0));

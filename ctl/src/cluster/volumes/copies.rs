@@ -11,7 +11,7 @@ use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::tell;
 
-use super::super::agreed::agreed;
+use super::super::agreed::confirmed;
 use super::super::orders::{Done, accepted, order, would_accept};
 use super::super::reach::Reach;
 use super::super::relocate::{self, REMOVAL};
@@ -22,7 +22,7 @@ use super::backup::guests;
 use super::carry_out::{Task, carry_out};
 use super::disks::{Disk, disks, hosts};
 use super::given_up::remove_given_up;
-use super::{clear_up, in_the_way, mib, names_of, silent};
+use super::{clear_up, in_the_way, mib, names_of, silent, with_sizes};
 
 const ABOUT: &str = "\
 With more than now, other boards get a copy while the guest runs. From then on the guest can move there, and starts there when its board is lost. With fewer, the copy on the guest's board stays, and
@@ -121,10 +121,11 @@ fn keep_one(
     let others = boards.into_iter().flat_map(|it| it.iter());
     let others: Vec<_> = others.map(|it| look.board_name(it)).collect();
     let lost = format!(
-        "what {} has of the volumes of {its} is to go; `hearth volume check {name}` tells whether the one that stays is sound",
-        listed(&others, "or")
+        "what {} has of the volumes of {its} is removed: {}. `hearth volume check {name}` tells whether the copy that stays is sound",
+        listed(&others, "or"),
+        with_sizes(session, look, guest)?
     );
-    if !is_agreed && !agreed(&[lost], REMOVAL)? {
+    if !confirmed(&[lost], REMOVAL, is_agreed)? {
         return Ok(false);
     }
     localize(session, guest).map(|()| true)

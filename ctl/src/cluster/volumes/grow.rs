@@ -8,11 +8,13 @@ use hearth_pack::Size;
 use serde::Serialize;
 
 use super::super::reach::Reach;
+use super::super::session::Session;
 use super::super::words::listed;
 use super::backup::{guests, is_to_run};
 use super::carry_out::{Task, carry_out};
 use super::disks::disks;
-use super::{expected, mib, named};
+use super::provision::Growth;
+use super::{carry_out_when_free, expected, mib, named};
 
 #[derive(Debug, Serialize)]
 struct Grown {
@@ -35,6 +37,23 @@ impl fmt::Display for Grown {
             ". The file system on it is as large as before: `resize2fs` in the guest, say, changes that"
         )
     }
+}
+
+/// Grows a volume that is smaller than its `size`. No guest may run with it.
+///
+/// # Errors
+/// Which board fails, and why.
+pub fn to_size(session: &mut Session, growth: &Growth) -> Result<(), Failure> {
+    let (look, mib) = (session.look()?, mib(growth.to)?);
+    for board in growth.boards.iter() {
+        carry_out_when_free(
+            session,
+            &look,
+            (&growth.name, mib, &|| Task::Grow),
+            &[board],
+        )?;
+    }
+    Ok(())
 }
 
 /// Has a volume grow to so many bytes: on these boards, or where its guest has it, or wherever it is.

@@ -1,5 +1,6 @@
-//! `hearth volume` on boards that run: each board changes its own disk. [`disks`] is what is on them, [`carry_out`] has an order done, [`fill`] sends what a new volume is to hold, [`export`] reads what one holds, and [`from_images`] makes the volumes that a description wants. [`backup`] has snapshots and files, [`compare`] looks whether copies are the same, [`copies`] has a guest that runs get a second one or lose it, [`given_up`] removes one that it has lost, [`grow`] makes one larger, and [`saved`] has them go to a file with their guest, and back.
+//! `hearth volume` on boards that run: each board changes its own disk. [`disks`] is what is on them, [`carry_out`] has an order done, [`fill`] sends what a new volume is to hold, [`export`] reads what one holds, [`provision`] and [`attach`] work out which volumes a configuration needs, and [`from_images`] makes them. [`backup`] has snapshots and files, [`compare`] looks whether copies are the same, [`copies`] has a guest that runs get a second one or lose it, [`given_up`] removes one that it has lost, [`grow`] makes one larger, and [`saved`] has them go to a file with their guest, and back.
 
+mod attach;
 pub mod backup;
 mod carry_out;
 pub mod compare;
@@ -10,13 +11,14 @@ mod fill;
 pub mod from_images;
 pub mod given_up;
 pub mod grow;
+pub mod provision;
 pub mod saved;
 
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::ledger::types::{Guest, Operation, Phase, Reason, VolumeKind, Wanted};
 use el2_hyp::volume::Label;
 use el2_hyp::volume::table::MAX_VOLUMES;
@@ -26,7 +28,7 @@ use hearth_pack::{DiskImage, FullLedger, Size, tell};
 use lab_clock::Instant;
 use serde::Serialize;
 
-use super::agreed::{Question, agreed};
+use super::agreed::{Question, confirmed};
 use super::orders::{self, Done};
 use super::reach::Reach;
 use super::session::{Look, Session};
@@ -189,12 +191,11 @@ fn change(
             return Err(Failure::Trouble(why));
         }
     }
-    if let Task::Remove { is_agreed: false } = task {
-        let lost = asked.iter().map(|it| {
-            let on = look.board_name(*it);
-            format!("whatever is on volume {name} of {on} is lost")
-        });
-        if !agreed(&lost.collect::<Vec<_>>(), QUESTION)? {
+    if let Task::Remove { is_agreed } = task {
+        let chosen = disks.iter().filter(|it| asked.contains(&it.0));
+        let lost =
+            chosen.filter_map(|(_, disk)| Some(loss(name, &disk.board, disk.volume(name)?.bytes)));
+        if !confirmed(&lost.collect::<Vec<_>>(), QUESTION, is_agreed)? {
             return Ok(Done::new("nothing was changed").into());
         }
         // Somebody may have given it to a guest meanwhile.
@@ -283,6 +284,48 @@ pub fn names_of(ledger: &FullLedger, guest: GuestId) -> Vec<Label> {
     its.filter_map(|it| Label::new(&it.name)).collect()
 }
 
+/// For a plan: that a board's volume of so many bytes is destroyed.
+pub fn loss(name: &Label, board: &str, bytes: u64) -> String {
+    format!(
+        "whatever is on volume {name} of {board} is lost ({})",
+        Size(bytes)
+    )
+}
+
+/// For a plan: a guest's volumes with their sizes, as "data (8.0 MiB) and logs (2.0 MiB)". A size that no board tells
+/// is left out.
+///
+/// # Errors
+/// The way to the boards is broken.
+pub fn with_sizes(session: &mut Session, look: &Look, guest: GuestId) -> Result<String, Failure> {
+    let boards: Vec<_> = boards_of(&look.ledger, guest).iter().collect();
+    let disks = disks(session, look, &boards)?;
+    let sized = |name: Label| {
+        let sizes = disks
+            .iter()
+            .filter_map(|it| Some(it.1.volume(&name)?.bytes));
+        match sizes.max() {
+            Some(bytes) => format!("{name} ({})", Size(bytes)),
+            None => name.to_string(),
+        }
+    };
+    let names = names_of(&look.ledger, guest).into_iter().map(sized);
+    Ok(listed(&names.collect::<Vec<_>>(), "and"))
+}
+
+/// The boards that have a guest's volumes, or are to.
+pub fn boards_of(ledger: &FullLedger, guest: GuestId) -> BoardSet {
+    let volumes = ledger.volumes.iter().flatten();
+    let its = volumes.filter(|it| it.guest == guest);
+    its.flat_map(|it| ledger.boards_of(it).iter()).collect()
+}
+
+/// The names of these boards, as "alpha and beta".
+pub fn board_names(look: &Look, boards: BoardSet) -> String {
+    let names: Vec<_> = boards.iter().map(|it| look.board_name(it)).collect();
+    listed(&names, "and")
+}
+
 /// Removes what an order has made that came to nothing, also after Ctrl-C. What stays is told.
 pub fn clear_up(session: &mut Session, look: &Look, names: &[Label], board: BoardId) {
     if let Ok(interrupt) = Interrupt::catch() {
@@ -294,6 +337,23 @@ pub fn clear_up(session: &mut Session, look: &Look, names: &[Label], board: Boar
             tell([format!(
                 "{why}; `hearth volume remove {name} --board {board}` gives the room of {name} back"
             )]);
+        }
+    }
+}
+
+/// Carries out a task on the volume of a guest that has just stopped, whose board may need a moment to let go of it.
+/// The task must be safe to repeat.
+fn carry_out_when_free(
+    session: &mut Session,
+    look: &Look,
+    (name, mib, task): (&Label, u32, &dyn Fn() -> Task),
+    boards: &[BoardId],
+) -> Result<(), Failure> {
+    let (interrupt, begun) = (Interrupt::catch()?, Instant::now());
+    loop {
+        let done = carry_out(session, look, (name, mib, task()), boards);
+        if done.is_ok() || begun.elapsed() > FREE_PATIENCE || interrupt.wait(orders::AGAIN) {
+            return done;
         }
     }
 }
@@ -379,10 +439,11 @@ fn in_the_way(disk: &Disk, name: &Label, mib: u32) -> Option<String> {
     }
 }
 
-/// Whether a guest is to run, and has no volume where it is.
-pub fn waits_for_one(guest: &Guest) -> bool {
-    let stands = (guest.phase, guest.wanted, guest.reason);
-    stands == (Phase::Unowned, Wanted::Running, Reason::NoVolume)
+/// Whether a guest is to run, and has failed to start for what may be a missing volume. A cluster that may still have
+/// boards of frame version 5 records no more than that the start failed.
+fn waits_for_one(guest: &Guest) -> bool {
+    (guest.phase, guest.wanted) == (Phase::Unowned, Wanted::Running)
+        && matches!(guest.reason, Reason::NoVolume | Reason::StartFailed)
 }
 
 /// Guests that could not start for want of the volume are tried again at once.

@@ -17,7 +17,7 @@ use super::super::session::{Look, Session};
 use super::carry_out::{Task, ask, carry_out, question, refused};
 use super::disks::{Disk, Kept, disk, hosts, kept};
 use super::fill::call_off;
-use super::{clear_up, export, mib, names_of, silent};
+use super::{carry_out_when_free, clear_up, export, mib, names_of, silent};
 
 /// Letters of a volume's name that stay when more is added to it.
 const STEM: usize = 48;
@@ -180,6 +180,8 @@ struct Returning {
     stored: Stored,
     /// What it is called until all have come, and what the present one is called then; none if the board has none.
     aside: Option<[Label; 2]>,
+    /// The size of the present one in bytes.
+    present_bytes: u64,
 }
 
 /// A guest's volumes on their way from a file to a board.
@@ -242,6 +244,7 @@ impl Return {
                     aside: disk
                         .volume(&name)
                         .map(|_| ["restoring", "before"].map(|word| unused(&disk, &name, word))),
+                    present_bytes: disk.volume(&name).map_or(0, |it| it.bytes),
                     stored: stored.clone(),
                     name,
                 });
@@ -255,9 +258,10 @@ impl Return {
     /// What becomes of the volumes that are there, a line each.
     pub fn changes(&self, look: &Look) -> Vec<String> {
         let board = look.board_name(self.board);
-        let told = self.volumes.iter().filter_map(|Returning { name, aside, .. }| {
-            let [_, kept] = aside.as_ref()?;
-            Some(format!("volume {name} goes back to what it held when the guest was saved; what it holds now is kept on {board} as {kept}"))
+        let told = self.volumes.iter().filter_map(|volume| {
+            let [_, kept] = volume.aside.as_ref()?;
+            let (name, size) = (&volume.name, Size(volume.present_bytes));
+            Some(format!("volume {name} goes back to what it held when the guest was saved; what it holds now ({size}) is kept on {board} as {kept}"))
         });
         told.collect()
     }
@@ -285,6 +289,7 @@ impl Return {
                  name,
                  stored,
                  aside,
+                 ..
              }| {
                 let name = aside.as_ref().map_or(name, |[new, _]| new);
                 let image = DiskImage::within(path, stored.from, stored.bytes)?;
@@ -317,6 +322,22 @@ impl Return {
                 )),
                 other => other,
             })?;
+        }
+        Ok(())
+    }
+
+    /// Reverses [`carry_out`](Self::carry_out) for a guest that has not run since, and is stopped.
+    ///
+    /// # Errors
+    /// Why the board does not do it.
+    pub fn undo(&self, session: &mut Session, look: &Look) -> Result<(), Failure> {
+        for Returning { name, aside, .. } in &self.volumes {
+            let Some([restored, kept]) = aside.clone() else {
+                continue;
+            };
+            let exchange = || Task::Exchange([kept.clone(), restored.clone()]);
+            carry_out_when_free(session, look, (name, 0, &exchange), &[self.board])?;
+            clear_up(session, look, &[restored], self.board);
         }
         Ok(())
     }

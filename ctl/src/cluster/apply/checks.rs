@@ -1,0 +1,145 @@
+//! What `hearth apply` checks about volumes before it changes anything.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ledger::types::VolumeKind;
+use cluster_proto::placement::held_by_volume;
+use hearth_common::report::Failure;
+use hearth_pack::FullLedger;
+
+use super::changes::{Change, Step, find};
+use crate::cluster::session::Look;
+use crate::cluster::volumes::provision::{Absent, refusal};
+use crate::cluster::volumes::{board_names, names_of};
+use crate::cluster::{protect, replicas};
+
+/// That a guest's local volumes are on another board than its description says, where that matters: they are to get a second copy, or others beside them. That board.
+fn moved_home(
+    now: &FullLedger,
+    guest: GuestId,
+    wanted: &FullLedger,
+    id: GuestId,
+) -> Option<BoardId> {
+    let home = held_by_volume(now, guest)?;
+    let (has, wants) = (names_of(now, guest), names_of(wanted, id));
+    let (kept, new): (Vec<_>, Vec<_>) = wants.iter().partition(|it| has.contains(it));
+    let is_wrong = match (wanted.replicas(id), held_by_volume(wanted, id)) {
+        (Some(set), _) => set.first != home,
+        (None, Some(board)) => !new.is_empty() && now.present_home(guest, board) != board,
+        (None, None) => false,
+    };
+    (is_wrong && !kept.is_empty()).then_some(home)
+}
+
+/// Whether each guest finds all of its data on the boards that its volumes are to be on.
+pub fn data_for_all(look: &Look, wanted: &FullLedger, found: &[Change]) -> Result<(), Failure> {
+    for Change { step, name, .. } in found {
+        let Step::Replace { guest, .. } = step else {
+            continue;
+        };
+        let home = find(wanted, name).and_then(|it| moved_home(&look.ledger, *guest, wanted, it.0));
+        if let Some(home) = home.map(|it| look.board_name(it)) {
+            return Err(Failure::Trouble(format!(
+                "the volumes of guest {name} are on {home}: give it `board = \"{home}\"` before its disks change. Nothing was changed"
+            )));
+        }
+        let id = find(wanted, name).map(|it| it.0);
+        let names = id.map(|it| names_of(wanted, it)).unwrap_or_default();
+        let mut replicated = look.ledger.replicated(*guest);
+        let Some(kept) = replicated.find(|it| names.iter().any(|name| name.as_str() == it.name))
+        else {
+            continue;
+        };
+        let holder = id.and_then(|it| held_by_volume(wanted, it));
+        // Until it starts anew, the copy that is to stay could fall behind.
+        if holder.is_some() && look.is_owned(*guest) {
+            return Err(Failure::Trouble(format!(
+                "guest {name} runs, and is to keep one copy of its volumes: `hearth volume copies {} 1` comes first, or `hearth guest stop {name} --wait`. Nothing was changed",
+                kept.name
+            )));
+        }
+        if let Some(holder) = holder.filter(|it| replicas::lacks_data(look, *guest, *it)) {
+            let holder = look.board_name(holder);
+            return Err(Failure::Trouble(format!(
+                "guest {name} is to have its volumes on {holder} only, which does not have all of its data: `hearth why {name}` names a `board` that has. Nothing was changed"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether each guest can be protected as it is described without starting anew.
+pub fn protection_for_all(look: &Look, found: &[Change]) -> Result<(), Failure> {
+    for Change { step, name, .. } in found {
+        if let Step::Protect { guest, wanted } = *step
+            && look.is_owned(guest)
+            && let Some((why, _)) = protect::against(&look.ledger, guest, wanted)
+        {
+            return Err(Failure::Trouble(format!(
+                "guest {name} cannot be protected before it has its new disks: {why}. --restart does both. Nothing was changed"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether there is a volume for each guest that is to be restarted: else it would be stopped, and not come back.
+pub fn volumes_for_all(look: &Look, found: &[Change], absent: &[Absent]) -> Result<(), Failure> {
+    let is_restarted = |absent: &&Absent| {
+        let mut replaced = found.iter().filter(|it| it.name == absent.guest);
+        replaced.any(|it| matches!(it.step, Step::Replace { .. }))
+    };
+    let Some(absent) = absent.iter().find(is_restarted) else {
+        return Ok(());
+    };
+    let (guest, volume) = (&absent.guest, &absent.name);
+    let why = match absent.silent.is_empty() {
+        true => format!(
+            "no board has: `hearth volume create {volume} --size 8G --board BOARD`, say, makes it on its board, or on both"
+        ),
+        false => format!(
+            "is not there: {} does not answer, or has no disk with volumes",
+            board_names(look, absent.silent)
+        ),
+    };
+    Err(refusal(format!(
+        "guest {guest} is to have a volume {volume}, which {why}"
+    )))
+}
+
+/// Whether the boards that are to be removed will hold no guest's volume by then. The cluster would refuse that too,
+/// but only after the board has been drained.
+pub fn boards_can_go(look: &Look, found: &[Change]) -> Result<(), Failure> {
+    for (at, Change { step, name, .. }) in found.iter().enumerate() {
+        let Step::Dismiss { board } = *step else {
+            continue;
+        };
+        let changes_before = |id: GuestId| {
+            found[..at].iter().any(|it| match it.step {
+                Step::Delete { guest }
+                | Step::Replace { guest, .. }
+                | Step::SetRules { guest, .. } => guest == id,
+                _ => false,
+            })
+        };
+        let volumes = look.ledger.volumes.iter().flatten();
+        let mut there = volumes.filter(|it| look.ledger.boards_of(it).has(board));
+        let stays =
+            there.find(|it| !look.ledger.is_successor(it.guest) && !changes_before(it.guest));
+        if let Some(volume) = stays {
+            let guest = look.guest_name(volume.guest);
+            let advice = match volume.kind {
+                VolumeKind::Replicated => {
+                    format!("`hearth volume move {guest} --from {name}` moves that copy")
+                }
+                _ => format!(
+                    "`hearth migrate {guest}` takes it along, and `hearth guest delete {guest}` gives it up"
+                ),
+            };
+            return Err(refusal(format!(
+                "{name} still has the volume {} of guest {guest}. With {name} in the configuration, {advice}",
+                volume.name
+            )));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,77 @@
+//! Rebuilds a lost `cluster.lock` from the running cluster, so that boards keep their numbers and guests their
+//! Ethernet addresses.
+
+use std::path::Path;
+
+use cluster_proto::ids::GuestId;
+use hearth_common::report::Failure;
+use hearth_pack::{FullLedger, Lock, tell};
+
+use super::changes::find;
+use crate::cluster::session::Look;
+
+/// The lock beside `description`, unless it is missing or empty.
+///
+/// # Errors
+/// It cannot be read.
+pub fn kept(description: &Path) -> Result<Option<Lock>, Failure> {
+    Ok(Lock::read(description)?.filter(|lock| !lock.boards.is_empty()))
+}
+
+/// The lock beside `description`. If there is none, it is rebuilt from the cluster and written.
+///
+/// # Errors
+/// It cannot be read or written.
+pub fn kept_or_rebuilt(description: &Path, look: &Look) -> Result<Lock, Failure> {
+    if let Some(lock) = kept(description)? {
+        return Ok(lock);
+    }
+    let ledger = &look.ledger;
+    let last = ledger.boards().map(|it| it.0.at()).max();
+    let names = ledger.boards[..=last.unwrap_or(0)].iter();
+    let names = names.map(|it| it.as_ref().map(|it| it.name.to_string()));
+    let mut lock = Lock {
+        edition: ledger.terms.edition,
+        boards: names.map(Option::unwrap_or_default).collect(),
+        ..Lock::read(description)?.unwrap_or_default()
+    };
+    for (id, _, guest) in ledger.guests().filter(|it| !ledger.is_successor(it.0)) {
+        let newest = ledger.successor(id).unwrap_or(id);
+        lock.pin(&guest.spec.name, &addresses(ledger, newest));
+    }
+    lock.write(description)?;
+    tell([format!(
+        "{} was missing, and is rebuilt from the running cluster: keep it with the configuration",
+        description.with_extension("lock").display()
+    )]);
+    Ok(lock)
+}
+
+/// Refuses to pack boards without a lock if that would give a guest of `goal` other addresses than it has.
+///
+/// # Errors
+/// Which guest, and how to get the lock back.
+pub fn refuse_if_lost(description: &Path, look: &Look, goal: &FullLedger) -> Result<(), Failure> {
+    if kept(description)?.is_some() {
+        return Ok(());
+    }
+    for (place, _, guest) in goal.guests() {
+        let present = find(&look.ledger, &guest.spec.name).map(|it| addresses(&look.ledger, it.0));
+        if present.is_some_and(|it| it != addresses(goal, place)) {
+            return Err(Failure::Trouble(format!(
+                "{} is missing, and without it guest {} would get other Ethernet addresses. Put it back, or have `hearth apply --dry-run` rebuild it. Nothing was changed",
+                description.with_extension("lock").display(),
+                guest.spec.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The Ethernet addresses of a guest's NICs, in their order.
+pub fn addresses(ledger: &FullLedger, id: GuestId) -> Vec<[u8; 6]> {
+    let first = ledger.guest(id).map(|it| it.spec.mac);
+    let others = ledger.gear(id).into_iter().flat_map(|it| &it.cards);
+    let all = first.into_iter().chain(others.copied());
+    all.filter(|it| *it != [0; 6]).collect()
+}

@@ -1,0 +1,110 @@
+//! A restored guest keeps the Ethernet addresses that it was saved with: its drivers have them in memory, and the
+//! switch drops frames from any other. In a new cluster, whose addresses are derived from another ID, the guest's entry
+//! in the cluster state therefore takes those of the file.
+
+use std::path::Path;
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::ledger::types::{Operation, Volume, VolumeKind, Wanted};
+use hearth_common::report::Failure;
+use hearth_pack::written;
+
+use crate::cluster::apply::lock::{addresses, kept_or_rebuilt};
+use crate::cluster::apply::successor_name;
+use crate::cluster::fitting::gear;
+use crate::cluster::orders::order;
+use crate::cluster::session::{Look, Session};
+use crate::cluster::volumes::provision::refusal;
+
+/// The lines of the plan for giving guest `id` these addresses; none if it has them.
+///
+/// # Errors
+/// Another guest has one of them: the file is probably that guest's.
+pub fn plan(look: &Look, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<String>, Failure> {
+    let (ledger, name) = (&look.ledger, look.guest_name(id));
+    let newest = ledger.successor(id).unwrap_or(id);
+    for (other, ..) in ledger.guests().filter(|it| it.0 != id && it.0 != newest) {
+        if let Some(taken) = addresses(ledger, other)
+            .iter()
+            .find(|it| saved.contains(it))
+        {
+            return Err(refusal(format!(
+                "the saved guest has the Ethernet address {}, which is that of {}, not of {name}: it is not the same guest",
+                written(taken),
+                look.guest_name(other)
+            )));
+        }
+    }
+    let pairs = addresses(ledger, newest).into_iter().zip(saved);
+    let changed = pairs.filter(|(now, saved)| now != *saved);
+    let line = |(now, saved): ([u8; 6], &[u8; 6])| {
+        let (now, saved) = (written(&now), written(saved));
+        format!("guest {name} takes the Ethernet address that it was saved with: {now} -> {saved}")
+    };
+    Ok(changed.map(line).collect())
+}
+
+/// Gives a stopped guest these addresses, by replacing it with a guest that differs in nothing else.
+///
+/// # Errors
+/// The cluster refuses, or nobody answers.
+pub fn set(session: &mut Session, guest: GuestId, wanted: &[[u8; 6]]) -> Result<(), Failure> {
+    let look = session.look()?;
+    let (Some(present), Some((first, others))) = (look.ledger.guest(guest), wanted.split_first())
+    else {
+        return Ok(());
+    };
+    if addresses(&look.ledger, guest) == wanted {
+        return Ok(());
+    }
+    let mut spec = present.spec.clone();
+    let name = successor_name(&spec.name);
+    if let Ok(leftover) = look.guest_called(&name) {
+        order(session, Operation::DeleteGuest { guest: leftover })?;
+    }
+    (spec.mac, spec.wanted) = (*first, Wanted::Stopped);
+    spec.name = name.as_str().try_into().unwrap_or_default();
+    let by = GuestId(order(session, Operation::CreateGuest { spec })?);
+    let replaced = replace(session, &look, (guest, by), others);
+    if replaced.is_err() {
+        // What stopped it may stop this, too.
+        let _ = order(session, Operation::DeleteGuest { guest: by });
+    }
+    replaced
+}
+
+/// Gives `by` the disks and devices of `guest`, with these addresses behind the first, and puts it in its place.
+fn replace(
+    session: &mut Session,
+    look: &Look,
+    (guest, by): (GuestId, GuestId),
+    addresses: &[[u8; 6]],
+) -> Result<(), Failure> {
+    let volumes = look.ledger.volumes.iter().flatten();
+    for volume in volumes.filter(|it| it.guest == guest) {
+        // A local volume that has moved is still configured with its first board.
+        let home = look.ledger.outfits[guest.at()].described_home;
+        let home = home.filter(|_| volume.kind == VolumeKind::Local);
+        let volume = Volume {
+            guest: by,
+            board: home.unwrap_or(volume.board),
+            ..volume.clone()
+        };
+        order(session, Operation::CreateVolume { volume })?;
+    }
+    let mut gear = gear(session, look, guest)?;
+    gear.cards = addresses.iter().copied().collect();
+    order(session, Operation::Equip { guest: by, gear })?;
+    let now = false;
+    order(session, Operation::Replace { guest, by, now }).map(drop)
+}
+
+/// Records a guest's addresses in the lock, so that `hearth apply` does not change them back.
+///
+/// # Errors
+/// The lock cannot be read or written.
+pub fn pin(description: &Path, look: &Look, id: GuestId) -> Result<(), Failure> {
+    let mut lock = kept_or_rebuilt(description, look)?;
+    lock.pin(&look.guest_name(id), &addresses(&look.ledger, id));
+    lock.write(description)
+}

@@ -1,0 +1,157 @@
+//! Sends a saved guest's record to the board that waits for it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name};
+use cluster_proto::bulk::{Chunk, MAX_RING, Outgoing, Verdict};
+use cluster_proto::ids::{BoardId, Span};
+use hearth_common::interrupt::Interrupt;
+use hearth_common::progress::Bar;
+use hearth_common::report::Failure;
+
+use super::Fails;
+use crate::cluster::saved::Sections;
+use crate::cluster::saved::devices::{Disk, adapt};
+use crate::cluster::session::Session;
+
+/// A board that says nothing for so long is given up.
+const PATIENCE: Span = Span::millis(8_000);
+/// How often it is asked how it stands when all has come and it has not said.
+const ASK_EVERY: Span = Span::millis(20);
+/// Chunks that are sent before what the board says is looked at.
+const BATCH: usize = 16;
+
+/// A guest on its way from a file to a board.
+pub struct Bringing<'a> {
+    session: &'a mut Session,
+    board: BoardId,
+    key: Key,
+    out: Outgoing<Vec<Chunk>>,
+    sections: Sections,
+    /// The guest's disks, as the board is to see them in the record.
+    disks: &'a [Disk],
+    /// The section that is being sent, and how much of it has been.
+    section: Vec<u8>,
+    at: usize,
+    /// There are no more.
+    is_read: bool,
+    sent: u64,
+    total: u64,
+}
+
+impl<'a> Bringing<'a> {
+    /// Opens a record of so many bytes, for the stream of that name.
+    pub fn open(
+        session: &'a mut Session,
+        (board, stream): (BoardId, Name),
+        (path, bytes): (&Path, u64),
+        disks: &'a [Disk],
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            key: session.stream_key(stream),
+            out: Outgoing::new(vec![Chunk::EMPTY; MAX_RING], session.now()),
+            session,
+            board,
+            sections: Sections::open(path, bytes)?,
+            disks,
+            section: Vec::new(),
+            at: 0,
+            is_read: false,
+            sent: 0,
+            total: bytes,
+        })
+    }
+
+    /// Until the board has all of it.
+    pub fn go(&mut self, guest: &str, interrupt: &Interrupt) -> Result<(), Fails> {
+        let bar = Bar::new(guest);
+        let mut asked = self.session.now();
+        loop {
+            if interrupt.wait(Duration::ZERO) {
+                return Err(Fails::CalledOff);
+            }
+            let sent = self.send_again()? + self.send()?;
+            let now = self.session.now();
+            if self.is_read && self.out.is_all_seen() && now.since(asked) >= ASK_EVERY {
+                asked = now;
+                if let Some(last) = self.out.last() {
+                    self.send_chunk(last)?;
+                }
+            }
+            let due = self.out.deadline().min(now.after(ASK_EVERY)).since(now);
+            self.hear(if sent > 0 { Span(0) } else { due })?;
+            match self.out.verdict() {
+                Verdict::Whole => return Ok(()),
+                Verdict::Refused(why) => return Err(Fails::Refused(why)),
+                Verdict::Going => {}
+            }
+            if self.session.now().since(self.out.heard()) > PATIENCE {
+                return Err(Fails::Silent);
+            }
+            bar.show_part(self.sent, self.total);
+        }
+    }
+
+    /// Sends what is taken for lost; how much.
+    fn send_again(&mut self) -> Result<usize, Failure> {
+        for count in 0..BATCH {
+            let now = self.session.now();
+            let Some(number) = self.out.next_lost(now) else {
+                return Ok(count);
+            };
+            self.send_chunk(number)?;
+        }
+        Ok(BATCH)
+    }
+
+    /// Sends what there is room for; how much.
+    fn send(&mut self) -> Result<usize, Failure> {
+        let mut count = 0;
+        while count < BATCH && self.out.has_room() && self.has_more()? {
+            let end = self.section.len().min(self.at + self.out.length());
+            let now = self.session.now();
+            let number = self.out.push(now, &self.section[self.at..end]);
+            self.sent += (end - self.at) as u64;
+            self.at = end;
+            self.send_chunk(number)?;
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// Whether there is something to be sent; reads the next section if there is one.
+    fn has_more(&mut self) -> Result<bool, Failure> {
+        if self.at == self.section.len() && !self.is_read {
+            let read = self.sections.next(&mut self.section);
+            let changed =
+                |why| Failure::Trouble(format!("the file has changed while it was sent: {why}"));
+            self.is_read = !read.map_err(changed)?;
+            adapt(&mut self.section, self.disks);
+            self.at = if self.is_read { self.section.len() } else { 0 };
+        }
+        Ok(self.at < self.section.len())
+    }
+
+    fn send_chunk(&mut self, number: u32) -> Result<(), Failure> {
+        let mut frame = [0; MAX_FRAME];
+        for body in self.out.frames(number) {
+            let length = self.key.write(&body, &mut frame);
+            self.session.send_bulk(self.board, &frame[..length])?;
+        }
+        Ok(())
+    }
+
+    /// Hears what the board says; waits for it up to `patience`.
+    fn hear(&mut self, patience: Span) -> Result<(), Failure> {
+        let mut patience = Duration::from_micros(patience.0);
+        while let Some(frame) = self.session.bulk(patience)? {
+            patience = Duration::ZERO;
+            if let Some(Body::Seen(seen)) = self.key.read(&frame) {
+                let now = self.session.now();
+                self.out.hear(now, &seen);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,192 @@
+//! Checks a volume that a guest is about to get: it must not be another guest's, and it must be clear which copy is
+//! meant, because replication overwrites all others with that one.
+
+use std::fs::File;
+use std::io::Read as _;
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::ledger::types::{Volume, VolumeKind};
+use el2_hyp::volume::Label;
+use hearth_common::report::Failure;
+use hearth_pack::{FullLedger, digest, tell};
+
+use super::carry_out::Task;
+use super::provision::{Configured, Survey, real_guest, refusal};
+use super::{board_names, export};
+
+/// Two copies are compared by a digest of each segment of so many bytes. Volumes are whole MiB.
+const SEGMENT_BYTES: usize = 1 << 20;
+
+impl<'a> Survey<'a> {
+    /// Checks a volume that its guest does not have yet, and returns the boards where it must be.
+    pub(super) fn attach(&mut self, volume: &Configured) -> Result<BoardSet, Failure> {
+        let (name, guest) = (&volume.name, &volume.guest);
+        let boards = self.inherited_boards(volume).unwrap_or(volume.boards);
+        let mut users = self.other_users(volume, boards).into_iter();
+        if let Some(former) = users.find(|it| self.is_released(it)) {
+            return self.hand_over(volume, former, boards);
+        }
+        self.refuse_shared(volume, boards)?;
+        self.refuse_strays(volume, boards)?;
+        let holders = self.holders(boards, name);
+        if holders.is_empty() {
+            return Ok(boards);
+        }
+        let (existing, silent) = (self.size_and_place(holders, name), self.silent(boards));
+        if !silent.is_empty() {
+            return Err(refusal(format!(
+                "guest {guest} would get the volume {name} ({existing}), which would overwrite one of that name on {}. That board does not answer, or has no disk with volumes: bring it back first",
+                board_names(self.look, silent)
+            )));
+        }
+        if holders.len() > 1 && !self.are_identical(holders, name)? {
+            return Err(refusal(format!(
+                "{} have different volumes called {name}, and guest {guest} would overwrite one with another. Remove those that you do not mean (`hearth volume remove {name} --board BOARD`); `hearth volume export {name} FILE --board BOARD` saves one first",
+                board_names(self.look, holders)
+            )));
+        }
+        let instead = match volume.source.image {
+            Some(_) => ", not a new one from its image",
+            None => "",
+        };
+        let text = format!("guest {guest} gets the existing volume ({existing}){instead}");
+        self.effect(name, volume.id, &text);
+        Ok(boards)
+    }
+
+    /// A further replicated volume goes where the guest's others are, which may have moved since it was created.
+    fn inherited_boards(&self, volume: &Configured) -> Option<BoardSet> {
+        let (ledger, id) = (&self.look.ledger, volume.id?);
+        let keeps_one = ledger.replicated(id).any(|it| !self.is_released(it));
+        let inherits = keeps_one && volume.kind == VolumeKind::Replicated;
+        ledger.replicas(id).filter(|_| inherits).map(|it| it.boards)
+    }
+
+    /// One guest gives a volume up, and another one gets it.
+    fn hand_over(
+        &mut self,
+        volume: &Configured,
+        former: &Volume,
+        boards: BoardSet,
+    ) -> Result<BoardSet, Failure> {
+        let (name, guest, ledger) = (&volume.name, &volume.guest, &self.look.ledger);
+        let from = self.look.guest_name(real_guest(ledger, former.guest));
+        let existing = self.size_and_place(ledger.boards_of(former), name);
+        if ledger.boards_of(former) != boards {
+            return Err(refusal(format!(
+                "guest {guest} would have the volume {name} on {}, but guest {from} keeps it elsewhere ({existing}). If both are the same guest, write `was = \"{from}\"`; otherwise give {guest} the same `board` and `copies`",
+                board_names(self.look, boards)
+            )));
+        }
+        self.refuse_shared(volume, boards)?;
+        let text = format!("passes from guest {from} to guest {guest} ({existing})");
+        self.effect(name, volume.id, &text);
+        Ok(boards)
+    }
+
+    /// The volumes of that name that other guests have on any of `boards`.
+    pub(super) fn other_users(&self, volume: &Configured, boards: BoardSet) -> Vec<&'a Volume> {
+        let ledger = &self.look.ledger;
+        let is_others = |it: &&Volume| {
+            it.name == volume.name.as_str()
+                && Some(real_guest(ledger, it.guest)) != volume.id
+                && !(ledger.boards_of(it) & boards).is_empty()
+        };
+        ledger.volumes.iter().flatten().filter(is_others).collect()
+    }
+
+    /// Refuses a volume that another guest keeps on one of `boards`, unless both only read it.
+    pub(super) fn refuse_shared(
+        &self,
+        volume: &Configured,
+        boards: BoardSet,
+    ) -> Result<(), Failure> {
+        let (name, ledger) = (&volume.name, &self.look.ledger);
+        let can_share = |other: &Volume| volume.read_only && is_read_only(ledger, other);
+        let mut users = self.other_users(volume, boards).into_iter();
+        match users.find(|it| !self.is_released(it) && !can_share(it)) {
+            None => Ok(()),
+            Some(other) => Err(refusal(format!(
+                "the volume {name} ({}) belongs to guest {}: give guest {} a `volume` of another name",
+                self.size_and_place(ledger.boards_of(other), name),
+                self.look.guest_name(real_guest(ledger, other.guest)),
+                volume.guest
+            ))),
+        }
+    }
+
+    /// Refuses while a board outside `boards` has a volume of that name that no guest will have: it may be the one
+    /// that is meant.
+    pub(super) fn refuse_strays(
+        &self,
+        volume: &Configured,
+        boards: BoardSet,
+    ) -> Result<(), Failure> {
+        let name = &volume.name;
+        for (board, disk) in self.disks.iter().filter(|it| !boards.has(it.0)) {
+            let Some(found) = disk.volume(name) else {
+                continue;
+            };
+            let users = self.other_users(volume, BoardSet::of(*board));
+            let is_wanted = |it: &Configured| it.name == *name && it.boards.has(*board);
+            let is_stray = match users.is_empty() {
+                true => !found.used,
+                false => users.iter().all(|it| self.is_released(it)),
+            };
+            if is_stray && !self.configured.iter().any(is_wanted) {
+                let other = &disk.board;
+                return Err(refusal(format!(
+                    "{other} has a volume {name}, too, which nobody uses and which may have the newest data: give the guest `board = \"{other}\"`, or remove that volume (`hearth volume remove {name} --board {other}`)"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the volumes of that name on these boards hold the same bytes.
+    fn are_identical(&mut self, boards: BoardSet, name: &Label) -> Result<bool, Failure> {
+        let sized = |board| Some((board, self.size_on(board, name)?));
+        let copies: Vec<_> = boards.iter().filter_map(sized).collect();
+        if copies.iter().any(|it| it.1 != copies[0].1) {
+            return Ok(false);
+        }
+        let boards = board_names(self.look, boards);
+        tell([format!("comparing the volumes {name} of {boards}")]);
+        let mut all = Vec::new();
+        for (board, bytes) in copies {
+            all.push(self.digests(board, name, bytes)?);
+        }
+        Ok(all.iter().all(|it| *it == all[0]))
+    }
+
+    /// Reads a volume, and returns the digests of its segments; none for a segment of zeros.
+    fn digests(
+        &mut self,
+        board: BoardId,
+        name: &Label,
+        bytes: u64,
+    ) -> Result<Vec<Option<[u8; 32]>>, Failure> {
+        let folder = tempfile::tempdir();
+        let folder =
+            folder.map_err(|error| Failure::file("write to", &std::env::temp_dir(), error))?;
+        let path = folder.path().join(name.as_str());
+        export::export(self.session, board, (name, bytes), (&path, &Task::Read))?;
+        let unread = |error| Failure::file("read", &path, error);
+        let mut file = File::open(&path).map_err(unread)?;
+        let (zeros, mut segment) = (vec![0; SEGMENT_BYTES], vec![0; SEGMENT_BYTES]);
+        let next = |_| {
+            file.read_exact(&mut segment).map_err(unread)?;
+            Ok((segment != zeros).then(|| digest(&segment).0))
+        };
+        (0..bytes / SEGMENT_BYTES as u64).map(next).collect()
+    }
+}
+
+/// Whether a guest only reads a volume. Its disks are in the order of its volumes.
+fn is_read_only(ledger: &FullLedger, volume: &Volume) -> bool {
+    let volumes = ledger.volumes.iter().flatten();
+    let mut its = volumes.filter(|it| it.guest == volume.guest);
+    let disk = its.position(|it| it == volume);
+    let gear = ledger.gear(volume.guest).zip(disk);
+    gear.is_some_and(|(gear, at)| gear.disks.get(at).is_some_and(|it| it.read_only))
+}
