@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
-use std::net::{SocketAddr, SocketAddrV4, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,24 +16,30 @@ use cluster_proto::first_ledger::first_ledger;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MoveId};
 use cluster_proto::ledger::Ledger;
 use cluster_proto::ledger::types::{
-    Capacity, Digest, InSync, Protection, Reason, Replica, SetChange,
+    Capacity, Class, Digest, InSync, Protection, Reason, Replica, SetChange,
 };
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{FrameKey, Journal, Local, Setup};
 use cluster_proto::package::Package;
 use cluster_proto::service::alerts::Alert;
 use cluster_proto::service::checkpoints::BoardCheckpoints;
+use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::{DamageLog, DamagePage};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::log::LogRange;
 use cluster_proto::service::overlays::{FullDisk, FullDisks};
 use cluster_proto::service::silent::{SilentGuest, SilentGuests};
-use cluster_proto::service::volumes::{DiskVolume, DiskVolumes};
+use cluster_proto::service::volumes::{
+    DiskVolume, DiskVolumes, VolumeOrder, VolumeState, VolumeTrouble,
+};
 use cluster_proto::service::{Unsaved, Unstarted};
 use cluster_proto::wire::auth::ClusterKey;
+use hearth_common::wire::BULK_PORT;
+use hearth_pack::FullLedger;
 use serde_json::Value;
 
+use super::disks::{Disk, resync};
 use super::protect::Backups;
 use super::visible::Consoles;
 
@@ -77,6 +83,14 @@ struct Weather {
     full: Option<u64>,
     /// The volumes that each board's disk has for guests; there are no disks without any.
     volumes: &'static [&'static str],
+    /// The boards' disks, by number, if they keep what their volumes hold.
+    disks: Vec<Disk>,
+    /// The class of all boards, if it matters.
+    class: Option<Class>,
+    /// Whether guests leave their volumes alone, so that no first in-sync set is formed.
+    idle: bool,
+    /// The newest cluster state that any board has, if boards have disks.
+    state: Option<Box<FullLedger>>,
     /// Why no board can start a guest, if none can.
     unstarted: Option<&'static str>,
     /// Boards' firmware tells how warm they are: thousandths of a degree Celsius.
@@ -93,6 +107,8 @@ pub struct Boards {
     weather: Arc<Mutex<Weather>>,
     end: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
+    /// Where the tool sends a saved guest. Nobody answers there.
+    _bulk: Option<UdpSocket>,
 }
 
 /// What a board has and does.
@@ -107,6 +123,11 @@ struct Body {
 }
 
 impl Body {
+    /// Does something with the board's disk, if it has one.
+    fn disk<T>(&self, act: impl FnOnce(&mut Disk) -> T) -> Option<T> {
+        self.weather.lock().unwrap().disks.get_mut(self.at).map(act)
+    }
+
     fn put(&self, to: SocketAddrV4, frame: &[u8]) {
         let weather = self.weather.lock().unwrap();
         let to_board = self.everyone.iter().position(|it| *it == to);
@@ -117,6 +138,8 @@ impl Body {
         }
     }
 }
+
+const NO_DISK: VolumeState = VolumeState::refused(VolumeTrouble::NoDisk);
 
 impl Store for Body {
     fn write(&mut self, digest: &Digest, from: u32, bytes: &[u8]) {
@@ -164,8 +187,11 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
         guest: GuestId,
         epoch: Epoch,
         _: Option<MoveId>,
-        _: &Ledger<BOARDS, GUESTS, VOLUMES>,
+        ledger: &Ledger<BOARDS, GUESTS, VOLUMES>,
     ) -> Result<(), Reason> {
+        let here = BoardId(self.at as u8);
+        self.disk(|disk| disk.open(ledger, guest, here))
+            .transpose()?;
         if self.weather.lock().unwrap().unstarted.is_some() {
             return Err(Reason::StartFailed);
         }
@@ -279,6 +305,7 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
 
     fn destroy(&mut self, guest: GuestId, epoch: Epoch) {
         self.copies.remove(&guest);
+        self.disk(|disk| disk.close(Some(guest)));
         let reason = Reason::Operator;
         self.events.push_back(Local::Gone {
             guest,
@@ -325,7 +352,27 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
         self.copies.contains_key(&guest) && weather.asleep.contains(&guest)
     }
 
+    fn change_volume(&mut self, order: &VolumeOrder) -> VolumeState {
+        self.disk(|disk| disk.change(order)).unwrap_or(NO_DISK)
+    }
+
+    fn fill_volume(&mut self, id: u64, place: (u32, u8), bytes: &[u8]) -> VolumeState {
+        self.disk(|disk| disk.fill(id, place, bytes))
+            .unwrap_or(NO_DISK)
+    }
+
+    fn seek_volume(&mut self, id: u64, chunk: u32) -> VolumeState {
+        self.disk(|disk| disk.seek(id, chunk)).unwrap_or(NO_DISK)
+    }
+
+    fn read_volume(&mut self, _: u64, piece: u8, to: &mut [u8; CHUNK_PIECE]) {
+        self.disk(|disk| disk.read(piece, to));
+    }
+
     fn volumes(&self, from: u8) -> Option<DiskVolumes> {
+        if let Some(listed) = self.disk(|disk| disk.list(from)) {
+            return Some(listed);
+        }
         let names = self.weather.lock().unwrap().volumes;
         let volume = |name: &&str| DiskVolume {
             name: (*name).try_into().unwrap(),
@@ -375,7 +422,7 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
 }
 
 /// `hearth` in `folder`.
-fn command(folder: &Path, arguments: &[&str]) -> Command {
+pub fn command(folder: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_hearth"));
     command
         .args(arguments)
@@ -396,10 +443,42 @@ impl Boards {
     pub fn start(text: &str, boards: &[&str], peers: &[SocketAddrV4]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("kernel"), vec![1; 5_000]).unwrap();
+        let network = (Ipv4Addr::LOCALHOST, peers);
+        Self::launch(folder, text, boards, network, Weather::default())
+    }
+
+    /// The same for boards of a class with these disks, in a folder that has the guests' files.
+    pub fn with_disks(
+        folder: tempfile::TempDir,
+        text: &str,
+        boards: &[&str],
+        (disks, class): (Vec<Disk>, Class),
+    ) -> Self {
+        // The port for saved guests is fixed, so each such cluster takes a loopback address of its own.
+        let mut hosts = (1..=u8::MAX).map(|last| Ipv4Addr::new(127, 44, 0, last));
+        let bound = hosts.find_map(|it| Some((it, UdpSocket::bind((it, BULK_PORT)).ok()?)));
+        let (host, bulk) = bound.expect("a free loopback address");
+        let weather = Weather {
+            disks,
+            class: Some(class),
+            ..Weather::default()
+        };
+        let mut boards = Self::launch(folder, text, boards, (host, &[]), weather);
+        boards._bulk = Some(bulk);
+        boards
+    }
+
+    fn launch(
+        folder: tempfile::TempDir,
+        text: &str,
+        boards: &[&str],
+        (host, peers): (Ipv4Addr, &[SocketAddrV4]),
+        weather: Weather,
+    ) -> Self {
         fs::write(folder.path().join("cluster.toml"), text).unwrap();
         let sockets: Vec<_> = boards
             .iter()
-            .map(|_| UdpSocket::bind("127.0.0.1:0").unwrap())
+            .map(|_| UdpSocket::bind((host, 0)).unwrap())
             .collect();
         let address = |socket: &UdpSocket| match socket.local_addr().unwrap() {
             SocketAddr::V4(address) => address,
@@ -407,7 +486,7 @@ impl Boards {
         };
         let addresses: Vec<_> = sockets.iter().map(address).collect();
         let everyone: Vec<_> = addresses.iter().chain(peers).copied().collect();
-        let weather = Arc::new(Mutex::new(Weather::default()));
+        let weather = Arc::new(Mutex::new(weather));
         let mut bodies = Vec::new();
         let mut packages = Vec::new();
         for (at, (name, socket)) in boards.iter().zip(sockets).enumerate() {
@@ -440,6 +519,7 @@ impl Boards {
             weather,
             end,
             thread: Some(thread),
+            _bulk: None,
         }
     }
 
@@ -497,6 +577,22 @@ impl Boards {
     /// Whether boards are not brought up to date with guests' replicated volumes from now on.
     pub fn apart(&self, on: bool) {
         self.weather.lock().unwrap().apart = on;
+    }
+
+    /// Looks at a board's disk, or changes it.
+    pub fn disk<T>(&self, name: &str, act: impl FnOnce(&mut Disk) -> T) -> T {
+        act(&mut self.weather.lock().unwrap().disks[self.number(name)])
+    }
+
+    /// From now on guests leave their volumes alone.
+    pub fn idle(&self) {
+        self.weather.lock().unwrap().idle = true;
+    }
+
+    /// The newest cluster state of boards with disks.
+    pub fn cluster_state(&self) -> Box<FullLedger> {
+        let state = self.weather.lock().unwrap().state.clone();
+        state.expect("the boards have disks, and run")
     }
 
     /// Gives each board a disk with these volumes of guests.
@@ -662,6 +758,14 @@ fn turn(agent: &mut Board, body: &mut Body, now: &dyn Fn() -> Micros) -> bool {
         agent.local(now(), event, body);
     }
     keep_in_step(agent, body, now());
+    let (mut weather, ledger) = (body.weather.lock().unwrap(), agent.node().ledger());
+    let is_newer = weather
+        .state
+        .as_ref()
+        .is_none_or(|it| it.index < ledger.index);
+    if is_newer && !weather.disks.is_empty() {
+        weather.state = Some(Box::new(ledger.clone()));
+    }
     busy
 }
 
@@ -690,7 +794,15 @@ fn keep_in_step(agent: &mut Board, body: &mut Body, now: Micros) {
             .map(replica)
             .filter(takes_part)
             .collect();
-        if in_sync != known.in_sync {
+        let is_idle = body.weather.lock().unwrap().idle && known.in_sync.is_empty();
+        if in_sync != known.in_sync && !is_idle {
+            let members = in_sync.iter().map(|it| it.board);
+            let sizes = resync(
+                &mut body.weather.lock().unwrap().disks,
+                (ledger, guest),
+                here,
+                members,
+            );
             let from = known.generation;
             let to = from + 1;
             agent.ask_for_set(
@@ -700,7 +812,7 @@ fn keep_in_step(agent: &mut Board, body: &mut Body, now: Micros) {
                     from,
                     to,
                     in_sync,
-                    sizes: [1].into_iter().collect(),
+                    sizes,
                 },
                 body,
             );
@@ -714,6 +826,8 @@ fn boot(archive: &[u8], body: &mut Body, life: u64, now: Micros) -> Box<Board> {
     body.images.clear();
     body.copies.clear();
     body.events.clear();
+    body.disk(|disk| disk.close(None));
+    let class = body.weather.lock().unwrap().class.unwrap_or(Class::NONE);
     for guest in package.guests() {
         for image in guest.unwrap().images() {
             let bytes = (image.bytes.to_vec(), true);
@@ -726,7 +840,10 @@ fn boot(archive: &[u8], body: &mut Body, life: u64, now: Micros) -> Box<Board> {
     let with_tag = |key| FrameKey::new(key, package.cluster().as_str());
     let setup = Setup {
         former_key: settings.former_key.map(with_tag),
-        capacity: Capacity::new(512, 4),
+        capacity: Capacity {
+            class,
+            ..Capacity::new(512, 4)
+        },
         pace: settings.pace,
         former_pace: settings.former_pace,
         ..Setup::new(

@@ -6,6 +6,8 @@ mod console;
 mod cores;
 mod create;
 mod damage;
+mod data_safety;
+mod disks;
 mod protect;
 mod replicas;
 mod sleep;

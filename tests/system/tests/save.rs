@@ -375,3 +375,45 @@ fn a_guest_is_stopped_when_the_tool_is_lost_that_brings_it() {
             .all(|board| !cluster.log(board).contains("FAIL"))
     );
 }
+
+/// The new cluster derives other Ethernet addresses, and the new name gives the disks other serials. It also gives the
+/// disk over an odd-sized image another size, since the guest is no longer as it was packed.
+#[test]
+fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
+    let test = "save_new_cluster";
+    let folder = system::paths::results().join(test);
+    let _ = fs::remove_dir_all(&folder);
+    let (image, description) = (folder.join("seed.img"), folder.join("cluster.toml"));
+    let guest = Guest::bare_metal("count", 1).named("former").memory(192);
+    let guest = guest
+        .with("mib=8 kib=32")
+        .card()
+        .image(&image)
+        .image(&image);
+    let guest = guest.key_of_device("name = \"data\"\nvolume = \"data\"");
+    let cluster = Cluster::new(test, &Package::of([guest]).on(&["alpha"]));
+    fs::write(&image, vec![7; 70_000]).expect("an image");
+    let board = system::paths::image().display().to_string();
+    let options = ["--disk-size=32M", "--smp=1", "--memory=512"];
+    let up = [&["up", "--folder=lab", "--image", &board], &options[..]].concat();
+    cluster.good(&up);
+    cluster.said("alpha", "[former] COUNT 5");
+    cluster.good(&["guest", "save", "former", "--to", FILE]);
+    cluster.good(&["down"]);
+    for file in ["cluster.key", "cluster.lock", "alpha.img"] {
+        fs::remove_file(folder.join(file)).expect("the first cluster has made it");
+    }
+    cluster.good(&up);
+    let text = fs::read_to_string(&description).expect("the description");
+    let renamed = text.replace("name = \"former\"", "name = \"mover\"\nwas = \"former\"");
+    fs::write(&description, renamed).expect("the description");
+    cluster.good(&["apply", "--yes", "--restart"]);
+    let restore = [
+        "guest", "restore", "mover", "--from", FILE, "--force", "--yes",
+    ];
+    let said = ends(&cluster, &restore, 0);
+    assert!(said.contains("takes the Ethernet address"), "{said}");
+    goes_on(&cluster, "alpha");
+    let said = cluster.good(&["apply", "--dry-run"]);
+    assert!(said.contains("is as its description says"), "{said}");
+}

@@ -1,0 +1,362 @@
+//! Runs one row of the table on a cluster of its own.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::UdpSocket;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+use cluster_proto::ledger::types::{Class, Phase, VolumeKind, Wanted};
+use el2_hyp::record::header::{Header, VERSIONS};
+use el2_hyp::record::{Decoder, Section};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::{Row, Step};
+use crate::NAMES;
+use crate::boards::{Boards, Moves, PATIENCE, command};
+use crate::disks::Disk;
+
+/// The cluster from which every row starts. `db.hearth` is a saved `db` of another cluster.
+pub const CLUSTER: &str = "\
+[cluster]
+name = 'home'
+patience = 1500
+[[board]]
+name = 'alpha'
+address = '10.7.0.1/24'
+[[board]]
+name = 'beta'
+address = '10.7.0.2/24'
+[[board]]
+name = 'gamma'
+address = '10.7.0.3/24'
+[[guest]]
+name = 'db'
+memory = 16
+kernel = 'count.elf'
+[[guest.nic]]
+[[guest.disk]]
+image = 'seed.img'
+volume = 'data'
+size = 4
+copies = 2
+[[guest]]
+name = 'files'
+memory = 32
+kernel = 'kernel'
+board = 'gamma'
+[[guest.nic]]
+[[guest.disk]]
+image = 'seed.img'
+volume = 'store'
+# end
+";
+/// What the boards' disks hold at first.
+const VOLUMES: [(&str, &str, &str); 3] = [
+    ("alpha", "data", "rows"),
+    ("beta", "data", "rows"),
+    ("gamma", "store", "letters"),
+];
+/// The size of the volumes that a test puts on a disk, and of `seed.img`.
+const VOLUME_BYTES: usize = 4 << 20;
+/// The inventory shows at most so many of a volume's first letters.
+const WORD_BYTES: usize = 16;
+
+pub struct Rig {
+    boards: Boards,
+    /// Stands in for boards and witnesses that are configured and never switched on.
+    nobody: UdpSocket,
+    /// Ethernet addresses are random, so the inventory numbers them in the order in which they appear.
+    addresses: RefCell<Vec<[u8; 6]>>,
+}
+
+pub fn run(row: &Row) {
+    let rig = Rig::start();
+    let before = rig.inventory();
+    row.steps.iter().for_each(|step| rig.take(step));
+    let expected: BTreeSet<_> = row.changes.iter().map(ToString::to_string).collect();
+    eventually(|| {
+        let found = differences(&before, &rig.inventory());
+        (found != expected).then(|| format!("expected {expected:#?}, found {found:#?}"))
+    });
+}
+
+/// The entries that are new or have changed, and "KEY: gone" for those that are gone.
+fn differences(before: &BTreeSet<String>, after: &BTreeSet<String>) -> BTreeSet<String> {
+    let key = |entry: &String| entry.split(':').next().unwrap().to_string();
+    let keys: BTreeSet<_> = after.iter().map(key).collect();
+    let gone = before.iter().map(key).filter(|it| !keys.contains(it));
+    let gone = gone.map(|key| format!("{key}: gone"));
+    after.difference(before).cloned().chain(gone).collect()
+}
+
+/// Waits until `lacks` has nothing to complain about.
+fn eventually(lacks: impl Fn() -> Option<String>) {
+    let begun = Instant::now();
+    while let Some(complaint) = lacks() {
+        assert!(begun.elapsed() < PATIENCE, "{complaint}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn volume_with(word: &str) -> Vec<u8> {
+    let mut bytes = word.as_bytes().to_vec();
+    bytes.resize(VOLUME_BYTES, 0);
+    bytes
+}
+
+/// Writes the files that the configuration and the rows name, and returns the class of the board that saved `db`.
+pub fn write_files(folder: &Path) -> Class {
+    let release = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tests/releases/d9584c5");
+    fs::copy(release.join("count.elf"), folder.join("count.elf")).unwrap();
+    fs::write(folder.join("kernel"), vec![1; 5_000]).unwrap();
+    fs::write(folder.join("seed.img"), volume_with("seed")).unwrap();
+    let mut image = [0; 128];
+    image[56..60].copy_from_slice(b"ARM\x64");
+    image[64] = 1;
+    fs::write(folder.join("hearth.img"), image).unwrap();
+    let mut xz = Command::new("xz");
+    let saved = xz.arg("-dc").arg(release.join("count.hearth.xz")).output();
+    let saved = saved.expect("xz is installed").stdout;
+    fs::write(folder.join("db.hearth"), &saved).unwrap();
+    let first = Section::read(&saved, 0).unwrap().unwrap();
+    let header = Header::from_record(&mut Decoder::new(first.payload)).unwrap();
+    Class {
+        processor: header.identity.midr as u32,
+        features: header.identity.features(),
+        gic: header.gic.number(),
+        priorities: header.priority_registers,
+        frequency: header.frequency,
+        format: VERSIONS,
+    }
+}
+
+fn text(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+}
+
+/// The indented lines of an output, which begin with the plan.
+fn indented(bytes: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(bytes);
+    let lines = text.lines().filter(|line| line.starts_with("  "));
+    lines.map(Into::into).collect()
+}
+
+fn check(line: &str, output: &Output, code: i32, says: &str) {
+    let text = text(output);
+    assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+    assert!(text.contains(says), "{line} does not say {says:?}: {text}");
+}
+
+impl Rig {
+    fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let class = write_files(folder.path());
+        let disks = NAMES.map(|board| {
+            let mut disk = Disk::default();
+            for (_, name, word) in VOLUMES.iter().filter(|it| it.0 == board) {
+                disk.put(name, volume_with(word));
+            }
+            disk
+        });
+        let boards = Boards::with_disks(folder, CLUSTER, &NAMES, (disks.into(), class));
+        boards.moves(Moves::Done);
+        boards.well();
+        Self {
+            boards,
+            nobody: UdpSocket::bind("127.0.0.1:0").unwrap(),
+            addresses: RefCell::default(),
+        }
+    }
+
+    /// All data and identities: each volume's first word and size, each board's number, and each guest's state,
+    /// Ethernet address and volumes.
+    pub fn inventory(&self) -> BTreeSet<String> {
+        let mut all = BTreeSet::new();
+        for board in NAMES {
+            self.boards.disk(board, |disk| {
+                for (name, volume) in &disk.volumes {
+                    let first = volume.bytes.iter().take(WORD_BYTES);
+                    let word = first.take_while(|it| it.is_ascii_lowercase());
+                    let word: String = word.map(|it| char::from(*it)).collect();
+                    let mib = volume.bytes.len() >> 20;
+                    all.insert(format!("{board}/{name}: '{word}', {mib} MiB"));
+                }
+            });
+        }
+        let state = self.boards.cluster_state();
+        all.extend(
+            state
+                .boards()
+                .map(|(id, it)| format!("{}: board {}", it.name, id.0)),
+        );
+        for (id, _, guest) in state.guests().filter(|it| !state.is_successor(it.0)) {
+            let phase = match (guest.wanted, guest.phase) {
+                (_, Phase::Running) => "runs",
+                (Wanted::Stopped, Phase::Unowned) => "stopped",
+                _ => "waits",
+            };
+            let mut entry = format!("{}: {phase}", guest.spec.name);
+            if guest.spec.mac != [0; 6] {
+                entry += &format!(", address {}", self.number_of(guest.spec.mac));
+            }
+            let volumes = state.volumes.iter().flatten();
+            for volume in volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral) {
+                entry += &format!(", {}", volume.name);
+            }
+            all.insert(entry);
+        }
+        all
+    }
+
+    fn number_of(&self, address: [u8; 6]) -> usize {
+        let mut seen = self.addresses.borrow_mut();
+        if !seen.contains(&address) {
+            seen.push(address);
+        }
+        seen.iter().position(|it| *it == address).unwrap() + 1
+    }
+
+    /// `hearth` with these words. Every configured board and witness is at a socket of this test.
+    fn command(&self, line: &str) -> Command {
+        let mut hearth = command(
+            self.boards.folder.path(),
+            &line.split(' ').collect::<Vec<_>>(),
+        );
+        let configuration =
+            fs::read_to_string(self.boards.path("cluster.toml")).unwrap_or_default();
+        let tables = configuration.split("[[").filter_map(|table| {
+            let name = |heading| table.strip_prefix(heading)?.split('\'').nth(1);
+            name("board]]").or_else(|| name("witness]]"))
+        });
+        for name in tables {
+            let at = NAMES.iter().position(|it| *it == name);
+            let nobody = self.nobody.local_addr().unwrap();
+            let at = at.map_or(nobody, |at| self.boards.addresses()[at].into());
+            hearth.arg(format!("--at={name}={at}"));
+        }
+        hearth
+    }
+
+    fn run(&self, line: &str, code: i32, says: &str) -> Output {
+        let output = self.command(line).output().unwrap();
+        check(line, &output, code, says);
+        output
+    }
+
+    /// Does something that must leave the inventory and the lock as they are.
+    fn harmless<T>(&self, line: &str, act: impl FnOnce() -> T) -> T {
+        let lock = || fs::read_to_string(self.boards.path("cluster.lock")).ok();
+        // A guest may be failing over meanwhile.
+        let steady = || -> BTreeSet<_> {
+            let entries = self.inventory().into_iter();
+            entries.map(|it| it.replace(": waits", ": runs")).collect()
+        };
+        let (before, kept) = (steady(), lock());
+        let result = act();
+        let changed = differences(&before, &steady());
+        assert!(changed.is_empty(), "{line} has changed {changed:#?}");
+        assert!(
+            kept.is_none() || kept == lock(),
+            "{line} has changed the lock"
+        );
+        result
+    }
+
+    fn asks(&self, line: &str, code: i32, says: &str) {
+        let asked = self.harmless(line, || self.run(line, 3, "nobody is there to ask"));
+        let plan = indented(&asked.stderr);
+        assert!(
+            plan.concat().contains(says),
+            "{line}: no {says:?} in {plan:#?}"
+        );
+        if line.starts_with("apply") || line.starts_with("upgrade") {
+            let line = format!("{line} --dry-run");
+            let shown = self.harmless(&line, || self.run(&line, 0, "nothing was changed"));
+            assert!(
+                indented(&shown.stdout).starts_with(&plan),
+                "{}",
+                text(&shown)
+            );
+        }
+        let done = self.run(&format!("{line} --yes"), code, "");
+        assert!(indented(&done.stderr).starts_with(&plan), "{}", text(&done));
+        if line == "apply --restart" {
+            self.run(line, 0, "");
+        }
+    }
+
+    fn interrupt(&self, line: &str) {
+        let stall = |on| NAMES.map(|board| self.boards.disk(board, |disk| disk.stalls = on));
+        let is_filling = |board: &&str| self.boards.disk(board, |disk| disk.is_filling());
+        stall(true);
+        let mut hearth = self.command(line);
+        let child = hearth
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let child = child.spawn().unwrap();
+        eventually(|| (!NAMES.iter().any(is_filling)).then(|| format!("{line} fills no volume")));
+        kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).unwrap();
+        check(line, &child.wait_with_output().unwrap(), 3, "called off");
+        stall(false);
+    }
+
+    fn power(&self, board: &str, on: bool) {
+        match on {
+            true => self.boards.on(board),
+            false => self.boards.off(board),
+        }
+        eventually(|| {
+            let state = self.boards.cluster_state();
+            let is_in = state
+                .boards()
+                .any(|it| it.1.name == board && it.1.tenure.0 != 0);
+            (is_in != on).then(|| format!("the cluster has not noticed that of {board}"))
+        });
+    }
+
+    fn take(&self, step: &Step) {
+        let (boards, path) = (&self.boards, |file| self.boards.path(file));
+        match *step {
+            Step::Edit(old, new) => {
+                let text = fs::read_to_string(path("cluster.toml")).unwrap();
+                assert!(text.contains(old), "there is no {old:?} to edit");
+                fs::write(path("cluster.toml"), text.replacen(old, new, 1)).unwrap();
+            }
+            Step::Write(file, text) => fs::write(path(file), text).unwrap(),
+            Step::Copy(from, to) => _ = fs::copy(path(from), path(to)).unwrap(),
+            Step::Lose(file) => fs::remove_file(path(file)).unwrap(),
+            Step::Put(board, name, word) => boards.disk(board, |disk| {
+                disk.volumes.entry(name.into()).or_default().bytes = volume_with(word);
+            }),
+            Step::Wipe(board) => boards.disk(board, |disk| *disk = Disk::default()),
+            Step::Off(board) => self.power(board, false),
+            Step::On(board) => self.power(board, true),
+            Step::Idle => boards.idle(),
+            Step::Await(entry) => eventually(|| {
+                let all = self.inventory();
+                (!all.contains(entry)).then(|| format!("no {entry:?} in {all:#?}"))
+            }),
+            Step::Well => _ = boards.well(),
+            Step::Run(line, says) => _ = self.run(line, 0, says),
+            Step::Refused(line, code, says) => {
+                _ = self.harmless(line, || self.run(line, code, says))
+            }
+            Step::Asks(line, code, says) => self.asks(line, code, says),
+            Step::Interrupted(line) => self.harmless(line, || self.interrupt(line)),
+            Step::Offline(line, code, says) => {
+                let words: Vec<_> = line.split(' ').collect();
+                check(
+                    line,
+                    &command(boards.folder.path(), &words).output().unwrap(),
+                    code,
+                    says,
+                );
+            }
+        }
+    }
+}
