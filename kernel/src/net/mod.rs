@@ -46,7 +46,7 @@ use spin::Once;
 
 use crate::devices::OpenedCard;
 use crate::migration::lanes;
-use crate::{guests, info, led, percore, random, replication, warn};
+use crate::{alert, guests, info, led, percore, random, replication, warn};
 use card::CardWire;
 use link::Link;
 use neighbours::Neighbours;
@@ -380,7 +380,8 @@ impl Network {
     #[cold]
     fn note_crossed(&self, path: Path) {
         if self.has_link() && !self.is_crossed.swap(true, Ordering::Relaxed) {
-            warn!(
+            alert!(
+                Cabling,
                 "{} gets what is for the other network: this board, or another one, has its two cards the wrong way round, or both on one switch",
                 name(path)
             );
@@ -527,7 +528,7 @@ impl Network {
         drop(receive);
         let next = next.unwrap_or_else(|fault| {
             wire.has_failed.store(true, Ordering::Relaxed);
-            warn!("{} is not used any more: {fault}", name(path));
+            alert!(Nic, "{} is not used any more: {fault}", name(path));
             u64::MAX
         });
         wire.poll_at.store(next, Ordering::Relaxed);
