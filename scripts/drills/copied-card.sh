@@ -1,8 +1,9 @@
 #!/bin/bash
-# A second board starts with the first one's package, as a copied card does. The first goes on undisturbed, and the board says what to do.
+# A second board starts with the first one's package, as a copied card does. The first goes on undisturbed, and the cluster says what to do.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 trap 'hearth lab down' EXIT
+export HEARTH_CLUSTER=three.toml
 
 folder=${HEARTH_DRILL:-$(mktemp -d)}
 hearth pack three.toml --board alpha --output "$folder/alpha.cpio"
@@ -23,7 +24,12 @@ hearth lab wait alpha --for 'two boards have the package of board 0'
 hearth lab sleep 5s
 hearth drill until web --members 3 --running --led
 hearth drill judge --steady --boots 1
+hearth status --check && exit 1
+hearth status | grep '! alpha: two boards have this identity'
+hearth events | grep 'alpha: two boards have this identity'
 
 # Without the first one the copy is as good.
 hearth lab kill alpha
 hearth drill until web --members 3 --running --led
+hearth lab sleep 6s
+hearth status --check
