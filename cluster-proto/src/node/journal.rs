@@ -300,7 +300,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.rewrite = true;
         self.recovery = Some(Recovery::NEW);
         #[cfg(feature = "mutations")]
-        if self.mutated(super::Mutation::JournalTrusted) {
+        if self.mutated(super::Mutation::JournalTrusted)
+            || self.mutated(super::Mutation::NoQuietTime)
+        {
             self.recovery = None;
         }
         Ok(Recall::Remembered)

@@ -51,7 +51,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         heard.any(|status| status.leader.is_some() && status.speaks > VERSION)
     }
 
-    /// The boards that this one knows of and does not hear.
+    /// The boards without a seat that this one knows of and does not hear. Every reform needs those with a seat.
     fn unheard(&self, since: Option<Micros>) -> BoardSet {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::NonVotersUnheard) {
@@ -66,7 +66,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let has_echoed = |since| self.peers[board.at()].echoed >= since;
             self.heard_of(board).is_some() && since.is_none_or(has_echoed)
         };
-        let known = (self.known_boards() | named).without(self.board);
+        let known = (self.known_boards() | named).without(self.board) - self.seated();
         known.iter().filter(|board| !is_heard(*board)).collect()
     }
 
