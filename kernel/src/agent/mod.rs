@@ -76,6 +76,8 @@ struct Told {
     leased: bool,
     /// How often guests were frozen for want of a lease.
     freezes: u64,
+    /// How often the journal was dropped for being behind.
+    journals_dropped: u64,
     /// The Ethernet address of another board with this one's package.
     twin: Option<[u8; 6]>,
 }
@@ -89,6 +91,7 @@ static MEMBER: Mutex<Member> = Mutex::new(Member {
         leads: false,
         leased: false,
         freezes: 0,
+        journals_dropped: 0,
         twin: None,
     },
 });
@@ -355,6 +358,7 @@ fn tell(agent: &BoardAgent, told: &mut Told, own: [u8; 6]) {
         leads,
         leased: node.lease().holds(now()),
         freezes: node.counters().freezes,
+        journals_dropped: node.counters().journals_dropped,
         twin: agent.twin().map(|twin| twin.station),
     };
     if seen == *told {
@@ -380,6 +384,11 @@ fn tell(agent: &BoardAgent, told: &mut Told, own: [u8; 6]) {
         warn!(
             "cluster: two boards have the package of board {}: this one, {own}, and {twin}; pack one of them anew, for a board of its own",
             node.board().0
+        );
+    }
+    if seen.journals_dropped != before.journals_dropped {
+        warn!(
+            "cluster: this board's journal lacks what it has acknowledged, so it joins as a newcomer; unless its disk was put back from a copy, the disk loses writes: replace it"
         );
     }
     // A lease may have ended and begun again within one turn.
