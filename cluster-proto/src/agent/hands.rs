@@ -4,6 +4,7 @@ use super::Provision;
 use super::book::Destination;
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
 use crate::ledger::Ledger;
+use crate::ledger::readiness::Readiness;
 use crate::ledger::types::{Digest, Gear, Hindrance, Protection, Reason};
 use crate::node::Journal;
 use crate::replication::comparison::Comparison;
@@ -159,6 +160,11 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
         _: Provision,
     ) -> Result<(), Hindrance> {
         Err(Hindrance::NoDisk)
+    }
+
+    /// What this board's disk has of a guest's volumes. It is asked for every heartbeat, and must not wait for the disk.
+    fn volume_readiness(&self, _: &Ledger<B, G, D>, _: GuestId) -> Readiness {
+        Readiness::Ready
     }
 
     /// Why this board could not start a guest when it last tried; nothing if it could.

@@ -24,6 +24,8 @@ mod load;
 mod move_tests;
 mod parcels;
 #[cfg(test)]
+mod readiness_tests;
+#[cfg(test)]
 mod repair_tests;
 mod repairs;
 #[cfg(test)]
@@ -384,8 +386,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Time has passed.
     pub fn tick<H: Hands<B, G, D>>(&mut self, now: Micros, hands: &mut H) {
         self.now = self.now.max(now);
-        let (node, out) = node_and_out!(self, hands);
-        if node.deadline() <= now {
+        if self.node.deadline() <= now {
+            self.report_volumes(hands);
+            let (node, out) = node_and_out!(self, hands);
             node.tick(now, out);
         }
         self.ask_disk(hands);

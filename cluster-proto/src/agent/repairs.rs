@@ -4,7 +4,8 @@
 
 use super::{Agent, Hands};
 use crate::ids::{BoardId, GuestId, Micros, Span};
-use crate::ledger::types::Operation;
+use crate::ledger::readiness::{VolumeReport, keeps_volumes};
+use crate::ledger::types::{Operation, Phase};
 use crate::wire::auth::Authenticator;
 
 /// Between two looks. An order that is given at each one is answered, or given up, long before orders pile up.
@@ -38,6 +39,18 @@ impl<const G: usize> Repairs<G> {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
+    /// Tells the node for which guests without an owner this board's disk is not ready.
+    pub(super) fn report_volumes<H: Hands<B, G, D>>(&mut self, hands: &H) {
+        let (ledger, board) = (self.node.ledger(), self.node.board());
+        let mut report = VolumeReport::READY;
+        for (id, _, guest) in ledger.guests() {
+            if guest.phase == Phase::Unowned && keeps_volumes(ledger, id, board) {
+                report.add(id, hands.volume_readiness(ledger, id));
+            }
+        }
+        self.node.report_volumes(report);
+    }
+
     /// Looks now and then what this board can do for guests that lack a copy.
     pub(super) fn tend_replicas<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
         if self.now.since(self.repairs.looked) < LOOK_EVERY {

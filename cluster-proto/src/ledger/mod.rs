@@ -18,6 +18,7 @@ mod moves;
 pub(crate) mod operation;
 pub mod page;
 mod protection;
+pub mod readiness;
 pub(crate) mod records;
 mod replicas;
 mod restore;

@@ -4,6 +4,7 @@ use super::paths::by_link;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Micros};
 use crate::lease::{Promise, Under};
+use crate::ledger::readiness::VolumeReport;
 use crate::ledger::types::Board;
 use crate::limits::BOARDS_MAX;
 use crate::wire::auth::Authenticator;
@@ -109,7 +110,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 break;
             }
         }
-        for note in self.behind_notes().chain(note) {
+        for note in self.behind_notes().chain(self.volumes_note()).chain(note) {
             note.append(&mut to);
         }
         let used = to.used();
@@ -254,6 +255,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let news = peer.hears != hears || old.map(told) != Some(told(&status));
         peer.promised = promised;
         peer.hears = hears;
+        peer.volumes = VolumeReport::READY;
         peer.status = Some(status);
         if news && self.role == Role::Leader {
             // What a leader decides by has changed; otherwise its own rhythm is enough.
@@ -271,6 +273,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Note::Durable { index } => self.on_durable(board, index),
             Note::Behind { memory, index } => self.on_behind(board, memory, index, out),
             Note::Edition { edition } => self.peers[board.at()].edition = edition,
+            Note::Volumes { report } => self.peers[board.at()].volumes = report,
             Note::ReturnBlocked { .. } => {}
         }
     }

@@ -286,7 +286,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             if !self.may_try(id) || self.awaits_replica(id) {
                 continue;
             }
-            match choose_except(&self.ledger, id, avoid) {
+            let away = avoid.away | self.unready_boards(id);
+            match choose_except(&self.ledger, id, Avoid { away, ..avoid }) {
                 Choice::Board(board) if self.endangers_backup(id, board) => {}
                 Choice::Board(board) if !self.unwanted.has(board) && !cleared.has(board) => {
                     let (epoch, tenure) = (self.ledger.epoch(id), self.ledger.tenure(board));

@@ -2,7 +2,7 @@
 //!
 //! Read [`Setup`] and [`Effect`] first, then the inputs ([`Node::boot`], [`Node::tick`], [`Node::receive`], [`Node::local`],
 //! [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session` (who lives now), `keys` (under which key), `founding`
-//! (the first agreement) and `reform` and `returns` (a new one, by order or by itself), `vote`, `replicate` (the log), `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `agent` (this board's copies of guests), `moves` (copies that move while they run), `replicas` (their volumes), `backups` (their copies on other boards), `lead`
+//! (the first agreement) and `reform` and `returns` (a new one, by order or by itself), `vote`, `replicate` (the log), `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `agent` (this board's copies of guests), `moves` (copies that move while they run), `replicas` and `readiness` (their volumes), `backups` (their copies on other boards), `lead`
 //! (what a leader does), `seats` (who votes), `dates` (when things happened), `pace` (how patient the cluster is), `operate` (operators' commands), `operators` (their sessions), `journal` (memory that survives), `stable` (what waits for it),
 //! `durable` and `recovery` (a journal that is older than it should be).
 
@@ -22,6 +22,7 @@ mod operate;
 mod operators;
 mod pace;
 mod paths;
+mod readiness;
 mod recovery;
 mod reform;
 mod replicas;
@@ -64,6 +65,7 @@ use crate::wire::message::{Message, Role};
 use copy::{Backoff, GuestCopy, Seen};
 use durable::Announced;
 use keys::Keys;
+use readiness::OwnVolumes;
 use recovery::Recovery;
 use stable::Stable;
 use state::{Forwarding, Founding, Intake, Peer, Tally};
@@ -181,6 +183,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     copies: [GuestCopy; G],
     /// Since when a guest waits for a replica of its volumes that may have more than those that are there.
     lacking: [Micros; G],
+    volumes: OwnVolumes,
     /// The in-sync sets for which copies here ask.
     sets: heapless::Vec<replicas::Asked, { crate::limits::BOARD_REPLICAS }>,
     backoff: [Backoff; G],
@@ -283,6 +286,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             confirmed: Micros(0),
             copies: [const { GuestCopy::NONE }; G],
             lacking: [const { Micros(0) }; G],
+            volumes: OwnVolumes::NONE,
             sets: heapless::Vec::new(),
             backoff: [const { Backoff::NONE }; G],
             move_backoff: [const { Backoff::NONE }; G],
@@ -408,6 +412,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.move_backoff.fill(Backoff::NONE);
         self.backup_backoff.fill(Backoff::NONE);
         self.lacking.fill(Micros(0));
+        self.volumes = OwnVolumes::NONE;
         self.stirred = true;
         for peer in &mut self.peers {
             peer.progress = state::Progress::NEW;

@@ -3,7 +3,7 @@
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Span, Tenure, Term};
 use crate::ledger::page::Cursor;
-use crate::ledger::types::{Decree, Entry};
+use crate::ledger::types::{Decree, Entry, Operation};
 use crate::limits::{APPEND_ENTRIES, APPEND_RETRY, FRAME_HEADS, NARROW_FRAME, PATH_FRAME};
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::Writer;
@@ -488,6 +488,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 debug_assert!(false, "an agreed entry is in the log until it is applied");
                 return;
             };
+            if let Decree::Operate {
+                operation: Operation::CreateVolume { .. },
+                ..
+            } = entry.decree
+            {
+                self.volumes.created_at = next;
+            }
             if let Some((id, outcome)) = self.ledger.apply(next, &entry) {
                 self.answer(&id, outcome, out);
             }

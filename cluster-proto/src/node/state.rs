@@ -11,6 +11,7 @@ use crate::ids::{
 use crate::lease::Lease;
 use crate::ledger::Ledger;
 use crate::ledger::page::Cursor;
+use crate::ledger::readiness::VolumeReport;
 use crate::ledger::types::{Operation, RequestId, Seats};
 use crate::pace::Pace;
 use crate::wire::auth::{Authenticator, LifeKey};
@@ -102,6 +103,8 @@ pub(super) struct Peer {
     pub join_at: Micros,
     /// The edition of its package, if it has said so while it was blank; else zero.
     pub edition: u32,
+    /// What its disk lacks, by its newest heartbeat.
+    pub volumes: VolumeReport,
 }
 
 impl Peer {
@@ -125,6 +128,7 @@ impl Peer {
         progress: Progress::NEW,
         join_at: Micros(0),
         edition: 0,
+        volumes: VolumeReport::READY,
     };
 
     /// One of which nothing is known, in a cluster of that pace.

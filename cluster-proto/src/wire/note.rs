@@ -6,6 +6,7 @@
 use super::codec::{Reader, Wire, Writer, tagged};
 use super::message::ECHO;
 use crate::ids::{BoardSet, Index, Memory};
+use crate::ledger::readiness::VolumeReport;
 
 /// The first byte of every note.
 const MARKER: u8 = 0xFF;
@@ -38,6 +39,11 @@ tagged! {
             unheard: BoardSet,
             /// Blank voters whose package is newer than its cluster state.
             newer: BoardSet,
+        },
+        /// What the sender's disk lacks. Without this note it lacks nothing.
+        4 => Volumes {
+            /// For each guest without an owner.
+            report: VolumeReport,
         },
     }
 }

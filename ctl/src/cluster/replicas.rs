@@ -19,6 +19,9 @@ use super::session::{Look, Session};
 use super::silent::ask_owners;
 use super::words::listed;
 
+mod waiting;
+pub use waiting::before_placement;
+
 /// What the cluster knows of a guest's replicated volumes.
 #[derive(Debug, Serialize)]
 pub struct Replicas {
@@ -294,6 +297,9 @@ pub fn waits(look: &Look, id: GuestId) -> Option<String> {
     if (guest.wanted, guest.phase) != (Wanted::Running, Phase::Unowned) {
         return None;
     }
+    if let Some(waits) = before_placement(look, id) {
+        return Some(waits);
+    }
     let is_new = look
         .ledger
         .replicas(id)
@@ -322,7 +328,13 @@ pub fn waits(look: &Look, id: GuestId) -> Option<String> {
         let away = listed(&away, "or");
         let waits = format!("it waits for {away}: no board that is in has all of its data");
         let older = names(look, known.boards, |board| is_in(look, board));
-        (waits, away, older.into_iter().next())
+        // A board that is heard is about to join, and nobody should give up its data.
+        let is_joining = with_data.iter().any(|board| look.is_heard(board));
+        (
+            waits,
+            away,
+            older.into_iter().next().filter(|_| !is_joining),
+        )
     } else if !matches!(guest.reason, Reason::OldVolumes | Reason::NoVolume) {
         return None;
     } else if known.in_sync.is_empty() {
@@ -408,6 +420,9 @@ mod tests {
         // Nobody else has what was written since.
         come_back(&mut scene, BETA);
         scene.fence(ALPHA);
+        let joining = "it waits for alpha: no board that is in has all of its data";
+        assert_eq!(told(&mut scene).1, joining);
+        scene.0.reports[ALPHA.at()] = None;
         let (why, trouble) = told(&mut scene);
         let waits = "it waits for alpha: no board that is in has all of its data; if alpha is gone for good, `hearth volume force web --board beta`";
         assert!(why.contains(waits), "{why}");

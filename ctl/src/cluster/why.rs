@@ -262,7 +262,8 @@ fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>
             explained.failures
         ));
     }
-    if explained.wanted == "running" && owner.is_none() {
+    let waits_for_volumes = look.leader.is_some() && replicas::before_placement(look, id).is_some();
+    if explained.wanted == "running" && owner.is_none() && !waits_for_volumes {
         notes.push(match (&explained.would_go, &explained.would_displace) {
             _ if look.leader.is_none() => {
                 "there is no leader, and only a leader places guests: `hearth status`".into()

@@ -6,6 +6,7 @@ use cluster_proto::agent::{self, Brought, JournalLost};
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::from_manifest::gear_of;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
+use cluster_proto::ledger::readiness::Readiness;
 use cluster_proto::ledger::types::Hindrance;
 use cluster_proto::ledger::types::{Digest, Gear, Protection, Reason};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES, WEIGHT_MAX};
@@ -358,6 +359,10 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         let mut all = self.state.unstarted.iter();
         let found = all.find(|it| it.0 == guest);
         found.map(|it| it.1.clone()).unwrap_or_default()
+    }
+
+    fn volume_readiness(&self, ledger: &BoardLedger, guest: GuestId) -> Readiness {
+        volumes::readiness(ledger, guest)
     }
 
     fn provide_replica(

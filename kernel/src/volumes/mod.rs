@@ -27,7 +27,7 @@ use heapless::{Deque, Vec};
 use crate::disk::{Holder, disk};
 use crate::{damage, info, replication, warn};
 use job::{End, Job, Submitted};
-pub use provide::provide;
+pub use provide::{provide, readiness};
 
 /// Orders whose end is remembered.
 const ORDERS: usize = 8;

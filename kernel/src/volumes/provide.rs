@@ -1,8 +1,9 @@
-//! What the board's disk can do for a guest that lacks a copy of its volumes.
+//! What the board's disk can do for a guest: whether it has the guest's volumes, and making a copy that it lacks.
 
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Hindrance, Volume};
+use cluster_proto::ledger::readiness::Readiness;
+use cluster_proto::ledger::types::{Hindrance, Volume, VolumeKind};
 use cluster_proto::replication::Mark;
 use cluster_proto::service::volumes::{VolumeOrder, VolumeTask};
 use el2_hyp::volume::Label;
@@ -12,6 +13,27 @@ use super::MAKER;
 use crate::agent::BoardLedger;
 use crate::disk::{BoardDisk, Holder, disk};
 use crate::random;
+
+/// What the disk has of a guest's volumes. One that is being made or filled is not in the table yet.
+pub fn readiness(ledger: &BoardLedger, guest: GuestId) -> Readiness {
+    let Some(disk) = disk() else {
+        return Readiness::Missing;
+    };
+    let mut is_unused = true;
+    let volumes = ledger.volumes.iter().flatten();
+    for volume in volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral) {
+        let Some(name) = Label::new(&volume.name).filter(|name| disk.find(name).is_ok()) else {
+            return Readiness::Missing;
+        };
+        let mark = disk.marks().find(&name).and_then(|says| Mark::read(says));
+        is_unused &= volume.kind == VolumeKind::Replicated
+            && mark.is_none_or(|mark| (mark.name, mark.generation) == (0, 0));
+    }
+    match is_unused {
+        true => Readiness::Unused,
+        false => Readiness::Ready,
+    }
+}
 
 /// Has the next volume made or grown that the disk lacks of a guest's, or only looks whether all would fit.
 ///

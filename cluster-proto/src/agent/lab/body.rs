@@ -8,6 +8,7 @@ use crate::agent::book::Destination;
 use crate::agent::{Brought, Guests, Hands, Provision};
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
 use crate::ledger::Ledger;
+use crate::ledger::readiness::Readiness;
 use crate::ledger::types::{Digest, Hindrance, Reason};
 use crate::node::{Journal, Local};
 use crate::service::Unsaved;
@@ -48,6 +49,8 @@ pub struct Body {
     /// Why its disk can keep no replica, and what was asked of it last.
     pub hindrance: Option<Hindrance>,
     pub provision: Option<Provision>,
+    /// What its disk has of any guest's volumes; `None`: all.
+    pub readiness: Option<Readiness>,
 }
 
 impl Store for Body {
@@ -116,6 +119,9 @@ impl Guests<B, G, D> for Body {
         assert_eq!(self.copies.get(&guest).expect("a copy").epoch, epoch);
         let before = self.moves.insert(guest, (epoch, id, to));
         assert!(before.is_none(), "one move of a guest");
+    }
+    fn volume_readiness(&self, _: &Ledger<B, G, D>, _: GuestId) -> Readiness {
+        self.readiness.unwrap_or(Readiness::Ready)
     }
     fn provide_replica(
         &mut self,

@@ -13,7 +13,7 @@ use lab_clock::Instant;
 use super::steps::Carrying;
 use crate::cluster::session::{Look, Session};
 use crate::cluster::troubles::guest_trouble;
-use crate::cluster::{unstarted, words};
+use crate::cluster::{replicas, unstarted, words};
 
 /// A guest that failed as often as there are boards, and so often at least, will not start as it is.
 const FAILURES: usize = 3;
@@ -93,6 +93,9 @@ fn state(look: &Look, id: GuestId) -> Option<State> {
         )),
         Phase::Unowned if choose(ledger, id) == Choice::Nowhere => {
             State::Nowhere(guest_trouble(look, id, guest).unwrap_or_default())
+        }
+        Phase::Unowned if let Some(waits) = replicas::before_placement(look, id) => {
+            State::Nowhere(waits)
         }
         Phase::Starting => {
             let missing = |digest| {

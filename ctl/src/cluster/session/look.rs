@@ -5,6 +5,7 @@ use std::time::Duration;
 use cluster_proto::client::{Question, gather};
 use cluster_proto::ids::{BoardId, Era, GuestId};
 use cluster_proto::ledger::page::Cursor;
+use cluster_proto::ledger::readiness::VolumeReport;
 use cluster_proto::ledger::types::{Happening, Phase};
 use cluster_proto::service::progress::Progress;
 use cluster_proto::wire::message::{Echo, Role, Status};
@@ -63,6 +64,16 @@ impl Look {
         let told = self.reports.iter().flatten();
         let mut echoes = told.flat_map(|report| &report.echoes);
         self.report(board).is_some() || echoes.any(|echo| echo.board == board && echo.heard)
+    }
+
+    /// What `board` said that its disk lacks for guests without an owner.
+    pub fn volume_report(&self, board: BoardId) -> VolumeReport {
+        let mut notes = self.report(board).into_iter().flat_map(|it| &it.notes);
+        let said = notes.find_map(|note| match note {
+            Note::Volumes { report } => Some(*report),
+            _ => None,
+        });
+        said.unwrap_or(VolumeReport::READY)
     }
 
     /// Whether `board` answered, and knows what came with that version of the frames.

@@ -1,0 +1,152 @@
+//! Why a guest is not placed yet although nothing has failed: its volumes are not there, or their boards.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ledger::readiness::{VolumeWait, keeps_volumes, volume_wait};
+use cluster_proto::ledger::types::VolumeKind;
+
+use super::super::session::Look;
+use super::super::words::listed;
+use super::is_in;
+
+/// What the leader waits for before it places a guest without an owner, by the rule that it uses itself.
+pub fn before_placement(look: &Look, id: GuestId) -> Option<String> {
+    let ledger = &look.ledger;
+    let boards = ledger.board_set().iter();
+    let keepers = boards.filter(|it| keeps_volumes(ledger, id, *it) && ledger.has_data_on(id, *it));
+    let (inside, outside): (Vec<_>, Vec<_>) = keepers.partition(|it| is_in(look, *it));
+    if inside.is_empty() {
+        let is_new = |board: &BoardId| !has_been_in(look, *board);
+        let are_new = !outside.is_empty() && outside.iter().all(is_new);
+        return are_new.then(|| to_join(look, &outside));
+    }
+    let wait = |board: &BoardId| volume_wait(ledger, id, *board, &|it| look.volume_report(it));
+    let waits: Vec<_> = inside.iter().map(wait).collect::<Option<_>>()?;
+    let mut lacking = Vec::new();
+    for wait in waits {
+        match wait {
+            VolumeWait::Board(board) => return Some(for_board(look, id, board, inside[0])),
+            VolumeWait::Volume(board) if lacking.contains(&board) => {}
+            VolumeWait::Volume(board) => lacking.push(board),
+        }
+    }
+    Some(for_volumes(look, id, &lacking))
+}
+
+fn has_been_in(look: &Look, board: BoardId) -> bool {
+    let entry = look.ledger.board(board);
+    entry.is_some_and(|it| it.incarnation.0 != 0)
+}
+
+fn names(look: &Look, boards: &[BoardId]) -> String {
+    let names: Vec<_> = boards.iter().map(|it| look.board_name(*it)).collect();
+    listed(&names, "and")
+}
+
+fn to_join(look: &Look, boards: &[BoardId]) -> String {
+    format!("it waits for {} to join the cluster", names(look, boards))
+}
+
+/// The volumes on `here` are new, and `away` is to have a copy.
+fn for_board(look: &Look, id: GuestId, away: BoardId, here: BoardId) -> String {
+    let waits = format!(
+        "{}: the first use of its volumes needs every copy",
+        to_join(look, &[away])
+    );
+    if look.is_heard(away) || !has_been_in(look, away) {
+        return waits;
+    }
+    format!(
+        "{waits}; if {} is gone for good, `hearth volume force {} --board {}` has it go on from what is there",
+        look.board_name(away),
+        look.guest_name(id),
+        look.board_name(here)
+    )
+}
+
+fn for_volumes(look: &Look, id: GuestId, lacking: &[BoardId]) -> String {
+    let volumes = look.ledger.volumes.iter().flatten();
+    let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
+    let volumes: Vec<_> = kept.map(|it| it.name.to_string()).collect();
+    let (which, name) = match &volumes[..] {
+        [name] => (format!("volume: {name}"), name.as_str()),
+        _ => (
+            format!("volumes: one of {}", listed(&volumes, "and")),
+            "NAME",
+        ),
+    };
+    format!(
+        "it waits for its {which} is not on {} yet. Unless that is being made (`hearth volume list`), `hearth apply` makes it from its image, or `hearth volume create {name} --size 8G`, say, an empty one",
+        names(look, lacking)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::ids::{Incarnation, Tenure};
+    use cluster_proto::ledger::readiness::{Readiness, VolumeReport};
+    use cluster_proto::wire::note::Note;
+
+    use super::super::super::scene::{ALPHA, BETA, Scene, WEB};
+    use super::super::super::view::View;
+    use super::super::super::why;
+    use super::*;
+
+    /// A guest with new replicated volumes and no owner, of which alpha and beta report this.
+    fn scene(readiness: [Readiness; 2]) -> Scene {
+        let mut scene = Scene::new();
+        scene.replicate();
+        let guest = scene.0.ledger.guests[WEB.at()].guest.as_mut().unwrap();
+        guest.phase = cluster_proto::ledger::types::Phase::Unowned;
+        scene.pack([1; 3]);
+        scene.0.leader = Some(ALPHA);
+        for (said, readiness) in scene.0.reports.iter_mut().flatten().zip(readiness) {
+            let mut report = VolumeReport::READY;
+            report.add(WEB, readiness);
+            said.notes.push(Note::Volumes { report });
+        }
+        scene
+    }
+
+    /// What `status` says of the guest, which `why` has to say too.
+    fn trouble(scene: &Scene) -> String {
+        let trouble = View::of("home", &scene.0).guests[0]
+            .trouble
+            .clone()
+            .unwrap();
+        let why = why::explain(&scene.0, WEB).unwrap().to_string();
+        assert!(why.contains(&trouble) && !why.contains("about to"), "{why}");
+        trouble
+    }
+
+    #[test]
+    fn the_boards_that_lack_the_volume_are_named() {
+        use Readiness::{Missing, Ready, Unused};
+        for (readiness, boards) in [
+            ([Missing, Missing], "alpha and beta"),
+            ([Unused, Missing], "beta"),
+        ] {
+            let said = trouble(&scene(readiness));
+            let waits = format!("it waits for its volume: data is not on {boards} yet.");
+            assert!(
+                said.starts_with(&waits) && !said.contains("force"),
+                "{said}"
+            );
+        }
+        for readiness in [[Unused, Unused], [Missing, Ready]] {
+            assert_eq!(before_placement(&scene(readiness).0, WEB), None);
+        }
+    }
+
+    #[test]
+    fn force_is_advised_only_for_a_board_that_was_in_and_is_silent() {
+        let mut scene = scene([Readiness::Unused; 2]);
+        scene.board(BETA).tenure = Tenure(0);
+        let joins =
+            "it waits for beta to join the cluster: the first use of its volumes needs every copy";
+        assert_eq!(trouble(&scene), joins);
+        scene.0.reports[BETA.at()] = None;
+        assert!(trouble(&scene).contains("`hearth volume force web --board alpha`"));
+        scene.board(BETA).incarnation = Incarnation(0);
+        assert_eq!(trouble(&scene), joins);
+    }
+}
