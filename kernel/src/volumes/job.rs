@@ -6,6 +6,8 @@
 //!
 //! What is read is verified, and damage ends a snapshot or an export. What is written gets the checksums of its source, or none.
 
+mod reading;
+
 use core::task::Poll;
 
 use cluster_proto::ids::MoveId;
@@ -21,9 +23,9 @@ use platform::disk::{Flush, NotTaken, Operation};
 use super::moment;
 use super::plan::Plan;
 use super::sums::{BoardSums, WriteBack};
-use super::verifier::{Verdict, Verifier};
+use super::verifier::Verifier;
 use crate::disk::{BoardDisk, Buffer, Holder, VOLUMES, disk};
-use crate::replication::{self, checksums};
+use crate::replication::checksums;
 
 /// How long a tool may be silent for which an order waits, seconds.
 const PATIENCE_S: u64 = 30;
@@ -372,53 +374,6 @@ impl Job {
         }
     }
 
-    /// Has the part read that is next, if there is one.
-    fn read_part(&mut self, disk: &BoardDisk) -> Submitted {
-        let Some(part) = self.part else {
-            return Submitted::Needless;
-        };
-        self.is_part_read = false;
-        self.verifier.begin_chunk();
-        Submitted::of(self.transfer(disk, Operation::Read, part))
-    }
-
-    /// Verifies the part that was read. A volume that moves takes its damage along, with the checksums that show it.
-    fn verify(&mut self, disk: &BoardDisk, part: Extent) -> Submitted {
-        let is_snapshot = self.is_snapshot();
-        let bytes = self.buffer.bytes((part.sectors() * SECTOR_BYTES) as usize);
-        match self.verifier.poll(disk, part, bytes) {
-            Poll::Pending => Submitted::Later,
-            Poll::Ready(Verdict::ReadAgain) => self.read_part(disk),
-            Poll::Ready(Verdict::Damaged) if is_snapshot || self.order.task == VolumeTask::Read => {
-                Submitted::Damaged
-            }
-            Poll::Ready(_) => {
-                if is_snapshot {
-                    self.verifier.sums.complete(bytes);
-                }
-                Submitted::Needless
-            }
-        }
-    }
-
-    /// The disk has failed the request. Returns `None` if the job goes on.
-    pub fn fail(&mut self) -> Option<End> {
-        let is_reading = matches!(self.step, Step::Copy | Step::Seek(Some(_)));
-        let Some(part) = self.part.filter(|_| is_reading) else {
-            return Some(End::Refused(VolumeTrouble::Disk));
-        };
-        self.verifier.report(part, u16::MAX);
-        match self.step {
-            Step::Seek(Some(chunk)) if self.order.task == VolumeTask::Salvage => {
-                self.step = Step::Seek(Some(chunk + 1));
-                None
-            }
-            // The cluster grows replicas by itself, and would try for ever on a disk that is still in use.
-            _ if self.order.task == VolumeTask::Grow => Some(End::Refused(VolumeTrouble::Disk)),
-            _ => Some(End::Damaged),
-        }
-    }
-
     /// Has the chunk written that has come.
     fn fill(&mut self, disk: &BoardDisk) -> Submitted {
         let (Some(extent), Some(passage)) = (self.plan.extent, &mut self.passage) else {
@@ -440,66 +395,6 @@ impl Job {
             passage.gathered.has_room = true;
         }
         Submitted::of(taken)
-    }
-
-    /// Has the next piece read of what is copied.
-    fn copy(&mut self, disk: &BoardDisk) -> Submitted {
-        self.part = moment::next();
-        self.read_part(disk)
-    }
-
-    /// The piece is here, if there was one: where it belongs.
-    fn copied(&mut self) -> Step {
-        let place = self.part.and_then(|part| self.plan.place_of(part));
-        let (Some(place), Some(part), Some(disk)) = (place, self.part, disk()) else {
-            moment::end();
-            self.buffer.bytes(CHUNK).fill(0);
-            return Step::Clear(self.plan.kept);
-        };
-        self.copied = moment::read(part, disk);
-        // Whoever waited for that can write.
-        replication::go_on();
-        Step::Store(place)
-    }
-
-    /// Has the chunk read that may be what the tool looks for.
-    fn look(&mut self, disk: &BoardDisk, chunk: Option<u32>) -> Submitted {
-        let Some(chunk) = chunk else {
-            let has_ended = self.passage.as_ref().is_none_or(|it| it.has_ended);
-            return match has_ended {
-                true => Submitted::Needless,
-                false => Submitted::Later,
-            };
-        };
-        let from = u64::from(chunk) * CHUNK_SECTORS;
-        let extent = self.plan.extent.filter(|it| from < it.sectors());
-        let left = extent.map_or(0, |it| it.sectors() - from);
-        self.part = extent.and_then(|it| it.part(from, left.min(CHUNK_SECTORS)));
-        self.read_part(disk)
-    }
-
-    /// The chunk that may be what the tool looks for is here, or there is none.
-    fn found(&mut self, chunk: u32) -> Option<u32> {
-        let passage = self.passage.as_mut()?;
-        let mut found = Gathered::NONE;
-        if self.part.is_some() {
-            let pieces = self.buffer.bytes(CHUNK).chunks_exact(CHUNK_PIECE);
-            let holds = pieces.map(|piece| piece.iter().any(|byte| *byte != 0));
-            let missing = (0..)
-                .zip(holds)
-                .fold(0, |all, (at, it)| all | u64::from(it) << at);
-            if missing == 0 {
-                return Some(chunk + 1);
-            }
-            found = Gathered {
-                chunk,
-                missing,
-                has_room: true,
-            };
-            core::mem::swap(&mut self.buffer, &mut passage.buffer);
-        }
-        passage.gathered = found;
-        None
     }
 
     fn transfer(
