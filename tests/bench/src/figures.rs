@@ -145,17 +145,20 @@ pub const DRBD: &[Figure] = VOLUMES.split_at(3).1;
 
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth, counted on the same emulated board: the busy guest's.
 pub const MIGRATE: [Figure; 10] = [
-    figure("downtime_idle_ms", 10.0, 3),
-    kvm(figure("downtime_busy_ms", 25.0, 3), 66.0),
-    kvm(figure("total_ms", 700.0, 1), 760.0),
-    figure("wire_ratio", 1.1, 4),
+    figure("downtime_idle_ms", 0.2, 3),
+    kvm(figure("downtime_busy_ms", 0.2, 3), 66.0),
+    kvm(figure("total_ms", 645.0, 1), 760.0),
+    figure("wire_ratio", 1.01, 4),
     figure("fault_instructions", 1500.0, 1),
     at_least("tracking_ratio", 0.8),
     figure("track_start_us", 500.0, 0),
-    figure("pack_instructions", 110_000.0, 0),
-    figure("send_instructions", 12_000.0, 0),
-    figure("pack_ratio", 0.6, 3),
+    figure("pack_instructions", 99_000.0, 0),
+    figure("send_instructions", 8_000.0, 0),
+    figure("pack_ratio", 0.5, 3),
 ];
+
+/// Those of [`MIGRATE`] that two moves give.
+pub const MOVES: &[Figure] = MIGRATE.split_at(4).0;
 
 /// The figures of a guest that is protected.
 pub const PROTECT: [Figure; 9] = [

@@ -1,4 +1,4 @@
-//! Counts what Hearth costs: `bench boot|traps|io|migrate|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N]`, which `scripts/bench` runs.
+//! Counts what Hearth costs: `bench boot|traps|io|migrate|moves|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N]`, which `scripts/bench` runs.
 //!
 //! Everything is counted under QEMU's `-icount shift=0,sleep=off`, where a nanosecond of the board's time is one instruction. So
 //! figures are the same on every machine, and say nothing about caches, memory or the host. [`figures`] has what is counted, with
@@ -23,12 +23,12 @@ use std::panic;
 use std::process::ExitCode;
 
 use figures::{
-    BOOT, CHECKPOINTS, DRBD, Figure, IO, MIGRATE, PROTECT, RATIOS, REPLICAS, TRAPS, VOLUMES,
+    BOOT, CHECKPOINTS, DRBD, Figure, IO, MIGRATE, MOVES, PROTECT, RATIOS, REPLICAS, TRAPS, VOLUMES,
 };
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|moves|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -37,7 +37,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 10] = [
+const SUBJECTS: [Subject; 11] = [
     Subject {
         verb: "boot",
         figures: &BOOT,
@@ -57,6 +57,11 @@ const SUBJECTS: [Subject; 10] = [
         verb: "migrate",
         figures: &MIGRATE,
         measure: migrate::all,
+    },
+    Subject {
+        verb: "moves",
+        figures: MOVES,
+        measure: migrate::moves,
     },
     Subject {
         verb: "protect",

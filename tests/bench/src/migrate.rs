@@ -41,21 +41,31 @@ pub fn all() -> Measured {
 /// # Panics
 /// If a board does not do what it should; the message has its console.
 pub fn counted() -> Measured {
+    let mut measured = moves();
+    measured.values.extend([
+        ("fault_instructions", fault()),
+        ("tracking_ratio", tracking()),
+        ("track_start_us", start()),
+    ]);
+    measured.values.extend(packing());
+    measured
+}
+
+/// Counts the move of an idle and of a busy guest, which takes about a minute.
+///
+/// # Panics
+/// As [`counted`].
+pub fn moves() -> Measured {
     let idle = moved("migrate-idle", "busy_kib=0 every_ms=1000");
     let busy = moved("migrate-busy", "busy_kib=1024 every_ms=20");
-    let packing = packing();
     let extra = drawn(&[("idle", &idle.course), ("busy", &busy.course)]);
     let data = f64::from(DATA_MIB) * f64::from(1 << 20);
-    let mut values = vec![
+    let values = vec![
         ("downtime_idle_ms", idle.still_us / 1e3),
         ("downtime_busy_ms", busy.still_us / 1e3),
         ("total_ms", idle.all_us.max(busy.all_us) / 1e3),
         ("wire_ratio", idle.bytes / data),
-        ("fault_instructions", fault()),
-        ("tracking_ratio", tracking()),
-        ("track_start_us", start()),
     ];
-    values.extend(packing);
     Measured { values, extra }
 }
 

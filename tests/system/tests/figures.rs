@@ -8,14 +8,26 @@ use system::{Cluster, campaign, paths, saw};
 
 #[test]
 fn figures_stay_within_their_budgets() {
-    const NAME: &str = "figures_stay_within_their_budgets";
+    holds(
+        "figures_stay_within_their_budgets",
+        campaign("traps", "boot"),
+    );
+}
+
+#[test]
+fn moves_stay_within_their_budgets() {
+    holds("moves_stay_within_their_budgets", "moves");
+}
+
+/// Counts a subject of `scripts/bench` for a test, and fails if a budget is missed.
+fn holds(test: &str, subject: &str) {
     let output = Command::new(paths::project().join("scripts/bench"))
-        .arg(campaign("traps", "boot"))
+        .arg(subject)
         .output()
         .expect("scripts/bench started");
     let table = String::from_utf8_lossy(&output.stdout);
     for line in table.lines() {
-        saw!(NAME, "{line}");
+        saw!(test, "{line}");
     }
     // It exits with 1 for a budget that is missed, with 2 for what could not be counted.
     assert!(
