@@ -1,7 +1,7 @@
 //! `hearth volume force`: a guest goes on from an older copy of its replicated volumes, since those with everything are gone for good.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
-use cluster_proto::ledger::types::{Happening, Operation, Phase, Wanted};
+use cluster_proto::ledger::types::{Happening, Operation, Phase, Reason, Wanted};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
 use super::agreed::{Question, confirmed};
@@ -145,7 +145,10 @@ fn losses(look: &Look, id: GuestId, board: BoardId, copies: &Copies) -> Vec<Stri
         .last()
         .and_then(|event| happened_at(look, event.index));
     let left = left.map_or_else(String::new, |at| format!(", at {}", Local::now().show(at)));
+    // A card that was put back has the name of the member. Only its board's refusal shows that it is behind.
+    let was_refused = (look.ledger.guest(id)).is_some_and(|it| it.reason == Reason::OldVolumes);
     let its = look.ledger.replicas(id).and_then(|it| it.on(board));
+    let its = its.filter(|_| !was_refused);
     let has_all = its.is_some_and(|it| match kept_on(copies, board) {
         Kept::Unknown => true,
         kept => kept == Kept::Replica(it.name),

@@ -337,6 +337,14 @@ pub fn waits(look: &Look, id: GuestId) -> Option<String> {
         )
     } else if !matches!(guest.reason, Reason::OldVolumes | Reason::NoVolume) {
         return None;
+    } else if known.in_sync.is_empty() && known.boards.iter().all(|it| is_in(look, it)) {
+        // The guest is tried on each board in turn, so the last one that refused may well have the oldest copy.
+        let name = &guest.spec.name;
+        return Some(format!(
+            "no copy of its volumes is known to be the newest. If disks have changed boards, change them back. \
+             Otherwise look at each copy (`hearth volume export VOLUME FILE --board BOARD`), and choose one with \
+             `hearth volume force {name} --board BOARD`"
+        ));
     } else if known.in_sync.is_empty() {
         let others = listed(&others, "and");
         let waits = format!(
@@ -344,7 +352,9 @@ pub fn waits(look: &Look, id: GuestId) -> Option<String> {
         );
         (waits, others, Some(refused))
     } else {
-        let waits = format!("{refused} has another disk than the one with all of its data");
+        let waits = format!(
+            "{refused} has another disk than the one with all of its data, or an older state of it"
+        );
         (waits, "that".into(), others.into_iter().next())
     };
     let force = older.map(|board| {
@@ -486,6 +496,12 @@ mod tests {
         scene.replicate();
         let reason = Reason::OldVolumes;
         scene.observe(WEB, Observation::Gone { reason });
+        let said = waits(&scene.0, WEB).expect("it waits");
+        assert!(
+            said.contains("change them back") && said.ends_with("--board BOARD`"),
+            "with all boards in, no copy is recommended: {said}"
+        );
+        scene.fence(BETA);
         let said = waits(&scene.0, WEB).expect("it waits");
         let needs = "it waits for beta: the copy of its volumes on alpha is not known to be the newest; if beta is gone for good, `hearth volume force web --board alpha`";
         assert!(said.starts_with(needs), "{said}");
