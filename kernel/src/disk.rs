@@ -30,7 +30,7 @@ use spin::Once;
 use crate::devices::Opened;
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::volumes::moment;
-use crate::{guests, info, smp, warn};
+use crate::{alert, guests, info, smp, warn};
 use boot::{read_marks, read_now, read_sector, read_table, wait};
 pub use buffer::Buffer;
 pub use guest::Requests;
@@ -177,7 +177,10 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>) {
             );
             match read_marks(&mut device, start) {
                 Ok(found) => marks = found,
-                Err(why) => warn!("disk: what it says of replicated volumes: {why}"),
+                Err(why) => alert!(
+                    DiskErrors,
+                    "disk: what it says of replicated volumes: {why}"
+                ),
             }
             (start, Some(table))
         }
@@ -518,7 +521,7 @@ impl BoardDisk {
         drop(device);
         self.go_on_flushing();
         if let Some(trouble) = trouble {
-            warn!("the SD card: {trouble}");
+            alert!(DiskErrors, "the SD card: {trouble}");
         }
         if more {
             self.called.store(true, Ordering::Release);
@@ -534,7 +537,7 @@ impl BoardDisk {
             }
         }
         if let Err(fault) = taken {
-            warn!("the disk is not used any more: {fault}");
+            alert!(Disk, "the disk is not used any more: {fault}");
             served.is_broken = true;
         }
         served

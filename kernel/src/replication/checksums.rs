@@ -6,6 +6,7 @@ use core::task::Poll;
 
 use cluster_proto::ids::{Micros, Span};
 use cluster_proto::replication::{BLOCK, PIECE};
+use cluster_proto::service::alerts::Kind;
 use el2_hyp::device::virtio::block::disk::Operation;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::Sector;
@@ -13,7 +14,7 @@ use el2_hyp::volume::checksums::{BLOCK_BYTES, Block, Checksums, MAX_NOTED, Sum, 
 use el2_hyp::volume::table::{BLOCK_SECTORS, Table};
 
 use crate::disk::{BoardDisk, Buffer, CHECKSUMS, disk};
-use crate::{info, memory};
+use crate::{console, info, memory};
 
 /// How often those that have changed are written.
 const WRITE_EVERY: Span = Span::millis(5_000);
@@ -87,9 +88,9 @@ pub fn make_room(table: &Table) -> bool {
 }
 
 fn tell_end() {
-    info!(
-        "disk: replicated volumes have no checksums: they need its last thousandth free, and memory"
-    );
+    let message = "disk: replicated volumes have no checksums: they need its last thousandth free, and memory";
+    info!("{message}");
+    console::remote::keep(Kind::NoChecksums, format_args!("{message}"));
 }
 
 /// Does something with them, if there are any.
