@@ -80,7 +80,7 @@ pub fn main() -> ExitCode {
         Verb::Apply(verb) => cluster::apply::run(verb),
         Verb::Arm(verb) => cluster::maintain::arming(verb, false),
         Verb::Balance(verb) => cluster::balance::run(verb),
-        Verb::Board(verb) => cluster::board::run(verb),
+        Verb::Board(verb) => cluster::board::run(verb, json),
         Verb::Key(verb) => cluster::key::run(verb),
         Verb::Completions(verb) => {
             verb.print(Arguments::command());

@@ -1,4 +1,6 @@
-//! `hearth board`: new hardware under the name of a board that is gone.
+//! `hearth board`: a board's [`log`], and new hardware under the name of a board that is gone.
+
+mod log;
 
 use hearth_common::report::{Answer, Failure};
 use hearth_pack::Lock;
@@ -15,6 +17,7 @@ pub struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Verb {
+    Log(log::Arguments),
     /// Give a board's name to new hardware
     ///
     /// The old board has to be off, and stays outside if it comes back. The new one gets a number of its own, its package, and then guests, without anything else being stopped. Other differences between the configuration and the cluster are left to `hearth apply`.
@@ -26,12 +29,13 @@ enum Verb {
     },
 }
 
-/// Replaces a board.
+/// Shows a board's log, or replaces a board.
 ///
 /// # Errors
-/// The board answers, or the cluster refuses.
-pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
+/// The board whose log is wanted does not answer, the one to be replaced does, or the cluster refuses.
+pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     match &arguments.verb {
+        Verb::Log(arguments) => log::run(arguments, json),
         Verb::Replace { name, reach } => replace(name, reach),
     }
 }

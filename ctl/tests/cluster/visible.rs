@@ -1,12 +1,14 @@
 //! What an operator sees and types without a serial cable: boards' logs and alerts, and pasted input.
 
+use std::fmt::Write as _;
+use std::fs::{self, File};
 use std::io::Write as _;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use cluster_proto::ids::Micros;
 use cluster_proto::service::alerts::{Alerts, Kind};
-use cluster_proto::service::log::LogRing;
+use cluster_proto::service::log::{LOG_BYTES, LogRing};
 use cluster_proto::wire::frame::{HEADER, is_parcel};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -91,7 +93,7 @@ fn a_paste_waits_for_the_guest_and_follows_its_migration() {
 }
 
 #[test]
-fn boards_of_the_previous_release_take_input() {
+fn boards_of_the_previous_release_take_input_and_have_no_log() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     boards.consoles(|it| it.is_old = true);
     boards.well();
@@ -99,6 +101,46 @@ fn boards_of_the_previous_release_take_input() {
     until(|| boards.typed().len() >= text.len());
     end(console);
     assert_eq!(boards.typed(), text);
+    let said = boards.says(3, &["board", "log", "alpha"]);
+    assert!(said.contains("runs an older release"), "{said}");
+}
+
+#[test]
+fn a_log_is_read_as_far_as_it_is_kept() {
+    let boards = Boards::start(THREE, &NAMES, &[]);
+    boards.well();
+    boards.consoles(|it| (0..4_000).for_each(|n| writeln!(it.log, "line {n:04}").unwrap()));
+    let log = boards.eventually(&["board", "log", "beta"], |it| it["ok"] == true);
+    let kept = LOG_BYTES / 10;
+    let lines: Vec<_> = (4_000 - kept..4_000)
+        .map(|n| format!("line {n:04}"))
+        .collect();
+    assert_eq!(log["lines"], Value::from(lines));
+    assert_eq!(log["dropped_bytes"], (4_000 - kept) * 10);
+    boards.off("beta");
+    let said = boards.says(3, &["board", "log", "beta"]);
+    assert!(said.contains("beta does not answer: it is off"), "{said}");
+}
+
+#[test]
+fn a_log_is_followed_across_a_restart() {
+    let boards = Boards::start(THREE, &NAMES, &[]);
+    boards.well();
+    boards.consoles(|it| writeln!(it.log, "first boot").unwrap());
+    let path = boards.path("shown");
+    let mut command = boards.command(&["board", "log", "beta", "--follow"]);
+    let follower = command.stdout(File::create(&path).unwrap()).spawn();
+    let shows = |end: &str| until(|| fs::read_to_string(&path).unwrap().ends_with(end));
+    shows("first boot\n");
+    boards.off("beta");
+    shows("-- beta does not answer; waiting for it --\n");
+    boards.consoles(|it| {
+        *it.log = LogRing::new();
+        writeln!(it.log, "the second boot").unwrap();
+    });
+    boards.on("beta");
+    shows("-- beta has restarted --\nthe second boot\n");
+    end(follower.unwrap());
 }
 
 #[test]
