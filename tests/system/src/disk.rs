@@ -10,6 +10,8 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+/// How often an owner tries to read a guest's block before it turns to another copy.
+pub const FAILED_READS: usize = 3;
 const SECTOR: u64 = 512;
 /// The log's first eight bytes.
 const MAGIC: u64 = 0x6a_736677_736872;
@@ -38,7 +40,8 @@ impl Disk {
         self.image.display().to_string()
     }
 
-    /// QEMU's arguments for it. After each start of its board the first read of the sector `bad` fails.
+    /// QEMU's arguments for it. After each start of its board the first [`FAILED_READS`] reads of the sector `bad`
+    /// fail.
     pub fn arguments(&self, serial: &str, bad: Option<u64>) -> [String; 10] {
         let file = |name: &str, path: &Path| {
             // A comma ends a value of QEMU's; two are one in it.
@@ -52,7 +55,11 @@ impl Disk {
                 "once=on",
                 &format!("sector={sector}"),
             ];
-            rule.map(|it| format!(",inject-error.0.{it}")).concat()
+            let numbered = |number| {
+                rule.map(|it| format!(",inject-error.{number}.{it}"))
+                    .concat()
+            };
+            (0..FAILED_READS).map(numbered).collect::<String>()
         });
         let option = String::from("-blockdev");
         [

@@ -91,7 +91,9 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster for a guest `db` that is described with its volume `data`, which is empty and has so many MiB. It runs. Each disk has room for four of them, and may have a [`bad`](Disk::arguments) sector.
+    /// A cluster for a guest `db` that is described with its volume `data`, which is empty and has so many MiB. It
+    /// runs. Each disk has room for four of them, and that of the second board may have a [`bad`](Disk::arguments)
+    /// sector.
     ///
     /// # Panics
     /// If it does not come up.
@@ -172,7 +174,7 @@ impl Cluster {
                 hearth(&["volume", "create", &disk.image(), "data", "--from", &from]);
                 disk.is_ready();
             }
-            let arguments = disk.arguments(board, bad);
+            let arguments = disk.arguments(board, bad.filter(|_| board == BOARDS[1]));
             lab += &format!("\n[[board]]\nname = {board:?}\nqemu = {arguments:?}\n");
         }
         fs::write(cluster.folder().join("lab.toml"), lab).expect("the lab's description");
