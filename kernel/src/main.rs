@@ -170,6 +170,13 @@ fn read_package(archive: &'static [u8]) -> Option<Package<'static>> {
     Some(package)
 }
 
+/// Takes the disk into use. Its driver and table are moved over the stack, in a frame that is not to lie below the
+/// opening of the devices as well.
+#[inline(never)]
+fn start_disk(found: &mut devices::Found) {
+    disk::initialise(found.disk.take());
+}
+
 /// Opens the board's own devices. What it needs of the stack is not to lie below the guests' making.
 #[inline(never)]
 fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
@@ -177,7 +184,7 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
         let links = package.settings().links;
         links.has(BoardId(package.board_number().0))
     });
-    let found = devices::open(tree, has_link);
+    let mut found = devices::open(tree, has_link);
     if has_link && found.second.is_none() {
         alert!(
             Cabling,
@@ -197,12 +204,12 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
         ipv4: board.and_then(|board| board.address),
         member: package.is_some_and(agent::is_for_member),
     };
-    net::initialise(found.card, found.second, addresses);
+    net::initialise(found.card.take(), found.second.take(), addresses);
     let server = package.and_then(|package| package.settings().ntp);
     if let (Some(server), Some(network)) = (server, net::network()) {
         network.ask_time(server);
     }
-    disk::initialise(found.disk);
+    start_disk(&mut found);
     upgrade::initialise(tree.loader);
     // What they had to say before their interrupts were let through left a line up, and an edge that nobody saw: without this
     // look there would never be another.
