@@ -93,6 +93,6 @@ pub struct NewVolume {
     pub image: Option<PathBuf>,
     /// How large it is to be, if it is made.
     pub bytes: u64,
-    /// Its `size` in bytes, if the configuration gives one. Unlike an image's size, this holds for an existing volume too.
+    /// Its `size` in bytes, if the configuration gives one. Unlike an image's size, it applies to an existing volume.
     pub size: Option<u64>,
 }

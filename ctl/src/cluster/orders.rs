@@ -90,7 +90,8 @@ pub fn would_accept(look: &Look, operation: &Operation) -> Result<(), Failure> {
 pub fn rehearse(ledger: &mut FullLedger, operation: Operation) -> Result<u16, Failure> {
     let id = RequestId {
         operator: 0,
-        request: 0,
+        // A request that the cluster state has answered before is not applied again.
+        request: ledger.index.0,
     };
     let entry = Entry {
         term: Term(0),

@@ -3,7 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 
-use cluster_proto::manifest::Board;
+use cluster_proto::ids::BoardId;
+use cluster_proto::manifest::{Board, MAX_BOARDS};
+use cluster_proto::service::Parcel;
 use hearth_common::report::{Answer, Failure};
 use hearth_common::source::Source;
 use hearth_common::wire::{PORT, UdpWire, Wire};
@@ -11,7 +13,7 @@ use hearth_lab as lab;
 use hearth_pack::{self as pack, Outline, secret};
 
 use super::known::Known;
-use super::session::Session;
+use super::session::{Look, Session};
 
 /// The options that every verb has that speaks with a cluster.
 #[derive(clap::Args, Clone, Debug)]
@@ -127,6 +129,39 @@ impl Reach {
         Ok(session)
     }
 
+    /// Reads the cluster state without `cluster.lock`, which holds the boards' numbers. A board answers only to its own
+    /// number, so one address after another is greeted under all of them.
+    ///
+    /// # Errors
+    /// Those of [`Reach::open`], and that nobody answers.
+    pub fn look_without_lock(&self) -> Result<Look, Failure> {
+        let mut known = self.known()?;
+        let lab = self.lab_of(&known.outline).map_err(Failure::Trouble)?;
+        let addresses = known
+            .outline
+            .boards
+            .iter()
+            .cloned()
+            .zip(known.addresses.clone());
+        let boards: Vec<_> = addresses
+            .filter_map(|(board, at)| Some((board, at?)))
+            .collect();
+        let keys = [Some(known.key), known.former_key];
+        for (board, address) in boards {
+            known.outline.boards = vec![board; MAX_BOARDS];
+            for key in keys.iter().flatten() {
+                known.addresses = vec![Some(address); MAX_BOARDS];
+                if let Some(number) = number_of(&mut begin(&known, key, lab.clone())?)? {
+                    known.addresses.fill(None);
+                    known.addresses[number.at()] = Some(address);
+                    return begin(&known, key, lab)?.look();
+                }
+            }
+        }
+        // This says who was asked.
+        self.open()?.look()
+    }
+
     /// While the cluster's key is changed, the boards and witnesses that do not answer under the new one; nothing if it is not.
     ///
     /// # Errors
@@ -157,6 +192,7 @@ impl Reach {
         order: impl FnOnce(&mut Session) -> Result<Answer, Failure>,
     ) -> Result<Answer, Failure> {
         let mut session = self.open()?;
+        refuse_wrong_numbers(&mut session)?;
         let answer = order(&mut session);
         let Some(lab) = &session.lab else {
             return answer;
@@ -195,6 +231,45 @@ impl Reach {
             ));
         }
         Ok(labs.pop())
+    }
+}
+
+/// The number under which the one board of a session answers, if it does.
+fn number_of(session: &mut Session) -> Result<Option<BoardId>, Failure> {
+    session.answering()?;
+    for number in (0..).map(BoardId).take(MAX_BOARDS) {
+        if session.post(number, &Parcel::AskTime {})? {
+            return Ok(Some(number));
+        }
+    }
+    Ok(None)
+}
+
+/// Without a lock, boards are numbered as they are written. If the cluster numbers them otherwise, a command for one
+/// board would reach another.
+fn refuse_wrong_numbers(session: &mut Session) -> Result<(), Failure> {
+    // If nobody answers, the command will say so.
+    let look = session
+        .outline
+        .lock
+        .boards
+        .is_empty()
+        .then(|| session.look());
+    let Some(Ok(look)) = look else {
+        return Ok(());
+    };
+    let mut boards = look.ledger.boards();
+    match boards.find(|(number, it)| {
+        session
+            .outline
+            .find(&it.name)
+            .is_some_and(|it| it != *number)
+    }) {
+        None => Ok(()),
+        Some((_, board)) => Err(Failure::Trouble(format!(
+            "cluster.lock is missing, and without it {} would be taken for another board. Put it back, or have `hearth apply --dry-run` rebuild it",
+            board.name
+        ))),
     }
 }
 

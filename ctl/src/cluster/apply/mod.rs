@@ -143,7 +143,7 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
         reach.cluster.clone_from(file);
     }
     if lock::kept(&reach.cluster)?.is_none() {
-        lock::kept_or_rebuilt(&reach.cluster, &reach.open()?.look()?)?;
+        lock::kept_or_rebuilt(&reach.cluster, &reach.look_without_lock()?)?;
     }
     reach.order(|session| apply(session, &reach, arguments))
 }

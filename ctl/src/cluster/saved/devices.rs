@@ -20,12 +20,13 @@ const SERIAL_AT: usize = FIELDS_AT + 9;
 /// A saved disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disk {
+    pub slot: u16,
     pub sectors: u64,
     pub read_only: bool,
     pub serial: Serial,
 }
 
-/// The disks and NICs of a record, each in the order of their slots. Disks have the first slots.
+/// The disks and NICs of a record, each in the order of their slots.
 #[derive(Debug, Default)]
 pub struct Devices {
     pub disks: Vec<Disk>,
@@ -43,6 +44,7 @@ impl Devices {
             self.addresses.push(fields.array()?);
         } else if is_device(section, DeviceId::Block) {
             self.disks.push(Disk {
+                slot: slot(section),
                 sectors: fields.u64()?,
                 read_only: fields.bool("whether a disk can be written")?,
                 serial: Serial::from_bytes(fields.array()?),
@@ -50,6 +52,11 @@ impl Devices {
         }
         Ok(())
     }
+}
+
+/// The slot of a device's section.
+fn slot(section: &[u8]) -> u16 {
+    u16::from_le_bytes([section[SLOT_AT], section[SLOT_AT + 1]])
 }
 
 fn is_device(section: &[u8], id: DeviceId) -> bool {
@@ -68,8 +75,7 @@ pub fn adapt(section: &mut [u8], disks: &[Disk]) {
     {
         return;
     }
-    let slot = u16::from_le_bytes([section[SLOT_AT], section[SLOT_AT + 1]]);
-    if let Some(disk) = disks.get(usize::from(slot)) {
+    if let Some(disk) = disks.iter().find(|it| it.slot == slot(section)) {
         section[FIELDS_AT..][..8].copy_from_slice(&disk.sectors.to_le_bytes());
         section[SERIAL_AT..][..Serial::BYTES].copy_from_slice(disk.serial.bytes());
         let sum = sum(section);
