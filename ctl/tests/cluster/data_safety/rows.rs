@@ -12,7 +12,7 @@ use super::Step::{self, *};
 /// The commands that have no row, in lists by reason.
 pub const NO_ROW: [&str; 3] = [
     // They change nothing.
-    "completions, events, guest list, manual, metrics, show, status, symbolize, top, volume list, why",
+    "board log, completions, events, guest list, manual, metrics, show, status, symbolize, top, volume list, why",
     // They pass keys or votes on, and store nothing of a guest.
     "guest console, witness",
     // They need QEMU or the real replication engine, so the system tests have them.
