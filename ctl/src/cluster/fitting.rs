@@ -3,9 +3,8 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use cluster_proto::from_manifest::usual_gear;
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Class, Denied, DiskGear, Gear, GuestSpec, VolumeKind};
+use cluster_proto::ledger::types::{Class, Denied, Gear, GuestSpec, VolumeKind};
 use cluster_proto::placement::{Verdict, verdict_in_class};
 use el2_hyp::device::virtio::DeviceId;
 use el2_hyp::device::virtio::block::Serial;
@@ -17,6 +16,7 @@ use hearth_pack::{FullLedger, Size};
 use super::saved::Contents;
 use super::saved::devices::Disk;
 use super::session::{Look, Session};
+use super::volumes::disks::hosts;
 use super::volumes::names_of;
 use super::words;
 
@@ -37,17 +37,19 @@ pub fn class(header: &Header) -> Class {
     }
 }
 
-/// What a guest has beyond its entry in the cluster state.
+/// What a guest has beyond its entry in the cluster state, if anybody knows. A cluster state from frame version 5 lacks
+/// it, and then only the boards' packages have it; a witness has none.
 ///
 /// # Errors
 /// The way to the boards is broken.
-pub fn gear(session: &mut Session, look: &Look, id: GuestId) -> Result<Gear, Failure> {
-    if let Some(gear) = look.ledger.gear(id) {
-        return Ok(gear.clone());
+pub fn gear(session: &mut Session, look: &Look, id: GuestId) -> Result<Option<Gear>, Failure> {
+    let mut gear = look.ledger.gear(id).cloned();
+    for board in hosts(look) {
+        if gear.is_none() && look.report(board).is_some() {
+            gear = session.gear(board, id)?;
+        }
     }
-    let volumes = look.ledger.volumes.iter().flatten();
-    let usual = || usual_gear(volumes.filter(|it| it.guest == id));
-    Ok(session.gear(look.source, id)?.unwrap_or_else(usual))
+    Ok(gear)
 }
 
 /// Checks that guest `id` can take the file at `path` once it is stopped, and returns the file's disks with the serials
@@ -68,8 +70,12 @@ pub fn fits(
         return Err(Failure::Trouble("there is no such guest any more".into()));
     };
     let gear = gear(session, look, newest)?;
-    let mut differences = machine_differences(&guest.spec, &gear, contents);
-    differences.extend(disk_differences(&look.ledger, newest, &gear, contents));
+    let mut differences = basic_differences(&look.ledger, (newest, &guest.spec), contents);
+    // What nobody can tell now is left to the board that gets the file.
+    if let Some(gear) = &gear {
+        differences.extend(device_differences(&guest.spec, gear, contents));
+        differences.extend(disk_differences(&look.ledger, newest, gear, contents));
+    }
     if !differences.is_empty() {
         let pending = pending.map_or("", |_| ", with the change that waits for its next start");
         return Err(Failure::Trouble(format!(
@@ -79,39 +85,58 @@ pub fn fits(
             differences.join("; ")
         )));
     }
-    let renamed = |(saved, present): (&Disk, &DiskGear)| Disk {
-        serial: Serial::new(&present.serial),
-        ..saved.clone()
-    };
-    let disks = contents.devices.disks.iter().zip(&gear.disks);
-    Ok(disks.map(renamed).collect())
+    let mut disks = contents.devices.disks.clone();
+    for (saved, present) in disks.iter_mut().zip(gear.iter().flat_map(|it| &it.disks)) {
+        saved.serial = Serial::new(&present.serial);
+    }
+    Ok(disks)
 }
 
 fn differ<T: PartialEq + Display>(what: &str, saved: T, present: T) -> Option<String> {
     (saved != present).then(|| format!("{what} is {saved} in the file and {present} now"))
 }
 
-/// How everything but the disks differs.
-fn machine_differences(spec: &GuestSpec, gear: &Gear, contents: &Contents) -> Vec<String> {
-    let header = &contents.header;
+/// The differences that the cluster state alone shows.
+fn basic_differences(
+    ledger: &FullLedger,
+    (id, spec): (GuestId, &GuestSpec),
+    contents: &Contents,
+) -> Vec<String> {
+    let image = |at: usize, present: &[u8; 32], what: &str| {
+        let differs = contents.images.get(at) != Some(present);
+        differs.then(|| format!("it was started from another {what}"))
+    };
+    let list = |names: Vec<String>| format!("[{}]", names.join(", "));
+    let saved = contents.volumes.iter().map(|it| it.name.clone());
+    let present = names_of(ledger, id).into_iter().map(|it| it.to_string());
+    let differences = [
+        differ("`vcpus`", contents.header.vcpus.into(), spec.vcpus),
+        image(0, &spec.kernel, "kernel"),
+        image(1, &spec.initrd, "initrd"),
+        differ(
+            "the list of volumes",
+            list(saved.collect()),
+            list(present.collect()),
+        ),
+    ];
+    differences.into_iter().flatten().collect()
+}
+
+/// How memory and devices differ.
+fn device_differences(spec: &GuestSpec, gear: &Gear, contents: &Contents) -> Vec<String> {
+    let (header, devices) = (&contents.header, &contents.devices);
     let overlays: u32 = gear.disks.iter().filter_map(|it| it.overlay_mib).sum();
     let memory = u64::from(spec.memory_mib.saturating_sub(overlays)) << 20;
     let nics = usize::from(spec.mac != [0; 6]) + gear.cards.len();
     let has = |device| header.slots.contains(&device);
-    let image = |at, present, what| {
-        (contents.images.get(at) != Some(present))
-            .then(|| format!("it was started from another {what}"))
-    };
     let differences = [
-        differ("`vcpus`", header.vcpus.into(), spec.vcpus),
         differ(
             "`memory`",
             Size(header.ram).to_string(),
             Size(memory).to_string(),
         ),
-        image(0, &spec.kernel, "kernel"),
-        image(1, &spec.initrd, "initrd"),
-        differ("the number of NICs", contents.devices.addresses.len(), nics),
+        differ("the number of NICs", devices.addresses.len(), nics),
+        differ("the number of disks", devices.disks.len(), gear.disks.len()),
         differ(
             "`virtio_console`",
             has(DeviceId::Console),
@@ -122,25 +147,15 @@ fn machine_differences(spec: &GuestSpec, gear: &Gear, contents: &Contents) -> Ve
     differences.into_iter().flatten().collect()
 }
 
-/// How the disks differ.
+/// How each disk differs from the one in its place.
 fn disk_differences(
     ledger: &FullLedger,
     id: GuestId,
     gear: &Gear,
     contents: &Contents,
 ) -> Vec<String> {
-    let list = |names: Vec<String>| format!("[{}]", names.join(", "));
-    let saved = contents.volumes.iter().map(|it| it.name.clone());
-    let present = names_of(ledger, id).into_iter().map(|it| it.to_string());
     let disks = &contents.devices.disks;
-    let mut differences = vec![
-        differ("the number of disks", disks.len(), gear.disks.len()),
-        differ(
-            "the list of volumes",
-            list(saved.collect()),
-            list(present.collect()),
-        ),
-    ];
+    let mut differences = Vec::new();
     let volumes = ledger.volumes.iter().flatten().filter(|it| it.guest == id);
     for (at, ((saved, present), volume)) in disks.iter().zip(&gear.disks).zip(volumes).enumerate() {
         let disk = format!("disk {}", present.serial);

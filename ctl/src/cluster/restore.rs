@@ -260,7 +260,7 @@ impl Target<'_> {
         let (id, guest) = (self.id, &self.arguments.guest);
         let volumes = volumes.filter(|it| !it.kept().is_empty());
         let former = apply::lock::addresses(&before.ledger, id);
-        if volumes.is_none() && former == self.contents.devices.addresses {
+        if volumes.is_none() && addresses::has(before, id, &self.contents.devices.addresses) {
             return;
         }
         self.interrupt.forget();

@@ -391,7 +391,7 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
         .image(&image)
         .image(&image);
     let guest = guest.key_of_device("name = \"data\"\nvolume = \"data\"");
-    let cluster = Cluster::new(test, &Package::of([guest]).on(&["alpha"]));
+    let cluster = Cluster::new(test, &Package::of([guest]).on(&BOARDS));
     fs::write(&image, vec![7; 70_000]).expect("an image");
     let board = system::paths::image().display().to_string();
     let options = ["--disk-size=32M", "--smp=1", "--memory=512"];
@@ -400,7 +400,13 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
     cluster.said("alpha", "[former] COUNT 5");
     cluster.good(&["guest", "save", "former", "--to", FILE]);
     cluster.good(&["down"]);
-    for file in ["cluster.key", "cluster.lock", "alpha.img"] {
+    for file in [
+        "cluster.key",
+        "cluster.lock",
+        "alpha.img",
+        "beta.img",
+        "gamma.img",
+    ] {
         fs::remove_file(folder.join(file)).expect("the first cluster has made it");
     }
     cluster.good(&up);
@@ -413,6 +419,8 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
     ];
     let said = ends(&cluster, &restore, 0);
     assert!(said.contains("takes the Ethernet address"), "{said}");
+    let known = ticks(&cluster, "alpha").len();
+    assert!(cluster.until(GIVEN_UP, || ticks(&cluster, "alpha").len() > known));
     goes_on(&cluster, "alpha");
     let said = cluster.good(&["apply", "--dry-run"]);
     assert!(said.contains("is as its description says"), "{said}");

@@ -44,6 +44,12 @@ pub fn plan(look: &Look, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<String>, 
     Ok(changed.map(line).collect())
 }
 
+/// Whether a guest has these addresses, as far as the cluster state lists its NICs.
+pub fn has(look: &Look, id: GuestId, wanted: &[[u8; 6]]) -> bool {
+    let present = addresses(&look.ledger, id);
+    present.iter().zip(wanted).all(|(one, other)| one == other)
+}
+
 /// Gives a stopped guest these addresses, by replacing it with a guest that differs in nothing else.
 ///
 /// # Errors
@@ -54,7 +60,7 @@ pub fn set(session: &mut Session, guest: GuestId, wanted: &[[u8; 6]]) -> Result<
     else {
         return Ok(());
     };
-    if addresses(&look.ledger, guest) == wanted {
+    if has(&look, guest, wanted) {
         return Ok(());
     }
     let mut spec = present.spec.clone();
@@ -92,7 +98,9 @@ fn replace(
         };
         order(session, Operation::CreateVolume { volume })?;
     }
-    let mut gear = gear(session, look, guest)?;
+    let unknown =
+        || Failure::Trouble("no board tells which devices the guest has: try again".into());
+    let mut gear = gear(session, look, guest)?.ok_or_else(unknown)?;
     gear.cards = addresses.iter().copied().collect();
     order(session, Operation::Equip { guest: by, gear })?;
     let now = false;
