@@ -368,8 +368,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (node, out) = node_and_out!(self, hands);
         let (twins, twice) = (node.counters().twin, node.counters().twice);
         let accepted = node.receive_by(path, now, datagram, out);
-        if node.counters().twin > twins {
-            self.twin.hear(self.now, path, from);
+        if node.counters().twin > twins
+            && let Some(origin) = crate::wire::frame::origin(datagram)
+        {
+            self.twin.hear(self.now, path, from, origin);
         }
         let is_first = accepted || node.counters().twice > twice;
         let written = self.ask_disk(hands);

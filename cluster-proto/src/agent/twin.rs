@@ -3,13 +3,15 @@
 use core::fmt;
 
 use super::book::Endpoint;
-use crate::ids::{Micros, Span};
+use crate::ids::{Incarnation, Micros, Span};
 use crate::limits::TWIN_FRAMES;
 use crate::node::Path;
 use crate::service::alerts::{Alert, Kind};
 
 /// A twin counts as gone after this long a silence: more than two heartbeats of the slowest cluster.
 const TWIN_TIMEOUT: Span = Span::millis(5_000);
+/// Of how many other incarnations the highest sequence number is remembered.
+const MAX_INCARNATIONS: usize = 8;
 
 /// The newest time during which there was a twin.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +28,8 @@ pub(super) struct TwinDetector {
     frames: u64,
     heard_at: Micros,
     sighting: Option<Sighting>,
+    /// The highest sequence number of each such incarnation, the newest incarnation first.
+    highest: [(Incarnation, u64); MAX_INCARNATIONS],
 }
 
 impl TwinDetector {
@@ -33,10 +37,34 @@ impl TwinDetector {
         frames: 0,
         heard_at: Micros(0),
         sighting: None,
+        highest: [(Incarnation(0), 0); MAX_INCARNATIONS],
     };
 
-    /// Such a frame came. A few may be stragglers of this board's former incarnation.
-    pub fn hear(&mut self, now: Micros, path: Path, from: Endpoint) {
+    /// Whether a frame is later than all others of its incarnation. The first one of an incarnation proves nothing.
+    fn advances(&mut self, (incarnation, sequence): (Incarnation, u64)) -> bool {
+        let Some(known) = self.highest.iter_mut().find(|it| it.0 == incarnation) else {
+            self.highest.rotate_right(1);
+            self.highest[0] = (incarnation, sequence);
+            return false;
+        };
+        let is_later = sequence > known.1;
+        known.1 = known.1.max(sequence);
+        is_later
+    }
+
+    /// Such a frame came. A few may be stragglers of this board's former incarnation, and a replayed one counts
+    /// only once.
+    pub fn hear(&mut self, now: Micros, path: Path, from: Endpoint, origin: (Incarnation, u64)) {
+        if !self.advances(origin) {
+            // Of a frame that comes by both networks, the link's copy may be the first.
+            if path == Path::Network
+                && self.highest.contains(&origin)
+                && let Some(known) = self.current(now)
+            {
+                self.sighting = Some(Sighting { at: from, ..known });
+            }
+            return;
+        }
         if now.since(self.heard_at) >= TWIN_TIMEOUT {
             self.frames = 0;
         }
@@ -108,8 +136,25 @@ mod tests {
     /// Hears 15 frames in that second.
     fn hear(detector: &mut TwinDetector, second: u64) -> Micros {
         let now = Micros(second * 1_000_000);
-        (0..15).for_each(|_| detector.hear(now, Path::Network, THERE));
+        for frame in 0..15 {
+            detector.hear(
+                now,
+                Path::Network,
+                THERE,
+                (Incarnation(7), 15 * second + frame),
+            );
+        }
         now
+    }
+
+    #[test]
+    fn replayed_frames_are_no_twin() {
+        let mut detector = TwinDetector::NEW;
+        for _ in 0..100 {
+            let now = hear(&mut detector, 1);
+            detector.hear(now, Path::Network, THERE, (Incarnation(8), 1));
+            assert_eq!(detector.alert(now), None);
+        }
     }
 
     #[test]

@@ -153,6 +153,12 @@ pub fn view(bytes: &[u8], cluster: u32) -> Result<View<'_>, Refusal> {
     })
 }
 
+/// The incarnation and sequence number in a frame's header, unchecked.
+pub(crate) fn origin(frame: &[u8]) -> Option<(Incarnation, u64)> {
+    let word = |at: usize| Some(u64::from_le_bytes(*frame.get(at..)?.first_chunk::<8>()?));
+    Some((Incarnation(word(12)?), word(20)?))
+}
+
 /// Whether a frame is, or says that it is, a parcel, which is long, and which nobody relies on.
 #[must_use]
 pub fn is_parcel(frame: &[u8]) -> bool {
