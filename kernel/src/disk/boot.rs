@@ -7,17 +7,14 @@ use el2_hyp::volume::marks::{self, Marks, PLACE_BYTES};
 use el2_hyp::volume::place::FirstSector;
 use el2_hyp::volume::table::{COPY_BYTES, Condition, Copies, Table, TableError};
 use el2_hyp::volume::{SECTOR_BYTES, Sector, place};
-use platform::bcm2835::power::HANG_US;
 use platform::disk::any::AnyDisk;
 use platform::disk::{Disk, Flush, Operation, Segment};
 
 use super::{Buffer, JOURNAL};
 use crate::{damage, memory, power, smp, warn};
 
-/// How long the disk may take for one answer, milliseconds.
-const PATIENCE_MS: u64 = 5000;
-
-const _: () = assert!(PATIENCE_MS * 1000 < HANG_US);
+/// How long the disk may take for one answer, milliseconds. The SD driver gives a bad sector three tries of up to 5 s.
+const PATIENCE_MS: u64 = 20_000;
 
 /// Frames to read to at boot. They go back when this is dropped, unless the disk may still write there.
 struct Frames {
@@ -62,19 +59,22 @@ impl Frames {
         Ok(())
     }
 
-    /// Like [`read`](Self::read), but sectors that the disk fails to read come back as zeros.
+    /// Like [`read`](Self::read), but sectors that the disk fails to read come back as zeros. Returns whether
+    /// they could be read.
     fn read_or_zeros(
         &mut self,
         device: &mut AnyDisk,
         first: Sector,
         bytes: &mut [u8],
-    ) -> Result<(), &'static str> {
+    ) -> Result<bool, &'static str> {
         match self.read(device, first, bytes) {
             // The disk has answered, so it can be asked again.
-            Err(_) if !self.is_lent => bytes.fill(0),
-            other => other?,
+            Err(_) if !self.is_lent => {
+                bytes.fill(0);
+                Ok(false)
+            }
+            other => other.map(|()| true),
         }
-        Ok(())
     }
 }
 
@@ -102,14 +102,14 @@ pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Option<Table>), &'sta
     let sectors = device.sectors().0;
     let mut first = [0; SECTOR_BYTES as usize];
     // Without partitions this sector is part of the first copy, and the second may serve.
-    frames.read_or_zeros(device, Sector(0), &mut first)?;
+    let mut is_readable = frames.read_or_zeros(device, Sector(0), &mut first)?;
     let place = place::find(&first, sectors).map_err(|why| why.text())?;
     let mut copies = Copies::default();
     for (start, bytes) in copies.each_mut() {
-        frames.read_or_zeros(device, Sector(place.first().0 + start.0), bytes)?;
+        is_readable &= frames.read_or_zeros(device, Sector(place.first().0 + start.0), bytes)?;
     }
     let (mut table, condition) = Table::inspect(&copies, place.sectors()).map_err(|error| {
-        if error == TableError::Damaged {
+        if error != TableError::None || !is_readable {
             damage::metadata_damaged(Subject::Table, false);
         }
         "its table is not readable, or it has none (hearth volume init makes one)"
@@ -120,7 +120,7 @@ pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Option<Table>), &'sta
     }
     if condition != Condition::Paired {
         let is_writable = !device.is_read_only();
-        let is_repaired = is_writable && write_pair(device, place.first(), &mut table).is_ok();
+        let is_repaired = is_writable && write_pair(device, place.first(), &mut table)?;
         if condition == Condition::OneDamaged || is_writable && !is_repaired {
             let outcome = if is_repaired { "is" } else { "cannot be" };
             warn!("disk: one copy of its table was damaged, and {outcome} repaired");
@@ -131,8 +131,13 @@ pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Option<Table>), &'sta
 }
 
 /// Writes both copies of a table. The second is touched only when the first reads back right: it may be the only good one.
-fn write_pair(device: &mut AnyDisk, start: Sector, table: &mut Table) -> Result<(), &'static str> {
-    const FAILED: &str = "it cannot be written";
+///
+/// Returns whether that went well. It is an error if the disk does not answer: it may still have the request.
+fn write_pair(
+    device: &mut AnyDisk,
+    start: Sector,
+    table: &mut Table,
+) -> Result<bool, &'static str> {
     let mut frames = Frames::new(COPY_BYTES)?;
     let mut read_back = alloc::vec![0; COPY_BYTES];
     // After a failure the next change has to start with the same copy again.
@@ -144,15 +149,15 @@ fn write_pair(device: &mut AnyDisk, start: Sector, table: &mut Table) -> Result<
         // A disk that does not answer keeps the buffer.
         let is_written = transfer_now(device, Operation::Write, at, buffer.piece(0, COPY_BYTES))?;
         buffer.give_back();
-        let flush = device.flush(JOURNAL).map_err(|_| FAILED)?;
+        let flush = device.flush(JOURNAL).map_err(|_| "it cannot be flushed")?;
         let is_flushed = matches!(flush, Flush::Needless) || wait(device)?;
-        frames.read(device, at, &mut read_back)?;
+        frames.read_or_zeros(device, at, &mut read_back)?;
         if !is_written || !is_flushed || read_back != *copy.bytes {
-            return Err(FAILED);
+            return Ok(false);
         }
     }
     *table = next;
-    Ok(())
+    Ok(true)
 }
 
 /// Reads what it says of its replicated volumes, while nobody else uses the disk.
@@ -186,11 +191,11 @@ fn transfer_now(
 
 /// Waits for the disk's only request. Returns whether it went well.
 pub fn wait(device: &mut AnyDisk) -> Result<bool, &'static str> {
-    power::boot_goes_on();
     device.kick();
     let deadline = timer::now() + timer::ticks(PATIENCE_MS * 1000);
     let mut result = None;
     while result.is_none() {
+        power::boot_goes_on();
         device
             .completions(1, |_, done| result = Some(done))
             .map_err(|_| "it is broken")?;

@@ -22,7 +22,7 @@ use platform::disk::{Flush, NotTaken, Operation};
 
 use super::moment;
 use super::plan::Plan;
-use super::sums::{BoardSums, WriteBack};
+use super::sums::BoardSums;
 use super::verifier::Verifier;
 use crate::disk::{BoardDisk, Buffer, Holder, VOLUMES, disk};
 use crate::replication::checksums;
@@ -47,10 +47,12 @@ enum Step {
     Store(Extent),
     /// The next chunk is looked for that the tool wants and that holds anything: this one, if it is within the volume; or none.
     Seek(Option<u32>),
-    /// A copy whose checksums are complete gets its stamp.
+    /// The checksums go to the disk before the table does, by the save of this number.
+    SaveSums(u64),
+    /// A copy whose checksums are all on the disk gets its stamp,
     Stamp,
-    /// The checksums go to the disk before the table does.
-    WriteSums(WriteBack),
+    /// which is saved, too.
+    SaveStamp(u64),
     /// So that no power cut brings back what was there.
     MakeContentsSafe,
     /// What the disk says of an earlier volume of that name is no longer so.
@@ -320,8 +322,12 @@ impl Job {
             Step::Copy => return self.copy(disk),
             Step::Store(chunk) => return self.store(disk, chunk, self.verifier.sums),
             Step::Stamp => return self.stamp(),
-            Step::WriteSums(wait) if wait.poll().is_pending() => return Submitted::Later,
-            Step::WriteSums(_) => return Submitted::Needless,
+            Step::SaveSums(save) | Step::SaveStamp(save) => {
+                return match checksums::poll_save(save) {
+                    Poll::Pending => Submitted::Later,
+                    Poll::Ready(_) => Submitted::Needless,
+                };
+            }
             Step::Seek(chunk) => return self.look(disk, chunk),
             Step::ForgetMark => {
                 if disk.marks().find(&self.plan.name).is_none() {
@@ -425,16 +431,19 @@ impl Job {
                 match (self.plan.extent, &self.passage) {
                     (Some(extent), _) if next < extent.sectors() => Step::Clear(next),
                     (_, Some(_)) => Step::Fill,
-                    (_, None) => Step::Stamp,
+                    (_, None) => Step::SaveSums(checksums::request_save()),
                 }
             }
-            Step::Stamp => Step::WriteSums(WriteBack::begin()),
-            // It is the replica that it was.
-            Step::WriteSums(_) if self.order.task == VolumeTask::Grow => Step::MakeContentsSafe,
-            Step::WriteSums(_) => Step::ForgetMark,
+            Step::SaveSums(save) if checksums::poll_save(save) == Poll::Ready(true) => Step::Stamp,
+            Step::Stamp => Step::SaveStamp(checksums::request_save()),
+            Step::SaveSums(_) | Step::SaveStamp(_) => match self.order.task {
+                // It is the replica that it was.
+                VolumeTask::Grow => Step::MakeContentsSafe,
+                _ => Step::ForgetMark,
+            },
             Step::Fill => match &self.passage {
                 Some(it) if !it.has_ended || it.gathered.is_whole() => Step::Fill,
-                _ => Step::WriteSums(WriteBack::begin()),
+                _ => Step::SaveSums(checksums::request_save()),
             },
             Step::Copy => self.copied(),
             Step::Store(_) => Step::Copy,

@@ -31,6 +31,10 @@ impl Plan {
     /// # Errors
     /// Why it cannot be carried out.
     pub fn new(order: &VolumeOrder, disk: &BoardDisk) -> Result<Self, VolumeTrouble> {
+        // The disk may have a table in which sectors are taken that this one calls free.
+        if !order.task.is_read() && disk.holders().has(Holder::Doubt) {
+            return Err(VolumeTrouble::Disk);
+        }
         let table = disk.table().filter(|_| !disk.is_read_only());
         let label = |name: &str| Label::new(name).ok_or(VolumeTrouble::Unknown);
         let mut plan = Self {

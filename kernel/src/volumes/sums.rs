@@ -19,21 +19,21 @@ use crate::replication::{self, checksums};
 const WRITE_BACK_TIMEOUT: Span = Span::millis(2_000);
 
 /// The wait until the disk has the checksums that were changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WriteBack {
+#[derive(Clone, Copy)]
+struct WriteBack {
     deadline: Micros,
 }
 
 impl WriteBack {
     /// Starts to wait.
-    pub fn begin() -> Self {
+    fn begin() -> Self {
         Self {
             deadline: now().after(WRITE_BACK_TIMEOUT),
         }
     }
 
     /// Has them written. Returns `Poll::Ready` when the wait is over.
-    pub fn poll(self) -> Poll<()> {
+    fn poll(self) -> Poll<()> {
         match checksums::write_back_now() || now() >= self.deadline {
             true => Poll::Ready(()),
             false => Poll::Pending,

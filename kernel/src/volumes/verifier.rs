@@ -5,6 +5,8 @@ use core::task::{Poll, ready};
 
 use cluster_proto::ids::{Micros, Span};
 use cluster_proto::replication::Mark;
+use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
+use cluster_proto::replication::order::Run;
 use el2_hyp::volume::Extent;
 use el2_hyp::volume::table::{BLOCK_SECTORS, Volume};
 use el2_hyp::volume::verify::{self, ChunkSums};
@@ -35,8 +37,38 @@ struct Source {
     volume: Volume,
     /// Replication has kept its checksums current.
     is_replica: bool,
+    /// Its mark names another copy that is in sync.
+    has_peer: bool,
+    /// What its mark says of stale checksums.
+    intents: Option<IntentRecord>,
     /// `None` until it is known.
     is_stamped: Option<bool>,
+}
+
+impl Source {
+    /// What it means that a block of this chunk fails its checksum.
+    fn mismatch(&self, disk: &BoardDisk, chunk: Extent) -> Mismatch {
+        let holder = disk.holders().of(self.volume.name());
+        if let Some(Holder::Set(_)) = holder {
+            return match replication::mismatch_at(chunk.first()) {
+                // The tool can read the other copy, even though no guest runs.
+                Mismatch::Tolerated if self.has_peer => Mismatch::Undecided,
+                mismatch => mismatch,
+            };
+        }
+        let extent = self.volume.extent();
+        let intents = WriteIntents::new(&[(extent.first().0, extent.sectors())], [self.intents]);
+        let run = Run {
+            volume: 0,
+            first: chunk.first().0 - extent.first().0,
+            // A chunk has 128.
+            sectors: chunk.sectors() as u32,
+        };
+        match !self.is_replica || intents.is_settled(&run) {
+            true => Mismatch::Damage,
+            false => Mismatch::Undecided,
+        }
+    }
 }
 
 /// The verifier of one job.
@@ -58,14 +90,22 @@ impl Verifier {
             .filter(|it| extents.contains(&it.extent()))
             .map(|volume| {
                 let holder = disk.holders().of(volume.name());
-                let mark = disk
-                    .marks()
-                    .find(volume.name())
-                    .and_then(|it| Mark::read(it));
+                let says = disk.marks().find(volume.name()).copied();
+                let mark = says
+                    .and_then(|it| Mark::read(&it))
+                    .filter(|it| it.name != 0);
+                let has_peer = mark.is_some_and(|it| it.members.iter().count() > 1);
+                let intents = says.and_then(|it| IntentRecord::read(&it[Mark::BYTES..]));
                 Source {
                     volume: volume.clone(),
-                    is_replica: matches!(holder, Some(Holder::Set(_)))
-                        && mark.is_some_and(|it| it.name != 0),
+                    is_replica: match holder {
+                        Some(Holder::Set(_)) => mark.is_some(),
+                        // Its guest is gone. An older release, which wrote no intents, may have used it as a local one.
+                        None => has_peer && intents.is_some(),
+                        Some(_) => false,
+                    },
+                    has_peer,
+                    intents,
                     is_stamped: None,
                 }
             });
@@ -105,6 +145,7 @@ impl Verifier {
             self.sums = ChunkSums::NONE;
         }
         if !source.is_replica && source.is_stamped != Some(true) {
+            self.clear_earlier_reports(chunk);
             return Poll::Ready(Verdict::Sound);
         }
         ready!(self.sums.load(&mut BoardSums, chunk));
@@ -115,7 +156,7 @@ impl Verifier {
             }
             _ if now() < self.writes_done_at => Poll::Pending,
             _ if !self.is_read_late => Poll::Ready(Verdict::ReadAgain),
-            blocks => Poll::Ready(match replication::mismatch_at(chunk.first()) {
+            blocks => Poll::Ready(match source.mismatch(disk, chunk) {
                 Mismatch::Damage => {
                     self.report(chunk, blocks);
                     Verdict::Damaged
@@ -139,7 +180,7 @@ impl Verifier {
         }
     }
 
-    /// Blocks that pass their checksums are not damaged, even if the disk once failed to read them.
+    /// Blocks that can be read and fail no checksum are not damaged, even if the disk once failed to read them.
     fn clear_earlier_reports(&self, chunk: Extent) {
         if let Some((name, first)) = self.locate(chunk) {
             damage::blocks_written(name, first, chunk.sectors() / BLOCK_SECTORS);

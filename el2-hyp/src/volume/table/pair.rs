@@ -43,10 +43,16 @@ impl Table {
         let place = codec::place_of(next);
         let other = &*copies.0[place];
         if let Some(whole) = codec::whole(other, place) {
-            return Ok(match is_paired(own) && whole.sequence() == own ^ 1 {
-                true => (table, Condition::Paired),
-                false => (table, Condition::Unpaired),
-            });
+            // An earlier release may have written its change in the place of a missing second half.
+            let is_same = whole
+                .decode(disk_sectors)
+                .is_ok_and(|it| it.volumes == table.volumes);
+            return Ok(
+                match is_paired(own) && whole.sequence() == own ^ 1 && is_same {
+                    true => (table, Condition::Paired),
+                    false => (table, Condition::Unpaired),
+                },
+            );
         }
         // The damaged copy may be one that an earlier release wrote after the whole one. After a pair it would have
         // overwritten the first half, so a first half that is whole is current.

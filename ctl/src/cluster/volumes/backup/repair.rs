@@ -70,7 +70,7 @@ pub fn diagnose<T>(
     let replicated = names.iter().find(is_replicated);
     let damaged = findings.first().and_then(|it| it.volume.as_deref());
     // A replica's block may also fail a checksum that a power cut has left stale, which is not reported as damage.
-    let Some(name) = damaged.or(replicated.map(Label::as_str)) else {
+    let Some(name) = damaged.or(replicated.or(names.first()).map(Label::as_str)) else {
         return Err(failure);
     };
     let mut places: Vec<_> = findings.iter().take(NAMED).map(Damage::place).collect();

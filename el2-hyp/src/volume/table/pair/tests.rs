@@ -130,3 +130,13 @@ fn a_torn_first_pair_leaves_the_table_of_an_earlier_release_in_use() {
         assert_eq!(inspect(&copies), (table.volumes, Condition::OneDamaged));
     }
 }
+
+#[test]
+fn an_earlier_releases_change_in_the_place_of_a_lost_half_makes_no_pair() {
+    let (mut copies, _) = paired();
+    copies.0[1].fill(0);
+    let mut table = Table::read(&copies, DISK).unwrap();
+    add(&mut table, "later");
+    write(&mut copies, &table.commit(), COPY_BYTES);
+    assert_eq!(inspect(&copies), (table.volumes, Condition::Unpaired));
+}
