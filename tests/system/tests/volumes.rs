@@ -165,8 +165,11 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
 
 #[test]
 fn no_backup_copies_a_damaged_block_without_a_word() {
-    let guest = Guest::bare_metal("answer", 1).with("ip=10.7.0.11").card();
-    let cluster = Cluster::with_volume("volumes_damage", guest.volume_on_two("data"), 384, 4, None);
+    // The copies come in sync only when the guest has looked at its disk.
+    let guest = Guest::debian_on("root.ext4", "db", "shell")
+        .quick()
+        .volume_on_two("data");
+    let cluster = Cluster::with_volume("volumes_damage", guest, 640, 4, None);
     cluster.is_in_step();
     let owner = cluster.owner("db");
     let fails = |words: &str, code, with: &str| {
@@ -182,26 +185,39 @@ fn no_backup_copies_a_damaged_block_without_a_word() {
         let exported = fs::read(cluster.folder().join("out.img")).expect("it was written");
         assert!(exported == vec![0; 4 << 20], "{volume} has other bytes");
     };
+    // The owner's copy is repaired from the other one first.
+    cluster.damages(owner, 130);
     cluster.good(&["volume", "snapshot", "data", "monday"]);
     exports_zeros("monday");
 
     // One copy is damaged while the guest is stopped: the other one is read.
     cluster.good(&["guest", "stop", "db", "--wait"]);
-    cluster.damages(BOARDS[0], 40);
+    cluster.damages(BOARDS[0], 140);
     exports_zeros("data");
-    let place = "4 KiB at byte 163840 of volume data";
+    let place = "4 KiB at byte 573440 of volume data";
     fails("status --check", 1, place);
 
     // Both are, and the volume has moved behind its snapshot with its checksums.
-    cluster.damages(BOARDS[1], 40);
+    cluster.damages(BOARDS[1], 140);
+    fails("volume export data out.img --force", 3, place);
     cluster.good(&["volume", "grow", "data", "--size", "5M"]);
     fails("volume export data out.img --force", 3, place);
     fails("volume export data out.img --force --salvage", 1, place);
     cluster.good(&["guest", "start", "db", "--wait"]);
+    let boots = || {
+        BOARDS
+            .map(|it| cluster.log(it))
+            .concat()
+            .matches("hearth-guest: vdb has")
+            .count()
+    };
+    assert!(cluster.until(WHOLE, || boots() > 1));
     cluster.is_in_step();
-    cluster.damages(BOARDS[0], 20);
-    cluster.damages(BOARDS[1], 20);
-    let place = "4 KiB at byte 81920 of volume data";
+    let resynced = || cluster.run(&["volume", "check", "data"]).status.code() != Some(3);
+    assert!(cluster.until(WHOLE, resynced));
+    cluster.damages(BOARDS[0], 120);
+    cluster.damages(BOARDS[1], 120);
+    let place = "4 KiB at byte 491520 of volume data";
     fails("volume snapshot data tuesday", 3, place);
     fails("guest save db --force", 3, place);
     fails(
