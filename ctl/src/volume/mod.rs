@@ -400,18 +400,23 @@ fn forget_journal(disk: &Disk) -> Result<(), Failure> {
 }
 
 /// What the disk says of its replicated volumes.
-fn read_marks(disk: &Disk) -> Result<Marks, Failure> {
+fn read_marks(disk: &Disk) -> Marks {
     let mut places = [[0; PLACE_BYTES]; 2];
     for (place, start) in places.iter_mut().zip(marks::START) {
-        disk.read(start.0 * SECTOR_BYTES, place)?;
+        for (sector, at) in place.chunks_mut(SECTOR_BYTES as usize).zip(start.0..) {
+            // As on a board, a sector that cannot be read holds no mark.
+            if disk.read(at * SECTOR_BYTES, sector).is_err() {
+                sector.fill(0);
+            }
+        }
     }
     let [first, second] = &places;
-    Ok(Marks::read([first, second]))
+    Marks::read([first, second])
 }
 
 /// Clears what the disk says of a volume's part in replication: from now on its bytes are others than the cluster knows. Volumes of the same replica are of no use without it.
 fn forget_mark(disk: &Disk, table: &Table, name: &Label) -> Result<(), Failure> {
-    let marks = read_marks(disk)?;
+    let marks = read_marks(disk);
     let replica = |name: &Label| Mark::read(marks.find(name)?).map(|mark| mark.name);
     let own = replica(name).filter(|replica| *replica != 0);
     let others = table.volumes().iter().map(|it| it.name());
@@ -559,9 +564,7 @@ fn export(
     let is_stamped = sums
         .as_mut()
         .map_or(Ok(false), |it| it.is_stamped(volume))?;
-    let mark = read_marks(&disk)
-        .ok()
-        .and_then(|it| Mark::read(it.find(name)?));
+    let mark = read_marks(&disk).find(name).and_then(|it| Mark::read(it));
     let is_replica = mark.is_some_and(|it| it.name != 0 && it.members.iter().count() > 1);
     let sums = sums.filter(|_| is_stamped || is_replica);
     // Any power cut leaves a replica with stale checksums, which cannot be told from damage without another copy.

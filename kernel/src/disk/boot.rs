@@ -165,7 +165,14 @@ pub fn read_marks(device: &mut AnyDisk, start: Sector) -> Result<Marks, &'static
     let mut frames = Frames::new(PLACE_BYTES)?;
     let mut places = [const { [0; PLACE_BYTES] }; 2];
     for (place, first) in places.iter_mut().zip(marks::START) {
-        frames.read(device, Sector(start.0 + first.0), place)?;
+        let first = start.0 + first.0;
+        if frames.read_or_zeros(device, Sector(first), place)? {
+            continue;
+        }
+        // A power cut can leave the sector that was being written unreadable. The mark's other sector serves then.
+        for (sector, at) in place.chunks_mut(SECTOR_BYTES as usize).zip(first..) {
+            frames.read_or_zeros(device, Sector(at), sector)?;
+        }
     }
     Ok(Marks::read([&places[0], &places[1]]))
 }
