@@ -142,6 +142,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             (Some(Phase::Leaving), _) => Some(Reason::Operator),
             // The copy that it was to keep ended before the ledger said so.
             (_, Origin::Kept {}) => Some(Reason::Crashed),
+            // Its copy ended when this board dropped its journal. An epoch has one run, so it needs a new one.
+            (Some(Phase::Running), _) => Some(Reason::Crashed),
             _ => None,
         };
         if let Some(reason) = gone {

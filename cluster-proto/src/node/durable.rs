@@ -79,11 +79,26 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// A note for each voter whose log ends below what it has announced.
     pub(super) fn behind_notes(&self) -> impl Iterator<Item = Note> {
         let announced = self.announced.indexes.iter().zip(&self.peers);
-        announced.filter_map(|(&(memory, index), peer)| {
+        // A board that was removed gives its own state up when the voters have none, so then nothing would be left.
+        let is_member = || self.ledger.board(self.board).is_some();
+        announced.filter_map(move |(&(memory, index), peer)| {
             let status = peer.status.as_ref()?;
             let is_behind =
                 status.last < index && (status.era, status.memory) == (self.era, memory);
-            is_behind.then_some(Note::Behind { memory, index })
+            (is_behind && is_member()).then_some(Note::Behind { memory, index })
+        })
+    }
+
+    /// Whether a log that ends at `last` lacks an entry that a voter has announced, and that is therefore committed.
+    /// Such a log must not be elected. If that voter has lost its memory since, the entry may be gone for good.
+    pub(super) fn lacks_announced(&self, last: Index) -> bool {
+        #[cfg(feature = "mutations")]
+        if self.mutated(super::Mutation::AnnouncedIgnored) {
+            return false;
+        }
+        self.config.members().any(|(_, board, memory)| {
+            let has_forgotten = || self.heard_of(board).is_some_and(|it| it.memory != memory);
+            self.announced.of(board, memory) > Some(last) && !has_forgotten()
         })
     }
 

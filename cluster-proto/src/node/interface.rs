@@ -115,6 +115,8 @@ pub enum Mutation {
     OldJournalKept,
     /// What other voters announced as durable is not written to the journal.
     AnnouncedUnsaved,
+    /// A log is elected although it lacks what a voter has announced as durable.
+    AnnouncedIgnored,
     /// A voter takes part as soon as it has read its journal, without listening to the others.
     JournalTrusted,
     /// A voter that has listened votes by its own log, whatever logs it heard of.

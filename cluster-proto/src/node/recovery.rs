@@ -19,7 +19,7 @@ pub(super) struct Recovery {
     could_go_on_since: Option<Micros>,
     /// The end of the newest log that a voter had when it answered.
     floor: (Term, Index),
-    /// When a voter was last heard whose log reaches the floor.
+    /// When the listening ended, or a voter was last heard that reaches the floor and has committed more than this one.
     floor_heard: Micros,
 }
 
@@ -68,7 +68,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let sets_floor = sets_floor && mutation != Some(super::Mutation::FloorIgnored);
         let log_end = (status.last_term, status.last);
         if sets_floor && log_end >= recovery.floor {
-            recovery.floor_heard = self.now;
+            // Entries that are not known to be committed hold elections up for a limited time only.
+            if is_first || status.commit > self.log.last() {
+                recovery.floor_heard = self.now;
+            }
             if is_first {
                 recovery.floor = log_end;
             }
@@ -95,6 +98,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             if self.could_go_on(recovery.answered) {
                 recovery.could_go_on_since.get_or_insert(self.now);
             }
+            recovery.floor_heard = self.now;
             let since = recovery.could_go_on_since;
             if self.is_enough(recovery.answered) {
                 recovery.is_listening = false;

@@ -252,7 +252,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let left_out = !status.votes && status.config_at > self.config_at;
             remember += usize::from(seated && !left_out);
         }
-        (member && remember >= self.config.majority()).then_some(Denied::NotAlone)
+        // No voter here has a newer log. If even this one lacks a committed entry, none of them can be elected.
+        let can_elect =
+            remember >= self.config.majority() && !self.lacks_announced(self.log.last());
+        (member && can_elect).then_some(Denied::NotAlone)
     }
 
     fn account(&self, board: BoardId, lost: BoardSet, since: Option<Micros>) -> Account<'_> {

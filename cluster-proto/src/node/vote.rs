@@ -28,8 +28,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.now < self.election_at || !self.may_vote() {
             return;
         }
+        if !self.hears_leader() {
+            // A voter that does not stand would otherwise name its lost leader for ever.
+            self.leader = None;
+        }
         // A newer term would make the vote needless that is being written.
-        if self.awaits_disk() || self.recovery.is_some() {
+        if self.awaits_disk() || self.recovery.is_some() || self.lacks_announced(self.log.last()) {
             self.rest_round();
             return;
         }
@@ -308,7 +312,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         // Whether the asker has a seat is not asked: it may know a newer configuration, and whom it counts is its own affair. Its log decides.
         let theirs = (ask.last_term, ask.last);
-        let newer = theirs >= self.log_end() && self.recovery_allows_vote(theirs);
+        let newer = theirs >= self.log_end()
+            && self.recovery_allows_vote(theirs)
+            && !self.lacks_announced(ask.last);
         if self.hears_leader() && self.leader != Some(board) {
             self.answer_ask(board, ask, false, out);
             return;

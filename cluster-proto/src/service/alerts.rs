@@ -39,6 +39,10 @@ pub enum Kind {
     Cabling,
     /// A device, a core or the firmware does not work as it should, and the board does without.
     Hardware,
+    /// The journal lacked what the board had acknowledged, and was dropped.
+    OldJournal,
+    /// The board had committed entries that the leader's history lacks, and gave them up.
+    LostHistory,
     /// The board has no source of random numbers, and therefore no vote.
     Random,
 }
@@ -56,6 +60,8 @@ impl Kind {
             Self::NoChecksums => ("no_checksums", false),
             Self::Cabling => ("cabling", false),
             Self::Hardware => ("hardware", false),
+            Self::OldJournal => ("old_journal", false),
+            Self::LostHistory => ("lost_history", true),
             Self::Random => ("random", false),
         }
     }

@@ -387,9 +387,17 @@ fn tell(agent: &BoardAgent, told: &mut Told, own: [u8; 6]) {
         );
     }
     if seen.journals_dropped != before.journals_dropped {
-        warn!(
-            "cluster: this board's journal lacks what it has acknowledged, so it joins as a newcomer; unless its disk was put back from a copy, the disk loses writes: replace it"
-        );
+        if node.counters().contradictions > 0 {
+            alert!(
+                LostHistory,
+                "cluster: an old disk made the cluster go on in two histories, and this board has given up its own; check guests and volumes for lost changes, then restart this board"
+            );
+        } else {
+            alert!(
+                OldJournal,
+                "cluster: this board's journal lacked what it had acknowledged, so it joins as a newcomer; unless its disk was put back from a copy, the disk loses writes: replace it"
+            );
+        }
     }
     // A lease may have ended and begun again within one turn.
     let lapsed = before.leased && (!seen.leased || seen.freezes != before.freezes);

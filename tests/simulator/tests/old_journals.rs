@@ -2,7 +2,7 @@
 //! back, and the cluster comes up by itself. That a mere power cut drops no journal is checked in every run.
 
 use cluster_proto::ids::Memory;
-use cluster_proto::ledger::types::Operation;
+use cluster_proto::ledger::types::{Operation, Reason};
 use cluster_proto::limits::RECOVERY_TIMEOUT;
 use cluster_proto::node::Mutation;
 use cluster_proto::pace::Pace;
@@ -181,10 +181,45 @@ fn an_old_card_that_would_make_a_majority_with_a_lagging_voter_is_seen() {
         trio.wait(PAST_TIMEOUT)?;
         trio.finish()
     };
-    play(
-        scene,
-        &[Mutation::OldJournalKept, Mutation::AnnouncedUnsaved],
-    );
+    play(scene, &[Mutation::AnnouncedUnsaved]);
+}
+
+/// The same, but the old card is the leader's, and the lagging voter has heard only the third one announce the mark.
+#[test]
+fn an_election_below_an_announced_index_is_seen() {
+    let scene: Scene = |mut trio| {
+        let (old, knowing) = (trio.first, trio.old);
+        let image = trio.world.disk_image(old);
+        trio.link(old, trio.lagging, true);
+        trio.commit_mark()?;
+        trio.wait(500_000)?;
+        trio.world.crash(knowing);
+        trio.world.put_back(old, image);
+        trio.link(old, trio.lagging, false);
+        trio.world.boot(old);
+        trio.wait(2 * PAST_TIMEOUT)?;
+        trio.finish()
+    };
+    play(scene, &[Mutation::AnnouncedIgnored]);
+}
+
+/// Three of five voters restart. The boards that ran on get their leases back, and are not fenced for the wait.
+#[test]
+fn survivors_are_not_fenced_for_the_time_without_a_majority() {
+    for seed in 1..=SEEDS {
+        let cast = Trio::new(seed, None).world.cast;
+        let mut world = world(Cast { boards: 5, ..cast }, seed);
+        until_whole(&mut world, WITHIN).unwrap();
+        let leads = leader(&world).expect("it is whole");
+        (1..4).for_each(|step| world.crash((leads + step) % 5));
+        world.run_to(world.now + 3_000_000).unwrap();
+        heal(&mut world).unwrap();
+        let mut events = world.machines[leads].node.ledger().events.iter();
+        assert!(
+            events.all(|it| it.reason != Reason::Leaseless),
+            "seed {seed}"
+        );
+    }
 }
 
 /// The power fails the moment that the mark is committed, before anybody has announced it. The board that has it boots
@@ -319,8 +354,11 @@ fn random_run(seed: u64) -> Result<Stats, Violation> {
         if step == copied_at {
             image = world.disk_image(old);
         }
-        // That operator wipes disks, which would be a second loss.
-        if !matches!(act, Act::ReformWell) {
+        // Wiped disks would be a second loss, and removals may leave no board that knows better.
+        if !matches!(
+            act,
+            Act::ReformWell | Act::Order(_, Operation::Dismiss { .. })
+        ) {
             perform(&mut world, act)?;
         }
     }

@@ -45,7 +45,7 @@ pub fn no_leader(look: &Look, quorum: &Quorum) -> String {
         );
     }
     format!(
-        "there is no leader: {present} of {voters} voters answer, which is enough if they hear each other; after a restart they wait {} s for {missing}, which may have a newer cluster state",
+        "there is no leader: {present} of {voters} voters answer, which is enough if they hear each other; after a restart they wait {} s for {missing}, which may have a newer cluster state, and for longer if they know that it has (gone for good? `hearth reform --help`)",
         RECOVERY_TIMEOUT.0 / 1_000_000
     )
 }
