@@ -94,8 +94,8 @@ impl Client {
         }
     }
 
-    /// Whether who needs the time should wait for the first answer: that is [`FIRST_REQUESTS`] times [`FIRST_GAP`], and an eighth, at most,
-    /// from the first request on.
+    /// Whether who needs the time should wait for the first answer: that is [`FIRST_REQUESTS`] times [`FIRST_GAP`], and
+    /// an eighth, at most, from the first request on.
     #[must_use]
     pub fn is_expectant(&self) -> bool {
         self.first > 0

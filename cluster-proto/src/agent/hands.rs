@@ -162,7 +162,8 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
         Err(Hindrance::NoDisk)
     }
 
-    /// What this board's disk has of a guest's volumes. It is asked for every heartbeat, and must not wait for the disk.
+    /// What this board's disk has of a guest's volumes. It is asked for every heartbeat, and must not wait for the
+    /// disk.
     fn volume_readiness(&self, _: &Ledger<B, G, D>, _: GuestId) -> Readiness {
         Readiness::Ready
     }

@@ -116,7 +116,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .filter(|status| status.tenure == tenure);
         let leaseless = present.map_or(0, |status| u64::from(status.leaseless_ms));
         let heard_here = peer.detector.hears(self.now);
-        // Voters that have restarted promise only once they follow a leader, so the time before this one does not count.
+        // Voters that have restarted promise only once they follow a leader, so the time before this one does not
+        // count.
         let leaseless = Span::millis(leaseless).min(self.now.since(self.led_since));
         if heard_here && leaseless > self.pace.scaled(LEASELESS_PATIENCE) {
             return Some(Reason::Leaseless);

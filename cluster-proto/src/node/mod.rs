@@ -2,9 +2,13 @@
 //!
 //! Read [`Setup`] and [`Effect`] first, then the inputs ([`Node::boot`], [`Node::tick`], [`Node::receive`], [`Node::local`],
 //! [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session` (who lives now), `keys` (under which key), `founding`
-//! (the first agreement) and `reform` and `returns` (a new one, by order or by itself), `vote`, `replicate` (the log), `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `agent` (this board's copies of guests), `moves` (copies that move while they run), `replicas` and `readiness` (their volumes), `backups` (their copies on other boards), `lead`
-//! (what a leader does), `seats` (who votes), `dates` (when things happened), `pace` (how patient the cluster is), `operate` (operators' commands), `operators` (their sessions), `journal` (memory that survives), `stable` (what waits for it),
-//! `durable` and `recovery` (a journal that is older than it should be).
+//! (the first agreement) and `reform` and `returns` (a new one, by order or by itself), `vote`, `replicate` (the log),
+//! `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `agent`
+//! (this board's copies of guests), `moves` (copies that move while they run), `replicas` and `readiness` (their
+//! volumes), `backups` (their copies on other boards), `lead` (what a leader does), `seats` (who votes), `dates` (when
+//! things happened), `pace` (how patient the cluster is), `operate` (operators' commands), `operators` (their
+//! sessions), `journal` (memory that survives), `stable` (what waits for it), `durable` and `recovery` (a journal that
+//! is older than it should be).
 
 mod agent;
 mod backups;

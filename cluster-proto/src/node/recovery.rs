@@ -1,7 +1,7 @@
 //! After a restart a voter listens to the others before it relies on its journal (`docs/protocol.md`, section 8).
 //!
-//! The journal may be older than the votes and acknowledgements that the voter gave. Each of those that counted is known
-//! to another voter, so the terms and logs of the others say what this one must not contradict.
+//! The journal may be older than the votes and acknowledgements that the voter gave. Each of those that counted is
+//! known to another voter, so the terms and logs of the others say what this one must not contradict.
 
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Micros, Span, Term};
@@ -83,7 +83,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             if term > self.term {
                 self.follow(term, None, out);
             }
-            // A vote for itself is one that no candidate gets. The next incarnation asks again, so it need not be saved.
+            // A vote for itself is one that no candidate gets. The next incarnation asks again, so it need not be
+            // saved.
             self.voted.get_or_insert(self.board);
         }
         self.tend_recovery(out);

@@ -235,8 +235,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.drop_journal(out);
     }
 
-    /// Takes what is new of an append's entries, up to a fence that has to wait. Returns how far the log is the leader's, and the wait;
-    /// `None` if an entry contradicts a committed one.
+    /// Takes what is new of an append's entries, up to a fence that has to wait. Returns how far the log is the
+    /// leader's, and the wait; `None` if an entry contradicts a committed one.
     fn take_entries(
         &mut self,
         head: &AppendHead,

@@ -286,7 +286,8 @@ pub struct Counters {
     /// Times that a leader said what cannot be: another entry where one was agreed, or that it leads a term that this board leads. Zero
     /// unless an assumption of the protocol is broken.
     pub contradictions: u64,
-    /// Times that it dropped its journal and became a newcomer, because the journal was behind or contradicted a leader.
+    /// Times that it dropped its journal and became a newcomer, because the journal was behind or contradicted a
+    /// leader.
     pub journals_dropped: u64,
 }
 

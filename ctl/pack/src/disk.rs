@@ -148,7 +148,8 @@ impl Disk {
         synced.map_err(|error| Failure::file("write", &self.path, error))
     }
 
-    /// Both copies of the table, as they are. One that cannot be read is zeros, as are both on a disk that is too small.
+    /// Both copies of the table, as they are. One that cannot be read is zeros, as are both on a disk that is too
+    /// small.
     ///
     /// # Errors
     /// Neither can be read.

@@ -20,7 +20,9 @@ enum Verb {
     Log(log::Arguments),
     /// Give a board's name to new hardware
     ///
-    /// The old board has to be off, and stays outside if it comes back. The new one gets a number of its own, its package, and then guests, without anything else being stopped. Other differences between the configuration and the cluster are left to `hearth apply`.
+    /// The old board has to be off, and stays outside if it comes back. The new one gets a number of its own, its
+    /// package, and then guests, without anything else being stopped. Other differences between the configuration and
+    /// the cluster are left to `hearth apply`.
     Replace {
         /// The board.
         name: String,

@@ -27,7 +27,8 @@ const AGAIN: Duration = Duration::from_millis(100);
 const SOON: Duration = Duration::from_millis(10);
 /// How long an answer is waited for before the cluster is asked where the guest is now.
 const SILENCE: Duration = Duration::from_millis(400);
-/// How long it is waited for by who only prints what is kept; and how long input gets to arrive when the operator leaves.
+/// How long it is waited for by who only prints what is kept; and how long input gets to arrive when the operator
+/// leaves.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 const ABOUT: &str = "\

@@ -311,7 +311,7 @@ pub fn waits(look: &Look, id: GuestId) -> Option<String> {
         let board = look.board_name(guest.owner);
         return Some(match &names[..] {
             [name] => format!(
-                "it waits for its volume: {board} has no {name}. `hearth volume create {name} --size 8G`, say, makes one where it is to be"
+                "it waits for its volume: {board} has no {name}. `hearth volume create {name} --size 8G`, say, makes an empty one where it is to be. If the guest had one before, put its disk back instead"
             ),
             _ => format!(
                 "it waits for its volumes: {board} lacks one of {} (`hearth volume list`). `hearth volume create NAME --size 8G`, say, makes it where it is to be",

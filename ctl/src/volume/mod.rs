@@ -186,7 +186,9 @@ enum Verb {
     },
     /// Write both copies of a disk's table of volumes from the one that is whole, while its board is off.
     ///
-    /// A board does this by itself when it boots, unless the damaged copy may have held a later change. Then look at `hearth volume list DISK` first: a volume that was made, grown or restored last may be missing or show old data. Replicated volumes are resynced from another copy afterwards.
+    /// A board does this by itself when it boots, unless the damaged copy may have held a later change. Then look at
+    /// `hearth volume list DISK` first: a volume that was made, grown or restored last may be missing or show old data.
+    /// Replicated volumes are resynced from another copy afterwards.
     RepairTable {
         /// The disk.
         disk: PathBuf,

@@ -130,7 +130,8 @@ pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Option<Table>), &'sta
     Ok((place.first(), Some(table)))
 }
 
-/// Writes both copies of a table. The second is touched only when the first reads back right: it may be the only good one.
+/// Writes both copies of a table. The second is touched only when the first reads back right: it may be the only good
+/// one.
 ///
 /// Returns whether that went well. It is an error if the disk does not answer: it may still have the request.
 fn write_pair(

@@ -4,7 +4,8 @@
 //! table is written that has the volume, which counts from the moment when its last byte is on the disk. Until then the disk is as it was. A volume that is read stays as it is.
 //! One that grows where it has no room behind it is copied to another place first.
 //!
-//! What is read is verified, and damage ends a snapshot or an export. What is written gets the checksums of its source, or none.
+//! What is read is verified, and damage ends a snapshot or an export. What is written gets the checksums of its source,
+//! or none.
 
 mod reading;
 

@@ -1,4 +1,5 @@
-//! Counts what Hearth costs: `bench boot|traps|io|migrate|moves|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N]`, which `scripts/bench` runs.
+//! Counts what Hearth costs: `bench boot|traps|io|migrate|moves|protect|checkpoints|volumes|replicas|drbd|wall [--json]
+//! [--runs N]`, which `scripts/bench` runs.
 //!
 //! Everything is counted under QEMU's `-icount shift=0,sleep=off`, where a nanosecond of the board's time is one instruction. So
 //! figures are the same on every machine, and say nothing about caches, memory or the host. [`figures`] has what is counted, with

@@ -31,8 +31,8 @@ const DRILLS: [&str; 19] = [
 
 /// So many of them are a sample.
 const SAMPLE: usize = 2;
-/// Guests leave a busy board by themselves, or would if another had cores to spare; boards are upgraded from earlier releases, whose images are compiled for that.
-/// Each keeps cores busy for minutes, so only a long run has them.
+/// Guests leave a busy board by themselves, or would if another had cores to spare; boards are upgraded from earlier
+/// releases, whose images are compiled for that. Each keeps cores busy for minutes, so only a long run has them.
 const BUSY: [&str; 5] = [
     "balance",
     "balance-full",

@@ -12,7 +12,8 @@ use crate::cluster::volumes::provision::{Absent, refusal};
 use crate::cluster::volumes::{board_names, names_of};
 use crate::cluster::{protect, replicas};
 
-/// That a guest's local volumes are on another board than its description says, where that matters: they are to get a second copy, or others beside them. That board.
+/// That a guest's local volumes are on another board than its description says, where that matters: they are to get a
+/// second copy, or others beside them. That board.
 fn moved_home(
     now: &FullLedger,
     guest: GuestId,

@@ -1,4 +1,5 @@
-//! `hearth apply`: makes a cluster that runs as its description says. [`changes`] works out what that takes, [`checks`] and [`fits`] refuse what would fail halfway, and [`steps`] does it. [`lock`] rebuilds a lost `cluster.lock`.
+//! `hearth apply`: makes a cluster that runs as its description says. [`changes`] works out what that takes, [`checks`]
+//! and [`fits`] refuse what would fail halfway, and [`steps`] does it. [`lock`] rebuilds a lost `cluster.lock`.
 
 mod changes;
 mod checks;

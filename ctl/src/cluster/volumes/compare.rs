@@ -77,9 +77,9 @@ impl fmt::Display for Compared {
         }
         if wrong > 0 {
             lines.push(format!(
-                "the disk of {board} has lost {}, and they were not repaired: {guest} gets an error when it reads them, \
-                 and `hearth status` says where they are. Check again when all copies are in sync and all boards are \
-                 upgraded. What no copy has must be written again or restored from a backup",
+                "the disk of {board} has lost {}, and no copy in sync has them: {guest} gets an error when it reads \
+                 them, and `hearth status` says where they are. Write them again, or restore a backup. (A board of an \
+                 earlier release repairs its own copy only when the guest reads it.)",
                 of(wrong)
             ));
         }

@@ -1,4 +1,9 @@
-//! `hearth volume` on boards that run: each board changes its own disk. [`disks`] is what is on them, [`carry_out`] has an order done, [`fill`] sends what a new volume is to hold, [`export`] reads what one holds, [`provision`] and [`attach`] work out which volumes a configuration needs, and [`from_images`] makes them. [`backup`] has snapshots and files, [`compare`] looks whether copies are the same, [`copies`] has a guest that runs get a second one or lose it, [`given_up`] removes one that it has lost, [`grow`] makes one larger, and [`saved`] has them go to a file with their guest, and back.
+//! `hearth volume` on boards that run: each board changes its own disk. [`disks`] is what is on them, [`carry_out`] has
+//! an order done, [`fill`] sends what a new volume is to hold, [`export`] reads what one holds, [`provision`] and
+//! [`attach`] work out which volumes a configuration needs, and [`from_images`] makes them. [`backup`] has snapshots
+//! and files, [`compare`] looks whether copies are the same, [`copies`] has a guest that runs get a second one or lose
+//! it, [`given_up`] removes one that it has lost, [`grow`] makes one larger, and [`saved`] has them go to a file with
+//! their guest, and back.
 
 mod attach;
 pub mod backup;

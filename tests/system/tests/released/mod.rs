@@ -1,4 +1,5 @@
-//! What an earlier release left behind goes on: its boards' packages, its witness' memory, and a guest that was saved (`tests/releases`).
+//! What an earlier release left behind goes on: its boards' packages, its witness' memory, and a guest that was saved
+//! (`tests/releases`).
 
 mod d9584c5;
 mod shapes;
