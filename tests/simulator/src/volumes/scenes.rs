@@ -198,9 +198,12 @@ pub fn uneven(dice: &mut Dice) -> Strikes {
 pub fn third_unmarked(dice: &mut Dice) -> Strikes {
     let [first, second, third] = three(dice);
     vec![
-        (1, Strike::Slow(third, 200_000)),
-        (dice.below(20_000), Strike::Kill(first)),
+        (100_000 + dice.below(20_000), Strike::Stall(true)),
+        (1, Strike::Kill(first)),
+        // By now the third has flushed writes that the first lacks.
+        (200_000, Strike::Slow(third, 200_000)),
         (1, Strike::Trap(third)),
+        (1, Strike::Stall(false)),
         (2_000_000, Strike::Kill(second)),
         (1, Strike::Boot(third)),
         (500_000, Strike::Resize(second)),
