@@ -96,6 +96,14 @@ fn answers(cluster: &Cluster, name: &str, line: &str) {
     }
 }
 
+/// Waits for the resync of the volume of `count`, and compares its copies.
+fn has_equal_copies(cluster: &Cluster) {
+    let why = || cluster.good(&["why", "count"]);
+    let is_in_sync = cluster.until(WITHIN, || why().contains("in step on alpha and beta"));
+    assert!(is_in_sync, "{}", why());
+    cluster.good(&["volume", "check", "data"]);
+}
+
 #[test]
 fn its_disks_come_up_with_all_that_they_held() {
     let cluster = unpacked("released_disks");
@@ -109,7 +117,7 @@ fn its_disks_come_up_with_all_that_they_held() {
     assert_eq!(numbers(&cluster, "count", "found "), [70]);
     assert_eq!(numbers(&cluster, "local", "found "), [76]);
     assert!(cluster.good(&["why", "late"]).contains("stopped"));
-    cluster.good(&["volume", "check", "data"]);
+    has_equal_copies(&cluster);
 
     let read = |name: &str| fs::read(cluster.folder().join(name)).expect("a file");
     // A volume that is in use is exported by way of a snapshot.
@@ -137,7 +145,7 @@ fn its_disks_come_up_with_all_that_they_held() {
     let at_once = written();
     assert!(at_once.iter().any(|count| *count < 70), "{at_once:?}");
     assert!(cluster.until(WITHIN, || written().last() > at_once.last()));
-    cluster.good(&["volume", "check", "data"]);
+    has_equal_copies(&cluster);
 }
 
 #[test]
