@@ -57,7 +57,10 @@ impl World {
             }
         }
         let (is_time, first) = (self.dice.below(20) == 0, self.dice.pick(self.boards.len()));
-        if is_time && self.newest().guest(GUEST).expect("known").phase == Phase::Unowned {
+        if is_time
+            && !self.weather.is_stalled
+            && self.newest().guest(GUEST).expect("known").phase == Phase::Unowned
+        {
             self.start(first);
         }
     }

@@ -85,7 +85,7 @@ pub enum Strike {
     MinCopies(u8),
     /// And after how many seconds without an answer it goes on without one.
     Patience(u16),
-    /// No change of the set is agreed, or they are again.
+    /// The leader neither changes the set nor places the guest, or does again.
     Stall(bool),
     /// The guest leaves its volumes alone, or uses them again.
     Idle(bool),

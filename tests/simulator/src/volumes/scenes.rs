@@ -205,10 +205,13 @@ pub fn third_unmarked(dice: &mut Dice) -> Strikes {
         (1, Strike::Trap(third)),
         (1, Strike::Stall(false)),
         (2_000_000, Strike::Kill(second)),
+        (1, Strike::Stall(true)),
+        (1, Strike::Slow(third, 500)),
         (1, Strike::Boot(third)),
-        (500_000, Strike::Resize(second)),
+        (1_000_000, Strike::Resize(second)),
         (1, Strike::Boot(first)),
         (dice.below(5_000), Strike::Reform),
+        (1_000_000, Strike::Stall(false)),
     ]
 }
 

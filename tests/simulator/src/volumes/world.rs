@@ -57,7 +57,7 @@ pub struct Weather {
     pub loss: u64,
     /// A change of the set is agreed within so many microseconds.
     pub late: u64,
-    /// None is, for now.
+    /// None is for now, and the guest is not placed.
     pub is_stalled: bool,
 }
 
