@@ -200,12 +200,13 @@ pub fn third_unmarked(dice: &mut Dice) -> Strikes {
     vec![
         (100_000 + dice.below(20_000), Strike::Stall(true)),
         (1, Strike::Kill(first)),
-        // By now the third has flushed writes that the first lacks.
+        // By now the third has done a flush that the first has not. It would do later ones only after its mark.
         (200_000, Strike::Slow(third, 200_000)),
-        (1, Strike::Trap(third)),
         (1, Strike::Stall(false)),
-        (2_000_000, Strike::Kill(second)),
-        (1, Strike::Stall(true)),
+        // Long enough for the second's mark, and too short for the third's.
+        (30_000, Strike::Stall(true)),
+        (1, Strike::Kill(second)),
+        (1, Strike::Kill(third)),
         (1, Strike::Slow(third, 500)),
         (1, Strike::Boot(third)),
         (1_000_000, Strike::Resize(second)),
