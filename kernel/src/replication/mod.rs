@@ -206,8 +206,11 @@ pub fn follow(ledger: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Opt
             && let Err(why) = prepare(ledger, id, (own.place_of)(id))
         {
             again |= why == NoVolume::Taken;
+            let is_yet_to_be_made =
+                why.is_absent() && replicas.is_some_and(|it| it.generation == 0);
             // An order has them for a while, or the set before.
             if why != NoVolume::Taken
+                && !is_yet_to_be_made
                 && TOLD.swap(ledger.index.0, Ordering::Relaxed) != ledger.index.0
             {
                 warn!("guest {id}: this board has no replica of its volumes: {why}");

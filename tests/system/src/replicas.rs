@@ -50,7 +50,7 @@ impl Cluster {
             (None, None),
         );
         // Its guest waits for the volume, so the cluster knows which two boards are to have it.
-        cluster.tells("has no data. `hearth volume create data");
+        cluster.tells("data is not on alpha and beta yet");
         let size = format!("{volume}M");
         let create = |name, copies| {
             [
