@@ -55,6 +55,8 @@ pub enum Mutation {
     StaleChecksumFails,
     /// An unsettled checksum lets a replica that is out of date repair a block.
     RepairFromAnyCopy,
+    /// Any disk in a member's board may repair a block whose checksum is unsettled.
+    RepairFromSwappedDisk,
     /// A replica that returns with an old turn number is compared only where the volumes have changed lately.
     ReturningTurnIgnored,
     /// A guest starts on a restarted board although another member has a later turn number.

@@ -409,7 +409,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let compared = word.compared;
         if stream.word.replace(word).is_none() {
             let stream = self.peers[at].stream.as_ref();
-            let recent = stream.filter(|it| self.shows_recent_replica(it));
+            let recent = stream.filter(|it| self.shows_recent_replica(at, it));
             let peer_in = recent.map(|it| it.link.to);
             self.peers[at].recent_in = peer_in.or(self.peers[at].recent_in);
         }

@@ -42,6 +42,8 @@ pub(super) struct Peer<R> {
     pub rest_until: Micros,
     /// In which incarnation the board has shown every write that was flushed before this owner began.
     pub recent_in: Option<Incarnation>,
+    /// The first name under which this owner found the board's replica in the set.
+    pub member_name: Option<u32>,
 }
 
 impl<R> Peer<R> {
@@ -51,6 +53,7 @@ impl<R> Peer<R> {
         connects: None,
         rest_until: Micros(0),
         recent_in: None,
+        member_name: None,
     };
 }
 

@@ -86,19 +86,36 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Whether the first word of a stream shows a replica that has every write which was flushed before this owner
-    /// began.
-    pub(super) fn shows_recent_replica(&self, stream: &Stream<R>) -> bool {
+    /// Remembers the members' names, which the set forgets when the owner goes on alone.
+    pub(super) fn note_member_names(&mut self, set: &Replicas) {
+        if self.standing.is_open {
+            return;
+        }
+        for peer in self.peers.iter_mut().filter(|it| it.member_name.is_none()) {
+            peer.member_name = peer.board.and_then(|it| Some(set.on(it)?.name));
+        }
+    }
+
+    /// Whether the first word of the stream in that place shows a replica that has every write which was flushed
+    /// before this owner began.
+    pub(super) fn shows_recent_replica(&self, at: usize, stream: &Stream<R>) -> bool {
         let Some(its) = stream.word.as_ref().map(|word| word.mark) else {
             return false;
         };
         let own = self.setup.mark;
+        // The board may have the disk of a member that was dropped within the last turn. After a reform no names are
+        // known, but such a disk still counts the dropped member in.
+        let is_members_disk = match self.peers[at].member_name {
+            _ if self.order.fault.is(Mutation::RepairFromSwappedDisk) => true,
+            Some(name) => its.name == name,
+            None => own.members.covers(its.members),
+        };
         // A power cut may fall between the two boards' writes of a mark.
         let is_level = match (stream.extension, self.turn_number_at_start) {
             (Some(extension), Some(own @ 1..)) => extension.turn_number >= own - 1,
             _ => its.generation >= own.generation.saturating_sub(1),
         };
-        own.members.has(stream.board) && its.name != 0 && is_level
+        own.members.has(stream.board) && its.name != 0 && is_members_disk && is_level
     }
 
     /// Whether that board's present incarnation has [shown](Self::shows_recent_replica) such a replica.

@@ -202,6 +202,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         }
         self.seat(set.boards.without(self.setup.board));
+        self.note_member_names(set);
         (0..PEERS).for_each(|at| self.look_at_stream(at, now, known));
         self.standing.given_up = BoardSet(0);
         if self.standing.unfit.is_some() || self.marking.is_some() {
@@ -334,8 +335,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         for at in 0..PEERS {
             if self.peers[at].board.is_some_and(|it| !boards.has(it)) {
                 self.disconnect(at);
-                let peer = &mut self.peers[at];
-                (peer.board, peer.rest_until, peer.recent_in) = (None, Micros(0), None);
+                self.peers[at] = Peer::VACANT;
             }
         }
         for board in boards.iter() {

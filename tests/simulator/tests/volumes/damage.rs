@@ -167,6 +167,23 @@ fn swapped_disks(dice: &mut Dice, copies: usize) -> Strikes {
     strikes
 }
 
+/// The disk of a dropped member comes back in the board of one that stayed. It holds what the stale checksums of the
+/// third board describe.
+fn stale_disk_in_a_members_board(dice: &mut Dice, copies: usize) -> Strikes {
+    let mut strikes = vec![
+        (BUSY, Strike::Kill(1)),
+        (BUSY, Strike::Outage),
+        (1, Strike::Swap(0, 1)),
+    ];
+    strikes.extend(boot_all(copies));
+    strikes.extend((dice.below(2) == 0).then_some((1, Strike::Reform)));
+    // With two copies no guest starts before the disks are back in their own boards.
+    if copies == 2 {
+        strikes.push((BUSY, Strike::Swap(0, 1)));
+    }
+    strikes
+}
+
 #[test]
 fn damage_is_repaired_after_an_outage() {
     holds(damage_and_outage);
@@ -214,4 +231,13 @@ fn no_guest_starts_on_a_disk_that_is_behind_the_cluster_state() {
 #[test]
 fn disks_that_change_boards_lose_nothing() {
     holds(swapped_disks);
+}
+
+#[test]
+fn a_stale_disk_in_a_members_board_repairs_nothing() {
+    holds(stale_disk_in_a_members_board);
+    is_seen(
+        Mutation::RepairFromSwappedDisk,
+        stale_disk_in_a_members_board,
+    );
 }
