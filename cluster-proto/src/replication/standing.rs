@@ -393,7 +393,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     ) -> Members {
         let (set, mut members) = (known.replicas, Members::default());
         let since = self.standing.since.unwrap_or(now).max(self.standing.began);
-        let is_late = self.standing.is_open || now.since(since) >= GREETING;
+        // After a restart only another member can tell that this disk has gone back in time, so it gets longer.
+        let limit = match is_own_life {
+            true => GREETING,
+            false => GREETING.max(self.standing.patience),
+        };
+        let is_late = self.standing.is_open || now.since(since) >= limit;
         self.standing.may_leave = false;
         for replica in &set.in_sync {
             let Some(at) = self.place(replica.board) else {

@@ -246,7 +246,13 @@ impl Disk {
                 true => self.checksum_at(at + (start - first) * SECTOR),
                 false => NO_CHECKSUM,
             };
-            if !is_whole && self.damaged.contains(&id) {
+            // An unreadable block comes from another replica, where an unsettled checksum cannot tell of rot.
+            let is_unverified = is_whole
+                && self.unreadable.contains(&id)
+                && !self.intents.is_settled(run)
+                && (self.memory[at..at + run.bytes()].chunks(SECTOR))
+                    .any(|it| number(it) == GARBAGE);
+            if is_unverified || !is_whole && self.damaged.contains(&id) {
                 self.unguarded.push(id);
             }
         }

@@ -170,6 +170,9 @@ fn swapped_disks(dice: &mut Dice, copies: usize) -> Strikes {
 /// The disk of a dropped member comes back in the board of one that stayed. It holds what the stale checksums of the
 /// third board describe.
 fn stale_disk_in_a_members_board(dice: &mut Dice, copies: usize) -> Strikes {
+    if copies == 2 {
+        return swapped_disks(dice, copies);
+    }
     let mut strikes = vec![
         (BUSY, Strike::Kill(1)),
         (BUSY, Strike::Outage),
@@ -177,10 +180,6 @@ fn stale_disk_in_a_members_board(dice: &mut Dice, copies: usize) -> Strikes {
     ];
     strikes.extend(boot_all(copies));
     strikes.extend((dice.below(2) == 0).then_some((1, Strike::Reform)));
-    // With two copies no guest starts before the disks are back in their own boards.
-    if copies == 2 {
-        strikes.push((BUSY, Strike::Swap(0, 1)));
-    }
     strikes
 }
 
