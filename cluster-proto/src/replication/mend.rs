@@ -147,12 +147,13 @@ impl Fetch {
         };
         let bit = 1_u16.checked_shl(slice.index.into()).unwrap_or(0);
         match slice.bytes {
-            _ if self.missing & bit == 0 => {}
-            Some(bytes) => {
+            // A replica may fail to read again what it has sent in part. Its refusal names the first slice.
+            None if self.missing != 0 => self.verdict = Verdict::Useless,
+            Some(bytes) if self.missing & bit != 0 => {
                 self.bytes[usize::from(slice.index) * SLICE..][..SLICE].copy_from_slice(bytes);
                 self.missing &= !bit;
             }
-            None => self.verdict = Verdict::Useless,
+            _ => {}
         }
     }
 }
@@ -248,6 +249,37 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if self.done.len() + ENTRIES - self.order.room() < self.done.capacity() {
             self.fetch
                 .take_if(|_| self.done.push_back((token, false)).is_ok());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_ends_a_fetch_whose_first_slice_has_come() {
+        let (from, number) = (BoardId(1), 7);
+        let block = Run {
+            volume: 0,
+            first: 0,
+            sectors: 8,
+        };
+        let mut fetch = Fetch::for_repair(block, from, number);
+        for (bytes, progress) in [
+            (Some(&[1; SLICE]), Poll::Pending),
+            (None, Poll::Ready(false)),
+        ] {
+            let index = 0;
+            fetch.hear(
+                from,
+                Some(Slice {
+                    number,
+                    index,
+                    bytes,
+                }),
+            );
+            assert_eq!(fetch.progress(), (from, progress));
         }
     }
 }
