@@ -162,7 +162,8 @@ fn swapped_disks(dice: &mut Dice, copies: usize) -> Strikes {
     ];
     let reform = (dice.below(2) == 0).then_some((1, Strike::Reform));
     strikes.extend(boot_all(copies).chain(reform));
-    strikes.push((4 * BUSY, Strike::Swap(0, 1)));
+    // A reform may accept the disks where they are. To change them back before both are in sync would need an operator.
+    strikes.push((QUIET, Strike::Swap(0, 1)));
     strikes.extend(boot_all(copies).chain(reform));
     strikes
 }
