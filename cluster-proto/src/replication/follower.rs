@@ -495,6 +495,11 @@ impl Desk {
         {
             (extension.saved, self.tells) = (flush, true);
         }
+        let has_failed = |_: &mut u64| board.intents().is_some_and(|it| it.has_turn_failed());
+        if self.saving.take_if(has_failed).is_some() {
+            self.tells = true;
+            self.fail();
+        }
     }
 
     /// The replica lacks something: it is none until it has been brought up to date, whoever asks. Nothing that comes behind makes it durable or gives it a name.

@@ -86,10 +86,16 @@ impl IntentRecord {
 enum Step {
     Done,
     Flushing,
-    ChecksumsDue { turn_number: u32 },
-    WritingChecksums { turn_number: u32 },
+    ChecksumsDue {
+        turn_number: u32,
+    },
+    WritingChecksums {
+        turn_number: u32,
+    },
     RecordDue,
     WritingRecord,
+    /// The record could not be written, so the turn's checksums may not be durable.
+    Failed,
 }
 
 /// The write-intent bitmap and the turn number of one replica. It outlives the board's roles as owner and follower.
@@ -261,6 +267,11 @@ impl WriteIntents {
         self.step == Step::Done
     }
 
+    /// Whether they never will be. Other members must not hear of another turn then: they would forget its changes.
+    pub(super) fn has_turn_failed(&self) -> bool {
+        self.step == Step::Failed
+    }
+
     /// Returns true once for each turn: the board is to write every checksum that has changed until now.
     pub fn take_save_request(&mut self) -> bool {
         let Step::ChecksumsDue { turn_number } = self.step else {
@@ -330,7 +341,7 @@ impl WriteIntents {
         }
         self.has_failed = !succeeded;
         if self.step == Step::WritingRecord {
-            self.step = Step::Done;
+            self.step = if succeeded { Step::Done } else { Step::Failed };
         }
     }
 }
@@ -419,6 +430,20 @@ mod tests {
         assert!(!intents.is_due(), "a dead disk is not tried in a loop");
         assert_eq!(intents.may_write(&block(0, 0)), Poll::Ready(false));
         assert!(intents.may_write(&block(0, 0)).is_pending() && intents.is_due());
+    }
+
+    #[test]
+    fn a_turn_fails_if_its_record_does() {
+        let (mut intents, _) = idle();
+        intents.begin_turn();
+        intents.flushed(3);
+        assert!(intents.take_save_request());
+        intents.checksums_written(true);
+        intents.begin_record();
+        intents.end_record(false);
+        assert!(intents.has_turn_failed() && !intents.is_turn_done());
+        turn(&mut intents, 4);
+        assert!(intents.is_turn_done());
     }
 
     #[test]

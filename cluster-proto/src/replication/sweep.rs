@@ -3,7 +3,7 @@
 use super::fault::Mutation;
 use super::link::Thing;
 use super::order::{ENTRIES, OnDisk, Order, Run};
-use super::owner::{Item, Owner, Part};
+use super::owner::{Item, Owner, Part, Unfit};
 use super::peer::{Progress, Scope, Stream};
 use super::record::Record;
 use super::repair::Inspection;
@@ -106,6 +106,15 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             intents.flushed(turn.turn_number);
             intents.is_turn_done()
         });
+        if board.intents().is_some_and(|it| it.has_turn_failed()) {
+            // The same follows as from a flush that has failed.
+            match self.standing.may_leave {
+                true => self.standing.unfit = Some(Unfit::DiskFailed),
+                false => self.standing.given_up = self.those(|_| true),
+            }
+            self.turning = None;
+            return false;
+        }
         let has_ended = |it: &&Stream<R>| turn.with.has(it.board) && flushed.has(it.board);
         let is_saved = (self.streams().filter(has_ended)).all(|it| it.has_saved(turn.flush));
         if !is_saved_here || !is_saved {

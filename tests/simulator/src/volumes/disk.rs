@@ -246,12 +246,12 @@ impl Disk {
                 true => self.checksum_at(at + (start - first) * SECTOR),
                 false => NO_CHECKSUM,
             };
-            // An unreadable block comes from another replica, where an unsettled checksum cannot tell of rot.
+            // An unreadable block comes from another replica, where an unsettled checksum cannot tell of damage.
             let is_unverified = is_whole
                 && self.unreadable.contains(&id)
                 && !self.intents.is_settled(run)
                 && (self.memory[at..at + run.bytes()].chunks(SECTOR))
-                    .any(|it| number(it) == GARBAGE);
+                    .any(|it| [GARBAGE, 0].contains(&number(it)));
             if is_unverified || !is_whole && self.damaged.contains(&id) {
                 self.unguarded.push(id);
             }
