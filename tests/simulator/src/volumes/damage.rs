@@ -32,7 +32,7 @@ impl World {
 
     /// Whether a disk has done anything that could leave a block without a good copy.
     pub(super) fn has_seen_damage(&self) -> bool {
-        self.is_damaged || self.boards.iter().any(|it| it.disk.has_failed_to_read)
+        self.is_damaged || self.boards.iter().any(|it| it.disk.has_failed_a_transfer)
     }
 
     /// Has an operator check the volumes, which repairs what can be.

@@ -73,8 +73,8 @@ pub struct Disk {
     pub slowness: u64,
     /// Of so many requests in a hundred it says that they have failed.
     pub failures: u64,
-    /// One of those was a read.
-    pub has_failed_to_read: bool,
+    /// One of those was a read, or a write of blocks or checksums. Blocks then may not match their checksums.
+    pub has_failed_a_transfer: bool,
     changes: Changes<Vec<u64>>,
     /// What an end of the replication has done that no disk allows.
     pub wrong: Option<Violation>,
@@ -102,7 +102,7 @@ impl Disk {
             dice: Dice::new(seed),
             slowness: 500,
             failures: 0,
-            has_failed_to_read: false,
+            has_failed_a_transfer: false,
             changes: Changes::new(Regions::of(sizes), |words| vec![0; words]),
             wrong: None,
         }
@@ -215,6 +215,16 @@ impl Disk {
             .take(BLOCK_SECTORS);
         self.unreadable.contains(&id)
             || expected != NO_CHECKSUM && expected != checksum(sectors.copied())
+    }
+
+    /// The damaged blocks in which another disk has the very same bytes.
+    pub fn damaged_like(&self, other: &Self) -> Vec<BlockId> {
+        let is_alike = |&(volume, block): &BlockId| {
+            let sectors = block * BLOCK_SECTORS..(block + 1) * BLOCK_SECTORS;
+            self.now[volume][sectors.clone()] == other.now[volume][sectors]
+        };
+        let both = self.damaged.intersection(&other.damaged);
+        both.copied().filter(is_alike).collect()
     }
 
     fn is_durably_sound(&self, id @ (volume, block): BlockId) -> bool {
@@ -351,7 +361,8 @@ impl Disk {
     /// Returns whether the request succeeds.
     fn carry_out(&mut self, request: Request) -> bool {
         if self.dice.below(100) < self.failures {
-            self.has_failed_to_read |= matches!(request, Request::Transfer(Operation::Read, ..));
+            self.has_failed_a_transfer |=
+                matches!(request, Request::Transfer(..) | Request::Save(_));
             if let Request::Transfer(Operation::Write, run, at) = request {
                 self.write(&run, at, 2);
             }

@@ -256,6 +256,11 @@ impl World {
                     .flat_map(|it| it.disk.recent_blocks())
                     .collect();
                 self.boards[at].disk.decay(how, of, &spared);
+                // Bytes on which all copies agree count as verified.
+                for other in (0..self.boards.len()).filter(|other| *other != at) {
+                    let alike = self.boards[at].disk.damaged_like(&self.boards[other].disk);
+                    self.guest.unguarded.extend(alike);
+                }
                 self.is_damaged = true;
                 "damage"
             }
