@@ -8,6 +8,7 @@
 //! hear how busy the others are, so a new leader knows what guests want. It has patience of its own: nothing moves in its first minute. [`Rule`] names what may not be broken.
 
 mod autoscale;
+pub mod group_scaler;
 mod room;
 mod rule;
 mod steering;
