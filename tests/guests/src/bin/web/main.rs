@@ -10,11 +10,11 @@
 
 mod clients;
 mod http;
-mod port;
 
 use core::str::FromStr as _;
 
 use guest::bell::Bell;
+use guest::port::Port;
 use guest::virtio::net::Card;
 use guest::{Machine, drill, println, report, timer};
 use smoltcp::iface::{Config, Interface, SocketHandle, SocketSet, SocketStorage};
@@ -25,7 +25,6 @@ use spin::{Mutex, MutexGuard};
 
 use clients::{CLIENTS, Clients};
 use http::Facts;
-use port::Port;
 
 /// Its address unless told.
 const ADDRESS: Ipv4Cidr = Ipv4Cidr::new(Ipv4Address::new(10, 0, 2, 15), 24);
@@ -51,7 +50,7 @@ fn main(machine: &'static Machine) {
     };
     let facts = Facts::new(machine.text("name").unwrap_or("web"), boot);
     println!("WEB ready {boot:016x}");
-    serve(Port { card }, address, machine.text("gateway"), facts)
+    serve(Port::new(card), address, machine.text("gateway"), facts)
 }
 
 /// An address with its network, or that of a network of 256.

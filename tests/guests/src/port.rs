@@ -1,12 +1,43 @@
 //! The card, as smoltcp wants a device to be.
 
-use guest::virtio::net::{Card, FRAME};
 use smoltcp::phy::{Device, DeviceCapabilities, Medium, RxToken, TxToken};
 use smoltcp::time::Instant;
 
+use crate::virtio::net::{Card, FRAME};
+
 /// A card with Ethernet.
 pub struct Port {
+    /// The NIC.
     pub card: Card,
+    next: Option<Come>,
+}
+
+impl Port {
+    /// Wraps an open NIC.
+    pub fn new(card: Card) -> Self {
+        Self { card, next: None }
+    }
+
+    /// The frame that smoltcp will receive next. `None` also while there is no space to send an answer.
+    pub fn peek(&mut self) -> Option<&[u8]> {
+        if !self.card.has_room() {
+            return None;
+        }
+        if self.next.is_none() {
+            self.card.receive(1, |frame| {
+                let come = self.next.insert(Come {
+                    bytes: [0; FRAME],
+                    length: 0,
+                });
+                // One that is too long is nobody's, as an empty one is.
+                if let Some(room) = come.bytes.get_mut(..frame.len()) {
+                    room.copy_from_slice(frame);
+                    come.length = frame.len();
+                }
+            });
+        }
+        self.next.as_ref().map(|come| &come.bytes[..come.length])
+    }
 }
 
 /// A frame that came.
@@ -23,22 +54,8 @@ impl Device for Port {
     type TxToken<'a> = Room<'a>;
 
     fn receive(&mut self, _: Instant) -> Option<(Come, Room<'_>)> {
-        // What comes may want an answer.
-        if !self.card.has_room() {
-            return None;
-        }
-        let mut come = Come {
-            bytes: [0; FRAME],
-            length: 0,
-        };
-        let seen = self.card.receive(1, |frame| {
-            // One that is too long is nobody's, as an empty one is.
-            if let Some(room) = come.bytes.get_mut(..frame.len()) {
-                room.copy_from_slice(frame);
-                come.length = frame.len();
-            }
-        });
-        (seen > 0).then_some((come, Room(&mut self.card)))
+        self.peek()?;
+        Some((self.next.take()?, Room(&mut self.card)))
     }
 
     fn transmit(&mut self, _: Instant) -> Option<Room<'_>> {
