@@ -69,7 +69,12 @@ impl LabWire {
     /// # Errors
     /// What the lab refuses, or that there is none.
     pub fn connect(lab: &str, ask: Ask) -> Result<Self, String> {
-        let answered = client::ask(lab, Request::Datagrams(ask))?;
+        Self::open(lab, Request::Datagrams(ask))
+    }
+
+    /// Makes a request after which the connection carries records: datagrams or frames.
+    pub(crate) fn open(lab: &str, request: Request) -> Result<Self, String> {
+        let answered = client::ask(lab, request)?;
         let opened = serde_json::from_value::<Opened>(answered.answer)
             .map_err(|error| format!("lab {lab} answers something else: {error}"))?;
         moment::follow(&opened.clock)
@@ -78,6 +83,37 @@ impl LabWire {
         let read = answered.reader.buffer().to_vec();
         let stream = answered.reader.into_inner();
         Ok(Self { stream, read })
+    }
+
+    pub(crate) fn write(&mut self, records: &[u8]) -> io::Result<()> {
+        self.stream.write_all(records)
+    }
+
+    /// Reads until `take` finds a whole record, or the timeout has passed.
+    pub(crate) fn read<T>(
+        &mut self,
+        timeout: Duration,
+        take: fn(&mut Vec<u8>) -> io::Result<Option<T>>,
+    ) -> io::Result<Option<T>> {
+        let until = Instant::now() + timeout;
+        let mut chunk = [0; CHUNK];
+        loop {
+            if let Some(record) = take(&mut self.read)? {
+                return Ok(Some(record));
+            }
+            if !self.wait(until)? {
+                return Ok(None);
+            }
+            match self.stream.read(&mut chunk) {
+                Ok(0) => {
+                    moment::leave();
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+                Ok(length) => self.read.extend(&chunk[..length]),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Waits until there is something to read; whether there is.
@@ -105,29 +141,11 @@ impl Wire for LabWire {
         }
         let mut record = Vec::with_capacity(HEAD + bytes.len());
         put(&mut record, to, bytes);
-        self.stream.write_all(&record)
+        self.write(&record)
     }
 
     fn receive(&mut self, patience: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
-        let until = Instant::now() + patience;
-        let mut chunk = [0; CHUNK];
-        loop {
-            if let Some(datagram) = take(&mut self.read)? {
-                return Ok(Some(datagram));
-            }
-            if !self.wait(until)? {
-                return Ok(None);
-            }
-            match self.stream.read(&mut chunk) {
-                Ok(0) => {
-                    moment::leave();
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-                Ok(length) => self.read.extend(&chunk[..length]),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
+        self.read(patience, take)
     }
 }
 

@@ -150,6 +150,11 @@ pub enum Request {
     },
     /// Exchange datagrams with boards.
     Datagrams(Ask),
+    /// Exchange Ethernet frames with the lab's network ([`super::frames`]).
+    Frames {
+        /// The client's MAC address.
+        mac: [u8; 6],
+    },
     /// Become the console of a board.
     Console {
         /// Its name, or a guest's.
@@ -248,10 +253,10 @@ pub struct Ask {
     pub groups: Vec<SocketAddrV4>,
 }
 
-/// The answer to [`Request::Datagrams`].
+/// The answer to [`Request::Datagrams`] and [`Request::Frames`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Opened {
-    /// The port that datagrams come from.
+    /// The port that datagrams come from; 0 for frames.
     pub port: u16,
     /// The file by which the lab tells its time.
     pub clock: PathBuf,

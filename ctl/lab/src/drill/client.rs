@@ -65,7 +65,7 @@ impl<W: Wire> Client<W> {
 }
 
 /// Reads an answer; none in anything else.
-fn parse(bytes: &[u8]) -> Option<Seen> {
+pub fn parse(bytes: &[u8]) -> Option<Seen> {
     let text = std::str::from_utf8(bytes).ok()?;
     let mut words = text.split_ascii_whitespace();
     let boot = words.next().filter(|boot| boot.len() <= MAX_IDENTITY)?;

@@ -16,6 +16,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::connections::verdict::{ConnectionLimits, ConnectionVerdict};
 use super::trace::{Moment, Record, Seen};
 use crate::protocol::{PAUSED, STARTS, STARVED};
 
@@ -35,6 +36,8 @@ pub struct Limits {
     pub boots: Option<usize>,
     /// Neither owner nor leader changes.
     pub steady: bool,
+    /// For the TCP clients of a service.
+    pub connections: ConnectionLimits,
 }
 
 /// A guest's boot, as the client saw it.
@@ -89,6 +92,9 @@ pub struct Verdict {
     /// How long this machine kept boards from a core at a time, at the most, milliseconds; those that it kept for long. They were silent meanwhile.
     #[serde(default)]
     pub starved: BTreeMap<String, u64>,
+    /// What the TCP clients of a service saw.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connections: Option<ConnectionVerdict>,
 }
 
 /// An answer with the moments of its question and of itself.
@@ -106,7 +112,13 @@ pub fn judge(records: &[Record], limits: &Limits) -> Verdict {
     let mut verdict = Verdict::default();
     let start = records.first().map_or(0, |record| record.at);
     let (asked, answers) = answers(records, start, &mut verdict);
-    one_identity_at_a_time(&answers, &mut verdict);
+    verdict.connections = ConnectionVerdict::of(records);
+    match &verdict.connections {
+        Some(connections) => verdict
+            .violations
+            .extend(connections.violations(&limits.connections, limits.stall)),
+        None => one_identity_at_a_time(&answers, &mut verdict),
+    }
     counts_go_up(&answers, &mut verdict);
     (verdict.stall, verdict.unasked) = longest_times(records, &answers, start, limits);
     places(records, &asked, &mut verdict);
@@ -365,6 +377,11 @@ fn keep_limits(limits: &Limits, verdict: &mut Verdict) {
     if verdict.answered == 0 {
         verdict.violations.push("the service never answered".into());
     }
+    if verdict.connections.is_none() && limits.connections != ConnectionLimits::default() {
+        let help =
+            "no connections were held: --failover, --failed and --lost need `watch --connections`";
+        verdict.violations.push(help.into());
+    }
     let stall = verdict.stall.length_us;
     if let Some(limit) = limits.stall.filter(|limit| stall > *limit) {
         verdict.violations.push(format!(
@@ -413,6 +430,9 @@ impl fmt::Display for Verdict {
             self.unasked.length_us / 1000,
             self.unasked.from_us as f64 / 1e6
         )?;
+        if let Some(connections) = &self.connections {
+            connections.fmt(f)?;
+        }
         for (what, list) in [
             (
                 "boots",

@@ -118,15 +118,22 @@ pub fn lanes(records: &[Record]) -> Lanes {
         length_us: since(last.at),
         ..Lanes::default()
     };
+    let mut is_service = false;
     let mut quiet: Option<u64> = None;
     for record in records {
         let at = since(record.at);
         match &record.what {
-            Seen::Asked { .. } | Seen::Said { .. } => {}
+            Seen::Asked { .. }
+            | Seen::Said { .. }
+            | Seen::Failed { .. }
+            | Seen::Broke { .. }
+            | Seen::Survived { .. } => {}
+            Seen::Holding { .. } => is_service = true,
             Seen::Answered { boot, .. } => {
                 let shown = boot.char_indices().nth(IDENTITY);
                 let shown = shown.map_or(boot.as_str(), |(end, _)| &boot[..end]);
-                boots.is(at, Some(shown));
+                // The back ends of a service answer in turns.
+                boots.is(at, (!is_service).then_some(shown));
                 all.stalls.extend(quiet.and_then(|quiet| stall(quiet, at)));
                 quiet = Some(at);
                 all.answers.push(at);

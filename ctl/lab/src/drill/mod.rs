@@ -10,8 +10,10 @@
 //!
 //! A drill itself is a script of this tool's verbs (`scripts/drills`). Read [`trace`], then [`mod@judge`], which is pure logic; [`client`], [`view`] and [`mod@watch`], which
 //! make the trace; [`lane`], [`page`] and [`report`], the report; [`failover`] and [`mod@cost`], the figures.
+//! For a service with several back ends, [`connections`] takes the place of [`client`].
 
 mod client;
+mod connections;
 mod cost;
 mod failover;
 mod judge;
@@ -30,12 +32,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use cluster_proto::ids::Epoch;
 use hearth_common::report::{Answer, Failure};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::duration;
+use connections::verdict::ConnectionLimits;
 use judge::Limits;
 use trace::{Boots, View};
 use view::{LOOK, Viewer};
@@ -69,7 +71,7 @@ For example, with a lab that is up (scripts/drills has whole drills):
 enum Verb {
     Watch(Watch),
     Until(Until),
-    /// Print the name of the board that owns a guest.
+    /// Print the name of the board that owns a guest, or announces a service.
     Owner(Guest),
     /// Print the name of the board that leads.
     Leader(Of),
@@ -88,11 +90,14 @@ enum Verb {
 /// happens to the lab. Returns when the service has answered first; goes on until `judge`, or the lab's end.
 #[derive(Args)]
 struct Watch {
-    /// The guest.
+    /// The guest; with --connections, a guest or a service.
     guest: String,
     /// Its service: the address and port to which datagrams with questions go.
     #[arg(long, value_name = "ADDRESS:PORT")]
     service: SocketAddrV4,
+    /// Use TCP: hold so many connections open, and ask each question on a further, new one.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(connections::MAX_HELD)))]
+    connections: Option<u16>,
     /// Between two questions.
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = duration)]
     every: Duration,
@@ -127,8 +132,11 @@ struct Guest {
 /// Wait until the cluster is as it is to be: all that is given here holds at once.
 #[derive(Args)]
 struct Until {
-    /// The guest that is spoken of.
+    /// The guest that is spoken of, or a service, whose owner is its announcer.
     guest: String,
+    /// So many back ends of the service are healthy.
+    #[arg(long, value_name = "N")]
+    healthy: Option<usize>,
     /// So many boards are in the cluster; a witness is never in, it only votes.
     #[arg(long, value_name = "N")]
     members: Option<usize>,
@@ -168,6 +176,7 @@ impl Until {
         };
         self.members
             .is_none_or(|members| view.members.len() == members)
+            && (self.healthy.is_none() || self.healthy == view.healthy)
             && (!self.running || view.phase == "running")
             && (self.owner.is_none() || self.owner == view.owner)
             && other(&view.owner, &self.not_owner)
@@ -246,6 +255,8 @@ struct Judge {
     /// Where what was seen is.
     #[arg(env = "HEARTH_DRILL", long, value_name = "FOLDER")]
     folder: PathBuf,
+    #[command(flatten)]
+    connections: ConnectionLimits,
 }
 
 /// Write one HTML page with a timeline for each drill.
@@ -305,6 +316,7 @@ fn watch(verb: &Watch) -> Result<Done, String> {
         guest: verb.guest.clone(),
         service: verb.service,
         every: verb.every,
+        connections: verb.connections,
         folder: absolute(&verb.folder)?,
         patience: verb.timeout,
     })?;
@@ -436,25 +448,6 @@ impl fmt::Display for Now {
     }
 }
 
-impl fmt::Display for View {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = |name: &Option<String>| name.clone().unwrap_or_else(|| "nobody".into());
-        write!(
-            f,
-            "{} leads in term {}, {} owns the guest ({}, epoch {}), {} are in",
-            name(&self.leader),
-            self.term,
-            name(&self.owner),
-            self.phase,
-            Epoch(self.epoch),
-            match self.members.is_empty() {
-                true => "no boards".into(),
-                false => self.members.join(", "),
-            }
-        )
-    }
-}
-
 fn absolute(path: &Path) -> Result<PathBuf, String> {
     std::path::absolute(path)
         .map_err(|error| format!("cannot tell where {} is: {error}", path.display()))
@@ -470,6 +463,7 @@ fn judge(verb: &Judge) -> Result<Answer, Failure> {
         from_power: verb.from_power,
         boots: verb.boots,
         steady: verb.steady,
+        connections: verb.connections.clone(),
     };
     let verdict = judge::judge(&records, &limits);
     let path = verb.folder.join(VERDICT);

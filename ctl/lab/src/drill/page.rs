@@ -110,6 +110,9 @@ fn write_drill(html: &mut String, drill: &Drill) -> std::fmt::Result {
         badge(drill.passed()),
         escape(&drill.about)
     )?;
+    if let Some(connections) = &drill.verdict.connections {
+        writeln!(html, "<p>{connections}</p>")?;
+    }
     let bad = drill.verdict.violations.iter().chain(&drill.trouble);
     for what in bad {
         writeln!(html, "<p class=\"bad\">{}</p>", escape(what))?;

@@ -1,10 +1,12 @@
 //! What was seen from outside during a drill, line by line.
 
 use std::collections::HashSet;
+use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::Path;
 
+use cluster_proto::ids::Epoch;
 use lab_clock::moment;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +47,32 @@ pub enum Seen {
         /// How many questions it has answered since then.
         counter: u64,
     },
+    /// TCP clients hold their connections open. From now on each question is asked on a new connection.
+    Holding {
+        /// How many.
+        connections: usize,
+    },
+    /// A new connection got no answer to its question.
+    Failed {
+        /// The question's number.
+        number: u64,
+        /// Why.
+        error: ConnectionError,
+    },
+    /// A held connection broke.
+    Broke {
+        /// The identity of its back end.
+        boot: String,
+        /// How.
+        error: ConnectionError,
+    },
+    /// A held connection still worked at the end.
+    Survived {
+        /// The identity of its back end.
+        boot: String,
+        /// Its longest wait for an answer.
+        longest_wait_us: u64,
+    },
     /// What a board said of the cluster.
     View(View),
     /// A frame from the guest's card came from another link than the one before it.
@@ -69,6 +97,20 @@ pub enum Seen {
     },
 }
 
+/// How a TCP connection failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConnectionError {
+    /// Its SYN was answered with a reset.
+    Refused,
+    /// It was reset or closed later.
+    Reset,
+    /// Its SYN or its question was not answered in time.
+    Timeout,
+    /// The answer was malformed, to another question, or from another back end than before.
+    WrongAnswer,
+}
+
 /// The cluster as the ledger has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -77,7 +119,7 @@ pub struct View {
     pub leader: Option<String>,
     /// In which term.
     pub term: u64,
-    /// Who owns the guest, by name.
+    /// Who owns the guest or announces the service, by name.
     pub owner: Option<String>,
     /// How far the owner is: unowned, starting, running, leaving.
     pub phase: String,
@@ -87,6 +129,34 @@ pub struct View {
     pub epoch: u64,
     /// Boards that are in.
     pub members: Vec<String>,
+    /// The service's healthy back ends; `None` for a guest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub healthy: Option<usize>,
+}
+
+impl fmt::Display for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = |name: &Option<String>| name.clone().unwrap_or_else(|| "nobody".into());
+        let role = match self.healthy {
+            Some(healthy) => format!("announces the service ({healthy} healthy back ends)"),
+            None => format!(
+                "owns the guest ({}, epoch {})",
+                self.phase,
+                Epoch(self.epoch)
+            ),
+        };
+        write!(
+            f,
+            "{} leads in term {}, {} {role}, {} are in",
+            name(&self.leader),
+            self.term,
+            name(&self.owner),
+            match self.members.is_empty() {
+                true => "no boards".into(),
+                false => self.members.join(", "),
+            }
+        )
+    }
 }
 
 /// A file of records that grows.

@@ -18,8 +18,10 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::client::{Client, question};
+use super::connections::{self, Clients};
 use super::trace::{Moment, Seen, Writer, now};
 use super::view::Viewer;
+use crate::frames::FrameWire;
 use crate::{Happening, LabWire, events};
 
 /// What was seen, in the drill's folder.
@@ -36,7 +38,7 @@ const LOOK: Duration = Duration::from_millis(100);
 const VIEW: Duration = Duration::from_millis(40);
 /// Between two times that the trace is brought up to date.
 const FLUSH: Duration = Duration::from_millis(500);
-/// A watch that is told to end does within this.
+/// A watch that is told to end does within this, unless its trace still grows.
 const END: Duration = Duration::from_secs(10);
 /// How long it tries to see who owns the guest at the end: a cluster may have no leader then.
 const LAST_LOOK: Duration = Duration::from_secs(3);
@@ -50,6 +52,8 @@ pub struct Order {
     pub guest: String,
     /// Its service.
     pub service: std::net::SocketAddrV4,
+    /// With TCP, how many connections are held open; `None` for datagrams.
+    pub connections: Option<u16>,
     /// Between two questions.
     pub every: Duration,
     /// Where the trace goes.
@@ -116,12 +120,16 @@ fn follow(order: &Order, mut tell: impl FnMut(&str)) -> Result<(), String> {
         let _ = signals.wait();
         end.store(true, Ordering::Relaxed);
     });
-    ask(order, notes.clone(), Arc::clone(&ended))?;
+    match order.connections {
+        Some(held) => connect(order, held, notes.clone(), Arc::clone(&ended))?,
+        None => ask(order, notes.clone(), Arc::clone(&ended))?,
+    }
     look(order, notes.clone(), Arc::clone(&ended))?;
     view(order, notes, Arc::clone(&ended))?;
 
     let late = Instant::now() + order.patience;
-    let (mut answered, mut flushed) = (false, Instant::now());
+    // By this machine's time, like `end`, which watches the trace grow.
+    let (mut answered, mut flushed) = (false, std::time::Instant::now());
     loop {
         match seen.recv_timeout(FLUSH) {
             Ok((at, what)) => {
@@ -138,7 +146,7 @@ fn follow(order: &Order, mut tell: impl FnMut(&str)) -> Result<(), String> {
         }
         if flushed.elapsed() > FLUSH {
             writer.flush().map_err(trouble)?;
-            flushed = Instant::now();
+            flushed = std::time::Instant::now();
         }
         if !answered && Instant::now() > late {
             return Err(format!(
@@ -164,6 +172,36 @@ fn ask(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<(),
                 return;
             }
         }
+    });
+    Ok(())
+}
+
+/// The TCP clients, in a thread of their own.
+fn connect(
+    order: &Order,
+    held: u16,
+    notes: Sender<Note>,
+    ended: Arc<AtomicBool>,
+) -> Result<(), String> {
+    let mut wire = FrameWire::connect(&order.lab, connections::MAC)?;
+    let mut clients = Clients::new(order.service, held, now());
+    let (every, mut next_tick) = (order.every, Instant::now());
+    // The wire fails when the lab ends, and so does the thread.
+    thread::spawn(move || -> std::io::Result<()> {
+        while !(ended.load(Ordering::Relaxed) && clients.close()) {
+            match wire.receive(next_tick.saturating_duration_since(Instant::now()))? {
+                Some(frame) => clients.receive(now(), &frame),
+                None => {
+                    clients.tick(now());
+                    next_tick = (next_tick + every).max(Instant::now());
+                }
+            }
+            clients
+                .seen()
+                .for_each(|what| drop(notes.send((now(), what))));
+            wire.send(clients.frames())?;
+        }
+        Ok(())
     });
     Ok(())
 }
@@ -260,9 +298,14 @@ pub fn end(folder: &Path) -> Result<PathBuf, String> {
     let path = folder.join(TRACE);
     let trouble = |error: std::io::Error| format!("cannot read {}: {error}", path.display());
     let trace = File::open(&path).map_err(trouble)?;
-    let late = Instant::now() + END;
+    let (mut late, mut length) = (Instant::now() + END, 0);
     let mut told = false;
     loop {
+        // TCP clients check each of their connections before they end, which takes long in a slow lab.
+        let written = trace.metadata().map_err(trouble)?.len();
+        if told && written > length {
+            (late, length) = (Instant::now() + END, written);
+        }
         match trace.try_lock() {
             Ok(()) => return Ok(path),
             Err(TryLockError::Error(error)) => return Err(trouble(error)),

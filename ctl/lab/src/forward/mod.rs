@@ -30,7 +30,7 @@ use smoltcp::wire::{
 use super::protocol::ForwardState;
 use super::switch::pipe::Time;
 use connection::{Connection, Left};
-use wire::Card;
+pub use wire::Card;
 
 /// Forwards that a lab may have.
 const MAX_FORWARDS: usize = 64;
@@ -46,7 +46,7 @@ const FIRST_PORT: u16 = 49152;
 const HOSTS: [u8; 2] = [254, 253];
 /// How much faster smoltcp's clock runs than the lab's. It waits a second at the least before it sends again, and a minute at
 /// the most; so that is 200 ms, as with Linux, and 12 s. Nobody else sees its clock.
-const HASTE: u64 = 5;
+pub const HASTE: u64 = 5;
 /// An address is asked for again after this; smoltcp remembers an answer for 12 s.
 const SEEK: Duration = Duration::from_secs(1);
 /// Addresses of which it is remembered that they were asked for.

@@ -10,13 +10,13 @@ use nix::sys::epoll::{EpollEvent, EpollFlags};
 use nix::sys::socket::{getsockopt, sockopt};
 use serde_json::{Value, json};
 
-use super::super::datagrams;
 use super::super::protocol::{
     Ask, Condition, Done, Echo, Envelope, Found, KILLED, MAX_REQUEST, Opened, VERSION,
 };
 use super::super::station::Datagram;
 use super::super::switch::pipe::Time;
 use super::super::value;
+use super::super::{datagrams, frames};
 use super::{Seat, Supervisor, Token};
 
 /// Connections that a lab has at once.
@@ -50,6 +50,8 @@ enum Mode {
     Console(usize, u64),
     /// It exchanges datagrams, by that seat.
     Datagrams(usize),
+    /// It exchanges frames, with that MAC address.
+    Frames([u8; 6]),
     /// Its answer is on the way.
     Answered,
 }
@@ -82,12 +84,14 @@ pub enum Reply {
     Console(usize, u64),
     /// With datagrams.
     Datagrams(Ask),
+    /// With the frames for that MAC address.
+    Frames([u8; 6]),
 }
 
 impl Client {
     /// Its process, if it speaks with boards and so is to be served as they are. It may stop whenever it likes.
     pub fn served(&self) -> Option<Served> {
-        let speaks = matches!(self.mode, Mode::Datagrams(_));
+        let speaks = matches!(self.mode, Mode::Datagrams(_) | Mode::Frames(_));
         let process = u32::try_from(self.process).ok().filter(|_| speaks)?;
         Some(Served {
             process,
@@ -184,6 +188,7 @@ impl Supervisor<'_> {
 
     /// Reads what a client sends; false when it is gone.
     fn read_client(&mut self, number: u64) -> bool {
+        let now = self.now();
         let Some(client) = self.clients.get_mut(&number) else {
             return true;
         };
@@ -213,6 +218,13 @@ impl Supervisor<'_> {
             Mode::Datagrams(seat) => {
                 client.inbox.extend(&chunk[..length]);
                 return self.send_datagrams(number, seat);
+            }
+            Mode::Frames(_) => {
+                client.inbox.extend(&chunk[..length]);
+                while let Some(frame) = frames::take(&mut client.inbox) {
+                    self.switch
+                        .input(now, self.forwarder_port, &frame, &mut self.ports);
+                }
             }
             // It has asked; there is nothing more to say.
             Mode::Waiting(_) | Mode::Answered => {}
@@ -246,6 +258,11 @@ impl Supervisor<'_> {
                 client.mode = Mode::Console(board, place);
                 self.boards[board].type_in(&typed);
                 self.watch_console(board);
+            }
+            Ok(Reply::Frames(mac)) => {
+                let clock = self.clock.path();
+                client.answer(Ok(value(Opened { port: 0, clock })));
+                client.mode = Mode::Frames(mac);
             }
             Ok(Reply::Datagrams(ask)) => self.open_datagrams(number, ask),
             Err(trouble) => client.answer(Err(trouble)),
@@ -314,6 +331,18 @@ impl Supervisor<'_> {
                 && client.outbox.len() < MAX_WAITING
             {
                 datagrams::put(&mut client.outbox, datagram.from, datagram.payload);
+            }
+        }
+    }
+
+    /// Gives a frame of the lab's own link to the clients that it is addressed to, unless their queue is full.
+    pub fn hand_out_frame(&mut self, frame: &[u8]) {
+        for client in self.clients.values_mut() {
+            if let Mode::Frames(mac) = &client.mode
+                && (frame.starts_with(mac) || frame.starts_with(&[0xff; 6]))
+                && client.outbox.len() < MAX_WAITING
+            {
+                frames::put(&mut client.outbox, frame);
             }
         }
     }

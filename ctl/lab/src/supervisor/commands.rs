@@ -113,6 +113,7 @@ impl Supervisor<'_> {
             Request::Sleep { time_ms } => Ok(Reply::Later(Waiting::Moment(self.until(time_ms)))),
             Request::Events { after } => Ok(Reply::Now(value(self.journal.from(after)))),
             Request::Datagrams(ask) => Ok(Reply::Datagrams(ask)),
+            Request::Frames { mac } => Ok(Reply::Frames(mac)),
             Request::Console { who, board, lines } => self.console(&who, board.as_deref(), lines),
             Request::Log { board, lines } => {
                 let said = &self.boards[self.board(&board)?].said;

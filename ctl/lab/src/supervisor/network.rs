@@ -72,6 +72,7 @@ impl Supervisor<'_> {
             }
             if port == self.forwarder_port && !meant {
                 self.forwarder.receive(&frame);
+                self.hand_out_frame(&frame);
             }
             self.ports.recycle(frame);
         }
