@@ -89,7 +89,12 @@ pub fn after_drain(look: &Look, board: BoardId) -> impl Iterator<Item = String> 
         .filter(can_leave)
         .map(|id| format!("the backup of {}", look.guest_name(id)));
     let copied = ledger.guests().filter(|it| {
-        matches!(lack(look, it.0), Some(Lack::FirstCopy(_) | Lack::Named(_))) && !lasts(look, it.0)
+        // A guest that has just migrated is `Starting` until its new board reports, and gets its standby only then.
+        let is_coming = matches!(
+            lack(look, it.0),
+            Some(Lack::FirstCopy(_) | Lack::Named(_) | Lack::NotRunning(Phase::Starting))
+        );
+        is_coming && !lasts(look, it.0)
     });
     here.chain(copied.map(|it| format!("the next backup of {}", it.2.spec.name)))
 }
@@ -221,6 +226,17 @@ mod tests {
         scene.fence(BETA);
         assert!(lasts(&scene.0, WEB));
         assert!(notes(&scene.0, WEB)[2].contains("`hearth volume move web --to"));
+    }
+
+    #[test]
+    fn a_drain_waits_for_the_standby_of_a_guest_that_was_just_handed_over() {
+        let mut scene = protected();
+        scene.board(ALPHA).drained = true;
+        scene.migrate(GAMMA);
+        scene.hand(true, Reason::None);
+        assert_eq!(scene.0.ledger.guest(WEB).unwrap().phase, Phase::Starting);
+        let left: Vec<_> = after_drain(&scene.0, ALPHA).collect();
+        assert_eq!(left, ["the next backup of web"]);
     }
 
     #[test]
