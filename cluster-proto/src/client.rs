@@ -51,6 +51,13 @@ pub enum Question {
         /// From here.
         from: Cursor,
     },
+    /// The same with all that `version` knows, of boards that speak at least version 7.
+    ShowFor {
+        /// The newest version that the caller can read.
+        version: u8,
+        /// The first item of the page.
+        from: Cursor,
+    },
     /// What one board says of itself and its peers; only that board is asked.
     Peers {
         /// Which.
@@ -209,7 +216,10 @@ impl<A: Authenticator> Client<A> {
         };
         match question {
             Question::Reform { board, .. } | Question::Peers { board } => self.turn = board,
-            Question::Order(_) | Question::Show { .. } | Question::ShowAll { .. } => {}
+            Question::Order(_)
+            | Question::Show { .. }
+            | Question::ShowAll { .. }
+            | Question::ShowFor { .. } => {}
         }
         self.waiting = Some(Waiting {
             question,
@@ -337,11 +347,12 @@ impl<A: Authenticator> Client<A> {
             {
                 Reply::Outcome(answer.id, answer.outcome)
             }
-            (Message::Shown(head, page), Question::Show { from } | Question::ShowAll { from })
-                if head.from == *from =>
-            {
-                Reply::Page(head, page)
-            }
+            (
+                Message::Shown(head, page),
+                Question::Show { from }
+                | Question::ShowAll { from }
+                | Question::ShowFor { from, .. },
+            ) if head.from == *from => Reply::Page(head, page),
             (Message::Peers(status, echoes), Question::Peers { board: asked })
                 if *asked == board =>
             {
@@ -418,6 +429,7 @@ impl<A: Authenticator> Client<A> {
             Question::Reform { lost, .. } => Request::Reform { id, lost: *lost },
             Question::Show { from } => Request::Show { from: *from },
             Question::ShowAll { from } => Request::ShowAll { from: *from },
+            &Question::ShowFor { version, from } => Request::ShowFor { version, from },
             Question::Peers { .. } => Request::ShowPeers {},
         };
         self.send(board, &Message::Request(request), send);

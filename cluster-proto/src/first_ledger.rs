@@ -9,7 +9,7 @@ use crate::ledger::records::{Board, Denied, Name, VolumeKind};
 use crate::ledger::{Images, Ledger};
 use crate::limits::SEATS;
 use crate::manifest::{self, ImageNumber, ManifestView, Protection};
-use crate::wire::frame::NEWEST;
+use crate::wire::frame::VERSION_6;
 
 /// Why a manifest makes no ledger. Whoever packs it asks too, so that a board never has to say so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +136,7 @@ fn first_guest<const B: usize, const G: usize, const D: usize>(
         let volume = volume.ok_or(FirstError::NoImage(at))?;
         if volume.kind == VolumeKind::Replicated {
             // Boards that do not know it would run the guest without its data.
-            ledger.terms.version = ledger.terms.version.max(NEWEST);
+            ledger.terms.version = ledger.terms.version.max(VERSION_6);
         }
         match ledger.create_volume(&volume) {
             Ok(_) => {}
@@ -155,13 +155,13 @@ fn first_guest<const B: usize, const G: usize, const D: usize>(
     if gear != usual_gear(volumes.filter(|volume| volume.guest == id)) {
         if !gear.rules.is_empty() {
             // Boards that do not know them would run the guest without.
-            ledger.terms.version = ledger.terms.version.max(NEWEST);
+            ledger.terms.version = ledger.terms.version.max(VERSION_6);
         }
         ledger.outfits[id.at()].gear = Some(gear);
     }
     if guest.stay || guest.protect != Protection::None {
         // Boards that do not know it would pass on a ledger without.
-        ledger.terms.version = ledger.terms.version.max(NEWEST);
+        ledger.terms.version = ledger.terms.version.max(VERSION_6);
         ledger.outfits[id.at()].stay = guest.stay;
         ledger.outfits[id.at()].shelter.wanted = guest.protect;
     }

@@ -247,43 +247,147 @@ impl BoardSet {
 
     /// Them, by number.
     pub fn iter(self) -> impl Iterator<Item = BoardId> {
-        let mut left = self.0;
-        core::iter::from_fn(move || {
-            // There are 64 bits.
-            let first = (left != 0).then(|| BoardId(left.trailing_zeros() as u8));
-            left &= left.wrapping_sub(1);
-            first
-        })
+        set_bits(self.0).map(BoardId)
     }
 }
 
-impl core::ops::BitOr for BoardSet {
-    type Output = Self;
+macro_rules! set_operators {
+    ($($set:ty),*) => {$(
+        impl core::ops::BitOr for $set {
+            type Output = Self;
 
-    fn bitor(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
+            fn bitor(self, other: Self) -> Self {
+                Self(self.0 | other.0)
+            }
+        }
+
+        impl core::ops::BitAnd for $set {
+            type Output = Self;
+
+            fn bitand(self, other: Self) -> Self {
+                Self(self.0 & other.0)
+            }
+        }
+
+        impl core::ops::Sub for $set {
+            type Output = Self;
+
+            fn sub(self, other: Self) -> Self {
+                Self(self.0 & !other.0)
+            }
+        }
+    )*};
 }
-
-impl core::ops::BitAnd for BoardSet {
-    type Output = Self;
-
-    fn bitand(self, other: Self) -> Self {
-        Self(self.0 & other.0)
-    }
-}
-
-impl core::ops::Sub for BoardSet {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        Self(self.0 & !other.0)
-    }
-}
+set_operators!(BoardSet, GuestSet);
 
 impl FromIterator<BoardId> for BoardSet {
     fn from_iter<I: IntoIterator<Item = BoardId>>(boards: I) -> Self {
         let boards = boards.into_iter();
         Self(boards.fold(0, |all, board| all | board.bit()))
     }
+}
+
+quantity! {
+    /// A service's slot in the cluster state. Slots are reused.
+    ServiceId(u8)
+}
+quantity! {
+    /// A group's slot in the cluster state. Slots are reused.
+    GroupId(u8)
+}
+
+impl ServiceId {
+    /// Every slot, used or not.
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..crate::limits::SERVICES as u8).map(Self)
+    }
+
+    /// As an index of the table of services.
+    #[must_use]
+    pub fn at(self) -> usize {
+        usize::from(self.0)
+    }
+}
+
+impl GroupId {
+    /// Every slot, used or not.
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..crate::limits::GROUPS as u8).map(Self)
+    }
+
+    /// As an index of the table of groups.
+    #[must_use]
+    pub fn at(self) -> usize {
+        usize::from(self.0)
+    }
+}
+
+/// A set of guests, with a bit for each slot. A guest in slot 64 or above is in no set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct GuestSet(pub u64);
+
+impl GuestSet {
+    /// No guest.
+    pub const EMPTY: Self = Self(0);
+    /// Every slot.
+    pub const ALL: Self = Self(u64::MAX);
+
+    /// Only `guest`.
+    #[must_use]
+    pub fn of(guest: GuestId) -> Self {
+        Self(1u64.checked_shl(guest.0.into()).unwrap_or(0))
+    }
+
+    /// True if `guest` is in the set.
+    #[must_use]
+    pub fn has(self, guest: GuestId) -> bool {
+        !(self & Self::of(guest)).is_empty()
+    }
+
+    /// Adds or removes `guest`.
+    pub fn set(&mut self, guest: GuestId, on: bool) {
+        let one = Self::of(guest);
+        *self = if on { *self | one } else { *self - one };
+    }
+
+    /// The number of guests.
+    #[must_use]
+    pub fn len(self) -> usize {
+        self.0.count_ones() as usize
+    }
+
+    /// True if there is no guest.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// The guests, by ascending slot.
+    pub fn iter(self) -> impl Iterator<Item = GuestId> {
+        set_bits(self.0).map(|bit| GuestId(bit.into()))
+    }
+
+    /// The guests for which `keep` is true.
+    #[must_use]
+    pub fn filter(self, keep: impl Fn(GuestId) -> bool) -> Self {
+        self.iter().filter(|guest| keep(*guest)).collect()
+    }
+}
+
+impl FromIterator<GuestId> for GuestSet {
+    fn from_iter<I: IntoIterator<Item = GuestId>>(guests: I) -> Self {
+        guests
+            .into_iter()
+            .fold(Self::EMPTY, |all, guest| all | Self::of(guest))
+    }
+}
+
+/// The positions of the bits that are set, in ascending order.
+fn set_bits(mut left: u64) -> impl Iterator<Item = u8> {
+    core::iter::from_fn(move || {
+        // There are 64 bits.
+        let first = (left != 0).then(|| left.trailing_zeros() as u8);
+        left &= left.wrapping_sub(1);
+        first
+    })
 }

@@ -26,6 +26,26 @@ pub const REPLICAS: usize = 3;
 pub const BOARD_REPLICAS: usize = 8;
 /// Guests that a board keeps a copy of for others, at most, and so many of its own that others keep.
 pub const BOARD_BACKUPS: usize = 4;
+/// Services of a cluster.
+pub const SERVICES: usize = 16;
+/// Ports of a service.
+pub const SERVICE_PORTS: usize = 8;
+/// Memory that each board takes for connection tables while the cluster has a service, in MiB.
+pub const SERVICE_MEMORY_MIB: u32 = 8;
+/// The longest path of an HTTP health check, in bytes.
+pub const CHECK_PATH_BYTES: usize = 64;
+/// How long a back end that was taken out may finish its connections, in seconds.
+pub const DRAIN_TIMEOUT_S: u8 = 60;
+/// Groups of a cluster.
+pub const GROUPS: usize = 8;
+/// The largest size of a group.
+pub const GROUP_SIZE_MAX: u8 = 32;
+/// The longest name of a group, in bytes. Members' names add a hyphen and up to two digits.
+pub const GROUP_NAME_BYTES: usize = crate::manifest::Name::MAX_BYTES - 3;
+/// How long a new member without a health check must run before a roll goes on, in seconds.
+pub const WARM_UP_S: u8 = 10;
+/// Name servers of a NIC.
+pub const DNS_SERVERS: usize = 3;
 /// Entries of the log, by default.
 pub const LOG: usize = 128;
 /// Entries that one `Append` frame carries at most.

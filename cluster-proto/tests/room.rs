@@ -8,7 +8,7 @@ use cluster_proto::ledger::types::{
 };
 use cluster_proto::placement::{Choice, Verdict, choose, left, missing_spare, verdict};
 use cluster_proto::placement::{choose_live, verdict_live};
-use cluster_proto::wire::frame::NEWEST;
+use cluster_proto::wire::frame::VERSION_6;
 
 type Small = Ledger<4, 8, 8>;
 
@@ -157,7 +157,7 @@ fn boards_that_do_not_count_images_come_to_the_same_for_a_guest_that_moves() {
     assert_eq!(phase(&ledger), Phase::Starting);
     assert_eq!(verdict_live(&ledger, web, B), Verdict::Fits { left: 800 });
     assert!(matches!(verdict(&ledger, web, B), Verdict::Memory { .. }));
-    ledger.terms.version = NEWEST;
+    ledger.terms.version = VERSION_6;
     assert_eq!(choose_live(&ledger, web), None);
 }
 

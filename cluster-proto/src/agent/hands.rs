@@ -2,13 +2,14 @@
 
 use super::Provision;
 use super::book::Destination;
-use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
+use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId, ServiceId};
 use crate::ledger::Ledger;
 use crate::ledger::readiness::Readiness;
 use crate::ledger::types::{Digest, Gear, Hindrance, Protection, Reason};
 use crate::node::Journal;
 use crate::replication::comparison::Comparison;
 use crate::service::alerts::Alert;
+use crate::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
 use crate::service::card::{CardState, CardStep};
 use crate::service::cards::Cards;
 use crate::service::checkpoints::BoardCheckpoints;
@@ -108,6 +109,24 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
     fn cards(&self, _: GuestId) -> Option<Cards> {
         None
     }
+
+    /// The health and connections of a back end on this board, also while it drains.
+    fn backend_report(&self, _: ServiceId, _: GuestId) -> Option<BackendReport> {
+        None
+    }
+
+    /// The counters of a service that this board announces.
+    fn announcer_report(&self, _: ServiceId) -> Option<AnnouncerReport> {
+        None
+    }
+
+    /// The addresses that a guest on this board has been seen to use.
+    fn learned_addresses(&self, _: GuestId) -> LearnedAddresses {
+        LearnedAddresses::new()
+    }
+
+    /// Stops announcing a service address, if this board does. Another board may get it as soon as this returns.
+    fn withdraw_address(&mut self, _address: [u8; 4], _vlan: Option<u16>) {}
 
     /// Whether a guest sleeps that this board has.
     fn is_asleep(&self, _: GuestId) -> bool {

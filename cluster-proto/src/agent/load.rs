@@ -53,6 +53,12 @@ impl<const B: usize> Loads<B> {
         })
     }
 
+    /// What a board said last, unless that is stale.
+    pub(super) fn recent(&self, board: BoardId, now: Micros) -> Option<&BoardLoad> {
+        let (at, load) = self.told.get(board.at())?.as_ref()?;
+        (now.since(*at) < STALE).then_some(load)
+    }
+
     fn take(&mut self, board: BoardId, now: Micros, load: BoardLoad) {
         if let Some(place) = self.told.get_mut(board.at()) {
             *place = Some((now, load));
@@ -66,8 +72,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// How busy a board was lately: this one, or another that tells it. Nothing of one that has been silent for a while.
     #[must_use]
     pub fn load(&self, board: BoardId) -> Option<&BoardLoad> {
-        let (at, load) = self.loads.told.get(board.at())?.as_ref()?;
-        (self.now.since(*at) < STALE).then_some(load)
+        self.loads.recent(board, self.now)
     }
 
     /// Another board says how busy it is.

@@ -30,6 +30,7 @@ mod repair_tests;
 mod repairs;
 #[cfg(test)]
 mod restore_tests;
+mod services;
 mod steering;
 #[cfg(test)]
 mod steering_tests;
@@ -94,6 +95,7 @@ pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usi
     pending: [Option<Pending>; G],
     /// When a start for which the board was too busy is tried again.
     retry_at: Option<Micros>,
+    poll_backends_at: Micros,
     /// The newest move to here of each guest that lacked an image, and since when it waits for that.
     lacking: [(MoveId, Micros); G],
     permits: [(Epoch, Micros); G],
@@ -176,6 +178,7 @@ impl<H: Hands<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
                 }
             },
             Effect::Unprotect { guest, epoch, id } => self.hands.unprotect(guest, epoch, id),
+            Effect::Withdraw { address, vlan } => self.hands.withdraw_address(address, vlan),
             Effect::Renew { guest, from, to } => self.hands.renew(guest, from, to),
             Effect::Freeze { guest, epoch } => match self.waiting(guest, epoch) {
                 Some(pending) => pending.frozen = true,
@@ -256,6 +259,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             orders: 0,
             pending: [const { None }; G],
             retry_at: None,
+            poll_backends_at: Micros(0),
             lacking: [(MoveId(0), Micros(0)); G],
             permits: [(Epoch(0), Micros(0)); G],
             inbox: Inbox {
@@ -280,6 +284,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.helm = Helm::NEW;
         self.repairs = Repairs::NONE;
         self.pending.fill(None);
+        self.poll_backends_at = now;
         self.retry_at = None;
         self.lacking.fill((MoveId(0), Micros(0)));
         self.permits.fill((Epoch(0), Micros(0)));
@@ -469,6 +474,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.pass_time_on(hands);
         self.tend_load(hands);
         self.tend_replicas(hands);
+        self.poll_backends(hands);
         while let Some(event) = self.later.pop_front() {
             let (node, out) = node_and_out!(self, hands);
             node.local(self.now, event, out);

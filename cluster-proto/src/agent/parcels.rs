@@ -68,6 +68,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 let cards = written(hands.cards(guest).as_ref(), &mut room);
                 self.post(from, &Parcel::Counted { guest, cards }, hands);
             }
+            Ok(Parcel::AskService { service }) => self.send_service_report(from, service, hands),
+            Ok(Parcel::AskAddresses { guest }) => self.send_learned_addresses(from, guest, hands),
             Ok(Parcel::AskAsleep {}) => {
                 // The ledger has no more guests than there are bits.
                 let asleep = (0..G as u16).filter(|&guest| hands.is_asleep(GuestId(guest)));
@@ -214,6 +216,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | Parcel::Checkpoints { .. }
                 | Parcel::Damage { .. }
                 | Parcel::Health { .. }
+                | Parcel::Service { .. }
+                | Parcel::Addresses { .. }
                 | Parcel::NotSaved { .. },
             )
             | Err(_) => {}

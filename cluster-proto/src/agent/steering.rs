@@ -3,7 +3,7 @@
 //! What is to be done is [`balance`](crate::balance)'s to decide, and the ledger's to agree.
 
 use super::{Agent, Hands, Out, node_and_out};
-use crate::balance::Steering;
+use crate::balance::{GroupScaling, Steering};
 use crate::ids::{GuestId, Term};
 use crate::wire::auth::Authenticator;
 
@@ -13,6 +13,7 @@ pub(super) struct Helm<const B: usize, const G: usize> {
     /// In which term it led last.
     term: Term,
     steering: Steering<B, G>,
+    groups: GroupScaling,
 }
 
 impl<const B: usize, const G: usize> Helm<B, G> {
@@ -20,6 +21,7 @@ impl<const B: usize, const G: usize> Helm<B, G> {
     pub(super) const NEW: Self = Self {
         term: Term(0),
         steering: Steering::NEW,
+        groups: GroupScaling::NEW,
     };
 }
 
@@ -43,10 +45,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let wants = steering.balancer.wants(guest);
             self.node.note_wants(guest, wants);
         }
+        let load = |board| self.loads.recent(board, now);
+        let resize = self.helm.groups.observe(now, self.node.ledger(), load);
         if !may_steer {
             return;
         }
-        let step = steering.next(now, self.node.ledger(), self.node.is_sound());
+        let step = resize.or_else(|| steering.next(now, self.node.ledger(), self.node.is_sound()));
         if let Some(step) = step {
             let (node, out) = node_and_out!(self, hands);
             node.steer(step, out);

@@ -9,11 +9,13 @@
 
 mod autoscale;
 pub mod group_scaler;
+mod groups;
 mod room;
 mod rule;
 mod steering;
 
 pub use autoscale::{Need, QUIET_FOR};
+pub use groups::GroupScaling;
 pub use rule::Rule;
 pub use steering::Steering;
 
@@ -22,7 +24,7 @@ use crate::ids::{BoardId, GuestId, Micros, Span};
 use crate::ledger::Ledger;
 use crate::ledger::types::{Board, Guest, Phase, Strain, Wanted};
 use crate::limits::MOVES_A_DAY;
-use crate::placement::{Verdict, displaces_backup, shares_cores, verdict_live};
+use crate::placement::{Verdict, displaces_backup, is_more_crowded, shares_cores, verdict_live};
 use crate::service::load::{BoardLoad, GuestLoad};
 use crate::shares::{keeps_promises, share_of};
 
@@ -352,6 +354,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         let fits = self.hears(now, to)
             && matches!(verdict_live(ledger, guest, to), Verdict::Fits { .. })
             && !displaces_backup(ledger, guest, to)
+            && !is_more_crowded(ledger, guest, to)
             && shares_cores(ledger, guest, to).is_none()
             && (keeps_promises(ledger, guest, share_of(ledger, guest), to)
                 || !self.keeps(Rule::Caps));

@@ -4,7 +4,7 @@ use super::{Balancer, DAY, Need, QUIET_FOR, Relief, Rule, Shortage};
 use crate::ids::{BoardId, GuestId, Index, Micros, MoveId, Span};
 use crate::ledger::Ledger;
 use crate::ledger::types::{Decree, Guest, Limits, Origin, Phase, Reason};
-use crate::placement::{Verdict, displaces_backup, shares_cores, verdict_live};
+use crate::placement::{Verdict, displaces_backup, is_more_crowded, shares_cores, verdict_live};
 use crate::service::load::BoardLoad;
 
 /// If a board cannot give a guest the cap that it needs, it gives as much as it can, in steps of so many percent of a core.
@@ -231,6 +231,7 @@ impl<const B: usize, const G: usize> Steering<B, G> {
                     && hears(*board)
                     && matches!(verdict_live(ledger, id, *board), Verdict::Fits { .. })
                     && !displaces_backup(ledger, id, *board)
+                    && !is_more_crowded(ledger, id, *board)
                     && shares_cores(ledger, id, *board).is_none()
                     && has_room(cap, *board)
             };

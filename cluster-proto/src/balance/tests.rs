@@ -5,7 +5,7 @@ use crate::contention::CORE;
 use crate::ids::{BoardSet, Incarnation, MoveId, Tenure};
 use crate::ledger::types::{Backup, Capacity, Decree, GuestSpec, Limits, Protection, Reason};
 use crate::service::time::FIRST_MS;
-use crate::wire::frame::NEWEST;
+use crate::wire::frame::VERSION_6;
 
 const ALPHA: BoardId = BoardId(0);
 const BETA: BoardId = BoardId(1);
@@ -303,7 +303,7 @@ fn a_new_leader_knows_who_was_moved_today() {
     let moved_at = |hours: &[u64]| {
         let mut scene = Scene::new(&[1_000]);
         scene.guest(GuestId(0)).reason = Reason::Balanced;
-        scene.ledger.terms.version = NEWEST;
+        scene.ledger.terms.version = VERSION_6;
         for at in hours {
             scene.ledger.index = scene.ledger.index.next();
             scene.ledger.remember_move(GuestId(0));

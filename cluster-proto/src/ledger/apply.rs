@@ -25,8 +25,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         self.term = entry.term;
         let answer = self.carry_out(index, entry);
         self.succeed();
-        // These come often, and change nothing that a backup needs.
+        // These come often, and change nothing that a standby, a service or a group needs.
         if !matches!(entry.decree, Decree::Clock { .. } | Decree::Cap { .. }) {
+            self.reconcile();
             self.tend_backups();
         }
         answer
@@ -57,6 +58,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
                 tenure,
             } => self.back(*guest, *epoch, (*to, *tenure)),
             Decree::Unback { guest, id, reason } => self.unback(*guest, *id, *reason),
+            Decree::Service { change } => self.apply_service_change(*change),
             Decree::Configure { seats, board, .. } => {
                 let seated = seats.memory(*board).is_some_and(|memory| memory.0 != 0);
                 // A seat that came or went by order is no memory that was lost.
@@ -352,6 +354,24 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             } => self.volunteer(*guest, *generation, *board),
             Operation::Replicate { guest, to } => self.replicate(*guest, *to),
             Operation::Localize { guest } => self.localize(*guest),
+            Operation::SetAddresses {
+                guest,
+                addresses,
+                replaces,
+            } => self.set_addresses(*guest, addresses, *replaces),
+            Operation::PreferApart { guest, set } => self.set_prefer_apart(*guest, *set),
+            Operation::SetManager { guest, manager } => self.set_manager(*guest, *manager),
+            Operation::CreateService { spec } => self.create_service(spec),
+            Operation::UpdateService { service, spec } => self.update_service(*service, spec),
+            Operation::DeleteService { service } => self.delete_service(*service),
+            Operation::CreateGroup { spec, template } => self.create_group(spec, *template),
+            Operation::UpdateGroup {
+                group,
+                spec,
+                template,
+            } => self.update_group(*group, spec, *template),
+            Operation::RollGroup { group, all } => self.roll_group(*group, *all),
+            Operation::DeleteGroup { group } => self.delete_group(*group),
         };
         match result {
             Ok(number) => Outcome::Done { number },
@@ -397,20 +417,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             .iter()
             .position(|place| place.guest.is_none())
             .ok_or(Denied::Capacity)?;
-        self.guests[at].guest = Some(Guest {
-            wanted: spec.wanted,
-            spec: spec.clone(),
-            share: Share::DEFAULT,
-            phase: Phase::Unowned,
-            owner: BoardId(0),
-            tenure: Tenure(0),
-            failures: 0,
-            reason: Reason::None,
-            origin: Origin::Fresh {},
-            moving: None,
-            stays: 0,
-            stay: Reason::None,
-        });
+        self.guests[at].guest = Some(Guest::new(spec));
         // G is a small capacity, far below 65,536.
         Ok(at as u16)
     }
@@ -439,6 +446,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if guest.phase != Phase::Unowned {
             return Err(Denied::Running);
         }
+        if self.is_template(id) {
+            return Err(Denied::Invalid);
+        }
         self.note_order(Happening::Deleted, None, Some(id));
         self.remove_guest(id);
         Ok(id.0)
@@ -450,7 +460,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         wanted: Wanted,
         what: Happening,
     ) -> Result<u16, Denied> {
-        if wanted == Wanted::Running && self.is_successor(id) {
+        if wanted == Wanted::Running && (self.is_successor(id) || self.is_template(id)) {
             return Err(Denied::Invalid);
         }
         let Some(guest) = self

@@ -62,6 +62,10 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if self.images.iter().any(is_only) {
             return Err(Denied::Busy);
         }
+        // Its lease outlasts this entry, so it has to hand its addresses over first. Draining it does that.
+        if self.may_be_announcing(board) {
+            return Err(Denied::Busy);
+        }
         self.note_order(Happening::Dismissed, Some(board), None);
         for guest in self
             .guests

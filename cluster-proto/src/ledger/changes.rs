@@ -2,6 +2,7 @@
 
 use super::Ledger;
 use super::events::Happening;
+use super::options::GuestOptions;
 use super::records::{Denied, Guest, Name, Phase, Reason, Wanted};
 use super::terms::{Gear, Outfit};
 use crate::ids::{BoardSet, GuestId};
@@ -27,6 +28,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             wanted,
             stay,
         } = *revision;
+        if wanted == Wanted::Running && self.is_template(id) {
+            return Err(Denied::Invalid);
+        }
         if name.is_empty() || (!allowed.is_empty() && !self.boards().any(|it| allowed.has(it.0))) {
             return Err(Denied::Invalid);
         }
@@ -73,6 +77,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if id == by || is_anothers || self.is_successor(id) || self.successor(by).is_some() {
             return Err(Denied::Invalid);
         }
+        if self.belongs_to_group(id) || self.belongs_to_group(by) {
+            return Err(Denied::Invalid);
+        }
         if !self.volumes_allow(by, self.shelter(id).wanted) {
             return Err(Denied::LocalVolume);
         }
@@ -109,6 +116,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         let replicas = self.inherited_set(id, by);
         let described_home = self.inherit_home(id, by);
         let heir = self.guests[by.at()].guest.take();
+        let options = core::mem::replace(&mut self.options[by.at()], GuestOptions::NONE);
+        self.options[id.at()].addresses = options.addresses;
+        self.leave_services(by);
         let outfit = core::mem::replace(&mut self.outfits[by.at()], Outfit::NONE);
         self.outfits[id.at()] = Outfit {
             successor: None,
@@ -146,6 +156,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         while let Some(id) = next {
             next = core::mem::replace(&mut self.outfits[id.at()], Outfit::NONE).successor;
             self.guests[id.at()].guest = None;
+            self.options[id.at()] = GuestOptions::NONE;
+            self.leave_services(id);
+            self.leave_group(id);
             for outfit in &mut self.outfits {
                 outfit.successor = outfit.successor.filter(|it| *it != id);
             }

@@ -1,6 +1,7 @@
 //! The steps of the ledger, and what owners report.
 
 use super::operation::Operation;
+use super::reconcile::ServiceChange;
 use super::records::{Capacity, Reason, RequestId};
 use super::replicas::SetChange;
 use super::seats::Seats;
@@ -201,6 +202,11 @@ tagged! {
             id: MoveId,
             /// Why.
             reason: Reason,
+        },
+        /// Records a fact about services or groups. Known since version 7.
+        17 => Service {
+            /// The fact.
+            change: ServiceChange,
         },
     }
 }

@@ -2,9 +2,9 @@
 
 use super::Ledger;
 use super::records::{Name, Reason, Wanted};
-use crate::ids::{BoardId, Epoch, GuestId, Index};
+use crate::ids::{BoardId, Epoch, GroupId, GuestId, Index, ServiceId};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice};
-use crate::wire::frame::NEWEST;
+use crate::wire::frame::VERSION_6;
 
 choice! {
     /// What happened. An operator's order has a kind of its own, unless what follows from it at once tells as much: a move, and a guest that goes on from a file. A guest's
@@ -90,13 +90,47 @@ choice! {
         Rebuilding = 38,
         /// An operator has a guest's volumes kept on its board alone.
         Localized = 39,
+        /// A service was created. This and what follows is known since version 7.
+        ServiceCreated = 40,
+        /// A service was changed.
+        ServiceChanged = 41,
+        /// A service was deleted.
+        ServiceDeleted = 42,
+        /// A board was given a service's address.
+        Announced = 43,
+        /// A guest passes a service's health check.
+        Healthy = 44,
+        /// A guest fails a service's health check.
+        Unhealthy = 45,
+        /// A group was created.
+        GroupCreated = 46,
+        /// A group was changed.
+        GroupChanged = 47,
+        /// A group was deleted.
+        GroupDeleted = 48,
+        /// A group's load has changed its size.
+        GroupResized = 49,
+        /// A group begins to replace members.
+        RollStarted = 50,
+        /// The last member that a group had to replace is gone.
+        RollFinished = 51,
+        /// A group created a guest.
+        MemberAdded = 52,
+        /// A guest finishes its connections before its group removes it.
+        MemberRetiring = 53,
+        /// A group removed a guest.
+        MemberRemoved = 54,
     }
 }
 
 impl Happening {
     /// Whether boards and tools of that version know it.
     pub(super) fn is_known(self, version: u8) -> bool {
-        version >= 6 || (self as u8) < Self::Admitted as u8
+        match version {
+            ..VERSION_6 => (self as u8) < Self::Admitted as u8,
+            VERSION_6 => (self as u8) < Self::ServiceCreated as u8,
+            _ => true,
+        }
     }
 
     /// What wanting a guest to run or not is noted as.
@@ -140,12 +174,16 @@ pub struct Event {
     pub board: Option<BoardId>,
     /// To which guest, if to one.
     pub guest: Option<GuestId>,
-    /// What that guest was called, or a board that was removed: its place may be another's by now.
+    /// The name of that guest, or else of the service, group or removed board. Its slot may be another's by now.
     pub name: Name,
     /// In which ownership epoch.
     pub epoch: Epoch,
     /// The cap that the guest has since then, if it was given another share, percent of one core; zero for as much as there is. Known since version 6.
     pub cap: Option<u16>,
+    /// The service that it concerns; [`Ledger::service_name_of`] gives its name. Known since version 7.
+    pub service: Option<ServiceId>,
+    /// The size that the group should have since then, if it concerns a group. Known since version 7.
+    pub size: Option<u8>,
 }
 
 impl Event {
@@ -169,18 +207,26 @@ impl Wire for Event {
         self.guest.put(to)?;
         self.name.put(to)?;
         self.epoch.put(to)?;
+        if !self.what.is_known(VERSION_6) {
+            self.service.put(to)?;
+            self.size.put(to)?;
+        }
         self.cap.map_or(Ok(()), |cap| cap.put(to))
     }
 
     fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (index, what) = (Wire::get(from)?, Happening::get(from)?);
+        let is_old = what.is_known(VERSION_6);
         Ok(Self {
-            index: Wire::get(from)?,
-            what: Wire::get(from)?,
+            index,
+            what,
             reason: Wire::get(from)?,
             board: Wire::get(from)?,
             guest: Wire::get(from)?,
             name: Wire::get(from)?,
             epoch: Wire::get(from)?,
+            service: if is_old { None } else { Wire::get(from)? },
+            size: if is_old { None } else { Wire::get(from)? },
             cap: match from.left() {
                 0 => None,
                 _ => Some(Wire::get(from)?),
@@ -198,7 +244,8 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         board: BoardId,
         guest: Option<GuestId>,
     ) {
-        self.remember(what, reason, Some(board), guest);
+        self.events
+            .push(self.event(what, reason, Some(board), guest));
     }
 
     /// Notes what an operator ordered for a board, for a guest wherever it is, or for all of them.
@@ -208,22 +255,79 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         board: Option<BoardId>,
         guest: Option<GuestId>,
     ) {
-        self.remember(what, Reason::Operator, board, guest);
+        self.events
+            .push(self.event(what, Reason::Operator, board, guest));
     }
 
-    fn remember(
-        &mut self,
+    /// Notes what an operator did to a service, or that `board` got its address.
+    pub(super) fn note_service(&mut self, what: Happening, id: ServiceId, board: Option<BoardId>) {
+        let Some(service) = self.service(id) else {
+            return;
+        };
+        let reason = board.map_or(Reason::Operator, |_| Reason::None);
+        self.note_if_founded(Event {
+            name: service.spec.name.clone(),
+            service: Some(id),
+            ..self.event(what, reason, board, None)
+        });
+    }
+
+    pub(super) fn note_health(&mut self, what: Happening, id: ServiceId, guest: GuestId) {
+        self.events.push(Event {
+            service: Some(id),
+            ..self.event(what, Reason::None, None, Some(guest))
+        });
+    }
+
+    pub(super) fn note_group(&mut self, what: Happening, reason: Reason, id: GroupId) {
+        let Some(group) = self.group(id) else {
+            return;
+        };
+        self.note_if_founded(Event {
+            name: group.spec.name.clone(),
+            size: Some(group.size),
+            ..self.event(what, reason, None, None)
+        });
+    }
+
+    pub(super) fn note_member(&mut self, what: Happening, guest: GuestId) {
+        self.note_if_founded(self.event(what, Reason::None, None, Some(guest)));
+    }
+
+    /// What a first cluster state is made of has not happened.
+    fn note_if_founded(&mut self, event: Event) {
+        if self.index.0 != 0 {
+            self.events.push(event);
+        }
+    }
+
+    /// The name of the service that one of this cluster state's events concerns, even if it was deleted since.
+    #[must_use]
+    pub fn service_name_of(&self, event: &Event) -> Option<&Name> {
+        let id = event.service?;
+        // A deletion is newer than the event, so it is remembered for at least as long.
+        let mut later = self.events.iter().filter(|it| it.index >= event.index);
+        match later.find(|it| it.what == Happening::ServiceDeleted && it.service == Some(id)) {
+            Some(deletion) => Some(&deletion.name),
+            None => self.service(id).map(|it| &it.spec.name),
+        }
+    }
+
+    fn event(
+        &self,
         what: Happening,
         reason: Reason,
         board: Option<BoardId>,
         guest: Option<GuestId>,
-    ) {
+    ) -> Event {
         let known = guest.and_then(|guest| self.guest(guest));
         // Boards that do not know it would have another ledger.
-        let is_scaled = what == Happening::Scaled && self.terms.version >= NEWEST;
+        let is_scaled = what == Happening::Scaled && self.terms.version >= VERSION_6;
         let cap = known.filter(|_| is_scaled).map(|known| known.share.cap);
-        self.events.push(Event {
+        Event {
             cap,
+            service: None,
+            size: None,
             index: self.index,
             what,
             reason,
@@ -235,6 +339,6 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
                 _ => Name::new(),
             },
             epoch: guest.map_or(Epoch(0), |guest| self.epoch(guest)),
-        });
+        }
     }
 }

@@ -16,6 +16,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         }
         entry.tenure = Tenure(0);
         entry.fenced_at = index;
+        self.announcements.retain(|it| it.board != board);
         self.note(Happening::Fenced, reason, board, None);
         for at in 0..G {
             // at is below G, a small capacity.
@@ -57,6 +58,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             }
         }
         self.forget_sets();
+        self.reconcile();
         self.tend_backups();
     }
 }

@@ -3,8 +3,13 @@
 //! [`types`] and [`terms`] say what there is and [`class`] what tells boards apart, [`decree`] in which steps it changes, [`apply`] how each changes it, [`events`] what it
 //! remembers of that and [`clock`] when it was, [`page`] how it travels. The ledger is a pure function of
 //! its first state and the decrees; it knows no clock.
+//!
+//! After every log entry, `reconcile` brings the `backends` and `announcers` of `services`, and `groups`, up to date.
 
+mod addresses;
+mod announcers;
 pub mod apply;
+mod backends;
 mod boards;
 mod changes;
 pub mod class;
@@ -13,16 +18,21 @@ mod copies;
 pub mod decree;
 pub mod events;
 mod fence;
+mod groups;
 pub(crate) mod images;
 mod moves;
 pub(crate) mod operation;
+mod options;
 pub mod page;
+mod page_v7;
 mod protection;
 pub mod readiness;
+mod reconcile;
 pub(crate) mod records;
 mod replicas;
 mod restore;
 mod seats;
+mod services;
 mod steering;
 pub mod terms;
 pub mod types;
@@ -33,12 +43,16 @@ use heapless::Vec;
 pub use images::Images;
 
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
-use crate::limits::{ANSWERS, EVENTS};
+use crate::limits::{ANSWERS, EVENTS, GROUPS, SERVICES};
 use crate::replication::fault::Fault;
+use announcers::Announcement;
 use clock::Mark;
 use events::Event;
+use groups::Group;
+use options::GuestOptions;
 use records::{Answered, Board, Guest, Phase, RequestId, Volume};
 use seats::Seats;
+use services::Service;
 use terms::{Outfit, Terms};
 
 /// A guest's place. The epoch outlives the guest, so that a place used again never repeats one.
@@ -81,6 +95,16 @@ pub struct Ledger<const B: usize, const G: usize, const D: usize> {
     pub terms: Terms,
     /// What guests have beyond their descriptions, by place.
     pub outfits: [Outfit; G],
+    /// Guests' addresses, managers and soft anti-affinity, by slot.
+    pub options: [GuestOptions; G],
+    /// The services, by slot.
+    pub services: [Option<Service>; SERVICES],
+    /// Which board has each service address.
+    pub announcements: Vec<Announcement, SERVICES>,
+    /// The boards that clients cannot reach, as the leader last found while there was a service.
+    pub unreachable: BoardSet,
+    /// The groups, by slot.
+    pub groups: [Option<Group>; GROUPS],
     /// Which deliberate fault to make with replicated volumes: no part of what is agreed.
     pub fault: Fault,
 }
@@ -169,6 +193,11 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             marks: Ring::new(),
             terms: Terms::FIRST,
             outfits: [const { Outfit::NONE }; G],
+            options: [const { GuestOptions::NONE }; G],
+            services: [const { None }; SERVICES],
+            announcements: Vec::new(),
+            unreachable: BoardSet(0),
+            groups: [const { None }; GROUPS],
             fault: Fault::NONE,
         }
     }
@@ -191,6 +220,11 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         self.marks.clear();
         self.terms = Terms::FIRST;
         self.outfits.fill(Outfit::NONE);
+        self.options.fill(GuestOptions::NONE);
+        self.services.fill(None);
+        self.announcements.clear();
+        self.unreachable = BoardSet(0);
+        self.groups.fill(None);
     }
 
     /// The board `board`, if there is one.

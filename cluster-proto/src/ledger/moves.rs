@@ -9,7 +9,7 @@ use crate::placement::{Verdict, choose_live, held_by_volume, verdict_live};
 use crate::replication::fault::Mutation;
 
 impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
-    fn guest_mut(&mut self, id: GuestId) -> Option<&mut Guest> {
+    pub(super) fn guest_mut(&mut self, id: GuestId) -> Option<&mut Guest> {
         self.guests.get_mut(id.at())?.guest.as_mut()
     }
 

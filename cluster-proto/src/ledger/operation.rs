@@ -1,13 +1,17 @@
 //! What operators may order.
 
+use super::addresses::NicAddresses;
 use super::class::Class;
+use super::groups::{GroupSpec, Template};
+use super::options::Manager;
 use super::protection::Protection;
 use super::records::{Digest, GuestSpec, Name, Volume, VolumeKind, Wanted};
+use super::services::ServiceSpec;
 use super::terms::{Gear, Limits};
 use super::upkeep::{Hindrance, ReplicaRules};
-use crate::ids::{BoardId, BoardSet, GuestId, MoveId, VolumeId};
+use crate::ids::{BoardId, BoardSet, GroupId, GuestId, MoveId, ServiceId, VolumeId};
 use crate::wire::codec::tagged;
-use crate::wire::frame::VERSION;
+use crate::wire::frame::{SERVICES_SINCE, VERSION};
 
 tagged! {
     /// What an operator may order.
@@ -235,6 +239,74 @@ tagged! {
             /// Which guest's.
             guest: GuestId,
         },
+        /// Sets the addresses of a guest without an owner. This and what follows is known since version 7.
+        30 => SetAddresses {
+            /// The guest.
+            guest: GuestId,
+            /// By NIC index.
+            addresses: NicAddresses,
+            /// The guest whose successor it will be, and whose addresses it may therefore have.
+            replaces: Option<GuestId>,
+        },
+        /// Sets a guest's soft anti-affinity.
+        31 => PreferApart {
+            /// The guest.
+            guest: GuestId,
+            /// Guests with the same number other than zero avoid each other's boards.
+            set: u8,
+        },
+        /// Records who manages a guest that belongs to no group.
+        32 => SetManager {
+            /// The guest.
+            guest: GuestId,
+            /// Its manager.
+            manager: Manager,
+        },
+        /// Adds a service.
+        33 => CreateService {
+            /// Its definition.
+            spec: ServiceSpec,
+        },
+        /// Changes a service in place.
+        34 => UpdateService {
+            /// The service.
+            service: ServiceId,
+            /// Its new definition, with the same name.
+            spec: ServiceSpec,
+        },
+        /// Removes a service, which ends its connections.
+        35 => DeleteService {
+            /// The service.
+            service: ServiceId,
+        },
+        /// Adds a group.
+        36 => CreateGroup {
+            /// Its definition.
+            spec: GroupSpec,
+            /// What its members are copies of.
+            template: Template,
+        },
+        /// Changes a group in place. Existing members keep their configuration until a roll replaces them.
+        37 => UpdateGroup {
+            /// The group.
+            group: GroupId,
+            /// Its new definition, with the same name.
+            spec: GroupSpec,
+            /// Its new template, if that changes.
+            template: Option<Template>,
+        },
+        /// Replaces a group's members one at a time.
+        38 => RollGroup {
+            /// The group.
+            group: GroupId,
+            /// Whether to replace all members, or only the outdated ones.
+            all: bool,
+        },
+        /// Removes a group's members, and then the group.
+        39 => DeleteGroup {
+            /// The group.
+            group: GroupId,
+        },
     }
 }
 
@@ -274,6 +346,16 @@ impl Operation {
             | Self::Replicate { .. }
             | Self::Localize { .. } => 6,
             Self::CreateVolume { volume } if volume.kind == VolumeKind::Replicated => 6,
+            Self::SetAddresses { .. }
+            | Self::PreferApart { .. }
+            | Self::SetManager { .. }
+            | Self::CreateService { .. }
+            | Self::UpdateService { .. }
+            | Self::DeleteService { .. }
+            | Self::CreateGroup { .. }
+            | Self::UpdateGroup { .. }
+            | Self::RollGroup { .. }
+            | Self::DeleteGroup { .. } => SERVICES_SINCE,
             _ => VERSION,
         }
     }

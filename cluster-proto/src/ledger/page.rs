@@ -4,10 +4,11 @@
 //! What came with version 6 stands behind the head, in its section, and is left out for whoever knows version 5 only.
 
 use super::Ledger;
+use super::page_v7;
 use super::terms::{Outfit, Terms};
 use crate::limits::{EVENTS, PAYLOAD};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
-use crate::wire::frame::{NEWEST, VERSION};
+use crate::wire::frame::{NEWEST, SERVICES_SINCE, VERSION};
 
 /// Where in the ledger: `section` then `item`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -60,6 +61,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     fn items(&self, section: u8, version: u8) -> usize {
         match section {
             0 if version < 6 => 1,
+            0 if version >= SERVICES_SINCE && self.is_version_7() => page_v7::FIRST_OPTIONS + G,
             0 => usize::from(OUTFITS) + G,
             1 => B,
             2 => G,
@@ -79,6 +81,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         to: &mut Writer<'_>,
     ) -> Result<(), Full> {
         match section {
+            0 if item >= usize::from(page_v7::FIRST_ITEM) => self.put_v7_item(item, to),
             0 if item >= usize::from(OUTFITS) => {
                 let outfit = self.outfits.get(item - usize::from(OUTFITS));
                 put_unless(outfit, &Outfit::NONE, to)
@@ -130,7 +133,10 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
                     false => Ok(()),
                 }
             }
-            6 => self.answers.iter().nth(item).ok_or(Full)?.put(to),
+            6 => {
+                let answer = self.answers.iter().nth(item).ok_or(Full)?;
+                answer.for_version(version).put(to)
+            }
             _ => Err(Full),
         }
     }
@@ -145,6 +151,9 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     pub fn write_page_for(&self, version: u8, from: Cursor, to: &mut Writer<'_>) -> Cursor {
         let mut at = from;
         while at.section < SECTIONS {
+            if at.section == 0 && usize::from(at.item) >= usize::from(OUTFITS) + G {
+                at.item = at.item.max(page_v7::FIRST_ITEM);
+            }
             if usize::from(at.item) >= self.items(at.section, version) {
                 at = Cursor {
                     section: at.section + 1,
@@ -198,6 +207,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     fn read_item(&mut self, at: Cursor, from: &mut Reader<'_>) -> Result<(), Malformed> {
         let place = usize::from(at.item);
         match at.section {
+            0 if at.item >= page_v7::FIRST_ITEM => self.read_v7_item(place, from)?,
             0 if at.item >= OUTFITS => {
                 let outfit = self.outfits.get_mut(place - usize::from(OUTFITS));
                 *outfit.ok_or(Malformed::Range)? = Wire::get(from)?;
@@ -266,7 +276,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
 const ITEM_HEAD: usize = 5;
 
 /// Writes a value unless it is the one that is meant where nothing is said.
-fn put_unless<T: Wire + PartialEq>(
+pub(super) fn put_unless<T: Wire + PartialEq>(
     value: Option<&T>,
     usual: &T,
     to: &mut Writer<'_>,

@@ -7,7 +7,7 @@ use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MoveId, Tenure};
 use crate::placement::{has_room_as_backup, is_overfull, kept_apart};
 use crate::replication::fault::Mutation;
 use crate::wire::codec::{choice, record};
-use crate::wire::frame::NEWEST;
+use crate::wire::frame::VERSION_6;
 
 choice! {
     /// What is left of a guest's memory when its board is lost.
@@ -167,7 +167,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
 
     /// Names a guest's backup, if the guest still needs one and that board can be it.
     pub(super) fn back(&mut self, id: GuestId, epoch: Epoch, (board, tenure): (BoardId, Tenure)) {
-        self.terms.version = self.terms.version.max(NEWEST);
+        self.terms.version = self.terms.version.max(VERSION_6);
         let shelter = self.shelter(id);
         let is_wanted = shelter.wanted != Protection::None && shelter.backup.is_none();
         let runs = self.guest(id).is_some_and(Guest::is_settled);

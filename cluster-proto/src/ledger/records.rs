@@ -5,6 +5,7 @@ use heapless::String;
 use super::class::Class;
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Index, MoveId, Tenure};
 use crate::wire::codec::{choice, record, tagged};
+use crate::wire::frame::SERVICES_SINCE;
 
 /// A name of a board, guest or volume: at most 63 bytes of UTF-8, as in a manifest.
 pub type Name = String<{ crate::manifest::Name::MAX_BYTES }, u8>;
@@ -246,6 +247,26 @@ record! {
     }
 }
 
+impl Guest {
+    /// A guest that has never had an owner.
+    pub(super) fn new(spec: &GuestSpec) -> Self {
+        Self {
+            wanted: spec.wanted,
+            spec: spec.clone(),
+            share: Share::DEFAULT,
+            phase: Phase::Unowned,
+            owner: BoardId(0),
+            tenure: Tenure(0),
+            failures: 0,
+            reason: Reason::None,
+            origin: Origin::Fresh {},
+            moving: None,
+            stays: 0,
+            stay: Reason::None,
+        }
+    }
+}
+
 choice! {
     /// What happens to a volume's contents when its guest starts elsewhere.
     VolumeKind {
@@ -383,6 +404,14 @@ choice! {
         Outdated = 17,
         /// Nobody would be left that has all of its data.
         NoData = 18,
+        /// A guest, service or group has that address. This and what follows answers only operations of version 7.
+        AddressTaken = 19,
+        /// Another service has that port on the same address.
+        PortTaken = 20,
+        /// A service has the group as its back ends.
+        InUse = 21,
+        /// A board lacks the memory that services need.
+        NoMemory = 22,
     }
 }
 
@@ -422,5 +451,19 @@ record! {
         id: RequestId,
         /// What became of it.
         outcome: Outcome,
+    }
+}
+
+impl Answered {
+    /// What tools of `version` are told.
+    pub(super) fn for_version(&self, version: u8) -> Self {
+        let mut told = self.clone();
+        if let Outcome::Refused { why } = &mut told.outcome
+            && version < SERVICES_SINCE
+            && *why as u8 >= Denied::AddressTaken as u8
+        {
+            *why = Denied::Invalid;
+        }
+        told
     }
 }

@@ -9,7 +9,7 @@ use super::events::Happening;
 use super::records::{Denied, Origin, Phase, Reason, Wanted};
 use crate::ids::{BoardId, Epoch, GuestId, MoveId};
 use crate::placement::{choose_in_class, is_tied};
-use crate::wire::frame::NEWEST;
+use crate::wire::frame::VERSION_6;
 
 impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     /// Names the owner that is to take a guest in under the name `id`.
@@ -28,14 +28,14 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if to.is_some_and(|to| self.board(to).is_none()) {
             return Err(Denied::Unknown);
         }
-        if !id.is_of_file() || self.is_successor(guest) {
+        if !id.is_of_file() || self.is_successor(guest) || self.is_template(guest) {
             return Err(Denied::Invalid);
         }
         if known.phase != Phase::Unowned || known.wanted != Wanted::Stopped {
             return Err(Denied::Running);
         }
         // Boards of version 5 refuse it.
-        if is_tied(self, guest) && self.terms.version < NEWEST {
+        if is_tied(self, guest) && self.terms.version < VERSION_6 {
             return Err(Denied::LocalVolume);
         }
         let owner = choose_in_class(self, guest, class, to).ok_or(Denied::NoBoard)?;

@@ -5,7 +5,7 @@ use super::events::Happening;
 use super::records::{Denied, Guest, Move, Phase, Reason};
 use super::terms::{Limits, Strain};
 use crate::ids::{BoardId, Epoch, GuestId, Tenure};
-use crate::wire::frame::NEWEST;
+use crate::wire::frame::VERSION_6;
 
 impl Guest {
     /// Whether it says of its place or its move what came with version 6.
@@ -38,7 +38,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         reason: Reason,
         strain: &Strain,
     ) {
-        self.terms.version = self.terms.version.max(NEWEST);
+        self.terms.version = self.terms.version.max(VERSION_6);
         let is_free = |guest: &Guest| guest.moving.is_none();
         let was_free = self.guest(id).is_some_and(is_free);
         self.send(id, epoch, to, reason);
@@ -49,7 +49,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
 
     /// Gives a guest the cap that it needs, if it still may.
     pub(super) fn follow_need(&mut self, id: GuestId, epoch: Epoch, cap: u16) {
-        self.terms.version = self.terms.version.max(NEWEST);
+        self.terms.version = self.terms.version.max(VERSION_6);
         let limits = self.limits(id);
         let may = limits.is_some_and(|limits| (limits.least..=limits.most).contains(&cap));
         if !may || self.epoch(id) != epoch {

@@ -14,7 +14,7 @@ use crate::limits::MOVES_A_DAY;
 use crate::manifest::{MAX_DISKS, MAX_NICS, NicRules, Serial};
 use crate::pace::Pace;
 use crate::wire::codec::record;
-use crate::wire::frame::{NEWEST, VERSION};
+use crate::wire::frame::{VERSION, VERSION_6};
 
 record! {
     /// What all boards have to know.
@@ -46,7 +46,11 @@ impl Terms {
     #[must_use]
     pub fn first(pace: Pace) -> Self {
         let ms = pace.milliseconds();
-        let version = if pace == Pace::USUAL { VERSION } else { NEWEST };
+        let version = if pace == Pace::USUAL {
+            VERSION
+        } else {
+            VERSION_6
+        };
         Self {
             version,
             lease_ms: ms,
@@ -191,7 +195,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
 
     /// Remembers that a guest is to be moved, where all boards can.
     pub(crate) fn remember_move(&mut self, id: GuestId) {
-        if self.terms.version < NEWEST {
+        if self.terms.version < VERSION_6 {
             return;
         }
         let moves = &mut self.outfits[id.at()].moves;
@@ -218,7 +222,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     pub(super) fn set_pace(&mut self, lease_ms: u16, promise_ms: u16) {
         let are_paces = Pace::new(lease_ms).is_some() && Pace::new(promise_ms).is_some();
         if are_paces && lease_ms <= promise_ms {
-            self.terms.version = self.terms.version.max(NEWEST);
+            self.terms.version = self.terms.version.max(VERSION_6);
             (self.terms.lease_ms, self.terms.promise_ms) = (lease_ms, promise_ms);
         }
     }

@@ -1,13 +1,23 @@
 //! What the ledger is made of, for those who use it. Its own modules import one another.
 
+pub use super::addresses::{AddressRange, AddressUser, GuestNic, NicAddress, NicAddresses};
+pub use super::announcers::Announcement;
+pub use super::backends::BackendChange;
 pub use super::class::{Class, Difference};
 pub use super::decree::{Decree, Entry, Observation};
 pub use super::events::{Event, Happening};
+pub use super::groups::{Group, GroupObstacle, GroupSpec, Template};
 pub use super::images::{Image, second};
 pub use super::operation::Operation;
+pub use super::options::{GuestOptions, Manager};
 pub use super::protection::{Backup, Protection, Shelter};
+pub use super::reconcile::ServiceChange;
 pub use super::records::*;
 pub use super::replicas::{InSync, Replica, Replicas, SetChange, Sizes};
 pub use super::seats::Seats;
+pub use super::services::{
+    Backends, CheckPath, HealthCheck, Protocol, RESERVED_UDP_PORTS, SERVICE_MAC_PREFIX, Service,
+    ServicePort, ServiceSpec,
+};
 pub use super::terms::{DiskGear, Gear, Limits, Outfit, Strain, Terms};
 pub use super::upkeep::{Declined, Hindrance, ReplicaRules, Vacancy};

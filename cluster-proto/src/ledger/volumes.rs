@@ -23,7 +23,10 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if volume.kind != VolumeKind::Ephemeral && self.board(volume.board).is_none() {
             return Err(Denied::Unknown);
         }
-        if !self.protection_allows(volume.guest, volume.kind) {
+        // A group removes members without asking, so they must hold no data.
+        let would_be_lost =
+            volume.kind != VolumeKind::Ephemeral && self.belongs_to_group(volume.guest);
+        if would_be_lost || !self.protection_allows(volume.guest, volume.kind) {
             return Err(Denied::LocalVolume);
         }
         if self

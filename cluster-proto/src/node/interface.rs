@@ -237,6 +237,13 @@ pub enum Effect<'a> {
         /// In which ownership epoch.
         epoch: Epoch,
     },
+    /// Stop announcing a service address before any later frame is sent: the next one lets another board have it.
+    Withdraw {
+        /// The address.
+        address: [u8; 4],
+        /// Its VLAN.
+        vlan: Option<u16>,
+    },
     /// Somebody who was authenticated sent this beside the protocol ([`crate::service`]).
     Parcel {
         /// Who.

@@ -24,6 +24,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let away = self.watch_boards(out);
             self.watch_seats(out);
             self.watch_pace(out);
+            self.watch_reachability(away, out);
             // One step at a time: a decision is taken on a ledger that has all earlier ones in it.
             if self.ledger.index == self.log.last() && !self.log.is_full() {
                 self.place_guests(away, out);
@@ -292,6 +293,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let away = avoid.away | self.unready_boards(id);
             match choose_except(&self.ledger, id, Avoid { away, ..avoid }) {
                 Choice::Board(board) if self.endangers_backup(id, board) => {}
+                Choice::Board(board) if self.awaits_joining_board(id, board) => {}
                 Choice::Board(board) if !self.unwanted.has(board) && !cleared.has(board) => {
                     let (epoch, tenure) = (self.ledger.epoch(id), self.ledger.tenure(board));
                     return Some(Decree::Place {

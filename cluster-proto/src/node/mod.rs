@@ -8,7 +8,7 @@
 //! volumes), `backups` (their copies on other boards), `lead` (what a leader does), `seats` (who votes), `dates` (when
 //! things happened), `pace` (how patient the cluster is), `operate` (operators' commands), `operators` (their
 //! sessions), `journal` (memory that survives), `stable` (what waits for it), `durable` and `recovery` (a journal that
-//! is older than it should be).
+//! is older than it should be), `services` (announcers and back ends), `spreading` (soft anti-affinity).
 
 mod agent;
 mod backups;
@@ -33,8 +33,10 @@ mod replicas;
 mod replicate;
 mod returns;
 mod seats;
+mod services;
 mod session;
 mod snapshot;
+mod spreading;
 mod stable;
 mod state;
 mod steer;
@@ -71,6 +73,7 @@ use durable::Announced;
 use keys::Keys;
 use readiness::OwnVolumes;
 use recovery::Recovery;
+use services::ServiceState;
 use stable::Stable;
 use state::{Forwarding, Founding, Intake, Peer, Tally};
 
@@ -193,6 +196,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     backoff: [Backoff; G],
     move_backoff: [Backoff; G],
     backup_backoff: [Backoff; G],
+    services: ServiceState<G>,
 
     beat_at: Micros,
     lead_at: Micros,
@@ -295,6 +299,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             backoff: [const { Backoff::NONE }; G],
             move_backoff: [const { Backoff::NONE }; G],
             backup_backoff: [const { Backoff::NONE }; G],
+            services: ServiceState::NEW,
             beat_at: Micros(0),
             lead_at: Micros(0),
             stirred: false,
@@ -352,6 +357,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.wants.fill(None);
         self.sets.clear();
+        self.services = ServiceState::NEW;
         self.backups_at = None;
         self.promises = Promises::NEW;
         let former = setup.former_pace.max(setup.pace).lease();
@@ -585,6 +591,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn settle(&mut self, out: &mut dyn Sink) {
         if self.role == Role::Leader {
             self.lead(out);
+        }
+        if self.ledger.is_version_7() {
+            self.poll_services(out);
         }
         if self.stirred {
             self.stirred = false;

@@ -8,7 +8,7 @@ use crate::ledger::types::{Decree, Denied, Operation, Outcome, RequestId};
 use crate::limits::BOARDS_MAX;
 use crate::placement::{Avoid, choose_live_except};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::{NEWEST, Party, Recipient, VERSION};
+use crate::wire::frame::{Party, Recipient, SERVICES_SINCE, VERSION, VERSION_6};
 use crate::wire::message::{Answer, ECHO, Forward, Message, PageHead, Request, Role};
 
 /// How long a board tries to have a command agreed before it says that it cannot.
@@ -26,7 +26,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Request::Order { id, operation } => self.order(id, operation, Some(number), out),
             Request::Reform { id, lost } => self.order_reform(id, lost, Some(number), out),
             Request::Show { from } => self.show(number, VERSION, from, out),
-            Request::ShowAll { from } => self.show(number, NEWEST, from, out),
+            Request::ShowAll { from } => self.show(number, VERSION_6, from, out),
+            Request::ShowFor { version, from } => self.show(number, version, from, out),
             Request::ShowPeers {} => {
                 let mut scratch = [0; ECHO * BOARDS_MAX];
                 let echoes = self.write_echoes(self.return_blocked_note(), &mut scratch);
@@ -71,7 +72,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.tell(&id, outcome, operator, out);
             return;
         }
-        if operation.version() > self.level() {
+        if !self.all_understand(operation.version()) {
             let why = Denied::OldRelease;
             self.tell(&id, Outcome::Refused { why }, operator, out);
             return;
@@ -116,12 +117,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // A board came meanwhile that does not know it.
             return false;
         }
-        // Half of the log is for what the cluster decrees by itself: operators cannot keep it from healing.
-        let crowded = self.log.last().0 - self.ledger.index.0 >= L as u64 / 2;
+        let crowded = self.is_log_crowded();
         if crowded {
             self.counters.log_full += 1;
         }
         !crowded && self.propose(decree, out)
+    }
+
+    /// Half of the log is for what the cluster needs to heal: neither operators nor health reports can fill it.
+    pub(super) fn is_log_crowded(&self) -> bool {
+        self.log.last().0 - self.ledger.index.0 >= L as u64 / 2
+    }
+
+    /// True if an operation of `version` shuts no board out. From version 7 on, boards that are down count, too.
+    fn all_understand(&self, version: u8) -> bool {
+        let is_first_use = version >= SERVICES_SINCE && version > self.ledger.terms.version;
+        let mut others = self.ledger.board_set().without(self.board).iter();
+        version <= self.level()
+            && (!is_first_use || others.all(|it| self.peers[it.at()].version() >= version))
     }
 
     /// An order to move a guest anywhere names a board that is on the guests' network, if only some are: the ledger does not know which.

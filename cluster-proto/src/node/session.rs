@@ -394,6 +394,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Message::Noted(noted) => self.on_noted(board, &noted, out),
             Message::JoinMe(join) => self.on_join(board, &join, out),
             Message::Report(report) => self.on_report(&report, out),
+            Message::ServiceProposal(proposal) => self.on_service_proposal(&proposal, out),
             Message::HandOver(question) => self.on_hand_over(&question, out),
             Message::Forward(forward) => {
                 self.decree_order(forward.id, forward.operation, out);

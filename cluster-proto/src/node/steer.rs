@@ -2,7 +2,7 @@
 
 use super::{LinkState, Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, Index};
-use crate::ledger::types::Decree;
+use crate::ledger::types::{Decree, ServiceChange};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::Status;
 
@@ -67,13 +67,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Has it agreed that a guest leaves a busy board, or that its cap follows its need. Returns whether it is in the log.
+    /// Has it agreed that a guest leaves a busy board, that its cap follows its need, or that a group is resized.
+    /// Returns whether it is in the log.
     ///
     /// # Panics
     /// If it is anything else.
     pub fn steer(&mut self, decree: Decree, out: &mut dyn Sink) -> bool {
         assert!(
-            matches!(decree, Decree::Relieve { .. } | Decree::Cap { .. }),
+            matches!(
+                decree,
+                Decree::Relieve { .. }
+                    | Decree::Cap { .. }
+                    | Decree::Service {
+                        change: ServiceChange::Resize { .. }
+                    }
+            ),
             "what else is to be done follows from the ledger"
         );
         self.may_steer() && self.propose(decree, out)

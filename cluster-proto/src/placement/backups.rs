@@ -7,7 +7,7 @@ use crate::ledger::Ledger;
 use crate::limits::{BOARD_BACKUPS, BOARD_GUESTS};
 
 /// What a board has left, in MiB, beside its guests, the copies that it keeps, one `more`, and the images of all these; none if they do not fit.
-fn left_with_copies<const B: usize, const G: usize, const D: usize>(
+pub(super) fn left_with_copies<const B: usize, const G: usize, const D: usize>(
     ledger: &Ledger<B, G, D>,
     board: BoardId,
     more: Option<GuestId>,

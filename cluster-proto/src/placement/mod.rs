@@ -13,12 +13,15 @@ mod backups;
 mod displace;
 mod room;
 mod spare;
+mod spread;
 pub use backups::{choose_backup, displaces_backup, has_room_as_backup, is_overfull};
 use displace::displace;
 pub(crate) use room::kept_apart;
 pub use room::left;
 use room::{Counts, guests_on, taken};
-pub use spare::{absorbs, missing_spare};
+pub use spare::{absorbs, lacks_service_memory, missing_spare};
+pub(crate) use spare::{fits_instead_of, fits_somewhere};
+pub use spread::{Crowding, crowding, is_more_crowded, less_crowded_board, unwanted_neighbours};
 
 /// Guests go on on fewer cores than they have vCPUs where nobody is in who is older than this version.
 pub const SHARED_SINCE: u8 = 6;
@@ -342,7 +345,9 @@ fn begins_elsewhere<const B: usize, const G: usize, const D: usize>(
     replicas.is_some_and(|it| it.in_sync.is_empty() && it.first != board)
 }
 
-/// Of the boards that fit and are not `away`, one on which no backup has to give way, then one that has a core for each vCPU, if there is one, then one on which all caps can be kept, then one where guests do not wait for cores, or the least, then one that has the guest's images, then
+/// Of the boards that fit and are not `away`, one on which no backup has to give way, then one that has a core for each vCPU, if there is one, then one on which all caps can be kept,
+/// then the least [crowded](crowding),
+/// then one where guests do not wait for cores, or the least, then one that has the guest's images, then
 /// the one that would have the most memory left, then the lowest number: a guest with too little of the cores is better off than one that does not run. If one has just `failed`, the next by number instead: so each
 /// has its turn before that one is tried again.
 fn best<const B: usize, const G: usize, const D: usize>(
@@ -357,7 +362,11 @@ fn best<const B: usize, const G: usize, const D: usize>(
         _ => None,
     });
     let rank = |&(board, left): &(BoardId, u32)| match failed {
-        Some(failed) => ((board <= failed, false, false, false, 0, false), 0, board),
+        Some(failed) => (
+            [board <= failed, false, false, false],
+            Default::default(),
+            board,
+        ),
         None => {
             let is_slow = shares_cores(ledger, id, board).is_some();
             let is_short = !keeps_caps(ledger, id, board);
@@ -365,8 +374,9 @@ fn best<const B: usize, const G: usize, const D: usize>(
             let is_second = begins_elsewhere(ledger, id, board);
             let fetches = counts == Counts::All && !ledger.has_images(id, board);
             let displaces = displaces_backup(ledger, id, board);
-            let is_worse = (is_second, displaces, is_slow, is_short, waits, fetches);
-            (is_worse, u32::MAX - left, board)
+            let is_worse = [is_second, displaces, is_slow, is_short];
+            let costs = (crowding(ledger, id, board), waits, fetches, u32::MAX - left);
+            (is_worse, costs, board)
         }
     };
     fits.min_by_key(rank).map(|(board, _)| board)

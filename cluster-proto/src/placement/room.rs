@@ -6,6 +6,7 @@
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::ledger::Ledger;
 use crate::ledger::records::Digest;
+use crate::limits::SERVICE_MEMORY_MIB;
 
 /// Guests by their place.
 pub(super) type Guests<const G: usize> = [bool; G];
@@ -43,7 +44,7 @@ pub(super) enum Counts {
     Guests,
 }
 
-/// Memory that these guests take of a board when they are there, in MiB.
+/// Memory that these guests take of a board when they are there, in MiB, with what services take of every board.
 pub(super) fn taken<const B: usize, const G: usize, const D: usize>(
     ledger: &Ledger<B, G, D>,
     board: BoardId,
@@ -55,7 +56,12 @@ pub(super) fn taken<const B: usize, const G: usize, const D: usize>(
         Counts::Guests => 0,
     };
     let there = ledger.guests().filter(|(id, ..)| guests[id.at()]);
-    there.fold(images, |sum, (_, _, guest)| {
+    let services = if ledger.has_services() {
+        SERVICE_MEMORY_MIB
+    } else {
+        0
+    };
+    there.fold(images.saturating_add(services), |sum, (_, _, guest)| {
         sum.saturating_add(guest.spec.memory_mib)
     })
 }

@@ -1,11 +1,12 @@
-//! Whether the cluster has room for the loss of any board.
+//! Whether the cluster has room for the loss of any board, for one more guest, or for services.
 
+use super::backups::left_with_copies;
 use super::room::{Counts, guests_on, taken};
-use super::{Verdict, verdict};
-use crate::ids::BoardId;
+use super::{Verdict, fits_except, fixed, kept_apart, verdict};
+use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::ledger::Ledger;
-use crate::ledger::records::Wanted;
-use crate::limits::BOARD_GUESTS;
+use crate::ledger::records::{Phase, Wanted};
+use crate::limits::{BOARD_GUESTS, SERVICE_MEMORY_MIB};
 
 /// The first board whose loss the others could not absorb, by placing its guests one after another in order of priority; nothing when there is
 /// none (N+1).
@@ -51,4 +52,48 @@ pub fn absorbs<const B: usize, const G: usize, const D: usize>(
         goes[id.at()] = Some(board);
     }
     true
+}
+
+/// True if some board can run guest `id` without displacing another.
+pub(crate) fn fits_somewhere<const B: usize, const G: usize, const D: usize>(
+    ledger: &Ledger<B, G, D>,
+    id: GuestId,
+) -> bool {
+    fits_except(ledger, id, BoardSet(0))
+}
+
+/// True if the board of `leaving` can run guest `id` once `leaving` is gone.
+pub(crate) fn fits_instead_of<const B: usize, const G: usize, const D: usize>(
+    ledger: &Ledger<B, G, D>,
+    id: GuestId,
+    leaving: GuestId,
+) -> bool {
+    let owned = ledger
+        .guest(leaving)
+        .filter(|it| it.phase != Phase::Unowned);
+    let Some((guest, board)) = ledger.guest(id).zip(owned.map(|it| it.owner)) else {
+        return false;
+    };
+    let mut guests = guests_on(ledger, board);
+    (guests[leaving.at()], guests[id.at()]) = (false, true);
+    let needed = taken(ledger, board, &guests, Counts::All);
+    kept_apart(ledger, id, board).is_none_or(|other| other == leaving)
+        && fixed(ledger, id, guest, board).is_ok_and(|it| needed <= it.capacity.memory_mib)
+}
+
+/// A board that could not take the memory for the cluster's first service beside its guests and standbys.
+#[must_use]
+pub fn lacks_service_memory<const B: usize, const G: usize, const D: usize>(
+    ledger: &Ledger<B, G, D>,
+) -> Option<BoardId> {
+    if ledger.has_services() {
+        return None;
+    }
+    let mut boards = ledger
+        .boards()
+        .filter(|it| it.1.tenure.0 != 0)
+        .map(|it| it.0);
+    boards.find(|board| {
+        left_with_copies(ledger, *board, None).is_none_or(|left| left < SERVICE_MEMORY_MIB)
+    })
 }

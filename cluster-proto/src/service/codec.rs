@@ -303,6 +303,24 @@ impl<'a> Parcel<'a> {
                 index.put(to)?;
                 to.put(page)
             }
+            Self::AskService { service } => {
+                70u8.put(to)?;
+                service.put(to)
+            }
+            Self::Service { service, report } => {
+                71u8.put(to)?;
+                service.put(to)?;
+                to.put(report)
+            }
+            Self::AskAddresses { guest } => {
+                72u8.put(to)?;
+                guest.put(to)
+            }
+            Self::Addresses { guest, addresses } => {
+                73u8.put(to)?;
+                guest.put(to)?;
+                to.put(addresses)
+            }
         }
     }
 
@@ -518,6 +536,20 @@ impl<'a> Parcel<'a> {
             69 => Self::Alert {
                 index: Wire::get(from)?,
                 page: from.rest(),
+            },
+            70 => Self::AskService {
+                service: Wire::get(from)?,
+            },
+            71 => Self::Service {
+                service: Wire::get(from)?,
+                report: from.rest(),
+            },
+            72 => Self::AskAddresses {
+                guest: Wire::get(from)?,
+            },
+            73 => Self::Addresses {
+                guest: Wire::get(from)?,
+                addresses: from.rest(),
             },
             _ => return Err(Malformed::Range),
         };

@@ -12,6 +12,7 @@
 //! **A guest is saved** by a bulk stream ([`crate::bulk`]) of which only the beginning, and what became of it, is said here.
 
 pub mod alerts;
+pub mod balancing;
 pub mod card;
 pub mod cards;
 pub mod checkpoints;
@@ -32,7 +33,7 @@ mod tests;
 pub mod time;
 pub mod volumes;
 
-use crate::ids::{Epoch, GuestId, Incarnation, MoveId};
+use crate::ids::{Epoch, GuestId, Incarnation, MoveId, ServiceId};
 use crate::ledger::types::Digest;
 use crate::limits::{GUESTS, MAX_FRAME, PATH_FRAME};
 use crate::replication::comparison::Comparison;
@@ -482,6 +483,30 @@ pub enum Parcel<'a> {
         index: u8,
         /// An [`AlertPage`](alerts::AlertPage), encoded.
         page: &'a [u8],
+    },
+    /// From a tool: what does the board know of a service? Known since version 7, as all that follow.
+    AskService {
+        /// The service.
+        service: ServiceId,
+    },
+    /// Answers [`AskService`](Self::AskService).
+    Service {
+        /// As in the request.
+        service: ServiceId,
+        /// A [`ServiceReport`](balancing::ServiceReport), encoded.
+        report: &'a [u8],
+    },
+    /// From a tool: which addresses has a guest been seen to use?
+    AskAddresses {
+        /// The guest.
+        guest: GuestId,
+    },
+    /// Answers [`AskAddresses`](Self::AskAddresses).
+    Addresses {
+        /// As in the request.
+        guest: GuestId,
+        /// [`LearnedAddresses`](balancing::LearnedAddresses), encoded.
+        addresses: &'a [u8],
     },
 }
 

@@ -1,8 +1,8 @@
 //! Bytes to values and back: fixed little-endian integers, one-byte discriminants, counted strings. Nothing here allocates or panics.
 
 use crate::ids::{
-    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Memory, Micros, MoveId, Span,
-    Tenure, Term, VolumeId,
+    BoardId, BoardSet, Epoch, Era, GroupId, GuestId, GuestSet, Incarnation, Index, Memory, Micros,
+    MoveId, ServiceId, Span, Tenure, Term, VolumeId,
 };
 
 /// Why bytes are not a value.
@@ -201,7 +201,10 @@ wrappers!(
     MoveId,
     Micros,
     Span,
-    BoardSet
+    BoardSet,
+    GuestSet,
+    ServiceId,
+    GroupId
 );
 
 impl Wire for BoardId {

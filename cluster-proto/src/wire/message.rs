@@ -7,7 +7,7 @@ use crate::ids::{
 };
 use crate::ledger::page::Cursor;
 use crate::ledger::types::{
-    Capacity, Entry, Observation, Operation, Outcome, Reason, RequestId, Seats,
+    Capacity, Entry, Observation, Operation, Outcome, Reason, RequestId, Seats, ServiceChange,
 };
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, tagged};
 
@@ -333,6 +333,16 @@ record! {
     }
 }
 
+record! {
+    /// Asks the leader to record a fact about services. Known since version 7.
+    ServiceProposal {
+        /// The sender's era.
+        era: Era,
+        /// The fact.
+        change: ServiceChange,
+    }
+}
+
 tagged! {
     /// What an operator asks of a board.
     Request {
@@ -360,6 +370,13 @@ tagged! {
         /// A page of the ledger with all that is known since version 6.
         4 => ShowAll {
             /// From here.
+            from: Cursor,
+        },
+        /// A page of the cluster state with all that a version knows. Known since version 7.
+        5 => ShowFor {
+            /// The newest version that the tool can read.
+            version: u8,
+            /// The first item of the page.
             from: Cursor,
         },
     }
@@ -406,6 +423,7 @@ pub enum Message<'a> {
     Report(Report),
     HandOver(HandOver),
     Propose(Propose),
+    ServiceProposal(ServiceProposal),
     Forward(Forward),
     Answer(Answer),
     /// From an operator.
@@ -448,6 +466,7 @@ impl<'a> Message<'a> {
             Self::Parcel(_) => KIND_PARCEL,
             Self::HandOver(_) => 19,
             Self::Propose(_) => 20,
+            Self::ServiceProposal(_) => 21,
         }
     }
 
@@ -480,6 +499,7 @@ impl<'a> Message<'a> {
             Self::Report(message) => message.put(to),
             Self::HandOver(message) => message.put(to),
             Self::Propose(message) => message.put(to),
+            Self::ServiceProposal(message) => message.put(to),
             Self::Forward(message) => message.put(to),
             Self::Answer(message) => message.put(to),
             Self::Request(message) => message.put(to),
@@ -515,6 +535,7 @@ impl<'a> Message<'a> {
             KIND_PARCEL => Self::Parcel(from.rest()),
             19 => Self::HandOver(Wire::get(from)?),
             20 => Self::Propose(Wire::get(from)?),
+            21 => Self::ServiceProposal(Wire::get(from)?),
             _ => return Err(Malformed::Range),
         };
         from.end()?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, GuestId, Term};
 use cluster_proto::ledger::types::{Class, Decree, Entry, Operation, Outcome, RequestId};
 use cluster_proto::placement::{Verdict, verdict_in_class, verdict_live};
-use cluster_proto::wire::frame::NEWEST;
+use cluster_proto::wire::frame::VERSION_6;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
 use hearth_pack::FullLedger;
@@ -115,7 +115,7 @@ pub fn share_cores(
     guest: GuestId,
     (to, saved): (Option<BoardId>, Option<&Class>),
 ) -> Result<(), Failure> {
-    let all_know = look.ledger.boards().all(|it| look.speaks(it.0, NEWEST));
+    let all_know = look.ledger.boards().all(|it| look.speaks(it.0, VERSION_6));
     if all_know && waits_for_cores(look, guest, (to, saved)) {
         let edition = look.ledger.terms.edition;
         session.order(Operation::Follow { edition })?;

@@ -144,6 +144,21 @@ pub fn happening(what: Happening) -> &'static str {
         Happening::Continued => "has survived its board, and goes on from its backup on",
         Happening::Rebuilding => "has lost a copy of its volumes, and gets a new one on",
         Happening::Localized => "has its volumes only on",
+        Happening::ServiceCreated => "was created",
+        Happening::ServiceChanged => "was changed",
+        Happening::ServiceDeleted => "was deleted",
+        Happening::Announced => "is announced by",
+        Happening::Healthy => "is healthy",
+        Happening::Unhealthy => "fails its health check",
+        Happening::GroupCreated => "was created",
+        Happening::GroupChanged => "was changed",
+        Happening::GroupDeleted => "was deleted",
+        Happening::GroupResized => "was resized for its load",
+        Happening::RollStarted => "replaces its members one at a time",
+        Happening::RollFinished => "has replaced its members",
+        Happening::MemberAdded => "was added to its group",
+        Happening::MemberRetiring => "is leaving its group",
+        Happening::MemberRemoved => "was removed from its group",
     }
 }
 
@@ -269,6 +284,10 @@ pub fn denied(why: Denied) -> &'static str {
         Denied::Outdated => {
             "a newer edition of the description was carried out already: get that, and change it"
         }
+        Denied::AddressTaken => "a guest, service or group already has that address",
+        Denied::PortTaken => "another service already has that port on that address",
+        Denied::InUse => "a service uses this group: delete or change the service first",
+        Denied::NoMemory => "a board lacks the 8 MiB that services need: stop or migrate a guest",
         Denied::NoData => {
             "nobody would be left that has all of its data: `hearth why` says who has"
         }

@@ -136,7 +136,7 @@ impl Sink for Tray {
             Effect::Destroy { guest, epoch } => Work::Destroy(guest, epoch),
             Effect::Answer { id, outcome } => Work::Answer(id, outcome),
             // What goes beside the protocol decides nothing.
-            Effect::Parcel { .. } => return,
+            Effect::Parcel { .. } | Effect::Withdraw { .. } => return,
         });
     }
 }

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use cluster_proto::from_manifest::gear_of;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{Guest, Phase, Wanted};
-use cluster_proto::wire::frame::NEWEST;
+use cluster_proto::wire::frame::VERSION_6;
 use cluster_proto::wire::message::Status;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
@@ -402,7 +402,7 @@ fn compare(
 
 /// Whether all boards know the orders that this takes.
 fn known_by_all(session: &Session, look: &Look) -> Result<(), Failure> {
-    match boards_where(session, look, |status| status.speaks < NEWEST) {
+    match boards_where(session, look, |status| status.speaks < VERSION_6) {
         None => Ok(()),
         Some(old) => Err(Failure::Trouble(format!(
             "{old}: of an older release, which cannot be changed while it runs. Start all boards from the present image first"

@@ -8,6 +8,7 @@ use cluster_proto::ledger::page::Cursor;
 use cluster_proto::ledger::readiness::VolumeReport;
 use cluster_proto::ledger::types::{Happening, Phase};
 use cluster_proto::service::progress::Progress;
+use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
 use cluster_proto::wire::message::{Echo, Role, Status};
 use cluster_proto::wire::note::Note;
 use hearth_common::report::Failure;
@@ -172,15 +173,19 @@ impl Session {
     fn ledger_from(&mut self, board: BoardId) -> Result<(Era, Box<FullLedger>), Failure> {
         // Whoever was asked last is asked first.
         let report = self.peers(board)?;
-        let knows_all = report.is_some_and(|report| report.status.speaks >= SPOKEN_SINCE);
+        let speaks = report.map_or(0, |report| report.status.speaks);
         let mut ledger = Box::new(FullLedger::new());
         let mut from = Cursor::START;
         let mut begun = 0;
         while begun < LEDGER_TRIES {
             begun += usize::from(from == Cursor::START);
-            let question = match knows_all {
-                true => Question::ShowAll { from },
-                false => Question::Show { from },
+            let question = match speaks {
+                SERVICES_SINCE.. => Question::ShowFor {
+                    version: NEWEST,
+                    from,
+                },
+                SPOKEN_SINCE => Question::ShowAll { from },
+                _ => Question::Show { from },
             };
             let Some(Got::Page(head, page)) = self.ask(question, PATIENCE)? else {
                 return Err(self.nobody_answers());

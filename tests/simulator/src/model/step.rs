@@ -240,7 +240,10 @@ impl Situation {
             Effect::Protect { .. } | Effect::Unprotect { .. } => {
                 unreachable!("nobody orders protection in this model")
             }
-            Effect::Abandon { .. } | Effect::Answer { .. } | Effect::Parcel { .. } => {}
+            Effect::Abandon { .. }
+            | Effect::Answer { .. }
+            | Effect::Parcel { .. }
+            | Effect::Withdraw { .. } => {}
         };
         let node = Arc::make_mut(&mut station.node);
         act(node, local, &mut sink);

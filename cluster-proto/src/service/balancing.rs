@@ -1,0 +1,88 @@
+//! What a board's data plane knows of services and of its guests' addresses. Known since version 7.
+
+use heapless::Vec;
+
+use crate::ids::GuestId;
+use crate::limits::BOARD_GUESTS;
+use crate::manifest::MAX_NICS;
+use crate::wire::codec::{record, tagged};
+
+/// Addresses that a board reports for one NIC, at most.
+pub const LEARNED_PER_NIC: usize = 4;
+/// The largest encoded [`ServiceReport`], in bytes.
+pub const MAX_SERVICE_REPORT: usize = (1 + 7 + 8 + 8) + 2 + BOARD_GUESTS * (2 + 2 + 4 + 4 + 8);
+/// The largest encoded [`LearnedAddresses`], in bytes.
+pub const MAX_LEARNED_ADDRESSES: usize = 2 + MAX_NICS * (2 + LEARNED_PER_NIC * 16);
+
+/// The IPv4-mapped or IPv6 addresses that a guest has named in ARP and neighbour discovery, by NIC index.
+pub type LearnedAddresses = Vec<Vec<[u8; 16], LEARNED_PER_NIC>, MAX_NICS>;
+
+tagged! {
+    /// Why a health check failed.
+    #[derive(Copy)]
+    CheckFailure {
+        /// The guest's address is not known.
+        0 => NoAddress {},
+        /// The guest did not answer in time.
+        1 => Timeout {},
+        /// The guest refused the connection.
+        2 => Refused {},
+        /// The guest answered with an HTTP error.
+        3 => Status {
+            /// The status code.
+            code: u16,
+        },
+        /// The guest's answer is not HTTP.
+        4 => NotHttp {},
+    }
+}
+
+record! {
+    /// What a back end's own board knows of it.
+    #[derive(Copy, Default)]
+    BackendReport {
+        /// Whether it is healthy; `None` until two successes or three failures in a row on this board.
+        verdict: Option<bool>,
+        /// Why the latest check failed, if it did.
+        failure: Option<CheckFailure>,
+        /// Its open connections to the service.
+        connections: u32,
+        /// The connections that it has accepted on this board.
+        accepted: u64,
+    }
+}
+
+record! {
+    /// What the announcer knows of a service.
+    #[derive(Copy, Default)]
+    AnnouncerReport {
+        /// The MAC address of another station that claims the service's address.
+        conflict: Option<[u8; 6]>,
+        /// Frames that it has passed to back ends.
+        forwarded: u64,
+        /// Connections that it has refused.
+        refused: u64,
+    }
+}
+
+record! {
+    /// One back end in a [`ServiceReport`].
+    #[derive(Copy)]
+    GuestReport {
+        /// The back end.
+        guest: GuestId,
+        /// What its board knows of it.
+        report: BackendReport,
+    }
+}
+
+record! {
+    /// All that one board knows of a service.
+    #[derive(Default)]
+    ServiceReport {
+        /// `None` unless the board announces it.
+        announcer: Option<AnnouncerReport>,
+        /// The back ends on the board, including those that drain.
+        backends: Vec<GuestReport, BOARD_GUESTS>,
+    }
+}
