@@ -5,22 +5,13 @@ use super::{Agent, Hands, Out, node_and_out};
 use crate::ids::{GuestId, GuestSet, ServiceId, Span};
 use crate::service::Parcel;
 use crate::service::balancing::{
-    BackendReport, CheckFailure, GuestReport, MAX_LEARNED_ADDRESSES, MAX_SERVICE_REPORT,
-    ServiceReport,
+    GuestReport, MAX_LEARNED_ADDRESSES, MAX_SERVICE_REPORT, ServiceReport,
 };
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::Party;
 
 /// How often the data plane is asked about this board's back ends.
 const POLL_PERIOD: Span = Span::millis(100);
-
-/// Stands in for a back end that the data plane does not know: it has no connections, and cannot become healthy.
-const UNKNOWN: BackendReport = BackendReport {
-    verdict: None,
-    failure: Some(CheckFailure::NoAddress {}),
-    connections: 0,
-    accepted: 0,
-};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
@@ -32,7 +23,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.poll_backends_at = self.now.after(POLL_PERIOD);
         for service in ServiceId::all() {
             for guest in self.own_backends(service).iter() {
-                let report = hands.backend_report(service, guest).unwrap_or(UNKNOWN);
+                // A back end that the data plane does not know has no verdict and no connections.
+                let report = hands.backend_report(service, guest).unwrap_or_default();
                 let (node, out) = node_and_out!(self, hands);
                 node.report_backend(self.now, service, guest, &report, out);
             }

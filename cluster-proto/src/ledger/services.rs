@@ -80,7 +80,7 @@ tagged! {
 tagged! {
     /// How a back end's board checks its health.
     HealthCheck {
-        /// It is healthy while it runs and its address is known.
+        /// It only has to answer ARP.
         0 => None {},
         /// It must accept a TCP connection.
         1 => Tcp {

@@ -3,7 +3,7 @@
 
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardSet, Era, GuestId, GuestSet, Index, Micros, ServiceId, Span};
-use crate::ledger::types::{BackendChange, Decree, HealthCheck, ServiceChange};
+use crate::ledger::types::{BackendChange, Decree, ServiceChange};
 use crate::limits::{DETECT_MIN, DRAIN_TIMEOUT_S, REPORT_GAP, SERVICES, WARM_UP_S};
 use crate::service::balancing::BackendReport;
 use crate::wire::auth::Authenticator;
@@ -105,15 +105,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.advance(now, out);
         let runs_here =
             self.copy(guest) == Some((CopyState::Running, self.ledger.epoch(guest), false));
-        let Some(known) = self.ledger.service(service).filter(|_| runs_here) else {
+        if !runs_here || self.ledger.service(service).is_none() {
             return;
-        };
-        let needs_no_check = known.spec.check == HealthCheck::None {} && report.failure.is_none();
-        let health = match report.verdict {
-            Some(true) => Some(BackendChange::Healthy),
-            Some(false) => Some(BackendChange::Unhealthy),
-            None => needs_no_check.then_some(BackendChange::Healthy),
-        };
+        }
+        let health = report.verdict.map(|passes| match passes {
+            true => BackendChange::Healthy,
+            false => BackendChange::Unhealthy,
+        });
         let is_idle = report.connections == 0
             && self.services.draining[service.at()].of(guest) >= MIN_DRAIN_TICKS;
         let mut found = health

@@ -16,7 +16,7 @@ const TEXT_BYTES: usize = 240;
 /// The most bytes of an encoded [`AlertPage`].
 pub const MAX_BYTES: usize = 8 + 1 + (2 + KIND_BYTES) + 1 + (2 + TEXT_BYTES) + 8 + 9;
 /// How many alerts a board can have: one of each kind.
-pub const MAX_ALERTS: usize = Kind::Random as usize + 1;
+pub const MAX_ALERTS: usize = Kind::Services as usize + 1;
 
 /// What an alert is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +45,8 @@ pub enum Kind {
     LostHistory,
     /// The board has no source of random numbers, and therefore no vote.
     Random,
+    /// The board has no memory for the connection tables of services.
+    Services,
 }
 
 impl Kind {
@@ -63,6 +65,7 @@ impl Kind {
             Self::OldJournal => ("old_journal", false),
             Self::LostHistory => ("lost_history", true),
             Self::Random => ("random", false),
+            Self::Services => ("services", true),
         }
     }
 }
