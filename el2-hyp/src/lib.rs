@@ -10,6 +10,7 @@
 //! - [`debug`]: what a debugger in the guest has set. - [`psci`]: firmware calls. - [`clock`], [`vtimer`]: ticks and the emulated timer. - [`vgic`]: the interrupt controller. - [`device`]: the console.
 //! - [`volume`]: where guests' disks have their bytes.
 //! - [`frame`], [`gate`], [`switch`]: the network between guests, board and wire.
+//! - [`balancer`]: service addresses on that network.
 //! - [`machine`]: the guest machine's map. - [`image`], [`fdt`]: a kernel's place in memory, and the device tree that it is given.
 //! - [`sched`]: which vCPU runs on which core. - [`meter`]: how long something has lasted. - [`published`]: what all cores find without a lock.
 //! - [`record`]: a guest as bytes. - [`migration`]: how it becomes them while it runs, and what they become. - [`checkpoint`]: again and again, for its backup.
@@ -21,6 +22,7 @@ extern crate alloc;
 pub mod addr;
 #[cfg(any(target_os = "none", test))]
 pub mod arch;
+pub mod balancer;
 #[cfg(any(target_os = "none", test))]
 pub mod checkpoint;
 pub mod clock;

@@ -6,7 +6,7 @@
 use super::Buffer;
 use super::cache::{Cache, MAX_PAGES};
 use super::spool::Spool;
-use crate::migration::disks::Pass;
+use crate::migration::devices::Pass;
 use crate::migration::sender::{self, FULL, PAGES_AT_ONCE, Sender, Stopped};
 use crate::migration::{Place, clean_page, sections, tlb};
 use crate::record::precopy::{Limits, Why};
@@ -46,7 +46,7 @@ enum Phase {
     Stopping,
     /// It rests, and its pages go aside: those of this word of the log that are left, and the words behind.
     Pages(usize, u64),
-    /// It rests, and the blocks of its disks go.
+    /// It rests, and the blocks of its disks and the connections of its NICs go.
     Blocks(Pass),
     /// It rests, and this section of its state goes.
     State(usize),
@@ -183,7 +183,7 @@ impl<P: Place, B: Buffer> Primary<P, B> {
                 sender::Step::Section(length) => Ok(length),
                 sender::Step::More | sender::Step::End => Ok(0),
             },
-            Phase::Blocks(pass) => pass.step(guest, writer, room).map(|(length, next)| {
+            Phase::Blocks(pass) => pass.step(place, writer, room).map(|(length, next)| {
                 self.phase = next.map_or(Phase::State(0), Phase::Blocks);
                 length
             }),
@@ -247,7 +247,7 @@ fn written(place: &impl Place) -> u64 {
 fn harvest(place: &impl Place, from: usize) -> Phase {
     let log = place.guest().memory.dirty();
     let Some(word) = log.next_word(from) else {
-        return Phase::Blocks(Pass::from(0));
+        return Phase::Blocks(Pass::START);
     };
     let (mut taken, tlb) = ([0], &mut tlb(place.guest()));
     let pages = place.stage2().lock().harvest(log, word, &mut taken, tlb);

@@ -12,12 +12,14 @@ use super::cadence::{Demand, LEAST_GAP, MOST_GAP};
 use super::primary::{Primary, Step};
 use super::standby::{Standby, Unstaged};
 use crate::addr::{BLOCK_2M, PAGE_SIZE};
+use crate::balancer::tests::lan::{CLIENT, Lan};
 use crate::device::virtio::block::{Block, Serial};
 use crate::device::virtio::testing::Ram;
+use crate::frame::Vlan;
 use crate::guest::Device;
 use crate::guest::tests::Scene;
 use crate::migration::Place;
-use crate::migration::tests::{Home, devices, few, source};
+use crate::migration::tests::{Home, backend_places, devices, few, source};
 use crate::record::MAX_SECTION;
 use crate::volume::overlay::{Now, Overlay, OverlayMemory};
 
@@ -231,4 +233,22 @@ fn long_stops_are_rare_unless_the_guest_waits() {
     let gaps = [100, 2_000, 50_000].map(|still| Demand::Busy.gap(still));
     assert_eq!(gaps, [LEAST_GAP, 18_000, MOST_GAP]);
     assert_eq!(Demand::Idle.gap(50_000), LEAST_GAP);
+}
+
+#[test]
+fn a_standby_has_the_connections_of_the_last_checkpoint() {
+    let mut lan = Lan::serving(1, Vlan::NONE);
+    let first = lan.connect(CLIENT, 5000);
+    let ([from, to], standby) = backend_places(&lan);
+    let mut pair = Pair::of(from, to);
+    let second = lan.connect(CLIENT, 5001);
+    let stream = pair.checkpoint(|_| {});
+    pair.receive(&stream, 1424);
+    let late = lan.connect(CLIENT, 5002);
+    lan.arrive(1, standby);
+    lan.configure();
+    assert_eq!(
+        [first, second, late].map(|it| lan.say(CLIENT, it, "hello")),
+        ["hello", "hello", ""]
+    );
 }

@@ -11,12 +11,13 @@
 //! Read on in [`layers`] (headers), [`offload`] (what guests may leave to the device), [`segment`] (the cutting), [`vlan`] (tags), [`checksum`], [`wake`] (what wakes a guest), [`waiting`] (frames whose turn has not come).
 
 pub mod announce;
+pub(crate) mod build;
 pub mod checksum;
 pub mod layers;
 pub mod offload;
 pub mod segment;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub mod vlan;
 pub mod waiting;
 pub mod wake;
@@ -45,11 +46,20 @@ pub const MAX_PARTS: usize = 256;
 pub struct Frame<'a> {
     /// Its first bytes; all of them if it is finished and EL2's.
     head: &'a [u8],
-    /// What follows them, in a guest's memory.
-    rest: Option<Reader<'a>>,
+    rest: Rest<'a>,
     length: usize,
     layers: Layers,
     offload: Offload,
+}
+
+/// What follows a frame's first bytes.
+#[derive(Clone)]
+enum Rest<'a> {
+    None,
+    /// In a guest's memory.
+    Guest(Reader<'a>),
+    /// In EL2's memory, behind headers that were replaced.
+    Bytes(&'a [u8]),
 }
 
 impl<'a> Frame<'a> {
@@ -67,7 +77,7 @@ impl<'a> Frame<'a> {
         }
         Ok(Self {
             head: bytes,
-            rest: None,
+            rest: Rest::None,
             length: bytes.len(),
             layers: Layers::UNKNOWN,
             offload: Offload::None,
@@ -89,10 +99,38 @@ impl<'a> Frame<'a> {
     pub fn from_guest(head: &'a [u8], rest: Reader<'a>, checked: Checked) -> Self {
         Self {
             head,
-            rest: Some(rest),
+            rest: Rest::Guest(rest),
             length: checked.length,
             layers: checked.layers,
             offload: checked.offload,
+        }
+    }
+
+    /// The same frame with a changed copy of its [`head`](Self::head). The headers must be where they were.
+    ///
+    /// # Panics
+    /// If the frame got a tag that has pushed some of its first bytes beyond [`HEAD`].
+    #[inline(always)]
+    pub(crate) fn with_head<'r>(&self, head: &'r [u8]) -> Frame<'r>
+    where
+        'a: 'r,
+    {
+        let rest = match &self.rest {
+            Rest::None => Rest::Bytes(&self.head[head.len()..]),
+            rest => {
+                assert!(
+                    head.len() == self.head.len(),
+                    "no bytes lie between head and rest"
+                );
+                rest.clone()
+            }
+        };
+        Frame {
+            head,
+            rest,
+            length: self.length,
+            layers: self.layers,
+            offload: self.offload,
         }
     }
 
@@ -128,8 +166,8 @@ impl<'a> Frame<'a> {
     /// What it carries, whoever sent it: reads the headers of a frame from the wire or from the board.
     pub fn transport(&self) -> Transport {
         match self.rest {
-            Some(_) => self.layers.transport,
-            None => Layers::read(self.head()).transport,
+            Rest::Guest(_) => self.layers.transport,
+            Rest::None | Rest::Bytes(_) => Layers::read(self.head()).transport,
         }
     }
 
@@ -159,7 +197,7 @@ impl<'a> Frame<'a> {
     /// All of its bytes, if they lie in EL2's memory: those of a finished frame do.
     #[inline]
     pub fn whole(&self) -> Option<&'a [u8]> {
-        self.rest.is_none().then_some(self.head)
+        matches!(self.rest, Rest::None).then_some(self.head)
     }
 
     /// Its bytes, as they are.
@@ -231,12 +269,15 @@ pub enum Piece<'a> {
 #[derive(Clone)]
 pub struct Source<'a> {
     head: &'a [u8],
-    rest: Option<Reader<'a>>,
+    rest: Rest<'a>,
 }
 
 impl<'a> From<&'a [u8]> for Source<'a> {
     fn from(head: &'a [u8]) -> Self {
-        Self { head, rest: None }
+        Self {
+            head,
+            rest: Rest::None,
+        }
     }
 }
 
@@ -244,14 +285,16 @@ impl<'a> Source<'a> {
     /// The next contiguous piece, `limit` bytes at most; `None` at the end.
     #[inline]
     pub fn piece(&mut self, limit: usize) -> Option<Piece<'a>> {
-        if !self.head.is_empty() {
-            let (piece, left) = self.head.split_at(self.head.len().min(limit));
-            self.head = left;
-            return Some(Piece::Bytes(piece));
+        if self.head.is_empty() {
+            match &mut self.rest {
+                Rest::Guest(rest) => return Some(Piece::Guest(rest.memory(), rest.piece(limit)?)),
+                Rest::None | Rest::Bytes([]) => return None,
+                Rest::Bytes(rest) => self.head = core::mem::take(rest),
+            }
         }
-        let rest = self.rest.as_mut()?;
-        let segment = rest.piece(limit)?;
-        Some(Piece::Guest(rest.memory(), segment))
+        let (piece, left) = self.head.split_at(self.head.len().min(limit));
+        self.head = left;
+        Some(Piece::Bytes(piece))
     }
 
     /// Fills `to` with the next bytes, of which there are as many.
@@ -265,8 +308,14 @@ impl<'a> Source<'a> {
             return;
         }
         let done = match &mut self.rest {
-            Some(rest) => rest.read(to).unwrap_or(0),
-            None => 0,
+            Rest::Guest(rest) => rest.read(to).unwrap_or(0),
+            Rest::Bytes(rest) => {
+                let (next, left) = rest.split_at(rest.len().min(to.len()));
+                to[..next.len()].copy_from_slice(next);
+                *rest = left;
+                next.len()
+            }
+            Rest::None => 0,
         };
         debug_assert!(done == to.len(), "a chain is checked when it is taken");
         // Whatever happens, no bytes of another guest that were there before.

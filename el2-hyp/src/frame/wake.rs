@@ -130,6 +130,11 @@ impl Addresses {
         }
     }
 
+    /// All of them, the latest first. IPv4 addresses are mapped.
+    pub fn iter(&self) -> impl Iterator<Item = Ipv6Addr> {
+        self.0.iter().copied()
+    }
+
     /// Writes them.
     pub fn to_record(&self, to: &mut Encoder<'_>) {
         to.u8(self.0.len() as u8);

@@ -93,6 +93,22 @@ impl Guest {
         self.devices.len() as u8
     }
 
+    /// The switch port of the device in a slot, if that is a NIC.
+    pub fn nic_port(&self, slot: u8) -> Option<PortId> {
+        match self.devices.get(usize::from(slot))? {
+            Device::Network(card) => Some(card.port),
+            _ => None,
+        }
+    }
+
+    /// For each NIC, the IP addresses that the guest has named as its own in ARP and neighbour discovery.
+    pub fn learned_addresses(&self) -> impl Iterator<Item = Addresses> {
+        self.devices.iter().filter_map(|device| match device {
+            Device::Network(card) => Some(card.addresses.lock().clone()),
+            _ => None,
+        })
+    }
+
     /// A read in an occupied slot.
     pub(super) fn slot_read(&self, slot: usize, offset: u64, width: Width) -> u64 {
         match &self.devices[slot] {

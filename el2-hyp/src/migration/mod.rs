@@ -3,7 +3,8 @@
 //! - [`sender`]: pages and blocks in rounds, then the guest is stopped for the rest. - [`receiver`]: the other end. - [`log`]: the log of what the guest writes.
 //! - here: what both need of the board.
 
-pub(crate) mod disks;
+pub(crate) mod devices;
+mod disks;
 pub mod log;
 pub mod receiver;
 pub(crate) mod sections;
@@ -17,6 +18,7 @@ use heapless::Vec;
 
 use crate::addr::PAGE_SIZE;
 use crate::arch::maintenance::{self, GuestTlb};
+use crate::balancer::Balancer;
 use crate::guest::Guest;
 use crate::lock::Mutex;
 use crate::machine::VIRTIO_SLOTS;
@@ -55,6 +57,10 @@ pub trait Place {
     fn slow(&self, speed: Option<u8>);
     /// The stations that the board's switch knows behind a port.
     fn behind(&self, port: PortId) -> Stations;
+    /// The board's balancer, which has the guest's connections if it is a back end.
+    fn balancer(&self) -> Option<&Balancer> {
+        None
+    }
     /// What it has said on its console from `from` on, counted in bytes, as far as that is kept: where it begins, and how much was read.
     fn said(&self, from: u64, to: &mut [u8]) -> Option<(u64, usize)>;
     /// It had said this elsewhere, from byte `from` on.

@@ -26,6 +26,8 @@ pub enum Refused {
     Images,
     /// A section was cut.
     Cut,
+    /// The board cannot track all of its connections.
+    Connections,
 }
 
 impl fmt::Display for Refused {
@@ -40,6 +42,7 @@ impl fmt::Display for Refused {
             }
             Self::Images => f.write_str("it was started from other images"),
             Self::Cut => f.write_str("a section was cut"),
+            Self::Connections => f.write_str("this board's table of connections is full"),
         }
     }
 }
@@ -94,6 +97,14 @@ impl Receiver {
             Event::Blocks(disk, units) => guest
                 .put_blocks(disk.into(), units)
                 .map_err(Refused::Content),
+            Event::Connections(slot, connections) => {
+                match place.balancer().zip(guest.nic_port(slot)) {
+                    Some((balancer, port)) => balancer
+                        .import(port, &connections)
+                        .map_err(|_| Refused::Connections),
+                    None => Ok(()),
+                }
+            }
             Event::Backlog(from, said) => {
                 place.has_said(from, said);
                 Ok(())

@@ -2,7 +2,8 @@
 
 use core::fmt;
 
-use super::disks::{BLOCKS_AT_ONCE, Pass};
+use super::devices::{self, Pass};
+use super::disks::BLOCKS_AT_ONCE;
 use super::log::{Log, NoTables};
 use super::{Place, clean_page, sections, tlb};
 use crate::addr::PAGE_SIZE;
@@ -101,7 +102,7 @@ enum Phase {
     Marking(usize, u32),
     /// Pages from this word of the log on.
     Pages(usize),
-    /// Blocks of its disks.
+    /// Blocks of its disks, and connections of its NICs.
     Blocks(Pass),
     /// What follows the round that has just been read is to be decided.
     RoundOver,
@@ -260,6 +261,7 @@ impl<P: Place> Sender<P> {
                     let log = guest.memory.dirty();
                     let due = log.count(0..log.words()) * PAGE_BYTES;
                     self.due = (due, due);
+                    devices::forget_sent(place);
                     self.phase = Phase::Header;
                 }
             }
@@ -350,7 +352,7 @@ impl<P: Place> Sender<P> {
         let word = log.skip_empty(word, SKIPPED_WORDS);
         let count = HARVEST_WORDS.min(log.words() - word);
         if count == 0 {
-            self.phase = Phase::Blocks(Pass::from(0));
+            self.phase = Phase::Blocks(Pass::START);
             return Ok(Step::More);
         }
         *first = word;
@@ -364,7 +366,7 @@ impl<P: Place> Sender<P> {
 
     /// A section of the blocks that were changed.
     fn send_blocks(&mut self, place: &P, pass: Pass, buffer: &mut [u8]) -> Result<Step, Stopped> {
-        let step = pass.step(place.guest(), &mut self.writer, buffer);
+        let step = pass.step(place, &mut self.writer, buffer);
         let (length, next) = step.map_err(|_| Stopped::NoRoom)?;
         self.round.1 += length as u64;
         self.phase = match next {
@@ -428,6 +430,7 @@ impl<P: Place> Sender<P> {
             place.go_on();
         }
         self.slow(place, FULL);
+        devices::forget_sent(place);
         self.phase = Phase::GivingUp;
     }
 }

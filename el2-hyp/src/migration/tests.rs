@@ -3,6 +3,7 @@
 use std::boxed::Box;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::vec;
 use std::vec::Vec;
 
@@ -14,7 +15,11 @@ use super::sender::{Sender, Step, Stopped};
 use super::{Images, Place};
 use crate::addr::{BLOCK_2M, Ipa, PAGE_SIZE, Pa};
 use crate::arch::model::{self, Exit};
+use crate::balancer::Balancer;
+use crate::balancer::tests::lan::{CLIENT, Lan, Location};
 use crate::device::virtio::entropy::Generator;
+use crate::device::virtio::net::feature;
+use crate::frame::Vlan;
 use crate::guest::tests::{Scene, register, set_register};
 use crate::guest::{Device, Guest};
 use crate::lock::Mutex;
@@ -23,7 +28,7 @@ use crate::record::MAX_SECTION;
 use crate::record::precopy::Limits;
 use crate::stage2::dirty::Found;
 use crate::stage2::{Attributes, Fault, Logged, Stage2, Table, Tables};
-use crate::switch::{PortId, Stations};
+use crate::switch::{PortId, Stations, Switch};
 
 /// Steps after which every move is over.
 const ENOUGH: usize = 100_000;
@@ -63,6 +68,7 @@ pub struct Home {
     /// How often it was asked whether all cores have passed.
     asked: Cell<u32>,
     said: RefCell<Vec<u8>>,
+    switch: Option<Rc<Switch>>,
 }
 
 impl Home {
@@ -83,6 +89,7 @@ impl Home {
             speed: Cell::new(None),
             asked: Cell::new(0),
             said: RefCell::default(),
+            switch: None,
         }
     }
 
@@ -141,6 +148,9 @@ impl Place for Home {
     }
     fn behind(&self, _: PortId) -> Stations {
         Stations::new()
+    }
+    fn balancer(&self) -> Option<&Balancer> {
+        self.switch.as_deref().map(Switch::balancer)
     }
     fn said(&self, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
         let said = self.said.borrow();
@@ -318,4 +328,40 @@ fn a_guest_that_writes_faster_than_it_is_sent_is_slowed_and_then_stays() {
     assert!(slowest.is_some());
     passage.sender.give_up(&from);
     assert_eq!(from.speed.get(), None);
+}
+
+/// The places of a back end on one board of `lan` and of its copy on another, and the copy's switch port.
+pub fn backend_places(lan: &Lan) -> ([Home; 2], Location) {
+    let copy = lan.reserve(2);
+    let nic = |at: Location| {
+        Box::new([Device::network(
+            lan.service.macs[1],
+            at.port,
+            feature::OFFERED,
+        )])
+    };
+    let mut from = Home::of(Scene::with(1, nic(lan.locations[1])));
+    let mut to = Home::of(Scene::beside(1, 1, nic(copy)));
+    from.switch = Some(lan.boards[1].switch.clone());
+    to.switch = Some(lan.boards[2].switch.clone());
+    ([from, to], copy)
+}
+
+#[test]
+fn a_back_end_arrives_with_the_connections_that_it_had_when_it_stopped() {
+    let mut lan = Lan::serving(1, Vlan::NONE);
+    let mut handles = vec![lan.connect(CLIENT, 4999)];
+    // What an abandoned migration has sent elsewhere has to be sent again.
+    lan.copy_connections(1, lan.reserve(0));
+    let ([from, to], copy) = backend_places(&lan);
+    let mut migration = Move::new(&to, LIMITS);
+    while !migration.step(&from, &to).unwrap() {
+        if !from.is_stopped.get() {
+            handles.push(lan.connect(CLIENT, 5000 + handles.len() as u16));
+        }
+    }
+    lan.arrive(1, copy);
+    for handle in handles {
+        assert_eq!(lan.say(CLIENT, handle, "hello"), "hello");
+    }
 }

@@ -17,6 +17,7 @@ use super::images::Images;
 use super::section::{Broken, Kind, Section};
 use super::units::Units;
 use super::vcpu::VcpuState;
+use crate::balancer::Connections;
 use crate::device::pl011::Pl011;
 use crate::device::pl031::Pl031;
 use crate::device::virtio::DeviceId;
@@ -65,6 +66,8 @@ pub enum Event<'a> {
     Changes(Changes<'a>),
     /// Blocks of the disk in a slot. How many that has is for the caller to compare.
     Blocks(u8, Units<'a>),
+    /// Connections of the NIC in a slot.
+    Connections(u8, Connections<'a>),
     /// The last of what the console has shown, and the position of its first byte since the guest's first.
     Backlog(u64, &'a [u8]),
     /// When the guest stopped, on its own clock: from now on it is this board's to count on.
@@ -187,6 +190,10 @@ impl Intake {
             Kind::Blocks if header.slots.get(slot) == Some(&DeviceId::Block) => {
                 let units = Units::read(section.payload, u32::MAX).map_err(malformed)?;
                 Ok(Event::Blocks(slot as u8, units))
+            }
+            Kind::Connections if header.slots.get(slot) == Some(&DeviceId::Network) => {
+                let connections = Connections::read(section.payload).map_err(malformed)?;
+                Ok(Event::Connections(slot as u8, connections))
             }
             Kind::Images if slot == 0 && !self.has_images => {
                 let disks = header.slots.iter();

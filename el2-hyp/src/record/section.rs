@@ -67,6 +67,8 @@ kinds! {
     Images = 12,
     /// Words of pages that have changed. Only checkpoints have them.
     Changes = 13,
+    /// Tracked connections of the NIC in a slot. Only back ends of services have them.
+    Connections = 14,
 }
 
 /// What is wrong with a section, before anybody has looked what is in it.

@@ -26,13 +26,17 @@
 //! lost. It is asked first, before any other port has got a copy, so that trying again repeats nothing. A receiver without buffers loses the frame,
 //! counted at its port: it must not be able to hold up the sender.
 //!
+//! **Services and DHCP** take frames aside (`services`). These paths alone take locks of their own.
+//!
 //! Read on in [`port`], [`counters`], [`table`], [`behind`], [`card_rules`], [`vlan`], [`storm`], [`uplink`].
 
 pub mod behind;
 pub mod card_rules;
 pub mod counters;
+mod dhcp;
 mod learn;
 pub mod port;
+mod services;
 pub mod storm;
 pub mod table;
 #[cfg(test)]
@@ -45,6 +49,7 @@ use core::num::NonZeroU64;
 use core::ops::RangeInclusive;
 use core::sync::atomic::{AtomicU64, Ordering};
 
+use crate::balancer::{Balancer, is_service_mac};
 use crate::frame::{Frame, Mac, Malformed, Transport};
 use crate::gate::{Cleared, Ticks};
 use crate::lock::Mutex;
@@ -52,6 +57,7 @@ use crate::lock::Mutex;
 pub use behind::{Station, Stations};
 pub use card_rules::{CardRules, Reserved, Sources, Vlans};
 pub use counters::{Counters, Loss, Snapshot};
+pub use dhcp::DhcpLease;
 pub use port::{Delivery, MAX_GUEST_CARDS, MAX_PORTS, OwnFrame, PortId, Ports};
 pub use uplink::{Sending, Uplink, Wire};
 
@@ -131,6 +137,7 @@ pub struct Switch {
     changing: Mutex<Reserved>,
     /// All [`MAX_PORTS`] of them.
     ports: Box<[Port]>,
+    balancer: Balancer,
 }
 
 impl Switch {
@@ -149,6 +156,7 @@ impl Switch {
             open: AtomicU64::new(PortId::BOARD.bit()),
             changing: Mutex::new(Reserved::default()),
             ports: (0..MAX_PORTS).map(|_| Port::new()).collect(),
+            balancer: Balancer::new(),
         };
         switch.homes.insert(board, PortId::BOARD);
         switch
@@ -240,6 +248,8 @@ impl Switch {
 
     /// A port that is reserved is not needed, or no core has one that was detached in hand any more: another card may get it.
     pub fn release(&self, port: PortId) {
+        self.balancer.release(port);
+        self.ports[port.index()].lease.lock().take();
         let _changing = self.changing.lock();
         self.unattached.fetch_and(!port.bit(), Ordering::Relaxed);
     }
@@ -264,7 +274,14 @@ impl Switch {
         now: Ticks,
         ports: &impl Ports,
     ) -> Forwarded {
-        self.take(from, frame, now, ports)
+        let routed = if dhcp::is_for_server(frame) && self.serve_dhcp(from, frame, ports) {
+            Ok(())
+        } else if self.balancer.filter(from).matches_outbound(frame) {
+            self.route_answer(from, frame, now, ports)
+        } else {
+            self.route(from, frame, now, ports)
+        };
+        self.finish(from, frame.length(), routed)
     }
 
     /// The port of the card on this board whose own address that is.
@@ -275,13 +292,8 @@ impl Switch {
     /// Forwards a frame that came from the wire at `now`.
     #[inline]
     pub fn receive(&self, frame: &Frame, now: Ticks, ports: &impl Ports) -> Forwarded {
-        self.take(PortId::UPLINK, frame, now, ports)
-    }
-
-    #[inline]
-    fn take(&self, from: PortId, frame: &Frame, now: Ticks, ports: &impl Ports) -> Forwarded {
-        let routed = self.route(from, frame, now, ports);
-        self.finish(from, frame.length(), routed)
+        let routed = self.route(PortId::UPLINK, frame, now, ports);
+        self.finish(PortId::UPLINK, frame.length(), routed)
     }
 
     /// The low bits of the second in which stations are heard.
@@ -296,7 +308,7 @@ impl Switch {
         self.finish(PortId::BOARD, own.bytes().len(), routed)
     }
 
-    #[inline]
+    #[inline(always)]
     fn route(
         &self,
         from: PortId,
@@ -344,11 +356,20 @@ impl Switch {
                 self.leave(from, frame, Some(now), ports)?;
             }
             self.to_all(reach, from, frame, ports);
+            if to == Mac::BROADCAST && self.balancer.announces(now) {
+                self.overhear(frame, ports);
+            }
             return Ok(());
         }
         match reach.find(self, to) {
             Some(port) if port == from => return Err(Stay::Lost(Loss::Back)),
             Some(port) => reach.hand(self, port, frame, ports),
+            None if is_service_mac(to)
+                && self.balancer.announces(now)
+                && let Some(routed) = self.announce(from, frame, ports) =>
+            {
+                return routed;
+            }
             None if from == PortId::UPLINK => return Err(Stay::Lost(Loss::Stranger)),
             None => {
                 let flood = !self.stations.is_known(to, self.second(now));
@@ -487,6 +508,9 @@ impl Reach for Untagged {
     fn hand(&self, switch: &Switch, to: PortId, frame: &Frame, ports: &impl Ports) {
         let delivery = match to {
             PortId::BOARD => ports.board(frame),
+            to if switch.balancer.filter(to).matches_inbound(frame) => {
+                return switch.to_backend(to, frame, ports);
+            }
             to => ports.guest(to, frame),
         };
         switch.deliver(to, frame, delivery);

@@ -1,13 +1,16 @@
 //! Ports of the switch: their names, what it knows of each, and their ends.
 
+use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU16, AtomicU64};
 
 use super::behind::Behind;
 use super::card_rules::Sources;
 use super::counters::{Counters, Loss};
+use super::dhcp::DhcpLease;
 use super::storm;
 use super::uplink::Sending;
 use crate::frame::{Frame, Malformed};
+use crate::gate::Permit;
 use crate::lock::Mutex;
 
 /// Guests' network cards on a board, at most: 16 guests with three each.
@@ -81,6 +84,7 @@ pub(super) struct Port {
     /// From where it may send besides its own address.
     pub sources: Mutex<Sources>,
     pub behind: Behind,
+    pub lease: Mutex<Option<Box<DhcpLease>>>,
 }
 
 impl Port {
@@ -92,6 +96,7 @@ impl Port {
             floods: storm::Bucket::new(),
             sources: Mutex::new(Sources::Own),
             behind: Behind::new(),
+            lease: Mutex::new(None),
         }
     }
 }
@@ -126,6 +131,12 @@ pub trait Ports {
 
     /// Hands a guest's frame to the uplink: [`Uplink::send`], which asks for a permit.
     fn uplink(&self, from: PortId, frame: &Frame) -> Delivery;
+
+    /// Hands a frame from a service's MAC address to the uplink, under the announcer's permit. It takes slots on the
+    /// account of `from`, the port by which the client's frame came in. A board without services need not have this.
+    fn uplink_service(&self, _permit: &Permit, _from: PortId, _frame: &Frame) -> Delivery {
+        Delivery::Lost(Loss::Down)
+    }
 
     /// Hands a frame of the board itself to the uplink: [`Uplink::send_own`].
     fn uplink_own(&self, frame: &OwnFrame) -> Delivery;

@@ -131,12 +131,14 @@ impl Switch {
             let within = self.within(vlan, is_closed);
             return self.carry(&within, from, frame, now, ports);
         };
-        let mut room = Room::new();
-        let frame = frame.retagged(Some(vlan), &mut room);
-        if frame.length() > MAX_WIRE && !matches!(frame.offload(), Offload::Segments { .. }) {
-            return Err(Stay::Lost(Loss::Long));
-        }
-        self.carry(&self.within(vlan, true), from, &frame, now, ports)
+        with_tag(frame, vlan, |tagged| {
+            self.carry(&self.within(vlan, true), from, tagged, now, ports)
+        })
+    }
+
+    /// The ports to which a frame goes whose only tag names `vlan`.
+    pub(super) fn whole_vlan(&self, vlan: Vlan) -> impl Reach {
+        self.within(vlan, self.closed.has(vlan))
     }
 
     /// The ports to which frames of a VLAN go.
@@ -158,4 +160,33 @@ impl Switch {
         }
         Within { vlan, ports }
     }
+}
+
+/// Calls `body` with a frame's VLAN and the frame without its first tag. Only the headers are copied.
+#[inline(never)]
+pub(super) fn without_tag<T>(frame: &Frame, body: impl FnOnce(Vlan, &Frame) -> T) -> T {
+    let vlan = frame.vlans().first().copied().unwrap_or(Vlan::NONE);
+    let split = frame.whole().map(|_| frame.with_head(frame.head()));
+    body(
+        vlan,
+        &split
+            .as_ref()
+            .unwrap_or(frame)
+            .retagged(None, &mut Room::new()),
+    )
+}
+
+/// Calls `body` with the frame tagged for `vlan`, unless that makes it too long.
+#[inline(never)]
+pub(super) fn with_tag(
+    frame: &Frame,
+    vlan: Vlan,
+    body: impl FnOnce(&Frame) -> Result<(), Stay>,
+) -> Result<(), Stay> {
+    let mut room = Room::new();
+    let tagged = frame.retagged(Some(vlan), &mut room);
+    if tagged.length() > MAX_WIRE && !matches!(tagged.offload(), Offload::Segments { .. }) {
+        return Err(Stay::Lost(Loss::Long));
+    }
+    body(&tagged)
 }

@@ -1,5 +1,6 @@
 //! A guest that moves, as [`el2_hyp::migration`] has it.
 
+use el2_hyp::balancer::Balancer;
 use el2_hyp::guest::Guest;
 use el2_hyp::lock::Mutex;
 use el2_hyp::migration::{Images, Place};
@@ -66,6 +67,10 @@ impl Place for Slot {
 
     fn behind(&self, port: PortId) -> Stations {
         net::behind(port)
+    }
+
+    fn balancer(&self) -> Option<&Balancer> {
+        net::network().map(net::Network::balancer)
     }
 
     fn said(&self, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {

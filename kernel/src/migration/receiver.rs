@@ -10,7 +10,7 @@ pub fn told(why: &Refused) -> Refusal {
         Refused::Host(header::Refused::Gic | header::Refused::Priorities) => Refusal::Interrupts,
         Refused::Host(header::Refused::Frequency(..)) => Refusal::Counter,
         Refused::Host(header::Refused::Processor | header::Refused::Features) => Refusal::Processor,
-        Refused::Host(header::Refused::Memory(..)) => Refusal::Memory,
+        Refused::Host(header::Refused::Memory(..)) | Refused::Connections => Refusal::Memory,
         Refused::Record(_) | Refused::Content(_) | Refused::Cut => Refusal::Record,
         Refused::Other(_) | Refused::Images => Refusal::Other,
     }

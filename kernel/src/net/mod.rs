@@ -8,7 +8,7 @@
 //! is looked at by core 0, which has the card's interrupt: it takes a batch, and if there is more, it lets its guest run on for a
 //! moment before the next ([`POLL_EVERY_US`]), so that a flood from outside leaves the guests on that core their time.
 //!
-//! **Locks.** A guest card's transmit half, or a board card's receive side, or the station; then one of: a guest card's receive half, an
+//! **Locks.** A guest card's transmit half, or a board card's receive side, or the station; then the balancer; then one of: a guest card's receive half, an
 //! uplink, the link's boards, the station's inbox, the neighbours.
 
 pub mod addresses;
@@ -32,6 +32,7 @@ use cluster_proto::manifest::Ipv4Place;
 use cluster_proto::node::Path;
 use cluster_proto::service::is_ask;
 use el2_hyp::arch::timer;
+use el2_hyp::balancer::Balancer;
 use el2_hyp::frame::{Frame, Mac};
 use el2_hyp::gate::Ticks;
 use el2_hyp::host::{Host, Network as _};
@@ -251,6 +252,11 @@ impl Network {
     /// Says which addresses no card here may take, and which VLANs are closed.
     pub fn reserve_addresses(&self, reserved: Reserved) {
         self.switch.reserve_addresses(reserved);
+    }
+
+    /// The balancer behind service addresses.
+    pub fn balancer(&self) -> &Balancer {
+        self.switch.balancer()
     }
 
     /// What passed a port, and what did not.

@@ -7,7 +7,7 @@ use core::sync::atomic::{AtomicU16, Ordering};
 
 use cluster_proto::node::Path;
 use el2_hyp::frame::{Frame, MAX_WIRE, Malformed};
-use el2_hyp::gate::Cleared;
+use el2_hyp::gate::{Cleared, Permit};
 use el2_hyp::host::{self, Host};
 use el2_hyp::switch::{Delivery, Forwarded, Loss, MAX_GUEST_CARDS, OwnFrame, PortId, Ports};
 
@@ -247,6 +247,14 @@ impl<H: Host> Ports for View<'_, H> {
         // From here to the doorbell, at the end of the batch, nothing comes in between: interrupts are masked.
         let permit = guests::gate(guest).permit();
         uplink.send(&permit, now(), from, frame).into()
+    }
+
+    fn uplink_service(&self, permit: &Permit, from: PortId, frame: &Frame) -> Delivery {
+        let Some(wire) = &self.network.wire else {
+            return Delivery::Lost(Loss::Down);
+        };
+        self.sent.set(self.sent.get() | SENT);
+        wire.uplink.lock().send(permit, now(), from, frame).into()
     }
 
     fn uplink_own(&self, frame: &OwnFrame) -> Delivery {

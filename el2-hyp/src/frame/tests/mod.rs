@@ -9,14 +9,14 @@ use checksum::Sum;
 use proptest::prelude::*;
 use std::vec::Vec;
 
-const ALL: Taken = Taken {
+pub const ALL: Taken = Taken {
     checksum: true,
     tcp4: true,
     tcp6: true,
 };
 
 /// Calls `body` with what is made of a frame that a guest has laid into its memory in pieces that end at `cuts`.
-fn from_guest<T>(
+pub fn from_guest<T>(
     bytes: &[u8],
     cuts: &[usize],
     header: VirtioNetHeader,

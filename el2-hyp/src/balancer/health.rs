@@ -1,0 +1,266 @@
+//! The health check of one back end for one service.
+//!
+//! Its frames go straight into the guest's NIC and are not reordered, so this TCP client needs no retransmission and
+//! no buffer: a lost frame is a failed check.
+
+use core::fmt::Write as _;
+use core::net::{Ipv4Addr, SocketAddrV4};
+use core::ops::Range;
+
+use heapless::{String, Vec};
+use smoltcp::wire::TcpControl;
+
+use super::config::{Check, MAX_CHECK_PATH, MAX_SERVICES, Service};
+use super::packet::{Flow, Packet, flag};
+use crate::frame::Mac;
+use crate::frame::build::{Arp, Built, Envelope};
+
+/// Milliseconds from one check to the next, which is also a check's timeout.
+pub const CHECK_INTERVAL_MS: u64 = 2_000;
+/// Failures in a row that take a back end out, and successes that bring it back.
+const FALL: u8 = 3;
+const RISE: u8 = 2;
+
+/// The ports from which checks come, by turns, so that a late answer is not taken for the next check's.
+pub(super) const CHECK_PORTS: Range<u16> = 512..1024;
+const PORTS_PER_SERVICE: u16 = (CHECK_PORTS.end - CHECK_PORTS.start) / MAX_SERVICES as u16;
+/// Bytes of `HTTP/1.1 200`.
+const STATUS_LINE: usize = 12;
+const MAX_REQUEST: usize = MAX_CHECK_PATH + 96;
+/// Bytes of a response that are accepted, so that a server can finish a usual page without an error in its log.
+const MAX_RESPONSE: u32 = 64 << 10;
+
+/// Why a check failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckFailure {
+    /// The guest's IPv4 address is not known.
+    NoAddress,
+    /// No answer came before the next check.
+    Timeout,
+    /// The guest reset the connection.
+    Refused,
+    /// The HTTP status was not from 200 to 399.
+    Status(u16),
+    /// The answer did not begin with an HTTP status line.
+    NotHttp,
+}
+
+/// The back end that is checked.
+pub(super) struct Target<'a> {
+    pub service_id: usize,
+    pub service: &'a Service,
+    pub mac: Mac,
+    /// Unspecified while it is not known.
+    pub address: Ipv4Addr,
+}
+
+/// The service whose checks come from that port.
+pub(super) fn service_of(port: u16) -> Option<usize> {
+    CHECK_PORTS
+        .contains(&port)
+        .then(|| usize::from((port - CHECK_PORTS.start) / PORTS_PER_SERVICE))
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Closed,
+    Connecting,
+    /// The request was sent. The response starts at sequence number `start`.
+    Reading {
+        start: u32,
+        received: u32,
+    },
+}
+
+/// The results of the last checks, and the one in flight.
+#[derive(Clone, Default)]
+pub(super) struct Probe {
+    /// None until enough checks in a row agree.
+    pub is_healthy: Option<bool>,
+    /// The result of the last check.
+    pub failure: Option<CheckFailure>,
+    /// Checks in a row that have all passed or all failed.
+    streak: u8,
+    awaits_result: bool,
+    due_ms: u64,
+    phase: Phase,
+    round: u16,
+    /// The next sequence number to send.
+    sequence: u32,
+    status_line: Vec<u8, STATUS_LINE>,
+}
+
+impl Probe {
+    /// Ends the check in flight and begins the next, if it is time.
+    pub fn poll(&mut self, target: &Target, now_ms: u64, send: &mut dyn FnMut(&Built)) {
+        if now_ms < self.due_ms {
+            return;
+        }
+        self.conclude(Some(CheckFailure::Timeout));
+        if self.phase != Phase::Closed {
+            send(&self.close(target));
+        }
+        self.due_ms = now_ms + CHECK_INTERVAL_MS;
+        self.awaits_result = true;
+        if target.address.is_unspecified() {
+            self.conclude(Some(CheckFailure::NoAddress));
+        } else if target.service.check == Check::Arp {
+            send(&arp_request(target.service, target.mac, target.address));
+        } else {
+            // Sequence numbers rise by 250 a millisecond (RFC 9293, section 3.4.1).
+            let initial = (now_ms as u32).wrapping_mul(250);
+            self.round = (self.round + 1) % PORTS_PER_SERVICE;
+            (self.phase, self.sequence) = (Phase::Connecting, initial.wrapping_add(1));
+            self.status_line.clear();
+            send(
+                &self
+                    .envelope(target)
+                    .tcp(TcpControl::Syn, initial, None, &[]),
+            );
+        }
+    }
+
+    /// Takes in an ARP reply of the guest's.
+    pub fn hear_arp(&mut self, target: &Target, arp: &Arp) {
+        if target.service.check == Check::Arp && arp.sender == target.address {
+            self.conclude(None);
+        }
+    }
+
+    /// Takes in a TCP segment that the guest sends to a port of this service's checks, and returns the reply.
+    pub fn hear_tcp(&mut self, target: &Target, flow: &Flow, segment: &Packet) -> Option<Built> {
+        let envelope = self.envelope(target);
+        let has = |flag| segment.tcp_flags() & flag != 0;
+        match self.phase {
+            _ if flow.destination.port != envelope.source.port() => None,
+            Phase::Closed => None,
+            _ if has(flag::RST) => {
+                self.conclude(Some(CheckFailure::Refused));
+                self.phase = Phase::Closed;
+                None
+            }
+            Phase::Connecting
+                if has(flag::SYN) && segment.tcp_acknowledgement() == self.sequence =>
+            {
+                Some(self.connected(target, segment.tcp_sequence().wrapping_add(1)))
+            }
+            Phase::Reading { start, received }
+                if segment.tcp_sequence() == start.wrapping_add(received) =>
+            {
+                let length = segment.tcp_payload().len() as u32;
+                self.read(segment);
+                let received = received + length;
+                if has(flag::FIN) || received > MAX_RESPONSE {
+                    self.conclude(Some(CheckFailure::NotHttp));
+                    return Some(self.close(target));
+                }
+                self.phase = Phase::Reading { start, received };
+                let acknowledged = Some(start.wrapping_add(received));
+                (length > 0)
+                    .then(|| envelope.tcp(TcpControl::None, self.sequence, acknowledged, &[]))
+            }
+            Phase::Connecting | Phase::Reading { .. } => None,
+        }
+    }
+
+    fn connected(&mut self, target: &Target, start: u32) -> Built {
+        let Check::Http(_, path) = &target.service.check else {
+            // A reset instead of the last ACK keeps the check out of the server's log.
+            self.conclude(None);
+            return self.close(target);
+        };
+        let (mut request, host) = (
+            String::<MAX_REQUEST>::new(),
+            target.service.frontend.address,
+        );
+        write!(
+            request,
+            "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: hearth\r\nConnection: close\r\n\r\n"
+        )
+        .expect("the path has a limit");
+        let segment = self.envelope(target).tcp(
+            TcpControl::Psh,
+            self.sequence,
+            Some(start),
+            request.as_bytes(),
+        );
+        self.sequence = self.sequence.wrapping_add(request.len() as u32);
+        self.phase = Phase::Reading { start, received: 0 };
+        segment
+    }
+
+    /// Collects the status line. Even behind the longest TCP header, the copied headers have enough of the payload.
+    fn read(&mut self, segment: &Packet) {
+        let payload = segment.tcp_payload();
+        let wanted = payload.len().min(STATUS_LINE - self.status_line.len());
+        self.status_line.extend(
+            segment
+                .head()
+                .iter()
+                .skip(payload.start)
+                .take(wanted)
+                .copied(),
+        );
+        if self.status_line.is_full() {
+            self.conclude(match parse_status(&self.status_line) {
+                Some(200..400) => None,
+                Some(status) => Some(CheckFailure::Status(status)),
+                None => Some(CheckFailure::NotHttp),
+            });
+        }
+    }
+
+    fn close(&mut self, target: &Target) -> Built {
+        self.phase = Phase::Closed;
+        self.envelope(target)
+            .tcp(TcpControl::Rst, self.sequence, None, &[])
+    }
+
+    /// Records the result of the check in flight, unless it has one.
+    fn conclude(&mut self, failure: Option<CheckFailure>) {
+        if !core::mem::take(&mut self.awaits_result) {
+            return;
+        }
+        let has_passed = failure.is_none();
+        if has_passed != self.failure.is_none() {
+            self.streak = 0;
+        }
+        (self.failure, self.streak) = (failure, self.streak.saturating_add(1));
+        if self.streak >= if has_passed { RISE } else { FALL } {
+            self.is_healthy = Some(has_passed);
+        }
+    }
+
+    fn envelope(&self, target: &Target) -> Envelope {
+        let port = CHECK_PORTS.start + target.service_id as u16 * PORTS_PER_SERVICE + self.round;
+        Envelope {
+            source_mac: target.service.frontend.mac,
+            destination_mac: target.mac,
+            source: SocketAddrV4::new(target.service.frontend.address, port),
+            destination: SocketAddrV4::new(
+                target.address,
+                target.service.check.port().unwrap_or(0),
+            ),
+        }
+    }
+}
+
+/// Asks a guest, in a service's name, whether it has that address.
+pub(super) fn arp_request(service: &Service, guest: Mac, target: Ipv4Addr) -> Built {
+    let frontend = &service.frontend;
+    Arp {
+        is_request: true,
+        sender_mac: frontend.mac,
+        sender: frontend.address,
+        target,
+    }
+    .build(guest)
+}
+
+fn parse_status(line: &[u8]) -> Option<u16> {
+    let [_, b' ', digits @ ..] = line.strip_prefix(b"HTTP/1.")? else {
+        return None;
+    };
+    core::str::from_utf8(digits).ok()?.parse().ok()
+}
