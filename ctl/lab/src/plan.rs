@@ -120,6 +120,8 @@ pub struct GuestPlan {
     pub board: String,
     /// Its network cards' addresses.
     pub macs: Vec<[u8; 6]>,
+    /// Its first configured IP address.
+    pub address: Option<Ipv4Addr>,
 }
 
 /// QEMU's `virt` with its parameters.

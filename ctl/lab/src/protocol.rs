@@ -131,6 +131,11 @@ pub enum Request {
         /// This machine's end.
         listen: SocketAddr,
     },
+    /// Succeeds if the lab itself knows the address that a name stands for.
+    Resolve {
+        /// An address, or a guest's name.
+        who: String,
+    },
     /// Ask an address on the lab's network for an echo.
     Ping {
         /// Whom: an address, or a guest's name.

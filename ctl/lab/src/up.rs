@@ -463,6 +463,9 @@ fn guests(packed: &Value, board: &str) -> Vec<GuestPlan> {
             name: guest["name"].as_str()?.to_string(),
             board: guest["board"].as_str().unwrap_or(board).to_string(),
             macs: nics.into_iter().flatten().filter_map(mac).collect(),
+            address: guest["nic_addresses"][0]["address"]
+                .as_str()
+                .and_then(|it| it.parse().ok()),
         })
     };
     packed["guests"]

@@ -10,6 +10,7 @@ use hearth_common::terminal::Escape;
 use hearth_common::wire::Wire as _;
 
 use super::datagrams::LabWire;
+use super::drill::view::Viewer;
 use super::misbehave::{Faults, Link};
 use super::protocol::{Ask, Done, LabState, Request};
 use super::show::{Answered, Captures, Echoed, Forwarded, Labs, Links, Log, Seen};
@@ -107,7 +108,7 @@ struct Capture {
 struct Forward {
     /// This machine's end, a loopback address: 127.0.0.1:6379; port 0 takes a free one.
     listen: SocketAddr,
-    /// The guest's: 10.0.0.5:6379, or web:6379 once it was heard.
+    /// The other end: 10.0.0.5:6379, or web:6379 for a service or a guest whose address is configured or was heard.
     #[arg(required_unless_present = "end")]
     to: Option<String>,
     /// End it, and its connections.
@@ -118,7 +119,7 @@ struct Forward {
 /// Whom to ask.
 #[derive(Args)]
 struct Ping {
-    /// An IPv4 address, or the name of a guest that was heard.
+    /// An IPv4 address, or the name of a service or of a guest whose address is configured or was heard.
     who: String,
     /// How long to wait.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
@@ -253,7 +254,7 @@ fn ask(lab: &str, verb: &Verb) -> Result<Answer, String> {
         Verb::Forward(verb) => forward(lab, verb),
         Verb::Ping(verb) => {
             let request = Request::Ping {
-                who: verb.who.clone(),
+                who: resolve(lab, &verb.who),
                 timeout_ms: millis(verb.timeout),
             };
             client::get::<Echoed>(lab, request).map(Answer::from)
@@ -355,12 +356,27 @@ fn capture(lab: &str, verb: &Capture) -> Result<Answer, String> {
     client::get::<Done>(lab, request).map(Answer::from)
 }
 
+/// Replaces a name that only the cluster knows, such as a service's, by its address. The lab explains other failures.
+fn resolve(lab: &str, who: &str) -> String {
+    let address = match client::ask(lab, Request::Resolve { who: who.into() }) {
+        Ok(_) => None,
+        Err(_) => Viewer::of_lab(lab)
+            .ok()
+            .flatten()
+            .and_then(|mut viewer| viewer.address_of(who)),
+    };
+    address.map_or_else(|| who.into(), |address| address.to_string())
+}
+
 fn forward(lab: &str, verb: &Forward) -> Result<Answer, String> {
     match &verb.to {
         Some(to) => {
             let request = Request::Forward {
                 listen: verb.listen,
-                to: to.clone(),
+                to: match to.rsplit_once(':') {
+                    Some((who, port)) => format!("{}:{port}", resolve(lab, who)),
+                    None => to.clone(),
+                },
             };
             client::get::<Forwarded>(lab, request).map(Answer::from)
         }

@@ -21,7 +21,7 @@ mod lane;
 mod page;
 mod report;
 mod trace;
-mod view;
+pub(crate) mod view;
 mod watch;
 
 use std::fmt;

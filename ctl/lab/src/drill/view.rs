@@ -4,7 +4,7 @@
 //! knows most of it, and only when it has grown.
 
 use std::fs;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use cluster_proto::ledger::types::{Phase, Protection};
 use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
 use cluster_proto::wire::auth::ClusterKey;
+use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
 use cluster_proto::wire::message::{Role, Status};
 use hearth_common::wire::{PORT, Wire};
 use hearth_pack::{FullLedger, secret};
@@ -31,6 +32,8 @@ const PATIENCE: Duration = Duration::from_millis(60);
 const PAGE: Duration = Duration::from_millis(500);
 /// Pages of a ledger that are asked for before it is given up: it changes faster than it can be read.
 const MAX_PAGES: usize = 200;
+/// How long the lookup of a name waits for a cluster that is still starting.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest wait.
 const LEAST: Duration = Duration::from_millis(1);
 
@@ -143,16 +146,17 @@ impl Viewer {
             }
             return Ok(None);
         }
-        let Some((knows, commit)) = heard
+        let Some((knows, status)) = heard
             .iter()
             .max_by_key(|(_, status)| (status.era, status.commit))
-            .map(|(board, status)| (*board, (status.era, status.commit)))
         else {
             return Ok(None);
         };
-        let (era, commit) = commit;
+        let (era, commit) = (status.era, status.commit);
         // A cluster that was founded anew begins to count anew.
-        if (self.era != era || self.ledger.index < commit) && self.read_ledger(knows)? {
+        if (self.era != era || self.ledger.index < commit)
+            && self.read_ledger(*knows, status.speaks)?
+        {
             self.era = era;
             self.follow_numbers()?;
         }
@@ -165,6 +169,18 @@ impl Viewer {
     pub fn is_protected(&self, guest: &str) -> bool {
         let found = self.ledger.guests().find(|it| it.2.spec.name == guest);
         found.is_some_and(|it| self.ledger.shelter(it.0).wanted != Protection::None)
+    }
+
+    /// The configured address of the guest or service with this name, if the cluster has one and answers.
+    pub fn address_of(&mut self, name: &str) -> Option<Ipv4Addr> {
+        let has_members = |view: View| Ok((!view.members.is_empty()).then_some(()));
+        self.look_for(name, LOOKUP_TIMEOUT, has_members).ok()?;
+        let state = &self.ledger;
+        let address = match state.guests().find(|it| it.2.spec.name == name) {
+            Some((guest, ..)) => state.nic_addresses(guest).iter().flatten().next()?.address,
+            None => state.service(state.service_named(name)?)?.spec.address,
+        };
+        Some(address.into())
     }
 
     /// A board that was replaced has the name and address of the former one, and a number of its own.
@@ -245,6 +261,13 @@ impl Viewer {
                 Phase::Running => ("running".into(), self.name(guest.owner)),
                 Phase::Leaving => ("leaving".into(), self.name(guest.owner)),
             };
+        } else if let Some(service) = self.ledger.service_named(guest) {
+            view.owner = self
+                .ledger
+                .announcer(service)
+                .and_then(|board| self.name(board));
+            view.phase = view.owner.as_ref().map_or("unowned", |_| "running").into();
+            view.healthy = self.ledger.service(service).map(|it| it.healthy.len());
         }
         for (at, board) in self.ledger.boards.iter().enumerate() {
             if board.as_ref().is_some_and(|board| board.tenure.0 != 0) {
@@ -283,14 +306,21 @@ impl Viewer {
     }
 
     /// Reads the ledger, page by page; says whether it is read. If that is not to be had now, it stays as it was, or becomes whole with the next look.
-    fn read_ledger(&mut self, from: BoardId) -> Result<bool, String> {
+    fn read_ledger(&mut self, from: BoardId, speaks: u8) -> Result<bool, String> {
         let Some(at) = self.boards.iter().position(|it| it.id == from) else {
             return Ok(false);
         };
         let mut ledger = Box::new(FullLedger::new());
         let mut next = Cursor::START;
         for _ in 0..MAX_PAGES {
-            self.begin(at, Question::Show { from: next })?;
+            let question = match speaks >= SERVICES_SINCE {
+                true => Question::ShowFor {
+                    version: NEWEST,
+                    from: next,
+                },
+                false => Question::Show { from: next },
+            };
+            self.begin(at, question)?;
             let until = Instant::now() + PAGE;
             let mut read = None;
             while read.is_none() && Instant::now() < until {

@@ -100,6 +100,7 @@ impl Supervisor<'_> {
                     "there is no forward from {listen}: `hearth lab list` shows them"
                 )),
             },
+            Request::Resolve { who } => Ok(Reply::Now(done(self.address(&who)?.to_string()))),
             Request::Ping { who, timeout_ms } => {
                 let address = self.address(&who)?;
                 let question = self.forwarder.ask(address, self.now())?;
@@ -322,16 +323,17 @@ impl Supervisor<'_> {
         ))))
     }
 
-    /// The address of a station: as it stands, or what a guest of that name has told.
+    /// The address of a station: as it stands, or what a guest of that name has told or is configured with.
     fn address(&self, who: &str) -> Result<Ipv4Addr, String> {
         if let Ok(address) = who.parse() {
             return Ok(address);
         }
         let guest = self.plan.guests.iter().find(|guest| guest.name == who);
-        let guest = guest
-            .ok_or_else(|| format!("`{who}` is neither an IPv4 address nor a guest of this lab"))?;
+        let guest = guest.ok_or_else(|| {
+            format!("`{who}` is neither an IPv4 address nor a guest or service of this lab")
+        })?;
         let told = |mac: &[u8; 6]| self.ports.neighbour(Mac(*mac));
-        guest.macs.iter().find_map(told).ok_or_else(|| {
+        guest.macs.iter().find_map(told).or(guest.address).ok_or_else(|| {
             format!("guest {who} has not told its address on this network yet: give the address instead of the name")
         })
     }
