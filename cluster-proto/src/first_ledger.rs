@@ -6,6 +6,7 @@ use crate::from_manifest::{gear_of, guest_spec, guest_volume, replica_rules, usu
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::ledger::images::Image;
 use crate::ledger::records::{Board, Denied, Name, VolumeKind};
+use crate::ledger::types::Template;
 use crate::ledger::{Images, Ledger};
 use crate::limits::SEATS;
 use crate::manifest::{self, ImageNumber, ManifestView, Protection};
@@ -24,6 +25,10 @@ pub enum FirstError {
     Image(u16),
     /// The guest with this number names an image that is not there.
     NoImage(u8),
+    /// The group with this number does not fit.
+    Group(u8, Denied),
+    /// The service with this number does not fit.
+    Service(u8, Denied),
 }
 
 impl fmt::Display for FirstError {
@@ -31,12 +36,16 @@ impl fmt::Display for FirstError {
         let why = |denied: &Denied| match denied {
             Denied::Capacity => "there is no room for more",
             Denied::Taken => "its name is taken",
+            Denied::AddressTaken => "its address is taken",
+            Denied::PortTaken => "its port is taken",
             _ => "it is out of range",
         };
         match self {
             Self::Boards => write!(f, "there are more boards than the ledger has room for"),
             Self::Guest(at, denied) => write!(f, "guest {at}: {}", why(denied)),
             Self::Disk(at, denied) => write!(f, "a disk of guest {at}: {}", why(denied)),
+            Self::Group(at, denied) => write!(f, "group {at}: {}", why(denied)),
+            Self::Service(at, denied) => write!(f, "service {at}: {}", why(denied)),
             Self::Image(at) => write!(f, "image {at}: there is no room for more"),
             Self::NoImage(at) => write!(f, "guest {at} names an image that is not there"),
         }
@@ -84,7 +93,26 @@ pub fn first_ledger<const B: usize, const G: usize, const D: usize>(
         // A manifest has at most 64 guests.
         first_guest(at as u8, &guest, ledger)?;
     }
+    first_services(manifest, ledger)?;
     Ok(ledger.package_digest())
+}
+
+/// Adds groups and services. Slots were taken in order, so the manifest's positions are the cluster state's ids.
+#[inline(never)] // Keeps their records off the stack while guests are added.
+fn first_services<const B: usize, const G: usize, const D: usize>(
+    manifest: &ManifestView<'_>,
+    ledger: &mut Ledger<B, G, D>,
+) -> Result<(), FirstError> {
+    for (at, group) in (0..).zip(manifest.groups()) {
+        let guest = group.template;
+        let made = ledger.create_group(&group.spec, Template::Adopt { guest });
+        made.map_err(|denied| FirstError::Group(at, denied))?;
+    }
+    for (at, spec) in (0..).zip(manifest.services()) {
+        let made = ledger.create_service(&spec);
+        made.map_err(|denied| FirstError::Service(at, denied))?;
+    }
+    Ok(())
 }
 
 /// Who votes: witnesses, which do nothing else, and the first of the boards. An odd number, since one more than that survives no more losses.
@@ -164,6 +192,18 @@ fn first_guest<const B: usize, const G: usize, const D: usize>(
         ledger.terms.version = ledger.terms.version.max(VERSION_6);
         ledger.outfits[id.at()].stay = guest.stay;
         ledger.outfits[id.at()].shelter.wanted = guest.protect;
+    }
+    let refused = |denied| FirstError::Guest(at, denied);
+    let addresses = manifest::addresses_of(&guest.nics);
+    if !addresses.is_empty() {
+        ledger
+            .set_addresses(id, &addresses, None)
+            .map_err(refused)?;
+    }
+    if guest.prefer_apart != 0 {
+        ledger
+            .set_prefer_apart(id, guest.prefer_apart)
+            .map_err(refused)?;
     }
     Ok(())
 }

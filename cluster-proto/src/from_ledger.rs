@@ -93,7 +93,12 @@ pub fn describe<const B: usize, const G: usize, const D: usize>(
         let mac = Mac::try_from(*mac)?;
         let rules = gear.and_then(|gear| gear.rules.get(nics.len()));
         let rules = rules.cloned().unwrap_or_default();
-        let nic = Nic { mac, rules };
+        let address = ledger.nic_address(id, nics.len()).cloned();
+        let nic = Nic {
+            mac,
+            rules,
+            address,
+        };
         nics.push(nic).map_err(|_| OutOfRange::Mac)?;
     }
     let vcpus = u8::try_from(spec.vcpus).map_err(|_| OutOfRange::Vcpus)?;
@@ -115,6 +120,7 @@ pub fn describe<const B: usize, const G: usize, const D: usize>(
         entropy: gear.is_none_or(|gear| gear.entropy),
         stay: ledger.is_to_stay(id),
         protect: ledger.shelter(id).wanted,
+        prefer_apart: ledger.prefer_apart(id),
     };
     Ok(Described {
         guest,
@@ -159,6 +165,7 @@ pub fn is_packed<const B: usize, const G: usize, const D: usize>(
 }
 
 /// Takes from a guest of a package what its cards may do, unless the ledger knows of it: boards may be members that do not know such rules.
+/// Its NICs get the addresses that the cluster state has, whatever the package says.
 pub fn without_unagreed<const B: usize, const G: usize, const D: usize>(
     packed: &mut Guest,
     ledger: &Ledger<B, G, D>,
@@ -167,6 +174,9 @@ pub fn without_unagreed<const B: usize, const G: usize, const D: usize>(
     if ledger.gear(id).is_none() {
         let nics = packed.nics.iter_mut();
         nics.for_each(|nic| nic.rules = NicRules::default());
+    }
+    for (index, nic) in packed.nics.iter_mut().enumerate() {
+        nic.address = ledger.nic_address(id, index).cloned();
     }
 }
 
@@ -302,6 +312,7 @@ mod tests {
             entropy: true,
             stay: false,
             protect: crate::manifest::Protection::None,
+            prefer_apart: 0,
         };
         let is_packed = |spec: &GuestSpec, volumes: &[Volume]| {
             super::is_packed(&packed, &digest, &ledger(spec, volumes), GuestId(0))

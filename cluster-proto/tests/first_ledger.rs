@@ -64,6 +64,7 @@ fn guest(text: &str, disks: &[Disk]) -> Guest {
         entropy: true,
         stay: false,
         protect: cluster_proto::manifest::Protection::None,
+        prefer_apart: 0,
     }
 }
 

@@ -12,7 +12,7 @@ use cluster_proto::package::{Fault, GuestView, ImageView, Package};
 use cluster_proto::wire::auth::cluster_tag;
 use hearth_common::report::{EXIT_CODES, Failure};
 use hearth_pack::protect;
-use hearth_pack::{Devices, Size, crc32c, digest};
+use hearth_pack::{Balancing, Devices, Size, crc32c, digest};
 use serde::Serialize;
 
 /// Look into a boot package and check it.
@@ -41,6 +41,8 @@ pub struct Contents {
     boards: Vec<ShownBoard>,
     console: &'static str,
     guests: Vec<ShownGuest>,
+    #[serde(flatten)]
+    balancing: Balancing,
 }
 
 /// A board of the cluster.
@@ -72,6 +74,8 @@ struct ShownGuest {
     stay: bool,
     /// What is left of its memory when its board is lost.
     protect: &'static str,
+    /// Its soft anti-affinity set; 0: none.
+    prefer_apart: u8,
     #[serde(flatten)]
     devices: Devices,
 }
@@ -144,6 +148,7 @@ fn contents(path: PathBuf, archive: &[u8]) -> Result<Contents, Vec<String>> {
             ConsoleMode::All => "all",
         },
         guests,
+        balancing: Balancing::of(manifest),
     })
 }
 
@@ -217,6 +222,7 @@ fn show(
             .unwrap_or_default(),
         stay: guest.stay,
         protect: protect::name(guest.protect),
+        prefer_apart: guest.prefer_apart,
         devices: Devices::of(guest, disk_image),
     })
 }
@@ -278,10 +284,13 @@ impl fmt::Display for Contents {
                 priority,
                 ..
             } = guest;
+            let (kind, starts) = match self.balancing.is_template(name) {
+                true => ("template", String::new()),
+                false => ("guest", format!(", starts on {}", guest.board)),
+            };
             writeln!(
                 f,
-                "guest {name}: vCPUs {vcpus}, memory {memory_mib} MiB, priority {priority}, starts on {}{}",
-                guest.board,
+                "{kind} {name}: vCPUs {vcpus}, memory {memory_mib} MiB, priority {priority}{starts}{}",
                 if guest.stay {
                     ", stays on its board"
                 } else {
@@ -290,6 +299,9 @@ impl fmt::Display for Contents {
             )?;
             if guest.protect != protect::name(Protection::None) {
                 writeln!(f, "  protect: {}", guest.protect)?;
+            }
+            if guest.prefer_apart != 0 {
+                writeln!(f, "  prefer_apart: {}", guest.prefer_apart)?;
             }
             writeln!(f, "  command line: {}", guest.command_line)?;
             let image = |f: &mut fmt::Formatter<'_>, what, image: &ShownImage| {
@@ -310,6 +322,6 @@ impl fmt::Display for Contents {
             }
             write!(f, "{}", guest.devices)?;
         }
-        Ok(())
+        self.balancing.fmt(f)
     }
 }

@@ -5,12 +5,16 @@ use core::marker::PhantomData;
 
 use serde::de::DeserializeOwned;
 
+use super::extension::{self, EXTENSION_BYTES, Extension, Group, Workload};
 use super::nic::Ruled;
 use super::{
     Board, CommandLine, Guest, Image, MAX_BOARDS, MAX_DISKS, MAX_GUESTS, MAX_IMAGES, MAX_NIC_RULES,
     MAX_NICS, Name, Protection, Serial, Summary,
 };
+use crate::ledger::types::ServiceSpec;
+use crate::limits::{GROUPS, SERVICES};
 use crate::package::crc32c;
+use crate::wire::codec::{Reader, Writer};
 
 /// The first bytes of a manifest.
 const MAGIC: [u8; 8] = *b"HEARTHPK";
@@ -24,6 +28,8 @@ const WITH_RULES: u32 = 5;
 const WITH_STAYS: u32 = 6;
 /// The version of one in which guests are protected. Two more such sets follow: those with snapshots, and those whose memory is kept.
 const WITH_PROTECTION: u32 = 7;
+/// The version of one with an [`Extension`], which stands between the three sets and the rules.
+const WITH_SERVICES: u32 = 8;
 /// Bytes before the records: magic, then version, length and CRC-32C of the records as little-endian words.
 pub const HEAD_BYTES: usize = 20;
 /// The longest manifest, head included.
@@ -41,6 +47,7 @@ const _: () = assert!(MAX_GUESTS <= u64::BITS as usize);
 const _: () = assert!(
     HEAD_BYTES
         + SETS_BYTES
+        + EXTENSION_BYTES
         + RECORD_BYTES
         + Name::MAX_BYTES
         + MAX_BOARDS * (RECORD_BYTES + Name::MAX_BYTES)
@@ -81,7 +88,7 @@ pub enum ManifestError {
     Summary,
     /// A record makes no sense.
     Record {
-        /// Boards first, then images, then guests, counted from 0.
+        /// Boards first, then images, then guests, then addresses, groups and services as one; counted from 0.
         index: u16,
     },
     /// Something stands behind the last record.
@@ -131,7 +138,7 @@ impl fmt::Display for EncodeError {
         match self {
             Self::Count => write!(
                 f,
-                "a cluster has 1 to {MAX_BOARDS} boards, up to {MAX_GUESTS} guests and {MAX_IMAGES} images"
+                "a cluster has 1 to {MAX_BOARDS} boards, up to {MAX_GUESTS} guests, {MAX_IMAGES} images, {GROUPS} groups and {SERVICES} services"
             ),
             Self::Buffer => write!(f, "the buffer is too small for the manifest"),
         }
@@ -146,12 +153,31 @@ impl core::error::Error for EncodeError {}
 /// # Errors
 /// [`EncodeError`] where a list is too long or the buffer too small.
 pub fn encode<'b>(
-    mut summary: Summary,
+    summary: Summary,
     boards: &[Board],
     images: &[Image],
     guests: &[Guest],
     buffer: &'b mut [u8],
 ) -> Result<&'b [u8], EncodeError> {
+    let workload = Workload {
+        guests,
+        ..Workload::default()
+    };
+    encode_workload(summary, boards, images, workload, buffer)
+}
+
+/// Like [`encode`], with groups and services.
+///
+/// # Errors
+/// [`EncodeError`] where a list is too long or the buffer too small.
+pub fn encode_workload<'b>(
+    mut summary: Summary,
+    boards: &[Board],
+    images: &[Image],
+    workload: Workload<'_>,
+    buffer: &'b mut [u8],
+) -> Result<&'b [u8], EncodeError> {
+    let (guests, is_extended) = (workload.guests, workload.needs_extension());
     let count = |length: usize, most: usize| {
         u16::try_from(length)
             .ok()
@@ -162,6 +188,8 @@ pub fn encode<'b>(
     summary.boards = narrow(count(boards.len(), MAX_BOARDS)?)?;
     summary.images = count(images.len(), MAX_IMAGES)?;
     summary.guests = narrow(count(guests.len(), MAX_GUESTS)?)?;
+    count(workload.groups.len(), GROUPS)?;
+    count(workload.services.len(), SERVICES)?;
     if summary.board.0 >= summary.boards {
         return Err(EncodeError::Count);
     }
@@ -184,10 +212,17 @@ pub fn encode<'b>(
     let snapshot = set(|it| it.protect == Protection::Snapshot);
     let memory = set(|it| it.protect == Protection::Memory);
     let protects = snapshot | memory != 0;
-    if protects {
+    if protects || is_extended {
         put(&[stays, snapshot, memory], buffer, &mut end)?;
     } else if stays != 0 {
         put(&stays, buffer, &mut end)?;
+    }
+    if is_extended {
+        let mut to = Writer::new(&mut buffer[end..]);
+        workload
+            .put_extension(&mut to)
+            .map_err(|_| EncodeError::Buffer)?;
+        end += to.used();
     }
     let plain = end;
     for (guest, of) in (0..).zip(guests) {
@@ -202,6 +237,7 @@ pub fn encode<'b>(
     head[..8].copy_from_slice(&MAGIC);
     let gaps = boards.iter().any(Board::is_unused);
     let version = match end > plain {
+        _ if is_extended => WITH_SERVICES,
         _ if protects => WITH_PROTECTION,
         _ if stays != 0 => WITH_STAYS,
         true => WITH_RULES,
@@ -236,6 +272,7 @@ pub struct ManifestView<'a> {
     images: &'a [u8],
     guests: &'a [u8],
     sets: Sets,
+    extension: Extension<'a>,
     rules: &'a [u8],
 }
 
@@ -260,10 +297,20 @@ impl<'a> ManifestView<'a> {
         let images = skip::<Board>(boards, boards_said, 0)?;
         let guests = skip::<Image>(images, images_said, boards_said)?;
         let behind = skip::<Guest>(guests, guests_said, boards_said + images_said)?;
-        let (sets, rules) = match version {
+        let (sets, behind) = match version {
             WITH_STAYS.. => take_sets(behind, version, summary.guests)?,
             _ => ([0; 3], behind),
         };
+        let mut behind = Reader::new(behind);
+        let extension = match version {
+            WITH_SERVICES.. => Extension::take(&mut behind, summary.guests),
+            _ => Some(Extension::default()),
+        };
+        let index = boards_said + images_said + guests_said;
+        let (extension, rules) = (
+            extension.ok_or(ManifestError::Record { index })?,
+            behind.rest(),
+        );
         if !rules.is_empty() && version < WITH_RULES {
             return Err(ManifestError::Trailing);
         }
@@ -274,6 +321,7 @@ impl<'a> ManifestView<'a> {
             images,
             guests,
             sets,
+            extension,
             rules,
         };
         view.check_rules(boards_said + images_said)?;
@@ -321,10 +369,10 @@ impl<'a> ManifestView<'a> {
         Records::new(self.images, self.summary.images)
     }
 
-    /// The guests, in the operator's order.
+    /// The guests, in the operator's order, and then the groups' templates.
     pub fn guests(&self) -> impl Iterator<Item = Guest> + use<'a> {
         let mut rules = self.rules().peekable();
-        let sets = self.sets;
+        let (sets, mut extensions) = (self.sets, Reader::new(self.extension.guests));
         let guests = Records::<Guest>::new(self.guests, self.summary.guests.into());
         (0..).zip(guests).map(move |(number, mut guest)| {
             let [stays, snapshot, memory] = sets.map(|set| set >> number & 1 != 0);
@@ -339,8 +387,19 @@ impl<'a> ManifestView<'a> {
                     nic.rules = it.rules;
                 }
             }
+            extension::extend(&mut guest, &mut extensions);
             guest
         })
+    }
+
+    /// The groups, in the operator's order.
+    pub fn groups(&self) -> impl Iterator<Item = Group> + use<'a> {
+        extension::decode(self.extension.groups)
+    }
+
+    /// The services, in the operator's order. Their back ends are positions in [`Self::guests`] or [`Self::groups`].
+    pub fn services(&self) -> impl Iterator<Item = ServiceSpec> + use<'a> {
+        extension::decode(self.extension.services)
     }
 
     /// What cards may do, in the order of guests and cards.
@@ -399,7 +458,7 @@ fn check_head(bytes: &[u8]) -> Result<(u32, &[u8]), ManifestError> {
             .ok_or(ManifestError::NotAManifest)
     };
     let (version, said, checksum) = (word(0)?, word(1)?, word(2)?);
-    if !(VERSION..=WITH_PROTECTION).contains(&version) {
+    if !(VERSION..=WITH_SERVICES).contains(&version) {
         return Err(ManifestError::Version { found: version });
     }
     let found = saturated(records.len());
@@ -415,7 +474,7 @@ fn check_head(bytes: &[u8]) -> Result<(u32, &[u8]), ManifestError> {
 /// The sets of so many guests, and what stands behind them. If an older version could say the same, that would be written.
 fn take_sets(mut bytes: &[u8], version: u32, guests: u8) -> Result<(Sets, &[u8]), ManifestError> {
     let mut sets: Sets = [0; 3];
-    let protects = version == WITH_PROTECTION;
+    let protects = version >= WITH_PROTECTION;
     let written = if protects { sets.len() } else { 1 };
     for set in &mut sets[..written] {
         (*set, bytes) = postcard::take_from_bytes(bytes).map_err(|_| ManifestError::Trailing)?;
@@ -423,7 +482,8 @@ fn take_sets(mut bytes: &[u8], version: u32, guests: u8) -> Result<(Sets, &[u8])
     let [stays, snapshot, memory] = sets;
     let newest = if protects { snapshot | memory } else { stays };
     let beyond = (stays | snapshot | memory).checked_shr(guests.into());
-    match newest != 0 && beyond.unwrap_or(0) == 0 && snapshot & memory == 0 {
+    let is_needed = newest != 0 || version >= WITH_SERVICES;
+    match is_needed && beyond.unwrap_or(0) == 0 && snapshot & memory == 0 {
         true => Ok((sets, bytes)),
         false => Err(ManifestError::Trailing),
     }

@@ -8,10 +8,11 @@
 //! Its bytes ([`encode`], [`ManifestView`]): a head of [`HEAD_BYTES`] with magic, version, length and
 //! CRC-32C of the rest; then, in postcard's encoding one behind the other, a [`Summary`] and as many
 //! [`Board`]s, [`Image`]s and [`Guest`]s as that says. Where a network card may do more than the usual ([`NicRules`]), or a guest is to stay on its board or is protected, that follows, and the version is another. Records are decoded one at a time, so that a
-//! board needs no room for all of them at once.
+//! board needs no room for all of them at once. Module `extension` has addresses, groups and services.
 
 mod codec;
 mod devices;
+mod extension;
 mod nic;
 #[cfg(test)]
 mod tests;
@@ -20,13 +21,18 @@ mod values;
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
-pub use crate::ledger::types::{Protection, ReplicaRules};
-pub use codec::{EncodeError, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, encode};
+pub use crate::ledger::types::{NicAddress, Protection, ReplicaRules};
+pub use codec::{
+    EncodeError, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, encode,
+    encode_workload,
+};
 pub use devices::{
     Backing, Disk, DiskSize, Ipv4Place, MAX_DISKS, MAX_NICS, Mac, Serial, is_stations, octets_of,
 };
+pub use extension::{Group, Workload};
 pub use nic::{
-    MAX_NIC_MACS, MAX_NIC_RULES, MULTICAST_MAX, MULTICAST_MIN, Nic, NicRules, VLAN_MAX, rules_of,
+    MAX_NIC_MACS, MAX_NIC_RULES, MULTICAST_MAX, MULTICAST_MIN, Nic, NicRules, VLAN_MAX,
+    addresses_of, rules_of,
 };
 pub use values::{CommandLine, Digest, MemoryMib, Name, OutOfRange, VcpuCount};
 
@@ -170,6 +176,9 @@ pub struct Guest {
     /// What is left of its memory when its board is lost. A manifest has that behind all guests, too.
     #[serde(skip, default = "unprotected")]
     pub protect: Protection,
+    /// Guests with the same number, other than 0, run on different boards where they can. Stored since version 8.
+    #[serde(skip)]
+    pub prefer_apart: u8,
 }
 
 fn unprotected() -> Protection {

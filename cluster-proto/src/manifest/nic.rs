@@ -4,6 +4,7 @@ use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_NICS, Mac, is_stations};
+use crate::ledger::types::{NicAddress, NicAddresses};
 use crate::wire::codec::record;
 
 /// Most addresses that a card's description lists besides its own.
@@ -64,6 +65,9 @@ pub struct Nic {
     /// What it may do beyond the usual. A manifest has that behind all guests, where a board of an older release sees that it does not know it.
     #[serde(skip)]
     pub rules: NicRules,
+    /// What the board's switch answers its DHCP requests with; none: they pass. Stored since version 8.
+    #[serde(skip)]
+    pub address: Option<NicAddress>,
 }
 
 impl From<Mac> for Nic {
@@ -72,6 +76,7 @@ impl From<Mac> for Nic {
         Self {
             mac,
             rules: NicRules::default(),
+            address: None,
         }
     }
 }
@@ -93,6 +98,16 @@ pub fn rules_of(nics: &[Nic]) -> Vec<NicRules, MAX_NICS> {
     match nics.iter().all(|nic| nic.rules.is_usual()) {
         true => Vec::new(),
         false => rules.take(MAX_NICS).collect(),
+    }
+}
+
+/// The addresses of a guest's NICs in their order; empty if none has one.
+#[must_use]
+pub fn addresses_of(nics: &[Nic]) -> NicAddresses {
+    let addresses = nics.iter().map(|nic| nic.address.clone());
+    match nics.iter().all(|nic| nic.address.is_none()) {
+        true => Vec::new(),
+        false => addresses.take(MAX_NICS).collect(),
     }
 }
 
@@ -127,6 +142,7 @@ mod tests {
         let nic = |(last, rules): (u8, &NicRules)| Nic {
             mac: Mac::new([2, 0, 0, 0, 0, last]).unwrap(),
             rules: rules.clone(),
+            address: None,
         };
         let guest = Guest {
             name: name("web"),
@@ -146,6 +162,7 @@ mod tests {
             entropy: true,
             stay: false,
             protect: crate::manifest::Protection::None,
+            prefer_apart: 0,
         };
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
         let bytes = encode(summary, &[board], &[], &[guest], &mut buffer);

@@ -55,6 +55,7 @@ fn plain_guest(name: &str) -> Guest {
         entropy: true,
         stay: false,
         protect: Protection::None,
+        prefer_apart: 0,
     }
 }
 
@@ -95,7 +96,18 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn any_nic()(mac in any_mac(), any: bool, macs in prop::collection::vec(any_mac(), 0..=MAX_NIC_MACS), multicast in prop::option::of(MULTICAST_MIN..=MULTICAST_MAX), xdp: bool, vlan in prop::option::of(1..=VLAN_MAX), usual: bool) -> Nic {
+    fn any_address()(host in 1..254u8, prefix in 8..=24u8, routed: bool, servers in 0..=3u8) -> NicAddress {
+        NicAddress {
+            address: [10, 7, 0, host],
+            prefix,
+            gateway: routed.then_some([10, 7, 0, 254]),
+            dns: (1..=servers).map(|last| [10, 8, 0, last]).collect(),
+        }
+    }
+}
+
+prop_compose! {
+    fn any_nic()(mac in any_mac(), any: bool, macs in prop::collection::vec(any_mac(), 0..=MAX_NIC_MACS), multicast in prop::option::of(MULTICAST_MIN..=MULTICAST_MAX), xdp: bool, vlan in prop::option::of(1..=VLAN_MAX), usual: bool, address in prop::option::weighted(0.1, any_address())) -> Nic {
         let rules = NicRules {
             any,
             macs: macs.iter().filter(|_| !any).map(|mac| mac.octets()).collect(),
@@ -105,7 +117,7 @@ prop_compose! {
             trunk: vlan.is_none() && xdp,
         };
         let rules = if usual { NicRules::default() } else { rules };
-        Nic { mac, rules }
+        Nic { mac, rules, address }
     }
 }
 
@@ -119,6 +131,7 @@ prop_compose! {
         disks in prop::collection::vec(any_disk(), 0..=MAX_DISKS),
         nics in prop::collection::vec(any_nic(), 0..=MAX_NICS),
         protect in prop::sample::select(&[Protection::None, Protection::Snapshot, Protection::Memory][..]),
+        prefer_apart in prop::option::weighted(0.1, any::<u8>()),
         first: bool, allowed: bool, apart: u8, starts: bool, virtio_console: bool, entropy: bool, stay: bool,
     ) -> Guest {
         Guest {
@@ -139,6 +152,7 @@ prop_compose! {
             entropy,
             stay,
             protect,
+            prefer_apart: prefer_apart.unwrap_or(0),
         }
     }
 }
@@ -217,7 +231,11 @@ fn the_largest_cluster_fits() {
         multicast: Some(MULTICAST_MAX),
         ..NicRules::default()
     };
-    let nic = Nic { mac, rules };
+    let nic = Nic {
+        mac,
+        rules,
+        address: None,
+    };
     let guest = Guest {
         name: longest.clone(),
         vcpus: VcpuCount::new(8).unwrap(),
@@ -236,6 +254,7 @@ fn the_largest_cluster_fits() {
         entropy: true,
         stay: true,
         protect: Protection::Memory,
+        prefer_apart: 0,
     };
     let image = Image {
         digest: Digest([255; 32]),

@@ -64,6 +64,7 @@ fn guest(name: &str, kernel: u16, initrd: Option<u16>) -> Guest {
         entropy: true,
         stay: false,
         protect: crate::manifest::Protection::None,
+        prefer_apart: 0,
     }
 }
 

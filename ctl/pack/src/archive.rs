@@ -130,7 +130,7 @@ fn sound(archive: &[u8], plan: &Plan, key: &[u8; KEY_BYTES]) -> Result<(), Strin
     }
     let mut checked = HashSet::new();
     let guests = package.guests().filter(|_| !plan.is_for_witness());
-    for (guest, planned) in guests.zip(&plan.guests) {
+    for (guest, planned) in guests.zip(plan.machines()) {
         let view = guest.map_err(|error| error.to_string())?;
         if view.guest != planned.guest {
             return Err(format!("guest {} changed in packing", planned.guest.name));

@@ -1,12 +1,14 @@
 //! A guest's devices as `hearth pack` and `hearth show` tell of them.
 
 use std::fmt;
+use std::net::Ipv4Addr;
 
 use cluster_proto::manifest::ReplicaRules;
 use cluster_proto::manifest::{Backing, Guest, Image, Nic};
 use serde::Serialize;
 
 use super::Size;
+use super::nic_address::address_text;
 
 /// The devices of a guest.
 #[derive(Debug, Serialize)]
@@ -15,6 +17,8 @@ pub struct Devices {
     nics: Vec<String>,
     /// What of `nics` may do more than the usual.
     nic_rules: Vec<Rules>,
+    /// Those of `nics` that have a configured address.
+    nic_addresses: Vec<Address>,
     virtio_console: bool,
     entropy: bool,
 }
@@ -80,6 +84,32 @@ impl Rules {
     }
 }
 
+/// What a NIC gets by DHCP.
+#[derive(Debug, Serialize)]
+struct Address {
+    nic: String,
+    address: Ipv4Addr,
+    prefix: u8,
+    gateway: Option<Ipv4Addr>,
+    dns: Vec<Ipv4Addr>,
+    #[serde(skip)]
+    text: String,
+}
+
+impl Address {
+    fn of(nic: &Nic) -> Option<Self> {
+        let settings = nic.address.as_ref()?;
+        Some(Self {
+            nic: nic.mac.to_string(),
+            address: settings.address.into(),
+            prefix: settings.prefix,
+            gateway: settings.gateway.map(Into::into),
+            dns: settings.dns.iter().copied().map(Into::into).collect(),
+            text: address_text(settings),
+        })
+    }
+}
+
 /// An Ethernet address as people write it.
 pub fn written(mac: &[u8; 6]) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
@@ -125,6 +155,7 @@ impl Devices {
                 let special = guest.nics.iter().filter(|nic| !nic.rules.is_usual());
                 special.map(Rules::of).collect()
             },
+            nic_addresses: guest.nics.iter().filter_map(Address::of).collect(),
             virtio_console: guest.virtio_console,
             entropy: guest.entropy,
         }
@@ -199,6 +230,9 @@ impl fmt::Display for Devices {
                 if rules.trunk {
                     write!(f, ", trunk")?;
                 }
+            }
+            if let Some(address) = self.nic_addresses.iter().find(|it| it.nic == *nic) {
+                write!(f, ", address {}", address.text)?;
             }
             writeln!(f)?;
         }

@@ -13,18 +13,26 @@ use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;
 
 use super::content::Use;
+use super::guest::Role;
 use super::images::{Images, disk_length};
 use super::keys::{Keys, Placed};
 use super::planned::NewVolume;
 use super::replica_rules::Said;
 use super::values::{limit, read_memory};
 
-const EXAMPLE_DISK: &str = "[[guest.disk]]";
 const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";
 const EXAMPLE_VOLUME: &str = "volume = \"web-data\"";
 const EXAMPLE_COPIES: &str = "copies = 2";
 const EXAMPLE_SIZE: &str = "size = \"8G\"";
 const EXAMPLE_OVERLAY: &str = "overlay = \"256M\"";
+/// The keys that only a volume has.
+const VOLUME_KEYS: [&str; 5] = [
+    "volume",
+    "copies",
+    "min_copies",
+    "patience",
+    "replace_after",
+];
 /// The largest `size`, MiB: below 2 TiB.
 const MAX_SIZE_MIB: u32 = (1 << 21) - 1;
 /// How much of a serial that is too long stays readable before a part of its digest.
@@ -49,6 +57,8 @@ pub type Volumes = HashMap<(BoardNumber, Name), bool>;
 pub struct Owner<'o> {
     /// Whose they are.
     pub guest: &'o Name,
+    /// Whether that is a group's template.
+    pub role: Role,
     /// Where it starts.
     pub board: BoardNumber,
     /// The boards that can have its replicated volumes, in the order in which they get them; fewer than [`REPLICAS`] if no more may run it.
@@ -58,8 +68,11 @@ pub struct Owner<'o> {
 }
 
 /// The tables of a guest's disks.
-pub fn disk_tables<'a, 'i>(keys: &mut Keys<'_, 'a, 'i>) -> Vec<Placed<&'a DeTable<'i>>> {
-    let tables = keys.tables("disk", EXAMPLE_DISK);
+pub fn disk_tables<'a, 'i>(
+    keys: &mut Keys<'_, 'a, 'i>,
+    role: Role,
+) -> Vec<Placed<&'a DeTable<'i>>> {
+    let tables = keys.tables("disk", role.disk_heading());
     limit(keys, &tables, MAX_DISKS, ("a guest", "disks"));
     tables
 }
@@ -74,7 +87,21 @@ pub fn read_disks(
     let mut names = HashSet::new();
     let (mut disks, mut said) = (Vec::new(), Said::default());
     for table in tables.iter().take(MAX_DISKS) {
-        let mut keys = Keys::new(table.value, table.span.clone(), "[[guest.disk]]", problems);
+        let mut keys = Keys::new(
+            table.value,
+            table.span.clone(),
+            owner.role.disk_heading(),
+            problems,
+        );
+        if owner.role != Role::Guest {
+            keys.require("image", EXAMPLE_IMAGE);
+            for key in VOLUME_KEYS {
+                keys.refuse(
+                    key,
+                    "members come and go, and keep no data; give the volume to a [[guest]]",
+                );
+            }
+        }
         let disk = read_disk(&mut keys, owner, images, volumes, &mut names);
         // Of a disk that is not sound that is not known.
         let copies = disk.as_ref().map_or(Some(REPLICAS as u8), copies_of);
@@ -188,6 +215,7 @@ fn read_disk(
             };
             read_volume(keys, owner, volumes, &volume?, (read_only, copies))
         }
+        (false, false) if owner.role != Role::Guest => None,
         (false, false) => {
             let message = "[[guest.disk]] has no `image` and no `volume`";
             let help = format!(

@@ -13,13 +13,17 @@ use el2_hyp::image::{ImageError, Kernel, KernelKind, MAX_MEMORY, Pages};
 use hearth_common::source::{Problem, resolve};
 use toml::de::DeTable;
 
+use super::address_map::AddressMap;
 use super::boards::ReadBoard;
 use super::content::Use;
 use super::disks::{Owner, PlannedDisk, Volumes, disk_tables, read_disks};
+use super::group::template_name;
 use super::images::Images;
 use super::keys::{Keys, Placed};
 use super::lock::Lock;
 use super::network::{Macs, Seed, nic_tables, read_nics};
+use super::nic_address::DhcpOptions;
+use super::parse::Ipv4Range;
 use super::planned::NewVolume;
 use super::protect;
 use super::values::{note_twice, read_memory, read_name};
@@ -61,8 +65,41 @@ impl PlannedGuest {
     }
 }
 
+/// What a table with a guest's keys configures.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// A `[[guest]]`.
+    Guest,
+    /// The guest that a `[[group]]` copies.
+    Template {
+        /// Whether the group has `addresses`, valid or not.
+        has_range: bool,
+        range: Option<Ipv4Range>,
+    },
+}
+
+impl Role {
+    pub fn nic_heading(self) -> &'static str {
+        match self {
+            Self::Guest => "[[guest.nic]]",
+            Self::Template { .. } => "[[group.nic]]",
+        }
+    }
+
+    pub fn disk_heading(self) -> &'static str {
+        match self {
+            Self::Guest => "[[guest.disk]]",
+            Self::Template { .. } => "[[group.disk]]",
+        }
+    }
+}
+
 /// A guest as far as it could be read.
 pub struct ReadGuest {
+    /// Its name, or its group's.
+    pub name: Option<Name>,
+    /// How many of it there are at least.
+    pub copies: u64,
     /// The guest, if all of it is sound.
     pub planned: Option<PlannedGuest>,
     /// Its memory.
@@ -88,10 +125,15 @@ impl ReadGuest {
 /// What all guests have in common while they are read.
 pub struct Shared<'s> {
     folder: &'s Path,
-    cluster: Option<&'s Name>,
+    pub cluster: Option<&'s Name>,
     boards: &'s [ReadBoard],
-    lock: &'s Lock,
-    names: HashMap<Name, Range<usize>>,
+    pub lock: &'s Lock,
+    /// The guests' names, and where they stand.
+    pub names: HashMap<Name, Range<usize>>,
+    /// The cluster's defaults for NICs with an address.
+    pub dhcp: DhcpOptions,
+    /// The IPv4 addresses that are taken.
+    pub addresses: AddressMap,
     /// The addresses that are taken.
     pub macs: Macs,
     volumes: Volumes,
@@ -114,6 +156,8 @@ impl<'s> Shared<'s> {
             boards,
             lock,
             names: HashMap::new(),
+            dhcp: DhcpOptions::default(),
+            addresses: AddressMap::default(),
             macs,
             volumes: Volumes::new(),
             images,
@@ -132,12 +176,27 @@ pub fn read_guest(
     if let Some(name) = &name {
         note_twice(&mut keys, name, &mut shared.names, "guest");
     }
-    let name = name.map(|name| name.value);
+    read_machine(keys, name.map(|name| name.value), Role::Guest, shared)
+}
+
+/// Reads the keys that a `[[guest]]` and a `[[group]]` have in common, and finishes the table.
+pub fn read_machine(
+    mut keys: Keys<'_, '_, '_>,
+    name: Option<Name>,
+    role: Role,
+    shared: &mut Shared<'_>,
+) -> ReadGuest {
+    let own_name = match role {
+        Role::Guest => name.clone(),
+        Role::Template { .. } => name.as_ref().and_then(template_name),
+    };
     let former = read_former(&mut keys);
     let board = read_board(&mut keys, shared.boards);
     let allowed = read_allowed(&mut keys, shared.boards, board.flatten());
-    let apart = keys.number("apart", 0..=255, "apart = 1");
-    let apart = apart.map_or(0, |group| u8::try_from(group.value).unwrap_or(0));
+    let [apart, prefer_apart] = ["apart", "prefer_apart"].map(|key| {
+        let set = keys.number(key, 0..=255, &format!("{key} = 1"));
+        set.map_or(0, |set| u8::try_from(set.value).unwrap_or(0))
+    });
     let starts = read_wanted(&mut keys);
     let most = u32::from(VcpuCount::MAX);
     let vcpus = keys.number("vcpus", 1..=most, EXAMPLE_VCPUS);
@@ -155,13 +214,20 @@ pub fn read_guest(
     let entropy = keys.truth("entropy", true);
     let stay = keys.truth("stay", false);
     let protection = protect::read(&mut keys);
-    let (disk_tables, nic_tables) = (disk_tables(&mut keys), nic_tables(&mut keys));
-    keys.finish();
+    let (disk_tables, nic_tables) = (disk_tables(&mut keys, role), nic_tables(&mut keys, role));
+    let problems = keys.finish();
 
     let nics = read_nics(
         &nic_tables,
-        &Seed::of(shared.lock, shared.cluster, name.as_ref(), former.as_ref()),
-        &mut shared.macs,
+        name.as_ref().map_or("", Name::as_str),
+        role,
+        &Seed::of(
+            shared.lock,
+            shared.cluster,
+            own_name.as_ref(),
+            former.as_ref(),
+        ),
+        shared,
         problems,
     );
     let nobody = Name::new("guest").ok();
@@ -171,6 +237,7 @@ pub fn read_guest(
         let board = board.flatten().unwrap_or(first);
         let owner = Owner {
             guest,
+            role,
             board,
             replicas: &replica_boards(shared.boards, board, allowed.unwrap_or(0)),
             folder: shared.folder,
@@ -187,7 +254,7 @@ pub fn read_guest(
         let split = |disk: PlannedDisk| (disk.disk, disk.path);
         let (disks, disk_paths): (Vec<_>, _) = disks.into_iter().map(split).unzip();
         let guest = Guest {
-            name: name?,
+            name: own_name?,
             vcpus: VcpuCount::new(u8::try_from(vcpus).ok()?).ok()?,
             memory: amount?,
             priority: priority?,
@@ -198,7 +265,8 @@ pub fn read_guest(
             board: board?.or((first.0 > 0).then_some(first)),
             allowed: allowed?,
             apart,
-            starts: starts?,
+            prefer_apart,
+            starts: starts? && role == Role::Guest,
             disks: disks.into_iter().collect(),
             nics: nics?.into_iter().collect(),
             virtio_console: virtio_console?.value,
@@ -220,13 +288,16 @@ pub fn read_guest(
     if let (Some(key), Some(planned)) = (protection, &planned) {
         problems.extend(protect::check(key, &planned.guest, shared.boards.len()));
     }
-    let bound = planned.as_ref().is_some_and(|planned| {
-        let local = |backing: &Backing| matches!(backing, Backing::Local { .. });
-        let guest = &planned.guest;
-        guest.board.is_some() || guest.disks.iter().any(|disk| local(&disk.backing))
-    });
+    let bound = role == Role::Guest
+        && planned.as_ref().is_some_and(|planned| {
+            let local = |backing: &Backing| matches!(backing, Backing::Local { .. });
+            let guest = &planned.guest;
+            guest.board.is_some() || guest.disks.iter().any(|disk| local(&disk.backing))
+        });
     let first = planned.as_ref().map(|planned| planned.guest.first_board());
     ReadGuest {
+        name,
+        copies: 1,
         memory,
         board: first.filter(|_| bound).map(|board| usize::from(board.0)),
         planned,

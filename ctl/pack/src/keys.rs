@@ -13,6 +13,9 @@ use toml::de::{DeTable, DeValue};
 /// How alike a wrong key and a known one must be to be taken for a slip (Jaro-Winkler, 0 to 1).
 const ALIKE: f64 = 0.75;
 
+/// One of [`crate::parse`]'s functions.
+type Parser<T> = fn(&str) -> Result<T, String>;
+
 /// A value and where it stands.
 #[derive(Clone, Debug)]
 pub struct Placed<T> {
@@ -30,6 +33,8 @@ pub struct Keys<'p, 'a, 'i> {
     /// What the table is, with an article.
     what: &'static str,
     asked: Vec<&'static str>,
+    /// Keys that [`Self::refuse`] has ruled out.
+    refused: Vec<&'static str>,
     problems: &'p mut Vec<Problem>,
 }
 
@@ -46,6 +51,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
             span,
             what,
             asked: Vec::new(),
+            refused: Vec::new(),
             problems,
         }
     }
@@ -62,6 +68,9 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
 
     /// The value of `key`, if it is there.
     fn get(&mut self, key: &'static str) -> Option<&'a Spanned<DeValue<'i>>> {
+        if self.refused.contains(&key) {
+            return None;
+        }
         if !self.asked.contains(&key) {
             self.asked.push(key);
         }
@@ -116,6 +125,73 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
             self.wrong_type(value, key, "a list of texts", example);
         }
         texts
+    }
+
+    /// The text or whole number of `key`, as `parse` takes it. Its errors have the form "what is wrong: what to do".
+    pub fn parsed<T>(
+        &mut self,
+        key: &'static str,
+        example: &str,
+        parse: Parser<T>,
+    ) -> Option<Placed<T>> {
+        let value = self.get(key)?;
+        self.parse_item(value, key, example, parse)
+    }
+
+    /// The same for one value or a list of them; none if `key` is missing or any of them is wrong.
+    pub fn parsed_list<T>(
+        &mut self,
+        key: &'static str,
+        example: &str,
+        parse: Parser<T>,
+    ) -> Option<Vec<Placed<T>>> {
+        let value = self.get(key)?;
+        let items = match value.get_ref().as_array() {
+            Some(array) => array.iter().collect(),
+            None => vec![value],
+        };
+        let parsed = items
+            .iter()
+            .filter_map(|item| self.parse_item(item, key, example, parse));
+        Some(parsed.collect::<Vec<_>>()).filter(|it| it.len() == items.len())
+    }
+
+    fn parse_item<T>(
+        &mut self,
+        item: &Spanned<DeValue<'_>>,
+        key: &str,
+        example: &str,
+        parse: Parser<T>,
+    ) -> Option<Placed<T>> {
+        let parsed = match item.get_ref() {
+            DeValue::String(text) => parse(text),
+            DeValue::Integer(number) => parse(&number.to_string()),
+            _ => {
+                self.wrong_type(item, key, "a text in quotes", example);
+                return None;
+            }
+        };
+        let span = item.span();
+        let value = self.checked(span.clone(), parsed)?;
+        Some(Placed { value, span })
+    }
+
+    /// The value of `result`. An error, of the form "what is wrong: what to do", is noted at `span`.
+    pub fn checked<T>(&mut self, span: Range<usize>, result: Result<T, String>) -> Option<T> {
+        let note = |error: String| {
+            let (message, help) = error.rsplit_once(": ").unwrap_or((&error, "correct it"));
+            self.problem(span, message, help);
+        };
+        result.map_err(note).ok()
+    }
+
+    /// Notes `key` if it is there, and says `why` it makes no sense here. From then on it counts as missing.
+    pub fn refuse(&mut self, key: &'static str, why: &str) {
+        self.refused.push(key);
+        if let Some((name, _)) = self.table.get_key_value(key) {
+            let message = format!("this {} cannot have `{key}`", self.what);
+            self.problem(name.span(), message, why);
+        }
     }
 
     /// Whether the value of `key` is the text `word`.
@@ -207,7 +283,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
 
     /// Whether `key` is there, if only with a wrong value.
     pub fn has(&self, key: &str) -> bool {
-        self.table.contains_key(key)
+        self.table.contains_key(key) && !self.refused.contains(&key)
     }
 
     /// The table of `key`.
@@ -259,11 +335,11 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         }
     }
 
-    /// Notes every key that was not asked for.
-    pub fn finish(self) {
+    /// Notes every key that was not asked for. Returns all mistakes so far, for the tables within this one.
+    pub fn finish(self) -> &'p mut Vec<Problem> {
         for key in self.table.keys() {
             let name = key.get_ref().as_ref();
-            if self.asked.contains(&name) {
+            if self.asked.contains(&name) || self.refused.contains(&name) {
                 continue;
             }
             let alike = |known: &&&str| strsim::jaro_winkler(name, known);
@@ -281,5 +357,6 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
             let message = format!("{} has no key `{name}`", self.what);
             self.problems.push(Problem::at(key.span(), message, help));
         }
+        self.problems
     }
 }

@@ -4,11 +4,13 @@ use std::ops::Range;
 use std::path::Path;
 
 use cluster_proto::first_ledger::{FirstError, first_ledger};
+use cluster_proto::ids::GuestId;
 use cluster_proto::ledger::Ledger;
 use cluster_proto::ledger::types::Terms;
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::manifest::{
-    Board, BoardNumber, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, encode,
+    Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Workload,
+    encode_workload,
 };
 use cluster_proto::pace::Pace;
 use cluster_proto::package::{MAX_SETTINGS_BYTES, Settings};
@@ -28,12 +30,23 @@ impl Plan {
     /// # Errors
     /// There is too much in it.
     pub fn manifest(&self, key: Option<u32>) -> Result<Vec<u8>, String> {
-        let guests: Vec<Guest> = self.guests.iter().map(|it| it.guest.clone()).collect();
+        let guests: Vec<Guest> = self.machines().map(|it| it.guest.clone()).collect();
+        let templates = (0..=u16::MAX).map(GuestId).skip(self.guests.len());
+        let specs = self.groups.iter().map(|it| it.spec.clone());
+        let groups: Vec<_> = specs
+            .zip(templates)
+            .map(|(spec, template)| Group { spec, template })
+            .collect();
+        let workload = Workload {
+            guests: &guests,
+            groups: &groups,
+            services: &self.services,
+        };
         let images: Vec<Image> = self.images.iter().map(|found| found.image).collect();
         let mut summary = self.summary.clone();
         summary.key = key;
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-        let bytes = encode(summary, &self.boards, &images, &guests, &mut buffer);
+        let bytes = encode_workload(summary, &self.boards, &images, workload, &mut buffer);
         Ok(bytes.map_err(|error| error.to_string())?.to_vec())
     }
 
@@ -115,8 +128,8 @@ impl Plan {
     }
 }
 
-/// What the ledger does not hold of `plan`, whose guests stand at `guests`.
-pub fn check_ledger(plan: &Plan, guests: &[Range<usize>]) -> Option<Problem> {
+/// What the ledger does not hold of `plan`, whose guests, groups and services stand at `tables`, in that order.
+pub fn check_ledger(plan: &Plan, tables: &[Range<usize>]) -> Option<Problem> {
     let manifest = match plan.manifest(None) {
         Ok(manifest) => manifest,
         Err(error) => return Some(Problem::in_arguments(error, "describe a smaller cluster")),
@@ -130,20 +143,29 @@ pub fn check_ledger(plan: &Plan, guests: &[Range<usize>]) -> Option<Problem> {
         }
     };
     let error = made.err()?;
-    let (guest, help) = match error {
+    let (table, help) = match error {
         FirstError::Disk(guest, _) => (
-            Some(guest),
+            Some(usize::from(guest)),
             format!(
                 "a cluster has at most {VOLUMES} disks in all; give this guest or those before it fewer"
             ),
         ),
-        FirstError::Guest(guest, _) | FirstError::NoImage(guest) => {
-            (Some(guest), "describe it otherwise".to_string())
-        }
+        FirstError::Guest(guest, _) | FirstError::NoImage(guest) => (
+            Some(usize::from(guest)),
+            "describe it otherwise".to_string(),
+        ),
+        FirstError::Group(group, _) => (
+            Some(plan.guests.len() + usize::from(group)),
+            format!("lower its `size`: a cluster has at most {GUESTS} guests and {VOLUMES} disks"),
+        ),
+        FirstError::Service(service, _) => (
+            Some(plan.machines().count() + usize::from(service)),
+            "give it another name or address".into(),
+        ),
         FirstError::Boards | FirstError::Image(_) => (None, "describe a smaller cluster".into()),
     };
     let message = format!("the cluster's ledger cannot hold this: {error}");
-    let span = guest.and_then(|guest| guests.get(usize::from(guest)));
+    let span = table.and_then(|at| tables.get(at));
     Some(match span {
         Some(span) => Problem::at(span.clone(), message, help),
         None => Problem::in_arguments(message, help),

@@ -3,14 +3,20 @@
 //! [`plan`] reads and checks the text with [`keys`]: [`boards`], each [`guest`] with its [`disks`] and [`network`] cards and how to [`protect`] it,
 //! what its [`lock`] keeps, their [`images`] with the [`content`] of files, and whether there is [`room`] for them, in memory and in the cluster's [`ledger`]. The cluster's key is [`secret`]'s. [`archive`] writes it out, and reads it back the way a board does.
 //! What is then said of a guest's [`devices`] is what `hearth show` says, too. [`disk`] is a board's disk on this machine.
+//!
+//! Each [`group`] and [`service`] is read after the guests, with the values that [`parse`] shares with the command line.
+//! The [`address_map`] finds clashes between them, boards and each [`nic_address`]; [`balancing`] lists them.
 
+mod address_map;
 mod archive;
+mod balancing;
 mod boards;
 pub mod content;
 mod devices;
 pub mod disk;
 mod disk_image;
 mod disks;
+mod group;
 mod guest;
 mod images;
 mod keys;
@@ -18,6 +24,8 @@ mod ledger;
 mod lock;
 mod network;
 mod nic;
+mod nic_address;
+pub mod parse;
 mod plan;
 mod planned;
 mod progress;
@@ -25,6 +33,7 @@ pub mod protect;
 mod replica_rules;
 mod room;
 pub mod secret;
+mod service;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -32,19 +41,24 @@ mod values;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use cluster_proto::manifest::ImageNumber;
+use cluster_proto::manifest::{ImageNumber, ManifestView};
 use el2_hyp::image::KernelKind;
 use hearth_common::report::{EXIT_CODES, Failure};
 use hearth_common::source::{Source, resolve};
 use serde::Serialize;
 
+pub use address_map::{AddressMap, Claim};
+pub use balancing::{Balancing, check_text};
 pub use devices::{Devices, written};
 pub use disk_image::DiskImage;
+pub use group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use hearth_common::size::Size;
 pub use images::{FoundImage, crc32c, digest};
 pub use ledger::FullLedger;
 pub use lock::Lock;
+pub use nic_address::{DhcpOptions, address_text, options_text};
 pub use plan::{Outline, one_guest, outline, tell};
+pub use service::has_port;
 
 use content::Use;
 use guest::PlannedGuest;
@@ -81,6 +95,8 @@ const FORMAT: &str = r#"The description, cluster.toml:
   ntp = "10.7.0.254"         # optional: the server that boards ask for the time of day
   escape = "^o"              # the escape key of boards' own consoles, Ctrl and a letter; default "^]"
   patience = 250             # ms that a board may be silent before its guests start elsewhere; 250 to 10000
+  gateway = "10.7.0.254"     # optional: for guests' NICs with an `address` in its subnet
+  dns = ["10.7.0.254"]       # optional: up to 3 name servers for guests' NICs with an `address`
 
   [[board]]                  # up to 16; none: one board of unknown size
   name = "alpha"
@@ -106,6 +122,7 @@ const FORMAT: &str = r#"The description, cluster.toml:
   board = "alpha"            # whose disk has its volumes; default the first board
   allowed = ["alpha", "beta"]  # where it may run; default everywhere
   apart = 1                  # 1 to 255: guests with the same number never share a board; default 0: no matter
+  prefer_apart = 2           # the same, but they share a board if they have to
   wanted = "running"         # or "stopped"; default "running"
   stay = true                # the cluster leaves it on a board that is short of cores; default false
   protect = "memory"         # it goes on elsewhere when its board is lost; or "snapshot"; default "none"
@@ -114,6 +131,7 @@ const FORMAT: &str = r#"The description, cluster.toml:
 
   [[guest.nic]]              # up to 4
   mac = "02:00:5e:10:20:31"  # optional; otherwise made from cluster, guest and place
+  address = "10.7.0.11/24"   # optional: the board answers its DHCP; also gateway and dns, default the cluster's
   macs = "any"               # other addresses that it sends from, for containers or VRRP; or a list of up to 8
   multicast = 5000           # frames to groups and unknown stations that it may send a second; default 500
   xdp = true                 # its driver can attach XDP programs; default false
@@ -128,6 +146,22 @@ const FORMAT: &str = r#"The description, cluster.toml:
   overlay = 256              # MiB that can be written over an image; default all of it
   read_only = true           # default false
   name = "root"              # default from the file or volume; makes the serial web-root
+
+  [[group]]                  # up to 8: copies of one guest, called app-1, app-2 and so on
+  name = "app"               # and a guest's other keys, [[group.nic]], and [[group.disk]] over images
+  size = "2..5"              # it grows and shrinks with its load; or a fixed 3; up to 32
+  busy = 70                  # the load at which it grows, percent of the members' vCPUs; default 70
+  addresses = "10.7.0.21-10.7.0.29/24"   # optional: for the members' first NICs
+
+  [[service]]                # up to 16: one address for many guests
+  name = "www"
+  address = "10.7.0.50"      # or with a port: "10.7.0.50:80"
+  ports = [80, "443:8443", "53/udp"]     # up to 8: port[:guest's port][/tcp or /udp]
+  to = "group:app"           # or guests: ["web", "shop"]
+  vlan = 20                  # default none
+  sticky = true              # a client's address always gets the same guest; default false
+  http = "/health"           # the health check asks for this path; default it only connects
+  check_port = 8080          # the guest's port that is checked; default that of the first TCP port
 
 A bare number has the unit that is named above. In quotes, sizes and times take units: "2G", "512 MiB", "8GB" (all
 powers of 1024); "250ms", "10s", "1h30m". In a path, ~/ is your home folder.
@@ -156,6 +190,8 @@ pub struct Packed {
     /// What the operator should know of the files.
     notes: Vec<String>,
     guests: Vec<PackedGuest>,
+    #[serde(flatten)]
+    balancing: Balancing,
 }
 
 /// Why two boards want a witness.
@@ -256,9 +292,11 @@ impl fmt::Display for Packed {
         )?;
         for guest in guests {
             let vcpus = if guest.vcpus == 1 { "vCPU" } else { "vCPUs" };
+            let is_template = self.balancing.is_template(&guest.name);
+            let kind = if is_template { "template" } else { "guest" };
             write!(
                 f,
-                "  guest {}: {} {vcpus}, {} MiB",
+                "  {kind} {}: {} {vcpus}, {} MiB",
                 guest.name, guest.vcpus, guest.memory_mib
             )?;
             let (path, size) = (guest.kernel.path.display(), Size(guest.kernel.bytes.into()));
@@ -275,13 +313,16 @@ impl fmt::Display for Packed {
                     Size(initrd.bytes.into())
                 )?;
             }
-            if guest.board != *board {
+            if guest.board != *board && !is_template {
                 write!(f, ", starts on {}", guest.board)?;
             }
             writeln!(f)?;
             for line in guest.devices.to_string().lines() {
                 writeln!(f, "  {line}")?;
             }
+        }
+        for line in self.balancing.to_string().lines() {
+            writeln!(f, "  {line}")?;
         }
         if guests.is_empty() {
             writeln!(f, "  no guests")?;
@@ -308,7 +349,7 @@ pub fn run(arguments: &Arguments) -> Result<Packed, Failure> {
         kept => kept.unwrap_or_default(),
     };
     let mut plan = plan_with(&lock)?;
-    let has_nics = plan.guests.iter().any(|it| !it.guest.nics.is_empty());
+    let has_nics = plan.machines().any(|it| !it.guest.nics.is_empty());
     if has_nics && lock == Lock::default() {
         plan.images.note(NO_LOCK);
     }
@@ -327,7 +368,7 @@ pub fn run(arguments: &Arguments) -> Result<Packed, Failure> {
     let files = plan.images.paths().chain([path.as_path(), key.as_path()]);
     plan.settings.date = hearth_common::source::newest(files);
     let bytes = archive::write_out(&arguments.output, &plan, &secret.key)?;
-    Ok(summary(arguments, bytes, &plan, key, &secret))
+    summary(arguments, bytes, &plan, key, &secret).map_err(Failure::Trouble)
 }
 
 /// The manifest of the package for `board` of the cluster that `description` describes.
@@ -376,7 +417,9 @@ fn summary(
     plan: &Plan,
     key: PathBuf,
     secret: &secret::Secret,
-) -> Packed {
+) -> Result<Packed, String> {
+    let manifest = plan.manifest(None)?;
+    let manifest = ManifestView::parse(&manifest).map_err(|error| error.to_string())?;
     let name = |number: usize| plan.boards.get(number).map(|board| board.name.to_string());
     let image = |number, path: &Path, used| PackedImage::new(&plan.images, number, path, used);
     let guest = |planned: &PlannedGuest| {
@@ -398,7 +441,7 @@ fn summary(
             board: name(guest.first_board().0.into()).unwrap_or_default(),
         }
     };
-    Packed {
+    Ok(Packed {
         package: arguments.output.clone(),
         bytes,
         cluster: plan.summary.cluster.to_string(),
@@ -412,6 +455,7 @@ fn summary(
             used().count() == 2 && used().all(|board| !board.witness)
         },
         notes: plan.images.notes().to_vec(),
-        guests: plan.guests.iter().map(guest).collect(),
-    }
+        guests: plan.machines().map(guest).collect(),
+        balancing: Balancing::of(&manifest),
+    })
 }

@@ -1,6 +1,6 @@
 //! Addresses: where boards are on the network, and what network cards are called.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
@@ -9,16 +9,18 @@ use hearth_common::source::Problem;
 use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;
 
+use super::address_map::Claim;
+use super::guest::{Role, Shared};
 use super::keys::{Keys, Placed};
 use super::lock::Lock;
 use super::nic::{Listed, read_rules};
+use super::nic_address::read_settings;
 use super::values::limit;
 
 /// A line with a board's address.
 pub const EXAMPLE_ADDRESS: &str = "address = \"10.7.0.1/24\"";
 const EXAMPLE_GATEWAY: &str = "gateway = \"10.7.0.254\"";
 const EXAMPLE_MAC: &str = "mac = \"02:00:5e:10:20:30\"";
-const EXAMPLE_NIC: &str = "[[guest.nic]]";
 
 /// The `address` and `gateway` of a board, if it has any that are sound.
 pub fn read_place(
@@ -89,7 +91,7 @@ pub fn read_mac(keys: &mut Keys<'_, '_, '_>) -> Option<Placed<Mac>> {
 /// The Ethernet addresses that have been given.
 #[derive(Default)]
 pub struct Macs {
-    owned: HashSet<Mac>,
+    owned: HashMap<Mac, Range<usize>>,
     /// Those that cards may send from besides.
     pub listed: Listed,
 }
@@ -97,7 +99,7 @@ pub struct Macs {
 impl Macs {
     /// Takes `mac`, unless someone has it; notes that. One that is made from a guest's name may be that of a guest that had the name before.
     pub fn take(&mut self, keys: &mut Keys<'_, '_, '_>, mac: &Placed<Mac>, is_made: bool) -> bool {
-        let free = self.owned.insert(mac.value);
+        let free = self.owned.insert(mac.value, mac.span.clone()).is_none();
         if !free {
             let message = format!("{} is another network card's address already", mac.value);
             let why = if is_made {
@@ -113,7 +115,17 @@ impl Macs {
 
     /// Whether an address is a card's or a board's own.
     pub fn has(&self, mac: Mac) -> bool {
-        self.owned.contains(&mac)
+        self.owned.contains_key(&mac)
+    }
+
+    /// Where addresses that begin with `prefix` are given or listed.
+    pub fn with_prefix(&self, prefix: &[u8]) -> impl Iterator<Item = Range<usize>> {
+        let owned = self
+            .owned
+            .iter()
+            .map(|(mac, span)| (mac.octets(), span.clone()));
+        let all = owned.chain(self.listed.iter().cloned());
+        all.filter(|it| it.0.starts_with(prefix)).map(|it| it.1)
     }
 }
 
@@ -174,13 +186,23 @@ impl Seed {
 /// The network cards of a guest, if all are sound. Those without a seed are only read.
 pub fn read_nics(
     tables: &[Placed<&DeTable<'_>>],
+    guest: &str,
+    role: Role,
     seed: &Seed,
-    macs: &mut Macs,
+    shared: &mut Shared<'_>,
     problems: &mut Vec<Problem>,
 ) -> Option<Vec<Nic>> {
     let mut nics = Vec::new();
     for (index, table) in tables.iter().enumerate().take(MAX_NICS) {
-        let mut keys = Keys::new(table.value, table.span.clone(), "[[guest.nic]]", problems);
+        let mut keys = Keys::new(
+            table.value,
+            table.span.clone(),
+            role.nic_heading(),
+            problems,
+        );
+        if role != Role::Guest {
+            keys.refuse("mac", "remove it; the cluster gives each member its own");
+        }
         let mac = match read_mac(&mut keys) {
             None if !keys.has("mac") => seed.mac(index).map(|value| Placed {
                 value,
@@ -189,21 +211,27 @@ pub fn read_nics(
             mac => mac,
         };
         let is_made = !keys.has("mac");
-        let mac = mac.filter(|mac| macs.take(&mut keys, mac, is_made));
-        let rules = read_rules(&mut keys, &mut macs.listed);
+        let mac = mac.filter(|mac| shared.macs.take(&mut keys, mac, is_made));
+        let rules = read_rules(&mut keys, &mut shared.macs.listed);
+        let address = read_settings(&mut keys, role, index, &shared.dhcp);
+        if let (Role::Guest, Some(address), Some(rules)) = (role, &address, &rules) {
+            let claim = Claim::guest(guest, &address.value, rules.vlan);
+            keys.checked(address.span.clone(), shared.addresses.add(claim));
+        }
         keys.finish();
         let nic = mac.zip(rules);
         nics.extend(nic.map(|(mac, rules)| Nic {
             mac: mac.value,
             rules,
+            address: address.map(|it| it.value),
         }));
     }
     (nics.len() == tables.len()).then_some(nics)
 }
 
 /// The tables of a guest's network cards.
-pub fn nic_tables<'a, 'i>(keys: &mut Keys<'_, 'a, 'i>) -> Vec<Placed<&'a DeTable<'i>>> {
-    let tables = keys.tables("nic", EXAMPLE_NIC);
+pub fn nic_tables<'a, 'i>(keys: &mut Keys<'_, 'a, 'i>, role: Role) -> Vec<Placed<&'a DeTable<'i>>> {
+    let tables = keys.tables("nic", role.nic_heading());
     limit(keys, &tables, MAX_NICS, ("a guest", "network cards"));
     tables
 }

@@ -58,9 +58,7 @@ pub fn read_rules(keys: &mut Keys<'_, '_, '_>, listed: &mut Listed) -> Option<Ni
     let multicast = keys.number("multicast", range, EXAMPLE_MULTICAST);
     rules.multicast = multicast.map(|it| it.value);
     rules.xdp = keys.truth("xdp", false)?.value;
-    rules.vlan = keys
-        .number("vlan", 1..=VLAN_MAX.into(), EXAMPLE_VLAN)
-        .and_then(|it| u16::try_from(it.value).ok());
+    rules.vlan = read_vlan(keys);
     let trunk = keys.truth("trunk", false)?;
     rules.trunk = trunk.value;
     if rules.trunk && rules.vlan.is_some() {
@@ -70,4 +68,10 @@ pub fn read_rules(keys: &mut Keys<'_, '_, '_>, listed: &mut Listed) -> Option<Ni
         sound = false;
     }
     sound.then_some(rules)
+}
+
+/// The `vlan` of a NIC or a service.
+pub fn read_vlan(keys: &mut Keys<'_, '_, '_>) -> Option<u16> {
+    let vlan = keys.number("vlan", 1..=VLAN_MAX.into(), EXAMPLE_VLAN)?;
+    u16::try_from(vlan.value).ok()
 }

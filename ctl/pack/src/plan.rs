@@ -1,10 +1,14 @@
 //! From the text of `cluster.toml` to what a package will hold, with every mistake found on the way.
 
 use std::io::{Write as _, stderr};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::manifest::{Board, ConsoleMode, MAX_BOARDS, MAX_GUESTS, Name, Summary};
+use cluster_proto::limits::{GROUPS, SERVICES};
+use cluster_proto::manifest::{
+    Board, ConsoleMode, MAX_BOARDS, MAX_GUESTS, Name, NicAddress, Summary,
+};
 use cluster_proto::pace::{PATIENCE_MS_MAX, PATIENCE_MS_MIN, Pace};
 use cluster_proto::package::Settings;
 use hearth_common::report::Failure;
@@ -13,17 +17,21 @@ use hearth_common::terminal::EscapeKey;
 use hearth_common::units::Unit;
 use toml::de::DeTable;
 
+use super::address_map::AddressMap;
 use super::boards::{
     ReadBoard, choose_board, in_order, limit_witnesses, number_boards, read_boards, read_links,
 };
+use super::group::{ReadGroup, read_groups};
 use super::guest::{Shared, read_guest};
 use super::images::Images;
 use super::keys::{Keys, Placed};
 use super::ledger::check_ledger;
 use super::lock::Lock;
 use super::network::{Macs, check_listed};
+use super::nic_address::DhcpOptions;
 use super::planned::{GuestFiles, Plan};
 use super::room::check_memory;
+use super::service::{read_services, service_mac};
 use super::values::{limit, read_name};
 
 const EXAMPLE_CLUSTER: &str = "[cluster]";
@@ -63,9 +71,21 @@ pub struct Outline {
     pub pace: Pace,
     /// What stays the same from one edition of the description to the next.
     pub lock: Lock,
+    /// The defaults for NICs with an address.
+    pub dhcp: DhcpOptions,
 }
 
 impl Outline {
+    /// The MAC address of this cluster's services on an address.
+    pub fn service_mac(&self, address: Ipv4Addr, vlan: Option<u16>) -> [u8; 6] {
+        service_mac(&self.lock, &self.cluster, address, vlan)
+    }
+
+    /// The settings of a NIC with this address, with the cluster's gateway and name servers.
+    pub fn nic_address(&self, address: Ipv4Addr, prefix: u8) -> NicAddress {
+        self.dhcp.for_address(address, prefix)
+    }
+
     /// The boards and witnesses that there are.
     pub fn used(&self) -> impl Iterator<Item = &Board> {
         self.boards.iter().filter(|board| !board.is_unused())
@@ -130,6 +150,7 @@ pub fn outline(source: &Source) -> Result<Outline, Vec<Problem>> {
             key: cluster.key,
             pace: cluster.pace,
             lock,
+            dhcp: cluster.dhcp,
         })
     });
     match made {
@@ -167,6 +188,8 @@ pub fn one_guest(
     let images = Images::default();
     let cluster = (Some(&outline.cluster), &outline.lock);
     let mut shared = Shared::new(folder, cluster, &hosts, Macs::default(), images);
+    shared.dhcp = outline.dhcp.clone();
+    shared.addresses = AddressMap::of_boards(&outline.boards);
     let read = tables
         .first()
         .map(|table| read_guest(table, &mut shared, &mut problems));
@@ -237,8 +260,11 @@ fn read(
         MAX_GUESTS,
         ("a cluster", "guests"),
     );
+    let is_lone = board_tables.len() < 2;
+    let group_tables = cluster_tables(&mut keys, "group", GROUPS, is_lone);
+    let service_tables = cluster_tables(&mut keys, "service", SERVICES, is_lone);
     // A cluster can get its guests later.
-    if board_tables.len() < 2 {
+    if is_lone && group_tables.is_empty() {
         keys.require("guest", "[[guest]] and below it name, memory and kernel");
     }
     // How a lab runs these boards is nothing to a package.
@@ -253,16 +279,33 @@ fn read(
     let links = read_links(&boards, problems);
     let cluster_name = cluster.as_ref().and_then(|cluster| cluster.name.as_ref());
     let mut shared = Shared::new(folder, (cluster_name, lock), &boards, macs, images);
+    shared.dhcp = cluster
+        .as_ref()
+        .map(|it| it.dhcp.clone())
+        .unwrap_or_default();
+    shared.addresses =
+        AddressMap::of_boards(boards.iter().chain(&witnesses).flat_map(|it| &it.board));
     let guests: Vec<_> = guest_tables
         .iter()
         .map(|table| read_guest(table, &mut shared, problems))
         .collect();
+    let groups = read_groups(&group_tables, &mut shared, problems);
+    let services = read_services(&service_tables, &guests, &groups, &mut shared, problems);
     check_listed(&shared.macs, problems);
     let images = shared.images;
-    check_memory(&boards, &guests, &images, problems);
-    let lone = boards.len() == 1;
+    let machines: Vec<_> = guests
+        .iter()
+        .chain(groups.iter().map(|it| &it.template))
+        .collect();
+    check_memory(
+        &boards,
+        &machines,
+        !service_tables.is_empty(),
+        &images,
+        problems,
+    );
     let boards: Vec<_> = boards.into_iter().chain(witnesses).collect();
-    let number = choose_board(&boards, lone, board, problems);
+    let number = choose_board(&boards, is_lone, board, problems);
 
     let cluster = cluster?;
     let guests: Vec<_> = guests
@@ -290,16 +333,39 @@ fn read(
             ..Settings::default()
         },
         guests,
+        groups: groups
+            .into_iter()
+            .map(ReadGroup::planned)
+            .collect::<Option<_>>()?,
+        services,
         images,
     };
     if problems.is_empty() {
-        let guests: Vec<_> = guest_tables
-            .iter()
-            .map(|table| table.span.clone())
-            .collect();
-        problems.extend(check_ledger(&plan, &guests));
+        let tables = [guest_tables, group_tables, service_tables].concat();
+        let spans: Vec<_> = tables.into_iter().map(|table| table.span).collect();
+        problems.extend(check_ledger(&plan, &spans));
     }
     Some(plan)
+}
+
+/// The tables of groups or services, which live in the cluster state. A lone board has none.
+fn cluster_tables<'a, 'i>(
+    keys: &mut Keys<'_, 'a, 'i>,
+    key: &'static str,
+    most: usize,
+    is_lone: bool,
+) -> Vec<Placed<&'a DeTable<'i>>> {
+    let tables = keys.tables(key, &format!("[[{key}]]"));
+    limit(keys, &tables, most, ("a cluster", &format!("{key}s")));
+    if let Some(first) = tables.first().filter(|_| is_lone) {
+        let message = format!("a {key} needs a cluster of several boards");
+        keys.problem(
+            first.span.clone(),
+            message,
+            "add a second [[board]], or remove it",
+        );
+    }
+    tables
 }
 
 /// The table of the cluster, as far as it could be read.
@@ -314,6 +380,7 @@ struct ReadCluster {
     escape: Option<u8>,
     /// How patient the cluster is.
     pace: Pace,
+    dhcp: DhcpOptions,
 }
 
 fn read_cluster(table: &Placed<&DeTable<'_>>, problems: &mut Vec<Problem>) -> ReadCluster {
@@ -340,8 +407,10 @@ fn read_cluster(table: &Placed<&DeTable<'_>>, problems: &mut Vec<Problem>) -> Re
         range,
         "patience = \"250ms\"",
     );
+    let dhcp = DhcpOptions::read(&mut keys);
     keys.finish();
     ReadCluster {
+        dhcp,
         name,
         console,
         key: key.map(|key| PathBuf::from(key.value)),
@@ -369,7 +438,7 @@ fn read_escape(keys: &mut Keys<'_, '_, '_>) -> Option<u8> {
 /// The server that boards ask for the time, if there is one.
 fn read_server(keys: &mut Keys<'_, '_, '_>) -> Option<[u8; 4]> {
     let server = keys.text("ntp", "ntp = \"10.7.0.254\"")?;
-    match server.value.parse::<std::net::Ipv4Addr>() {
+    match server.value.parse::<Ipv4Addr>() {
         Ok(address) => Some(address.octets()),
         Err(_) => {
             let message = format!("\"{}\" is no IPv4 address", server.value);

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use cluster_proto::ledger::types::ServiceSpec;
 use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Name, Summary};
 use cluster_proto::package::Settings;
 
+use super::group::PlannedGroup;
 use super::guest::PlannedGuest;
 use super::images::{FoundImage, Images};
 
@@ -20,14 +22,25 @@ pub struct Plan {
     pub settings: Settings,
     /// All guests.
     pub guests: Vec<PlannedGuest>,
+    /// All groups.
+    pub groups: Vec<PlannedGroup>,
+    /// All services. Their back ends are positions in `guests` and `groups`.
+    pub services: Vec<ServiceSpec>,
     /// The images that they need.
     pub images: Images,
 }
 
 impl Plan {
-    /// The guest in that place, and its files.
+    /// The guests and then the groups' templates, as the manifest and the first cluster state list them.
+    pub fn machines(&self) -> impl Iterator<Item = &PlannedGuest> {
+        self.guests
+            .iter()
+            .chain(self.groups.iter().map(|it| &it.template))
+    }
+
+    /// The guest or template at that position of [`Self::machines`], and its files.
     pub fn files(&self, at: usize) -> Option<GuestFiles> {
-        let planned = self.guests.get(at)?;
+        let planned = self.machines().nth(at)?;
         Some(GuestFiles {
             guest: planned.guest.clone(),
             images: self.images.iter().cloned().collect(),

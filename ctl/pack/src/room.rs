@@ -1,5 +1,6 @@
 //! Whether guests fit their boards' memory.
 
+use cluster_proto::limits::SERVICE_MEMORY_MIB;
 use cluster_proto::manifest::MemoryMib;
 use hearth_common::source::Problem;
 
@@ -11,21 +12,30 @@ use super::keys::Placed;
 /// What a board keeps of its memory for itself, MiB; the project's own bound on it.
 pub const BOARD_OWN_MIB: u64 = 16;
 
-/// Notes where guests need more memory than their boards have, as far as both are known.
+/// Notes where guests need more memory than their boards have, as far as both are known. A group counts with its
+/// least size.
 pub fn check_memory(
     boards: &[ReadBoard],
-    guests: &[ReadGuest],
+    guests: &[&ReadGuest],
+    has_services: bool,
     images: &Images,
     problems: &mut Vec<Problem>,
 ) {
     let memories: Option<Vec<_>> = boards.iter().map(|board| board.memory.as_ref()).collect();
     let Some(memories) = memories else { return };
     let package = images.total_bytes().div_ceil(1 << 20);
+    let (services, for_services) = match has_services {
+        true => (
+            SERVICE_MEMORY_MIB.into(),
+            format!(", {SERVICE_MEMORY_MIB} MiB for services"),
+        ),
+        false => (0, String::new()),
+    };
     let keeps = format!(
-        "each board keeps {BOARD_OWN_MIB} MiB for itself and {package} MiB for the package"
+        "each board keeps {BOARD_OWN_MIB} MiB for itself{for_services} and {package} MiB for the package"
     );
     let room = |board: &Placed<MemoryMib>| {
-        u64::from(board.value.get()).saturating_sub(BOARD_OWN_MIB + package)
+        u64::from(board.value.get()).saturating_sub(BOARD_OWN_MIB + services + package)
     };
     let largest = memories.iter().map(|board| room(board)).max().unwrap_or(0);
 
@@ -51,7 +61,9 @@ pub fn check_memory(
         let those = guests
             .iter()
             .filter(|guest| on.is_none() || guest.board == on);
-        those.filter_map(ReadGuest::needs_mib).sum()
+        those
+            .filter_map(|it| Some(it.needs_mib()? * it.copies))
+            .sum()
     };
     let crowded = memories.iter().zip(boards).filter_map(|(memory, board)| {
         let (needs, room) = (sum(Some(board.number.into())), room(memory));

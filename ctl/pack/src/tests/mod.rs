@@ -3,6 +3,7 @@
 mod cluster;
 mod devices;
 mod files;
+mod services;
 mod units;
 
 use std::fs;

@@ -1,0 +1,189 @@
+//! A `[[group]]` of `cluster.toml`: a guest's keys, and how many copies of it run.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use cluster_proto::ledger::types::{AddressRange, GroupSpec, Manager};
+use cluster_proto::limits::GROUP_NAME_BYTES;
+use cluster_proto::manifest::{MAX_GUESTS, Name, Nic};
+use hearth_common::source::Problem;
+use toml::de::DeTable;
+
+use super::address_map::Claim;
+use super::guest::{PlannedGuest, ReadGuest, Role, Shared, read_machine};
+use super::keys::{Keys, Placed};
+use super::parse::{self, GroupSize, Ipv4Range};
+use super::values::{note_twice, read_name};
+
+/// The load at which a group grows unless it says otherwise, in percent of its members' vCPUs.
+pub const DEFAULT_BUSY_PERCENT: u8 = 70;
+
+const HEADING: &str = "[[group]]";
+const EXAMPLE_SIZE: &str = "size = \"2..5\"";
+const EXAMPLE_ADDRESSES: &str = "addresses = \"10.7.0.21-10.7.0.29/24\"";
+
+/// A group, and the guest that its members are copies of.
+#[derive(Debug)]
+pub struct PlannedGroup {
+    /// As the cluster state has it.
+    pub spec: GroupSpec,
+    /// Its template.
+    pub template: PlannedGuest,
+}
+
+/// A group as far as it could be read.
+pub struct ReadGroup {
+    /// The group, if all of it is valid.
+    pub spec: Option<GroupSpec>,
+    /// Its template, under the group's name.
+    pub template: ReadGuest,
+}
+
+impl ReadGroup {
+    pub fn planned(self) -> Option<PlannedGroup> {
+        Some(PlannedGroup {
+            spec: self.spec?,
+            template: self.template.planned?,
+        })
+    }
+}
+
+/// What the cluster calls a group's template.
+pub fn template_name(group: &Name) -> Option<Name> {
+    Name::new(&format!("{group}-0")).ok()
+}
+
+/// Whether a member or the template of `group` could be called `name`.
+pub fn is_member_name(group: &str, name: &str) -> bool {
+    let number = name.strip_prefix(group).and_then(|it| it.strip_prefix('-'));
+    number.is_some_and(|it| (0..=MAX_GUESTS).any(|n| n.to_string() == it))
+}
+
+/// Reads all groups. The guests have been read.
+pub fn read_groups(
+    tables: &[Placed<&DeTable<'_>>],
+    shared: &mut Shared<'_>,
+    problems: &mut Vec<Problem>,
+) -> Vec<ReadGroup> {
+    let (mut names, mut groups) = (HashMap::new(), Vec::new());
+    let (mut least, mut most) = (shared.names.len(), shared.names.len());
+    for table in tables {
+        let group = read_group(table, &mut names, shared, problems);
+        if let Some(spec) = &group.spec {
+            least += 1 + usize::from(spec.min);
+            most += 1 + usize::from(spec.max);
+            if least > MAX_GUESTS {
+                let message = format!("with group {} there are at least {least} guests", spec.name);
+                let help = format!(
+                    "a cluster has at most {MAX_GUESTS}, and a group takes one more than its size; lower its `size`"
+                );
+                problems.push(Problem::at(table.span.clone(), message, help));
+            }
+        }
+        groups.push(group);
+    }
+    if least <= MAX_GUESTS && most > MAX_GUESTS {
+        shared.images.note(&format!(
+            "the groups cannot all grow to their largest sizes: that takes {most} guests, and a cluster has {MAX_GUESTS}"
+        ));
+    }
+    groups
+}
+
+fn read_group(
+    table: &Placed<&DeTable<'_>>,
+    names: &mut HashMap<Name, Range<usize>>,
+    shared: &mut Shared<'_>,
+    problems: &mut Vec<Problem>,
+) -> ReadGroup {
+    let mut keys = Keys::new(table.value, table.span.clone(), HEADING, problems);
+    let name = read_name(&mut keys, "name = \"web\"");
+    if let Some(name) = &name {
+        note_twice(&mut keys, name, names, "group");
+        check_name(&mut keys, name, shared);
+    }
+    keys.require("size", EXAMPLE_SIZE);
+    let size = keys
+        .parsed("size", EXAMPLE_SIZE, parse::size)
+        .map(|it| it.value);
+    let busy = keys.number("busy", 1..=100, "busy = 70");
+    let busy = busy.and_then(|it| u8::try_from(it.value).ok());
+    let range = keys.parsed("addresses", EXAMPLE_ADDRESSES, parse::range);
+    keys.refuse("was", "remove it; a group with another name is a new group");
+    keys.refuse(
+        "board",
+        "list the boards that its members may run on in `allowed`",
+    );
+    keys.refuse("wanted", "remove it; `size` says how many members run");
+    let role = Role::Template {
+        has_range: keys.has("addresses"),
+        range: range.as_ref().map(|it| it.value),
+    };
+    let mut template = read_machine(keys, name.map(|it| it.value), role, shared);
+    template.copies = size.map_or(1, |it| it.min.into());
+
+    let mut keys = Keys::new(table.value, table.span.clone(), HEADING, problems);
+    let mut spec = || {
+        let (name, size) = (template.name.as_ref()?.as_str(), size?);
+        let nic = template.planned.as_mut()?.guest.nics.first_mut();
+        let addresses = match &range {
+            Some(Placed { value, span }) => {
+                let claimed = claim_range(name, *value, size, nic, shared);
+                Some(keys.checked(span.clone(), claimed)?)
+            }
+            None => None,
+        };
+        Some(GroupSpec {
+            name: name.try_into().ok()?,
+            min: size.min,
+            max: size.max,
+            busy_percent: busy.unwrap_or(DEFAULT_BUSY_PERCENT),
+            addresses,
+            manager: Manager::File,
+        })
+    };
+    ReadGroup {
+        spec: spec(),
+        template,
+    }
+}
+
+/// Notes a name from which members' names cannot be made.
+fn check_name(keys: &mut Keys<'_, '_, '_>, name: &Placed<Name>, shared: &Shared<'_>) {
+    let group = name.value.as_str();
+    if group.len() > GROUP_NAME_BYTES {
+        let help = format!("shorten it to {GROUP_NAME_BYTES} characters");
+        keys.problem(
+            name.span.clone(),
+            "this name leaves no room for members' numbers",
+            help,
+        );
+    }
+    for (guest, span) in &shared.names {
+        if is_member_name(group, guest.as_str()) {
+            let message = format!("the name \"{guest}\" belongs to group {group}");
+            let help = format!(
+                "its members are {group}-1, {group}-2 and so on; rename the guest or the group"
+            );
+            keys.problem(span.clone(), message, help);
+        }
+    }
+}
+
+/// Reserves a group's range. The settings of its first address move there from the template's first NIC.
+fn claim_range(
+    name: &str,
+    range: Ipv4Range,
+    size: GroupSize,
+    nic: Option<&mut Nic>,
+    shared: &mut Shared<'_>,
+) -> Result<AddressRange, String> {
+    let (vlan, first) = nic
+        .and_then(|nic| Some((nic.rules.vlan, nic.address.take()?)))
+        .ok_or("the group has no NIC for these addresses: add a line [[group.nic]]")?;
+    let addresses = range.for_group(first, size)?;
+    shared
+        .addresses
+        .add(Claim::members(name, &addresses, vlan))?;
+    Ok(addresses)
+}
