@@ -150,6 +150,9 @@ pub fn devices(
         };
         let port = port.map_err(Unmade::Card)?;
         holdings.ports.push(port);
+        if let Some(address) = &nic.address {
+            network.set_lease(port, net::addresses::lease(address, &source.guest.name));
+        }
         let features = net::addresses::card_features(&nic.rules);
         devices.push(Device::network(mac, port, features));
     }

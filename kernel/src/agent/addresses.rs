@@ -18,7 +18,7 @@ fn sum(all: impl Iterator<Item = u64>) -> u64 {
     })
 }
 
-/// The addresses that the ledger's guests have, and those that their cards may have besides.
+/// The addresses that the ledger's guests and services have, and those that guests' cards may have besides.
 fn of_guests(ledger: &BoardLedger) -> (impl Iterator<Item = Mac>, impl Iterator<Item = Mac>) {
     let owned = ledger.guests().flat_map(|(id, _, guest)| {
         let more = ledger.gear(id).map_or(&[][..], |gear| &gear.cards);
@@ -27,6 +27,7 @@ fn of_guests(ledger: &BoardLedger) -> (impl Iterator<Item = Mac>, impl Iterator<
     let gear = ledger.guests().filter_map(|it| ledger.gear(it.0));
     let listed = gear.flat_map(|gear| &gear.rules);
     let listed = listed.flat_map(|rules| rules.macs.iter().copied());
+    let owned = owned.chain(ledger.services().map(|it| it.1.spec.mac));
     (owned.map(Mac), listed.map(Mac))
 }
 

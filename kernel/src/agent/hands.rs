@@ -5,7 +5,7 @@ use cluster_proto::agent::book::Destination;
 use cluster_proto::agent::{self, Brought, JournalLost};
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::from_manifest::gear_of;
-use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MoveId, ServiceId};
 use cluster_proto::ledger::readiness::Readiness;
 use cluster_proto::ledger::types::Hindrance;
 use cluster_proto::ledger::types::{Digest, Gear, Protection, Reason};
@@ -13,6 +13,7 @@ use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES, WEIGHT_MAX};
 use cluster_proto::node::{Journal, Local};
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::service::alerts::Alert;
+use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
 use cluster_proto::service::card::{CardState, CardStep};
 use cluster_proto::service::cards::Cards;
 use cluster_proto::service::checkpoints::BoardCheckpoints;
@@ -290,6 +291,22 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         let nics = slot.source().guest.nics.iter();
         let ports = slot.ports().iter().map(|&port| self.network.counted(port));
         Some(nics.zip(ports).map(counts).collect())
+    }
+
+    fn backend_report(&self, service: ServiceId, guest: GuestId) -> Option<BackendReport> {
+        self.report_backend(service, guest)
+    }
+
+    fn announcer_report(&self, service: ServiceId) -> Option<AnnouncerReport> {
+        self.report_announcer(service)
+    }
+
+    fn learned_addresses(&self, guest: GuestId) -> LearnedAddresses {
+        self.report_addresses(guest)
+    }
+
+    fn withdraw_address(&mut self, address: [u8; 4], vlan: Option<u16>) {
+        self.withdraw(address, vlan);
     }
 
     fn is_asleep(&self, guest: GuestId) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! - here: its life on core 0, which alone runs it. - [`hands`]: what it does to the board. - [`state`]: what it keeps of it, with its [`copy`] of each guest. - [`addresses`]: which are whose. - [`view`]: a guest of the ledger as a board starts it.
 //! - [`load`]: how busy the board is. - [`arrivals`], [`departures`]: guests that come and go. - [`saves`]: guests that are saved to files. - [`backups`]: guests that are protected. - [`volumes`]: those that another board has, too.
+//! - [`services`]: the balancer's configuration and reports.
 //!
 //! **Time.** Core 0 serves it whenever a datagram has come or its deadline has passed: EL2's timer is armed for that, also while a guest runs there. Nothing else
 //! that the core does at EL2 takes longer than [`crate::host`] says, so that a heartbeat is never late by more.
@@ -16,6 +17,7 @@ mod departures;
 mod hands;
 mod load;
 mod saves;
+mod services;
 mod state;
 mod view;
 mod volumes;
@@ -326,10 +328,13 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     hands.share_out(agent.node().ledger());
     hands.keep_volumes(agent);
     hands.keep_addresses(agent);
+    hands.keep_services(agent);
     if network.has_link() {
         network.keep_linked(agent.linked());
     }
-    DUE.store(ticks_at(agent.deadline()), Ordering::Relaxed);
+    let poll_at = hands.state.balancer.deadline();
+    let deadline = poll_at.into_iter().fold(agent.deadline(), Ord::min);
+    DUE.store(ticks_at(deadline), Ordering::Relaxed);
     view.finish();
     journal::go_on();
     upgrade::go_on();

@@ -17,6 +17,7 @@ use el2_hyp::machine::Version;
 use el2_hyp::record::intake::Parts;
 
 use super::copy::GuestCopy;
+use super::services::BalancerSync;
 use super::{BoardLedger, view};
 use crate::images::{Images, Source};
 use crate::net::Network;
@@ -69,6 +70,7 @@ pub struct State {
     pub(super) keys: [Option<FrameKey>; 2],
     /// For what the switch was told whose addresses are whose.
     pub(super) addresses: Known,
+    pub(super) balancer: BalancerSync,
 }
 
 impl State {
@@ -87,6 +89,7 @@ impl State {
             next_key: None,
             keys: [None; 2],
             addresses: Known::NOTHING,
+            balancer: BalancerSync::NEW,
         }
     }
 

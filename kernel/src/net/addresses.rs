@@ -1,11 +1,12 @@
 //! Whose addresses are whose: what no guest's card may take, and what a description lets a card do.
 
-use cluster_proto::manifest::{MAX_NIC_MACS, NicRules};
+use cluster_proto::ledger::types::NicAddress;
+use cluster_proto::manifest::{MAX_NIC_MACS, Name, NicRules};
 use cluster_proto::package::Package;
 use el2_hyp::device::virtio::net::feature;
 use el2_hyp::frame::{Mac, Vlan};
 use el2_hyp::switch::card_rules::MAX_LISTED;
-use el2_hyp::switch::{CardRules, Reserved, Sources, Vlans};
+use el2_hyp::switch::{CardRules, DhcpLease, Reserved, Sources, Vlans};
 
 const _: () = assert!(MAX_NIC_MACS == MAX_LISTED);
 
@@ -25,6 +26,17 @@ pub fn card_rules(rules: &NicRules) -> CardRules {
             None if rules.trunk => Vlans::All,
             None => usual.vlans,
         },
+    }
+}
+
+/// What the NIC of the guest `name` is told by DHCP.
+pub fn lease(configured: &NicAddress, name: &Name) -> DhcpLease {
+    DhcpLease {
+        address: configured.address.into(),
+        prefix: configured.prefix,
+        gateway: configured.gateway.map(Into::into),
+        dns: configured.dns.iter().copied().map(Into::into).collect(),
+        host_name: name.as_str().chars().collect(),
     }
 }
 

@@ -38,8 +38,8 @@ use el2_hyp::gate::Ticks;
 use el2_hyp::host::{Host, Network as _};
 use el2_hyp::lock::Mutex;
 use el2_hyp::switch::{
-    AttachError, CardRules, Loss, MAX_GUEST_CARDS, OwnFrame, PortId, Reserved, Rules, Snapshot,
-    Stations, Switch, Uplink,
+    AttachError, CardRules, DhcpLease, Loss, MAX_GUEST_CARDS, OwnFrame, PortId, Reserved, Rules,
+    Snapshot, Stations, Switch, Uplink,
 };
 use platform::nic::any::{AnyControl, AnyReceive};
 use platform::nic::{self, Control, Receive};
@@ -252,6 +252,11 @@ impl Network {
     /// Says which addresses no card here may take, and which VLANs are closed.
     pub fn reserve_addresses(&self, reserved: Reserved) {
         self.switch.reserve_addresses(reserved);
+    }
+
+    /// Has the switch answer the DHCP of the NIC at `port`.
+    pub fn set_lease(&self, port: PortId, lease: DhcpLease) {
+        self.switch.set_lease(port, lease);
     }
 
     /// The balancer behind service addresses.

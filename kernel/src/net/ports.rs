@@ -125,6 +125,11 @@ impl<'a, H: Host> View<'a, H> {
         }
     }
 
+    /// Lets the balancer send what is due.
+    pub fn poll_services(&self, now_ms: u64) {
+        self.network.switch.poll_services(now(), now_ms, self);
+    }
+
     /// The port on this board for which a frame is.
     pub fn port_of(&self, frame: &Frame) -> Option<PortId> {
         self.network.switch.port_of(frame.destination())
