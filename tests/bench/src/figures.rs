@@ -179,6 +179,41 @@ pub const CHECKPOINTS: &[Figure] = PROTECT.split_at(7).0;
 /// Those of [`IO`] that are ratios.
 pub const RATIOS: &[Figure] = IO.split_at(8).1;
 
+/// How much dearer services may make a frame that is for none of them.
+const UNRELATED_GROWTH: f64 = 1.02;
+
+/// The figures of `bench services`. The `frame_` ones are those of [`IO`], held to what they were before services.
+pub const SERVICES: [Figure; 16] = [
+    figure("service_backend_instructions", 400.0, 0),
+    figure("service_answer_instructions", 400.0, 0),
+    figure("service_forward_instructions", 2000.0, 0),
+    figure("frame_tx_instructions", 1295.0 * UNRELATED_GROWTH, 1),
+    figure("frame_rx_instructions", 1218.0 * UNRELATED_GROWTH, 1),
+    figure("frame_local_instructions", 1798.0 * UNRELATED_GROWTH, 1),
+    figure("no_service_ratio", UNRELATED_GROWTH, 3),
+    figure("bystander_ratio", UNRELATED_GROWTH, 3),
+    figure("other_port_ratio", UNRELATED_GROWTH, 3),
+    Figure {
+        digits: 0,
+        ..at_least("service_connections", 100_000.0)
+    },
+    figure("service_memory_bytes", 8_388_608.0, 0),
+    figure("service_scaling_ratio", 1.02, 3),
+    figure("service_failover_ms", 700.0, 0),
+    figure("service_broken_connections", 0.0, 0),
+    at_least("haproxy_ratio", 10.0),
+    at_least("ipvs_ratio", 3.0),
+];
+
+/// Those of [`SERVICES`] that are counted frame by frame.
+pub const CONNECTIONS: &[Figure] = SERVICES.split_at(12).0;
+
+/// Those of [`SERVICES`] that the loss of the announcer gives.
+pub const ANNOUNCER: &[Figure] = SERVICES.split_at(12).1.split_at(2).0;
+
+/// Those of [`SERVICES`] that compare with HAProxy and IPVS.
+pub const BALANCERS: &[Figure] = SERVICES.split_at(14).1;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,14 +1,15 @@
-//! Counts what Hearth costs: `bench boot|traps|io|migrate|moves|protect|checkpoints|volumes|replicas|drbd|wall [--json]
-//! [--runs N]`, which `scripts/bench` runs.
+//! Counts what Hearth costs: `bench SUBJECT [--json] [--runs N]`, which `scripts/bench` runs.
 //!
 //! Everything is counted under QEMU's `-icount shift=0,sleep=off`, where a nanosecond of the board's time is one instruction. So
 //! figures are the same on every machine, and say nothing about caches, memory or the host. [`figures`] has what is counted, with
 //! budgets and peers; [`measure`] boots the boards of `boot`, [`io`] those of `io`, [`migrate`] those of `migrate`, [`protect`] those of `protect`, [`volumes`] and [`drbd`] those of `volumes`; [`bare`] boots Debian without a hypervisor, for the ratios.
+//! [`services`] has the figures of service addresses.
 //!
 //! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and only the ratio is a figure:
 //! the network by this machine's clock, which whatever else it does disturbs, and the disks by their board's, which passes with instructions.
 
 mod bare;
+mod counter;
 mod drbd;
 mod figures;
 mod io;
@@ -17,6 +18,7 @@ mod measure;
 mod migrate;
 mod plot;
 mod protect;
+mod services;
 mod volumes;
 
 use std::any::Any;
@@ -24,12 +26,13 @@ use std::panic;
 use std::process::ExitCode;
 
 use figures::{
-    BOOT, CHECKPOINTS, DRBD, Figure, IO, MIGRATE, MOVES, PROTECT, RATIOS, REPLICAS, TRAPS, VOLUMES,
+    ANNOUNCER, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, DRBD, Figure, IO, MIGRATE, MOVES,
+    PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES,
 };
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|moves|protect|checkpoints|volumes|replicas|drbd|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|moves|protect|checkpoints|volumes|replicas|drbd|services|connections|announcer|balancers|wall [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -38,7 +41,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 11] = [
+const SUBJECTS: [Subject; 15] = [
     Subject {
         verb: "boot",
         figures: &BOOT,
@@ -88,6 +91,26 @@ const SUBJECTS: [Subject; 11] = [
         verb: "drbd",
         figures: DRBD,
         measure: drbd::all,
+    },
+    Subject {
+        verb: "services",
+        figures: &SERVICES,
+        measure: services::all,
+    },
+    Subject {
+        verb: "connections",
+        figures: CONNECTIONS,
+        measure: services::connections::all,
+    },
+    Subject {
+        verb: "announcer",
+        figures: ANNOUNCER,
+        measure: services::failover::all,
+    },
+    Subject {
+        verb: "balancers",
+        figures: BALANCERS,
+        measure: services::balancers::all,
     },
     Subject {
         verb: "wall",

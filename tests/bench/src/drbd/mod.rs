@@ -3,9 +3,8 @@
 //! The same Debian does the same work on both. All instructions of both boards count: with Hearth the guest's and EL2's. Each load runs three
 //! times: to warm up, short, and long. The long run less the short one counts, so a program's start and end do not.
 //!
-//! [`pair`] starts the boards and gives them orders; [`counter`] asks QEMU what they have retired.
+//! [`pair`] starts the boards and gives them orders; [`crate::counter`] asks QEMU what they have retired.
 
-mod counter;
 mod pair;
 
 use crate::measure::Measured;

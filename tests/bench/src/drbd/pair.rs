@@ -6,7 +6,7 @@ use std::time::Duration;
 use system::cluster::BOARDS;
 use system::{Cluster, Guest, Package, json, paths};
 
-use super::counter::Counter;
+use crate::counter::Counter;
 
 /// Whatever is waited for comes within this of the lab's time. Boards that count are slow.
 const LIMIT: Duration = Duration::from_secs(900);

@@ -34,8 +34,7 @@ const VOLUME_MIB: u64 = 64;
 /// # Panics
 /// If a board does not do what it should; the message has its console.
 pub fn all() -> Vec<Value> {
-    let mut values = wire();
-    values.push(("frame_local_instructions", local()));
+    let mut values = frames();
     let disk = Disk::new("bench-disk", DISK_MIB);
     values.push((
         "block_instructions",
@@ -45,6 +44,16 @@ pub fn all() -> Vec<Value> {
     let card = Disk::new("bench-card", CARD_MIB);
     let more = [pi::arguments("bench-card", pi::Device::CardHost), card.sd()].concat();
     values.push(("sd_block_instructions", blocks("bench-card", 2, &more)));
+    values
+}
+
+/// Counts the frames of a board with a virtio NIC.
+///
+/// # Panics
+/// As [`all`].
+pub fn frames() -> Vec<Value> {
+    let mut values = wire();
+    values.push(("frame_local_instructions", local()));
     values
 }
 

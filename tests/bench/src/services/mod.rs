@@ -1,0 +1,45 @@
+//! What service addresses cost, and how quickly they fail over.
+//!
+//! - [`connections`] counts single frames on the two boards of a [`rig`]. The benchmark is their [`cable`], and plays
+//!   the clients with the frames of [`packets`].
+//! - [`balancers`] compares with HAProxy and IPVS. Both count by a board's [`reading`].
+//! - [`failover`] runs the drill that kills the announcer.
+
+pub mod balancers;
+mod cable;
+pub mod connections;
+pub mod failover;
+mod packets;
+mod reading;
+mod rig;
+
+use crate::measure::Measured;
+
+/// A busy board that counts instructions is slower than an idle one, and must not be taken for lost.
+const FAILOVER_TIMEOUT_MS: u16 = 5_000;
+
+/// Measures everything once.
+///
+/// # Panics
+/// If a board does not do what it should.
+pub fn all() -> Measured {
+    connections::all()
+        .and(failover::all())
+        .and(balancers::all())
+}
+
+/// The middle one of an odd number of values.
+fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+/// Adds whole numbers that have no budget to the JSON, and prints them, since the table has no place for them.
+fn add_details(measured: &mut Measured, key: &'static str, details: &[(&str, f64)]) {
+    let field = |(name, value): &(&str, f64)| format!("\"{name}\": {value:.0}");
+    let fields: Vec<_> = details.iter().map(field).collect();
+    let object = format!("{{{}}}", fields.join(", "));
+    eprintln!("{key}: {object}");
+    measured.extra.push((key, object));
+}
