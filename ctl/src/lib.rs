@@ -49,6 +49,7 @@ enum Verb {
     Drill(drill::Arguments),
     Events(cluster::events::Arguments),
     Flash(flash::Arguments),
+    Group(cluster::group::Arguments),
     Guest(cluster::guest::Arguments),
     Key(cluster::key::Arguments),
     Lab(lab::Arguments),
@@ -60,6 +61,7 @@ enum Verb {
     Protect(cluster::protect::Arguments),
     Reform(cluster::maintain::Reform),
     Scale(cluster::scale::Arguments),
+    Service(cluster::service::Arguments),
     Show(show::Arguments),
     Status(cluster::status::Arguments),
     Symbolize(symbolize::Arguments),
@@ -91,6 +93,7 @@ pub fn main() -> ExitCode {
         Verb::Drain(verb) => cluster::maintain::drain(verb),
         Verb::Events(verb) => cluster::events::run(verb, json),
         Verb::Flash(verb) => flash::run(verb).map(report::Answer::from),
+        Verb::Group(verb) => cluster::group::run(verb),
         Verb::Guest(verb) => cluster::guest::run(verb, json),
         Verb::Metrics(verb) => cluster::metrics::run(verb),
         Verb::Migrate(verb) => cluster::migrate::run(verb),
@@ -98,6 +101,7 @@ pub fn main() -> ExitCode {
         Verb::Protect(verb) => cluster::protect::run(verb),
         Verb::Scale(verb) => cluster::scale::run(verb),
         Verb::Reform(verb) => cluster::maintain::reform(verb),
+        Verb::Service(verb) => cluster::service::run(verb),
         Verb::Status(verb) => cluster::status::run(verb, json),
         Verb::Top(verb) => cluster::top::run(verb, json),
         Verb::Undrain(verb) => cluster::maintain::undrain(verb),
@@ -146,6 +150,28 @@ mod tests {
         assert!(parses("hearth drain alpha --wait --patience 9"));
         assert!(parses("hearth drain alpha --timeout 9"));
         assert!(!parses("hearth drain alpha --cancel --timeout 9"));
+    }
+
+    #[test]
+    fn malformed_services_and_groups_are_usage_errors() {
+        assert!(parses(
+            "hearth service create www 10.7.0.50 --port 80,53/udp --to a,b"
+        ));
+        assert!(parses(
+            "hearth group web --size 2..5 --busy 70 --restart --no-wait"
+        ));
+        for wrong in [
+            "hearth service create www 10.7.0.50:80",
+            "hearth service create W_W 10.7.0.50:80 --to a",
+            "hearth service create www 10.7.0.50:80 --to a --vlan 4095",
+            "hearth group --size 3",
+            "hearth group --wait",
+            "hearth group web --busy 0",
+            "hearth group web --delete --size 3",
+            "hearth group web --restart --no-wait --timeout 9",
+        ] {
+            assert!(!parses(wrong), "{wrong}");
+        }
     }
 
     #[test]

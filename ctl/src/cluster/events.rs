@@ -71,6 +71,15 @@ pub struct Told {
     board: Option<String>,
     /// To which guest.
     guest: Option<String>,
+    /// To which service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service: Option<String>,
+    /// To which group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
+    /// The size that the group should have since then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size: Option<u8>,
     /// In which ownership epoch.
     epoch: u64,
     /// Which cap the guest has since then, if it was given another share; zero for none.
@@ -98,17 +107,26 @@ pub fn happened_at(look: &Look, index: Index) -> Option<u64> {
 impl Told {
     fn of(look: &Look, event: &Event, local: &Local) -> Self {
         let at = happened_at(look, event.index);
-        let named = || event.guest.is_none() && !event.name.is_empty();
+        let named = || event.guest.is_none() && event.service.is_none() && !event.name.is_empty();
         let board = event.board.map(|board| match named() {
             true => event.name.to_string(),
             false => look.board_name(board),
         });
         let guest = event.guest.map(|_| event.name.to_string());
+        let service = look.ledger.service_name_of(event).map(ToString::to_string);
+        let text = match (&service, event.size) {
+            (Some(service), _) => service_text(event, service, board.as_deref()),
+            (None, Some(size)) => group_text(event, size),
+            (None, None) => text(event, board.as_deref(), guest.as_deref()),
+        };
         Self {
             index: event.index.0,
             what: format!("{:?}", event.what).to_lowercase(),
             reason: reason(event),
-            text: text(event, board.as_deref(), guest.as_deref()),
+            text,
+            service,
+            group: event.size.map(|_| event.name.to_string()),
+            size: event.size,
             board,
             guest,
             epoch: event.epoch.0,
@@ -127,6 +145,7 @@ fn reason(event: &Event) -> &'static str {
         Happening::Founded if event.reason == Reason::Rebooted => {
             "a majority of its voters had restarted without their state"
         }
+        Happening::Moving | Happening::Handed => words::migration_reason(event.reason),
         Happening::Stayed => words::stay(event.reason),
         Happening::Unbacked => words::lapse(event.reason),
         _ => words::reason(event.reason),
@@ -139,6 +158,25 @@ fn is_own_loss(event: &Event) -> bool {
         event.reason,
         Reason::Silent | Reason::Leaseless | Reason::Rebooted | Reason::Reformed
     )
+}
+
+fn service_text(event: &Event, service: &str, board: Option<&str>) -> String {
+    let what = words::happening(event.what);
+    match (event.guest, board) {
+        (Some(_), _) => format!("{} {what} in service {service}", event.name),
+        (None, Some(board)) => format!("service {service} {what} {board}"),
+        (None, None) => format!("service {service} {what}"),
+    }
+}
+
+fn group_text(event: &Event, size: u8) -> String {
+    let text = format!("group {} {}", event.name, words::happening(event.what));
+    match event.what {
+        Happening::GroupCreated | Happening::GroupChanged | Happening::GroupResized => {
+            format!("{text}: its size is {size}")
+        }
+        _ => text,
+    }
 }
 
 /// An event in words.

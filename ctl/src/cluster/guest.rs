@@ -8,15 +8,16 @@ use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::ledger::types::{Operation, Phase, Wanted};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
+use hearth_pack::tell;
 use serde::Serialize;
 
 use super::orders::{Done, Waited, order, wait_until};
 use super::reach::Reach;
-use super::session::Session;
+use super::session::{Look, Session};
 use super::view::{GuestView, View};
 use super::volumes::{board_names, boards_of, names_of};
 use super::words::listed;
-use super::{console, create, restore, save, sleep, status, table, why};
+use super::{addresses, console, create, restore, save, screen, sleep, status, why};
 use crate::row;
 
 /// List, start, stop, wake, make, save and restore guests, and type at their consoles.
@@ -96,7 +97,8 @@ impl fmt::Display for Guests {
             return writeln!(f, "no guests");
         }
         let mut rows = vec![row![
-            "GUEST", "WANTED", "STATE", "BOARD", "EPOCH", "PRIORITY", "VCPUS", "MEMORY", "NOTE"
+            "GUEST", "WANTED", "STATE", "BOARD", "EPOCH", "PRIORITY", "VCPUS", "MEMORY", "ADDRESS",
+            "MANAGER", "NOTE"
         ]];
         for guest in &self.guests {
             rows.push(row![
@@ -112,10 +114,12 @@ impl fmt::Display for Guests {
                 guest.priority,
                 guest.vcpus,
                 format!("{} MiB", guest.memory_mib),
+                addresses::cell(&guest.addresses),
+                guest.manager,
                 guest.note(),
             ]);
         }
-        table::write(f, &rows)
+        screen::write_guest_table(f, rows)
     }
 }
 
@@ -142,14 +146,54 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     }
 }
 
-/// The guest called `name`, looked up in what the cluster says now.
-fn find(session: &mut Session, name: &str) -> Result<GuestId, Failure> {
-    session.look()?.guest_called(name)
+/// The guest called `name`, unless its group is about to delete it.
+fn find(look: &Look, name: &str) -> Result<GuestId, Failure> {
+    let guest = look.guest_called(name)?;
+    if look.is_retiring(guest) {
+        return Err(Failure::Trouble(format!(
+            "{name} is being deleted by its group, and only finishes its connections"
+        )));
+    }
+    Ok(guest)
+}
+
+/// Warnings for the services that have no other healthy back end than this guest.
+fn outages(look: &Look, guest: GuestId) -> impl Iterator<Item = String> {
+    let name = look.guest_name(guest);
+    let alone = look
+        .ledger
+        .services()
+        .filter(move |it| it.1.healthy.iter().eq([guest]));
+    alone.map(move |it| {
+        format!(
+            "{name} was the last healthy back end of service {}, whose clients are now refused",
+            it.1.spec.name
+        )
+    })
+}
+
+/// How to get rid of a guest for good, if it is a member of a group.
+fn shrink_hint(look: &Look, guest: GuestId) -> Option<String> {
+    let group = look.group_name(look.ledger.group_of(guest)?);
+    Some(format!(
+        "`hearth group {group} --size N` makes the group smaller"
+    ))
 }
 
 fn want(session: &mut Session, one: &One, wanted: Wanted) -> Result<Answer, Failure> {
-    let guest = find(session, &one.guest)?;
+    let look = session.look()?;
+    let guest = match wanted {
+        Wanted::Running => find(&look, &one.guest)?,
+        Wanted::Stopped => look.guest_called(&one.guest)?,
+    };
     order(session, Operation::Want { guest, wanted })?;
+    if wanted == Wanted::Stopped {
+        tell(outages(&look, guest));
+        tell(
+            shrink_hint(&look, guest)
+                .map(|it| format!("a group does not replace a stopped member; {it}")),
+        );
+    }
     let (is_to, phase) = match wanted {
         Wanted::Running => ("is to run", Phase::Running),
         Wanted::Stopped => ("is to stop", Phase::Unowned),
@@ -159,9 +203,10 @@ fn want(session: &mut Session, one: &One, wanted: Wanted) -> Result<Answer, Fail
 
 fn restart(session: &mut Session, one: &One) -> Result<Answer, Failure> {
     let look = session.look()?;
-    let guest = look.guest_called(&one.guest)?;
+    let guest = find(&look, &one.guest)?;
     let epoch = look.ledger.epoch(guest).0;
     order(session, Operation::Restart { guest })?;
+    tell(outages(&look, guest));
     let (is_to, phase) = ("is to start afresh", Phase::Running);
     follow(session, one, guest, is_to, phase, Some(epoch))
 }
@@ -183,7 +228,8 @@ fn follow(
     let patience = Some(Duration::from_secs(one.patience));
     let waited = wait_until(session, &interrupt, patience, &mut |look| {
         let Some(now) = look.ledger.guest(guest) else {
-            return vec![format!("{name} is gone")];
+            // A member that was on its way out is deleted as soon as it has stopped.
+            return Vec::from_iter((phase != Phase::Unowned).then(|| format!("{name} is gone")));
         };
         let newer = after.is_none_or(|epoch| look.ledger.epoch(guest).0 > epoch);
         if now.phase == phase && newer {
@@ -217,7 +263,26 @@ fn follow(
 fn remove(session: &mut Session, name: &str) -> Result<Answer, Failure> {
     let look = session.look()?;
     let guest = look.guest_called(name)?;
+    let hint = shrink_hint(&look, guest);
+    if let Some(hint) = hint.as_ref().filter(|_| look.is_owned(guest)) {
+        return Err(Failure::Trouble(format!(
+            "{name} is a running member of a group: {hint}. To get a fresh copy instead, run `hearth guest restart {name}`"
+        )));
+    }
     order(session, Operation::DeleteGuest { guest })?;
+    if let Some(hint) = hint {
+        return Ok(Done::new(format!(
+            "deleted guest {name}; its group makes a new member ({hint})"
+        ))
+        .into());
+    }
+    let served = look
+        .ledger
+        .services()
+        .filter(|it| look.ledger.backends(it.0).has(guest));
+    let served: String = served
+        .map(|it| format!("; removed it from service {}", it.1.spec.name))
+        .collect();
     let volumes = names_of(&look.ledger, guest);
     let volumes: Vec<_> = volumes.iter().map(ToString::to_string).collect();
     let boards = board_names(&look, boards_of(&look.ledger, guest));
@@ -231,5 +296,5 @@ fn remove(session: &mut Session, name: &str) -> Result<Answer, Failure> {
             listed(all, "and")
         ),
     };
-    Ok(Done::new(format!("deleted guest {name}{kept}")).into())
+    Ok(Done::new(format!("deleted guest {name}{served}{kept}")).into())
 }

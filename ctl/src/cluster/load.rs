@@ -54,7 +54,7 @@ pub fn ask_courses(session: &mut Session, board: BoardId) -> Result<Courses, Fai
 }
 
 /// Thousandths as percent.
-fn percent(thousandths: u16) -> f64 {
+pub fn percent(thousandths: u16) -> f64 {
     f64::from(thousandths) / 10.0
 }
 
@@ -64,17 +64,6 @@ pub fn shown(percent: Option<f64>) -> String {
 }
 
 impl View {
-    /// Takes in how busy the boards say that they are.
-    ///
-    /// # Errors
-    /// The way there is broken.
-    pub fn ask_loads(&mut self, session: &mut Session, look: &Look) -> Result<(), Failure> {
-        for (board, load) in ask_all(session, look)? {
-            self.take_load(&session.name(board), &load);
-        }
-        Ok(())
-    }
-
     /// Takes in how busy the board called `name` is. What it says of a guest that is another board's by now does not count.
     pub fn take_load(&mut self, name: &str, load: &BoardLoad) {
         if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {

@@ -1,5 +1,6 @@
 //! `hearth drain`, `undrain`, `disarm`, `arm` and `reform`: what an operator does to boards.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, Memory};
@@ -26,7 +27,7 @@ Ctrl-C ends the waiting only; the board goes on being drained until `hearth undr
 pub struct Drain {
     /// The board.
     board: String,
-    /// Wait until its guests have left, and say what each waits for.
+    /// Wait until its guests and service addresses have left, and say what each waits for.
     #[arg(long)]
     wait: bool,
     /// Wait as with --wait, and no longer than so many seconds; then the exit code is 1, and the board goes on being drained.
@@ -158,9 +159,21 @@ pub fn empty(session: &mut Session, board: BoardId, downtime: Option<u16>) -> Re
     order(session, drain).map(drop)
 }
 
-/// What keeps `board` from being switched off: guests, and others that are about to get their votes back.
+/// What keeps `board` from being switched off: guests, service addresses, and others that are about to get their votes back.
 pub fn occupied(look: &Look, board: BoardId) -> Vec<String> {
     let mut left = staying(look, board);
+    // The drain itself revokes the board's addresses, unless no other board could take them.
+    let revoked = look
+        .ledger
+        .announcements
+        .iter()
+        .filter(|it| it.board == board && it.revoked.is_some());
+    left.extend(revoked.map(|it| {
+        format!(
+            "the service address {} is leaving",
+            Ipv4Addr::from(it.address)
+        )
+    }));
     left.extend(voteless(look, board));
     left
 }

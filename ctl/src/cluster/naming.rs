@@ -1,7 +1,8 @@
-//! What boards and guests are called, and which is meant by a name.
+//! What boards, guests, services and groups are called, and which is meant by a name.
 
-use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::Happening;
+use cluster_proto::ids::{BoardId, GroupId, GuestId, GuestSet, ServiceId};
+use cluster_proto::ledger::types::{Group, Guest, Happening, Name, Service};
+use cluster_proto::manifest::{self, OutOfRange};
 use cluster_proto::placement::Verdict;
 use hearth_common::report::Failure;
 
@@ -40,18 +41,98 @@ impl Look {
     /// # Errors
     /// There is none.
     pub fn guest_called(&self, name: &str) -> Result<GuestId, Failure> {
-        let found = self.ledger.guests().find(|it| it.2.spec.name == name);
+        let found = self.visible_guests().find(|it| it.1.spec.name == name);
         found.map(|it| it.0).ok_or_else(|| self.no_guest(name))
     }
 
     /// That there is no guest called `name`, and which there are.
     pub fn no_guest(&self, name: &str) -> Failure {
-        let names = self.ledger.guests().map(|it| it.2.spec.name.as_str());
-        let names: Vec<_> = names.collect();
-        let known = match names.len() {
-            0 => "the cluster has none".to_string(),
-            _ => format!("the guests are: {}", names.join(", ")),
-        };
-        Failure::Trouble(format!("there is no guest {name}; {known}"))
+        if self.ledger.group_named(name).is_some() {
+            return Failure::Trouble(format!(
+                "{name} is a group, not a guest: `hearth group {name}` lists its members"
+            ));
+        }
+        let names: Vec<_> = self
+            .visible_guests()
+            .map(|it| it.1.spec.name.as_str())
+            .collect();
+        unknown("guest", name, &names)
     }
+
+    /// All guests but the templates of groups.
+    fn visible_guests(&self) -> impl Iterator<Item = (GuestId, &Guest)> {
+        let guests = self.ledger.guests().map(|(id, _, guest)| (id, guest));
+        guests.filter(|it| !self.ledger.is_template(it.0))
+    }
+
+    /// These guests by name, with `web-9` before `web-10`.
+    pub fn in_name_order(&self, guests: GuestSet) -> Vec<GuestId> {
+        let mut guests: Vec<_> = guests.iter().collect();
+        guests.sort_by_cached_key(|guest| {
+            let name = self.guest_name(*guest);
+            let stem = name.trim_end_matches(|it: char| it.is_ascii_digit());
+            (stem.to_string(), name.len(), name)
+        });
+        guests
+    }
+
+    /// The service called `name`.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn service_called(&self, name: &str) -> Result<(ServiceId, &Service), Failure> {
+        let found = self.ledger.services().find(|it| it.1.spec.name == name);
+        found.ok_or_else(|| unknown("service", name, &self.service_names()))
+    }
+
+    /// The names of all services.
+    pub fn service_names(&self) -> Vec<&str> {
+        self.ledger
+            .services()
+            .map(|it| it.1.spec.name.as_str())
+            .collect()
+    }
+
+    /// The group called `name`.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn group_called(&self, name: &str) -> Result<(GroupId, &Group), Failure> {
+        let found = self.ledger.groups().find(|it| it.1.spec.name == name);
+        found.ok_or_else(|| unknown("group", name, &self.group_names()))
+    }
+
+    /// The names of all groups.
+    pub fn group_names(&self) -> Vec<&str> {
+        self.ledger
+            .groups()
+            .map(|it| it.1.spec.name.as_str())
+            .collect()
+    }
+
+    /// The name of a group.
+    pub fn group_name(&self, group: GroupId) -> String {
+        let known = self.ledger.group(group);
+        known.map_or_else(
+            || format!("group {}", group.0),
+            |it| it.spec.name.to_string(),
+        )
+    }
+}
+
+fn unknown(kind: &str, name: &str, names: &[&str]) -> Failure {
+    let known = match names {
+        [] => "the cluster has none".to_string(),
+        _ => format!("the {kind}s are: {}", names.join(", ")),
+    };
+    Failure::Trouble(format!("there is no {kind} {name}; {known}"))
+}
+
+/// Parses the name of a service or group.
+///
+/// # Errors
+/// It is not a DNS label.
+pub fn new_name(text: &str) -> Result<Name, OutOfRange> {
+    manifest::Name::new(text)?;
+    text.try_into().map_err(|_| OutOfRange::Name)
 }

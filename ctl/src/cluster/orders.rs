@@ -53,6 +53,58 @@ impl fmt::Display for Done {
     }
 }
 
+/// Operations that the cluster is expected to accept.
+#[derive(Debug)]
+pub struct Plan {
+    /// What to tell the user once they are carried out.
+    pub summary: String,
+    /// What they destroy, for the user to confirm first.
+    pub destroys: Vec<String>,
+    /// The operations, in order.
+    pub operations: Vec<Operation>,
+}
+
+impl Plan {
+    /// A plan that changes nothing.
+    pub fn new(summary: String) -> Self {
+        Self {
+            summary,
+            destroys: Vec::new(),
+            operations: Vec::new(),
+        }
+    }
+
+    /// A plan whose operations have succeeded on a copy of the cluster state.
+    ///
+    /// # Errors
+    /// Why the cluster would refuse one of them.
+    pub fn checked(
+        look: &Look,
+        summary: String,
+        operations: Vec<Operation>,
+    ) -> Result<Self, Failure> {
+        let mut ledger = look.ledger.clone();
+        for operation in &operations {
+            rehearse(&mut ledger, operation.clone())?;
+        }
+        Ok(Self {
+            operations,
+            ..Self::new(summary)
+        })
+    }
+
+    /// Carries it out, and returns its summary.
+    ///
+    /// # Errors
+    /// The cluster refuses, or nobody answers.
+    pub fn execute(self, session: &mut Session) -> Result<String, Failure> {
+        for operation in self.operations {
+            order(session, operation)?;
+        }
+        Ok(self.summary)
+    }
+}
+
 /// Has `operation` carried out; the number of what was made.
 ///
 /// # Errors
@@ -164,8 +216,21 @@ pub fn wait_until(
     patience: Option<Duration>,
     left: &mut dyn FnMut(&Look) -> Vec<String>,
 ) -> Result<Waited, Failure> {
-    wait_for(interrupt, patience, &mut || match session.look() {
-        Ok(look) => Ok(left(&look)),
+    wait_asking(session, interrupt, patience, &mut |_, look| Ok(left(look)))
+}
+
+/// The same, for a `left` that has to ask boards.
+///
+/// # Errors
+/// Those of `left`.
+pub fn wait_asking(
+    session: &mut Session,
+    interrupt: &Interrupt,
+    timeout: Option<Duration>,
+    left: &mut impl FnMut(&mut Session, &Look) -> Result<Vec<String>, Failure>,
+) -> Result<Waited, Failure> {
+    wait_for(interrupt, timeout, &mut || match session.look() {
+        Ok(look) => left(session, &look),
         Err(Failure::Trouble(trouble)) => Ok(vec![trouble]),
         Err(other) => Err(other),
     })

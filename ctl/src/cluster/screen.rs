@@ -3,10 +3,13 @@
 use std::fmt;
 
 use cluster_proto::ids::Epoch;
+use cluster_proto::ledger::types::Manager;
 
+use super::group::text::write_groups;
 use super::load::shown;
-use super::table;
+use super::service::text::write_services;
 use super::view::{Quorum, View};
+use super::{addresses, table, words};
 use crate::row;
 
 impl fmt::Display for View {
@@ -45,6 +48,14 @@ impl fmt::Display for View {
         self.links.write_matrix(f)?;
         writeln!(f)?;
         self.write_guests(f)?;
+        if !self.services.is_empty() {
+            writeln!(f)?;
+            write_services(f, &self.services)?;
+        }
+        if !self.groups.is_empty() {
+            writeln!(f)?;
+            write_groups(f, &self.groups)?;
+        }
         self.write_protected(f)
     }
 }
@@ -135,7 +146,8 @@ impl View {
             return writeln!(f, "no guests");
         }
         let mut rows = vec![row![
-            "GUEST", "STATE", "BOARD", "EPOCH", "VCPUS", "USED", "WAITED", "MEMORY", "NOTE"
+            "GUEST", "STATE", "BOARD", "EPOCH", "VCPUS", "USED", "WAITED", "MEMORY", "ADDRESS",
+            "MANAGER", "NOTE"
         ]];
         for guest in &self.guests {
             rows.push(row![
@@ -147,11 +159,20 @@ impl View {
                 shown(guest.cpu_used_percent),
                 shown(guest.cpu_waited_percent),
                 format!("{} MiB", guest.memory_mib),
+                addresses::cell(&guest.addresses),
+                guest.manager,
                 guest.note(),
             ]);
         }
-        table::write(f, &rows)
+        write_guest_table(f, rows)
     }
+}
+
+/// Writes a table of guests, without the columns that tell nothing about any of them.
+pub fn write_guest_table(f: &mut fmt::Formatter<'_>, mut rows: Vec<Vec<String>>) -> fmt::Result {
+    table::drop_if_all(&mut rows, "ADDRESS", &addresses::cell(&[]));
+    table::drop_if_all(&mut rows, "MANAGER", words::manager(Manager::File));
+    table::write(f, &rows)
 }
 
 #[cfg(test)]

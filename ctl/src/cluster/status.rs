@@ -6,19 +6,21 @@ use std::time::Duration;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
+use super::group::view::Sources;
 use super::protect::checkpoints;
 use super::reach::Reach;
+use super::service::view::Reports;
 use super::session::{Look, Session};
 use super::troubles::clock_note;
 use super::view::View;
-use super::{overlays, replicas, silent};
+use super::{load, overlays, replicas, silent};
 
 /// Between two looks of `--watch`.
 const AGAIN: Duration = Duration::from_secs(1);
 /// To the terminal's top left corner, all below cleared (ECMA-48, CUP and ED).
 const FROM_THE_TOP: &str = "\x1b[H\x1b[J";
 
-/// Show how the cluster is: boards, links, who leads and votes, guests, and why anything is not well.
+/// Show how the cluster is: boards, links, who leads and votes, guests, services, and why anything is not well.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
 pub struct Arguments {
@@ -74,13 +76,24 @@ pub fn view(session: &mut Session) -> Result<View, Failure> {
 pub fn view_and_look(session: &mut Session) -> Result<(View, Look), Failure> {
     let look = session.look()?;
     let clock = session.cluster_time(look.source)?;
+    let (reports, loads) = (
+        &Reports::ask(session, &look)?,
+        &load::ask_all(session, &look)?,
+    );
+    let sources = Sources {
+        look: &look,
+        reports,
+        loads,
+    };
     let mut view = View {
         lab: session.lab.clone(),
         clock,
-        ..View::of(session.outline.cluster.as_str(), &look)
+        ..View::from_sources(session.outline.cluster.as_str(), &sources)
     };
     view.notes.extend(clock_note(&view, &look));
-    view.ask_loads(session, &look)?;
+    for (board, load) in loads {
+        view.take_load(&session.name(*board), load);
+    }
     view.ask_alerts(session, &look)?;
     view.ask_health(session, &look)?;
     view.ask_damage(session, &look)?;

@@ -4,11 +4,14 @@ use cluster_proto::ids::{BoardId, GuestId, Incarnation, Memory};
 use cluster_proto::ledger::types::{Board, Guest, Phase};
 use cluster_proto::placement::{left, missing_spare};
 
+use super::addresses::Learned;
+use super::group::view::{GroupView, Sources};
 use super::links::Links;
 use super::migrate::progress::MoveProgress;
 use super::migrate::stage;
 use super::protect::standing::Standing;
 use super::replicas::Replicas;
+use super::service::view::{Reports, ServiceView};
 use super::session::Look;
 use super::troubles::{guest_trouble, notes, troubles};
 use super::view::{BoardView, GuestView, Quorum, View};
@@ -17,13 +20,27 @@ use super::words;
 impl View {
     /// Of what was seen of `cluster`.
     pub fn of(cluster: &str, look: &Look) -> Self {
+        let reports = &Reports::default();
+        Self::from_sources(
+            cluster,
+            &Sources {
+                look,
+                reports,
+                loads: &[],
+            },
+        )
+    }
+
+    /// The same, with what boards report about addresses, services and groups.
+    pub fn from_sources(cluster: &str, sources: &Sources<'_>) -> Self {
+        let Sources { look, reports, .. } = *sources;
         let name = |board| look.board_name(board);
         let links = Links::of(look);
         let guests: Vec<_> = look
             .ledger
             .guests()
-            .filter(|it| !look.ledger.is_successor(it.0))
-            .map(|(id, epoch, guest)| guest_view(look, id, epoch.0, guest))
+            .filter(|it| !look.ledger.is_successor(it.0) && !look.ledger.is_template(it.0))
+            .map(|(id, epoch, guest)| guest_view(look, &reports.learned, id, epoch.0, guest))
             .collect();
         let boards: Vec<_> = look
             .ledger
@@ -47,6 +64,8 @@ impl View {
             boards,
             links,
             guests,
+            services: ServiceView::all(look, reports),
+            groups: GroupView::all(sources),
         };
         view.troubles = troubles(&view, look);
         view.notes = notes(&view);
@@ -134,11 +153,14 @@ fn board_view(look: &Look, id: BoardId, board: &Board) -> BoardView {
     }
 }
 
-fn guest_view(look: &Look, id: GuestId, epoch: u64, guest: &Guest) -> GuestView {
+fn guest_view(look: &Look, learned: &Learned, id: GuestId, epoch: u64, guest: &Guest) -> GuestView {
     let owned = guest.phase != Phase::Unowned;
     GuestView {
         name: guest.spec.name.to_string(),
         number: id.0,
+        manager: words::manager(look.ledger.manager(id)),
+        group: look.ledger.group_of(id).map(|it| look.group_name(it)),
+        addresses: learned.addresses(look, id),
         wanted: words::wanted(guest.wanted),
         phase: words::phase(guest.phase),
         suspended: guest.phase == Phase::Running && look.is_asleep(id),
@@ -148,7 +170,7 @@ fn guest_view(look: &Look, id: GuestId, epoch: u64, guest: &Guest) -> GuestView 
         memory_mib: guest.spec.memory_mib,
         priority: guest.spec.priority,
         failures: guest.failures,
-        reason: words::reason(guest.reason),
+        reason: words::guest_reason(guest),
         moves_to: guest.moving.as_ref().map(|order| look.board_name(order.to)),
         move_progress: MoveProgress::of(look, id),
         changes_at_next_start: look.ledger.successor(id).is_some(),

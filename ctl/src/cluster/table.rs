@@ -20,6 +20,25 @@ pub fn write(f: &mut fmt::Formatter<'_>, rows: &[Vec<String>]) -> fmt::Result {
     Ok(())
 }
 
+/// A cell for a value that may be unknown.
+pub fn or_dash(value: &Option<impl ToString>) -> String {
+    value
+        .as_ref()
+        .map_or_else(|| "-".into(), ToString::to_string)
+}
+
+/// Removes the column with that heading if every cell below it is `usual`.
+pub fn drop_if_all(rows: &mut [Vec<String>], heading: &str, usual: &str) {
+    let column = rows
+        .first()
+        .and_then(|row| row.iter().position(|it| it == heading));
+    if let Some(column) = column.filter(|it| rows[1..].iter().all(|row| row[*it] == usual)) {
+        for row in rows {
+            row.remove(column);
+        }
+    }
+}
+
 /// A row of cells.
 #[macro_export]
 macro_rules! row {

@@ -55,6 +55,7 @@ pub fn troubles(view: &View, look: &Look) -> Vec<String> {
     if view.disarmed {
         troubles.push("failover is off everywhere: `hearth arm` turns it on".into());
     }
+    troubles.extend(view.service_troubles());
     for guest in &view.guests {
         if let Some(trouble) = &guest.trouble {
             troubles.push(format!("guest {}: {trouble}", guest.name));
@@ -73,7 +74,9 @@ pub fn notes(view: &View) -> Vec<String> {
     let spare = view.no_spare_for.iter();
     let spare =
         spare.map(|board| format!("if {board} is lost, no other board can run all of its guests"));
-    drained.chain(spare).collect()
+    let services = view.services.iter().filter_map(|it| it.note());
+    let groups = view.groups.iter().filter_map(|it| it.note());
+    drained.chain(spare).chain(services).chain(groups).collect()
 }
 
 /// What is to be known of the time by which events are dated, if that is not as it should be.
@@ -210,6 +213,8 @@ pub fn guest_trouble(look: &Look, id: GuestId, guest: &Guest) -> Option<String> 
             Some(format!("goes on from its backup on {}", owner()))
         }
         (_, Phase::Starting) => Some(format!("starting on {}{failed}", owner())),
+        // Groups end members in the normal course of things.
+        (_, Phase::Leaving) if look.is_retiring(id) => None,
         (_, Phase::Leaving) => Some(format!(
             "leaving {}: {}",
             owner(),
@@ -227,13 +232,16 @@ pub fn guest_trouble(look: &Look, id: GuestId, guest: &Guest) -> Option<String> 
                 look.guest_name(other),
                 look.board_name(board)
             ),
-            Choice::Nowhere => format!("no board can run it: {}", nearest(look, id)),
+            Choice::Nowhere => format!(
+                "no board can run it: {} (`hearth why` says it of all)",
+                nearest(look, id)
+            ),
         }),
     }
 }
 
 /// What keeps a guest from the board that comes nearest to running it.
-fn nearest(look: &Look, id: GuestId) -> String {
+pub fn nearest(look: &Look, id: GuestId) -> String {
     let rank = |verdict: &Verdict| match verdict {
         Verdict::Memory { .. } | Verdict::Full => 0,
         Verdict::Apart(_) => 1,
@@ -247,10 +255,7 @@ fn nearest(look: &Look, id: GuestId) -> String {
     let best = judged.min_by_key(|(_, verdict)| rank(verdict));
     best.map_or_else(
         || "there is no board".into(),
-        |(board, verdict)| {
-            let why = look.judgement(board, &verdict);
-            format!("{why} (`hearth why` says it of all)")
-        },
+        |(board, verdict)| look.judgement(board, &verdict),
     )
 }
 

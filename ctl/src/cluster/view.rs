@@ -4,14 +4,17 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::ledger::types::{Phase, Share};
 use serde::Serialize;
 
+use super::addresses::GuestAddress;
 use super::alerts::Alert;
 use super::clock::ClusterTime;
 use super::damage::BoardDamage;
+use super::group::view::{GroupView, MemberState};
 use super::links::Links;
 use super::migrate::progress::{self, MoveProgress};
 use super::overlays::Overlay;
 use super::protect::standing::Standing;
 use super::replicas::{Renewing, Replicas};
+use super::service::view::ServiceView;
 use super::words;
 
 /// A cluster.
@@ -49,9 +52,37 @@ pub struct View {
     pub links: Links,
     /// Guests.
     pub guests: Vec<GuestView>,
+    /// Services.
+    pub services: Vec<ServiceView>,
+    /// Groups.
+    pub groups: Vec<GroupView>,
 }
 
 impl View {
+    /// The troubles of services and groups.
+    pub fn service_troubles(&self) -> Vec<String> {
+        let services = self.services.iter().filter_map(ServiceView::trouble);
+        services
+            .chain(self.groups.iter().filter_map(GroupView::trouble))
+            .collect()
+    }
+
+    /// Those of them that are worth waiting for, because they do not come from guests that are stopped on purpose.
+    pub fn unready_services(&self) -> Vec<String> {
+        let services = self
+            .services
+            .iter()
+            .filter(|it| it.backends.iter().any(|it| it.expected));
+        let groups = self
+            .groups
+            .iter()
+            .filter(|it| it.members.iter().all(|it| it.state != MemberState::Stopped));
+        services
+            .filter_map(ServiceView::trouble)
+            .chain(groups.filter_map(GroupView::trouble))
+            .collect()
+    }
+
     /// The guest's row, if the cluster has it.
     pub fn guest_mut(&mut self, guest: GuestId) -> Option<&mut GuestView> {
         self.guests.iter_mut().find(|row| row.number == guest.0)
@@ -125,6 +156,12 @@ pub struct GuestView {
     pub name: String,
     /// Its place in the ledger.
     pub number: u16,
+    /// Who manages it.
+    pub manager: &'static str,
+    /// The group of which it is a member.
+    pub group: Option<String>,
+    /// Its configured and learned IP addresses.
+    pub addresses: Vec<GuestAddress>,
     /// What the operator wants of it.
     pub wanted: &'static str,
     /// How far it is.

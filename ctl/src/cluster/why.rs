@@ -1,4 +1,7 @@
-//! `hearth why`: where a guest is, why, and what keeps it from being elsewhere.
+//! `hearth why`: where a guest is, why, and what keeps it from being elsewhere. [`services`] explains services and
+//! groups.
+
+mod services;
 
 use std::fmt;
 
@@ -8,24 +11,26 @@ use cluster_proto::placement::{self, Choice, Verdict};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use serde::Serialize;
 
+use super::addresses::{GuestAddress, Learned};
 use super::cards::Card;
 use super::events::happened_at;
 use super::migrate::stage;
 use super::protect::standing::Standing;
 use super::reach::Reach;
 use super::replicas::{self, Replicas};
+use super::service::view::Reports;
 use super::session::Look;
 use super::survey::quorum;
 use super::when::{self, Local};
 use super::{balance, cards, links, load, overlays, scale, silent, table, unstarted, words};
 use crate::row;
 
-/// Explain where a guest is, and what keeps it from each board.
+/// Explain where a guest is, and what keeps it from each board; or how a service or group is doing.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
 pub struct Arguments {
-    /// The guest.
-    guest: String,
+    /// The guest, service or group.
+    name: String,
     #[command(flatten)]
     reach: Reach,
 }
@@ -34,6 +39,12 @@ pub struct Arguments {
 #[derive(Debug, Serialize)]
 pub struct Explained {
     guest: String,
+    manager: &'static str,
+    group: Option<String>,
+    addresses: Vec<GuestAddress>,
+    /// The service or group that has the same name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    same_name: Option<services::Named>,
     wanted: &'static str,
     phase: &'static str,
     board: Option<String>,
@@ -76,13 +87,24 @@ struct Judged {
 /// Explains.
 ///
 /// # Errors
-/// There is no such guest, or nobody answers.
+/// Nothing has that name, or nobody answers.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let mut session = arguments.reach.open()?;
     let look = session.look()?;
-    let id = look.guest_called(&arguments.guest)?;
+    let (name, reports) = (&arguments.name, Reports::ask(&mut session, &look)?);
+    let named = services::Named::ask(&mut session, &look, &reports, name)?;
+    let Ok(id) = look.guest_called(name) else {
+        return named
+            .map(Answer::from)
+            .ok_or_else(|| services::unknown(&look, name));
+    };
     let explained = explain(&look, id);
-    let mut explained = explained.ok_or_else(|| look.no_guest(&arguments.guest))?;
+    let mut explained = explained.ok_or_else(|| look.no_guest(name))?;
+    explained.same_name = named;
+    explained.addresses = reports.learned.addresses(&look, id);
+    explained
+        .notes
+        .extend(services::guest_notes(&look, &reports, id));
     explained.cards = cards::ask(&mut session, &look, id)?;
     let notes = explained.cards.iter().flat_map(Card::notes);
     explained.notes.extend(notes);
@@ -124,7 +146,10 @@ pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
     let board = |board: BoardId| look.board_name(board);
     let guest = |guest: GuestId| look.guest_name(guest);
     let name = guest(id);
-    let reason = words::reason(why.reason);
+    let reason = match look.is_retiring(id) {
+        true => "its group no longer needs it",
+        false => words::guest_reason(look.ledger.guest(id)?),
+    };
     let summary = match (why.wanted, why.phase, why.owner) {
         (Wanted::Stopped, Phase::Unowned, _) => {
             format!("{name} is stopped, as an operator wants it: `hearth guest start {name}`")
@@ -181,6 +206,10 @@ pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
         since: came.map(when::rfc3339),
         came: came.map(|came| Local::now().show(came)),
         guest: name,
+        manager: words::manager(look.ledger.manager(id)),
+        group: look.ledger.group_of(id).map(|it| look.group_name(it)),
+        addresses: Learned::default().addresses(look, id),
+        same_name: None,
         wanted: words::wanted(why.wanted),
         phase: words::phase(why.phase),
         board: why.owner.map(board),
@@ -232,7 +261,7 @@ fn move_notes(look: &Look, guest: &Guest) -> Vec<String> {
         notes.push(format!(
             "it moves to {} while it runs: {} (`hearth migrate {name} --cancel` calls that off)",
             look.board_name(order.to),
-            words::reason(order.reason)
+            words::migration_reason(order.reason)
         ));
     }
     if let Some(why) = stage::given_up(guest) {
@@ -379,6 +408,9 @@ impl fmt::Display for Explained {
         if let Some(came) = &self.came {
             writeln!(f, "  it is there since {came}")?;
         }
+        for address in &self.addresses {
+            writeln!(f, "  {address}")?;
+        }
         for note in &self.notes {
             writeln!(f, "  {note}")?;
         }
@@ -387,7 +419,8 @@ impl fmt::Display for Explained {
             .iter()
             .map(|judged| row![format!("  {}", judged.board), judged.why])
             .collect();
-        table::write(f, &rows)
+        table::write(f, &rows)?;
+        self.same_name.iter().try_for_each(|it| write!(f, "\n{it}"))
     }
 }
 

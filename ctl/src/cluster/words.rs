@@ -1,6 +1,8 @@
 //! What the protocol says in numbers, in words.
 
-use cluster_proto::ledger::types::{Denied, Difference, Happening, Phase, Reason, Strain, Wanted};
+use cluster_proto::ledger::types::{
+    Denied, Difference, Guest, Happening, Manager, Origin, Phase, Reason, Strain, Wanted,
+};
 use cluster_proto::limits::BOARD_GUESTS;
 use cluster_proto::placement::Verdict;
 use cluster_proto::service::time::Source;
@@ -21,6 +23,41 @@ pub fn wanted(wanted: Wanted) -> &'static str {
         Wanted::Running => "running",
         Wanted::Stopped => "stopped",
     }
+}
+
+/// Who manages a guest, service or group, as an identifier.
+pub fn manager(manager: Manager) -> &'static str {
+    match manager {
+        Manager::File => "file",
+        Manager::Group => "group",
+        Manager::Command => "command",
+        Manager::Api => "api",
+        Manager::Kubernetes => "kubernetes",
+    }
+}
+
+/// What the [`manager`] with that identifier means for `hearth apply`.
+pub fn managed_by(identifier: &str) -> String {
+    match identifier == manager(Manager::File) {
+        true => "it is managed by cluster.toml, through `hearth apply`".into(),
+        false => format!("it is managed by {identifier}, so `hearth apply` does not remove it"),
+    }
+}
+
+/// A line to append when a command has changed something that the file manages; otherwise empty.
+pub fn undone_by_apply(manager: Manager) -> &'static str {
+    match manager {
+        Manager::File => "\nchange cluster.toml, too, or the next `hearth apply` undoes this",
+        _ => "",
+    }
+}
+
+/// The NIC that a back end needs for a service in that VLAN.
+pub fn nic_in(vlan: Option<u16>) -> String {
+    vlan.map_or_else(
+        || "untagged NIC".into(),
+        |vlan| format!("NIC in VLAN {vlan}"),
+    )
 }
 
 /// Why something happened.
@@ -56,6 +93,22 @@ pub fn reason(reason: Reason) -> &'static str {
         Reason::Busy => {
             "its board could not move it just then: it was frozen or being copied for something else, its volumes took too long to end what it had asked of them, or memory was short"
         }
+    }
+}
+
+/// Why a guest migrates.
+pub fn migration_reason(why: Reason) -> &'static str {
+    match why {
+        Reason::Placed => "it shared a board with a guest from which it prefers to be apart",
+        other => reason(other),
+    }
+}
+
+/// Why a guest last changed its place.
+pub fn guest_reason(guest: &Guest) -> &'static str {
+    match guest.origin {
+        Origin::Arrived { .. } => migration_reason(guest.reason),
+        _ => reason(guest.reason),
     }
 }
 
@@ -154,8 +207,8 @@ pub fn happening(what: Happening) -> &'static str {
         Happening::GroupChanged => "was changed",
         Happening::GroupDeleted => "was deleted",
         Happening::GroupResized => "was resized for its load",
-        Happening::RollStarted => "replaces its members one at a time",
-        Happening::RollFinished => "has replaced its members",
+        Happening::RollStarted => "begins a rolling restart",
+        Happening::RollFinished => "has finished its rolling restart",
         Happening::MemberAdded => "was added to its group",
         Happening::MemberRetiring => "is leaving its group",
         Happening::MemberRemoved => "was removed from its group",

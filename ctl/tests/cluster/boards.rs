@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use cluster_proto::agent::book::{Destination, Endpoint};
 use cluster_proto::agent::{Agent, Brought, Guests, Hands};
 use cluster_proto::first_ledger::first_ledger;
-use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MoveId};
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MoveId, ServiceId};
 use cluster_proto::ledger::Ledger;
 use cluster_proto::ledger::types::{
     Capacity, Class, Digest, InSync, Protection, Reason, Replica, SetChange,
@@ -22,6 +22,7 @@ use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{FrameKey, Journal, Local, Setup};
 use cluster_proto::package::Package;
 use cluster_proto::service::alerts::Alert;
+use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
 use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::{DamageLog, DamagePage};
@@ -41,6 +42,7 @@ use serde_json::Value;
 
 use super::disks::{Disk, resync};
 use super::protect::Backups;
+use super::services::Switches;
 use super::visible::Consoles;
 
 type Board = Agent<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>;
@@ -68,6 +70,7 @@ struct Weather {
     moves: Moves,
     backups: Backups,
     consoles: Consoles,
+    switches: Switches,
     off: BTreeSet<usize>,
     /// From whom to whom nothing arrives.
     cut: BTreeSet<(usize, usize)>,
@@ -126,6 +129,10 @@ impl Body {
     /// Does something with the board's disk, if it has one.
     fn disk<T>(&self, act: impl FnOnce(&mut Disk) -> T) -> Option<T> {
         self.weather.lock().unwrap().disks.get_mut(self.at).map(act)
+    }
+
+    fn switches<T>(&self, act: impl FnOnce(&mut Switches) -> T) -> T {
+        act(&mut self.weather.lock().unwrap().switches)
     }
 
     fn put(&self, to: SocketAddrV4, frame: &[u8]) {
@@ -196,6 +203,8 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
             return Err(Reason::StartFailed);
         }
         assert!(self.copies.insert(guest, epoch).is_none());
+        let name = ledger.guest(guest).unwrap().spec.name.to_string();
+        self.switches(|it| it.names.insert(guest, name));
         self.events.push_back(Local::Started { guest, epoch });
         Ok(())
     }
@@ -235,6 +244,19 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
     fn checkpoints(&self) -> BoardCheckpoints {
         let backups = self.weather.lock().unwrap().backups;
         self.copies.keys().map(|it| backups.measured(*it)).collect()
+    }
+
+    fn backend_report(&self, _: ServiceId, guest: GuestId) -> Option<BackendReport> {
+        self.copies.get(&guest)?;
+        Some(self.switches(|it| it.backend(guest)))
+    }
+
+    fn announcer_report(&self, _: ServiceId) -> Option<AnnouncerReport> {
+        Some(self.switches(|it| it.announcer()))
+    }
+
+    fn learned_addresses(&self, guest: GuestId) -> LearnedAddresses {
+        self.switches(|it| it.learned(guest))
     }
 
     fn unstarted(&self, _: GuestId) -> Unstarted {
@@ -619,6 +641,11 @@ impl Boards {
     /// Changes what boards log and report, and how guests read their consoles.
     pub fn consoles(&self, change: impl FnOnce(&mut Consoles)) {
         change(&mut self.weather.lock().unwrap().consoles);
+    }
+
+    /// Changes what boards report about services.
+    pub fn switches(&self, change: impl FnOnce(&mut Switches)) {
+        change(&mut self.weather.lock().unwrap().switches);
     }
 
     /// Where the boards are.

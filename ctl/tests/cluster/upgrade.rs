@@ -6,7 +6,7 @@ use super::boards::Boards;
 use super::{NAMES, THREE};
 
 /// An image that is named, and does nothing.
-fn image(boards: &Boards) -> String {
+pub fn image(boards: &Boards) -> String {
     let mut image = [0; 128];
     image[56..60].copy_from_slice(b"ARM\x64");
     image[64] = 1;

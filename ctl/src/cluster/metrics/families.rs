@@ -78,6 +78,7 @@ pub fn page(view: &View, counted: &[Counted]) -> Page {
     guests(&mut page, view);
     super::protection::add(&mut page, view);
     super::damage::add(&mut page, view);
+    super::services::add(&mut page, view);
     counts(&mut page, counted);
     page
 }

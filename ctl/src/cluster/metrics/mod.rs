@@ -6,6 +6,7 @@ mod damage;
 mod families;
 mod protection;
 mod serve;
+mod services;
 mod text;
 
 use std::fmt;

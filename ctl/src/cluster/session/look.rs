@@ -95,6 +95,17 @@ impl Look {
         (self.ledger.guest(guest)).is_some_and(|it| it.phase != Phase::Unowned)
     }
 
+    /// The board that has a guest, if one has it.
+    pub fn owner(&self, guest: GuestId) -> Option<BoardId> {
+        let owned = self.ledger.guest(guest).filter(|_| self.is_owned(guest));
+        owned.map(|it| it.owner)
+    }
+
+    /// Whether a guest's group is about to delete it.
+    pub fn is_retiring(&self, guest: GuestId) -> bool {
+        self.ledger.groups().any(|it| it.1.retiring.has(guest))
+    }
+
     /// Whether a guest sleeps.
     pub fn is_asleep(&self, guest: GuestId) -> bool {
         self.asleep >> guest.0 & 1 != 0

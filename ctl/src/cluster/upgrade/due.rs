@@ -145,7 +145,10 @@ pub fn troubles(cluster: &str, look: &Look) -> Vec<String> {
     let mut mended = packed_differently(look);
     // A board that an interrupted upgrade has left drained may be the only one that could be a backup.
     mended.extend(lack::troubles(look, true));
-    let mut troubles = View::of(cluster, look).troubles;
+    let view = View::of(cluster, look);
+    // A broken application must not keep boards from being upgraded. The rollout waits for those that worked.
+    mended.extend(view.service_troubles());
+    let mut troubles = view.troubles;
     troubles.retain(|trouble| !mended.contains(trouble));
     troubles
 }

@@ -15,6 +15,7 @@ use super::super::orders::{Waited, wait_for};
 use super::super::protect::lack;
 use super::super::reach::Reach;
 use super::super::replicas::catching_up;
+use super::super::service::view::{Reports, ServiceView, recovering};
 use super::super::session::{Look, Session};
 use super::card::{BY_HAND, OnCard, check_package};
 use super::due::{self, Due};
@@ -94,8 +95,9 @@ impl Upgrade<'_> {
     pub fn all(&mut self, boards: &[Due], upgraded: &mut Vec<String>) -> Result<End, Failure> {
         self.claim()?;
         let mut left = boards.to_vec();
+        let mut services = Vec::new();
         loop {
-            if let End::Stopped(why) = self.settle()? {
+            if let End::Stopped(why) = self.settle(&services)? {
                 return Ok(End::Stopped(why));
             }
             if left.is_empty() {
@@ -110,6 +112,7 @@ impl Upgrade<'_> {
                 // A witness restarts so quickly that the others may notice it only now.
                 continue;
             }
+            services = ServiceView::all(&look, &Reports::default());
             let next = left.remove(next(&look, &left));
             if let Some(why) = due::stuck(look, std::slice::from_ref(&next)) {
                 return Ok(End::Stopped(why));
@@ -117,19 +120,21 @@ impl Upgrade<'_> {
             if let End::Stopped(why) = self.one(&next)? {
                 // What comes after this finds the cluster whole.
                 self.interrupt.forget();
-                self.settle()?;
+                self.settle(&services)?;
                 return Ok(End::Stopped(why));
             }
             upgraded.push(next.name);
         }
     }
 
-    /// Waits until the cluster is well.
-    fn settle(&mut self) -> Result<End, Failure> {
+    /// Waits until the cluster is well, and these services have their healthy back ends again.
+    fn settle(&mut self, services: &[ServiceView]) -> Result<End, Failure> {
         let cluster = self.session.outline.cluster.to_string();
         let begun = Instant::now();
         let waited = loop {
-            let waited = self.wait(SETTLE, &mut |look| due::troubles(&cluster, look))?;
+            let waited = self.wait(SETTLE, &mut |look| {
+                [due::troubles(&cluster, look), recovering(services, look)].concat()
+            })?;
             let Waited::TooLong(troubles) = &waited else {
                 break waited;
             };

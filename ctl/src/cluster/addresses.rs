@@ -1,0 +1,167 @@
+//! Guests' IP addresses: those in the cluster state, and those that boards learn from ARP and neighbour discovery.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
+
+use cluster_proto::ids::{GuestId, GuestSet};
+use cluster_proto::service::Parcel;
+use cluster_proto::service::balancing::LearnedAddresses;
+use cluster_proto::wire::codec::whole;
+use cluster_proto::wire::frame::SERVICES_SINCE;
+use hearth_common::report::Failure;
+use serde::Serialize;
+
+use super::session::{Look, Session};
+
+/// How an address is known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// The board hands it out by DHCP.
+    Configured,
+    /// The guest was seen using it.
+    Learned,
+}
+
+/// One address of one NIC.
+#[derive(Clone, Debug, Serialize)]
+pub struct GuestAddress {
+    /// The NIC's index, from 0.
+    pub nic: usize,
+    /// The address.
+    pub address: IpAddr,
+    /// The length of the subnet prefix, for a configured address.
+    pub prefix: Option<u8>,
+    /// How it is known.
+    pub source: Source,
+}
+
+impl fmt::Display for GuestAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { nic, address, .. } = self;
+        match self.prefix {
+            Some(prefix) => write!(f, "NIC {nic} has the configured address {address}/{prefix}"),
+            None => write!(f, "NIC {nic} was seen using the address {address}"),
+        }
+    }
+}
+
+/// Addresses for a table. Link-local IPv6 addresses, which nearly every guest has, are left out beside others.
+pub fn cell(addresses: &[GuestAddress]) -> String {
+    let is_link_local = |it: &IpAddr| matches!(it, IpAddr::V6(it) if it.is_unicast_link_local());
+    let (local, others): (Vec<_>, Vec<_>) = addresses
+        .iter()
+        .map(|it| it.address)
+        .partition(is_link_local);
+    let shown = if others.is_empty() { local } else { others };
+    let shown: Vec<_> = shown.iter().map(IpAddr::to_string).collect();
+    if shown.is_empty() {
+        "-".into()
+    } else {
+        shown.join(",")
+    }
+}
+
+/// The addresses that boards have learned. The default has none.
+#[derive(Debug, Default)]
+pub struct Learned(Vec<(GuestId, LearnedAddresses)>);
+
+impl Learned {
+    /// Asks the board of each guest that has a NIC. Boards of earlier releases learn nothing.
+    ///
+    /// # Errors
+    /// The network is broken.
+    pub fn ask(session: &mut Session, look: &Look) -> Result<Self, Failure> {
+        let mut learned = Vec::new();
+        for (guest, _, state) in look.ledger.guests() {
+            let has_nic = look.ledger.nics(guest).next().is_some();
+            if !has_nic || !look.is_owned(guest) || !look.speaks(state.owner, SERVICES_SINCE) {
+                continue;
+            }
+            let answer = session.told(
+                state.owner,
+                &Parcel::AskAddresses { guest },
+                |it| match it {
+                    Parcel::Addresses {
+                        guest: of,
+                        addresses,
+                    } if of == guest => whole(addresses).ok(),
+                    _ => None,
+                },
+            )?;
+            learned.extend(answer.map(|addresses| (guest, addresses)));
+        }
+        Ok(Self(learned))
+    }
+
+    /// A guest's configured addresses, followed by the other ones that it uses.
+    pub fn addresses(&self, look: &Look, guest: GuestId) -> Vec<GuestAddress> {
+        let configured = look.ledger.nic_addresses(guest).iter().enumerate();
+        let configured = configured.filter_map(|(nic, it)| {
+            it.as_ref().map(|it| GuestAddress {
+                nic,
+                address: it.address.into(),
+                prefix: Some(it.prefix),
+                source: Source::Configured,
+            })
+        });
+        let mut all: Vec<_> = configured.collect();
+        let nics = self
+            .0
+            .iter()
+            .filter(|it| it.0 == guest)
+            .flat_map(|it| &it.1);
+        for (nic, learned) in nics.enumerate() {
+            for address in learned.iter().map(|it| Ipv6Addr::from(*it).to_canonical()) {
+                if !all.iter().any(|it| it.nic == nic && it.address == address) {
+                    all.push(GuestAddress {
+                        nic,
+                        address,
+                        prefix: None,
+                        source: Source::Learned,
+                    });
+                }
+            }
+        }
+        all
+    }
+
+    /// The first IPv4 address of a guest's NIC.
+    pub fn ipv4(&self, look: &Look, guest: GuestId, nic: usize) -> Option<Ipv4Addr> {
+        self.addresses(look, guest)
+            .iter()
+            .find_map(|it| match it.address {
+                IpAddr::V4(address) if it.nic == nic => Some(address),
+                _ => None,
+            })
+    }
+
+    /// Checks that no guest outside `except` uses an address of `range` in that VLAN.
+    ///
+    /// # Errors
+    /// Names the guest and the address.
+    pub fn check_unused(
+        &self,
+        look: &Look,
+        range: RangeInclusive<Ipv4Addr>,
+        vlan: Option<u16>,
+        except: GuestSet,
+    ) -> Result<(), String> {
+        for guest in self.0.iter().map(|it| it.0).filter(|it| !except.has(*it)) {
+            for used in self.addresses(look, guest) {
+                let in_vlan = look
+                    .ledger
+                    .nics(guest)
+                    .any(|it| it.index == used.nic && it.vlan == vlan);
+                if in_vlan && matches!(used.address, IpAddr::V4(it) if range.contains(&it)) {
+                    let (name, address) = (look.guest_name(guest), used.address);
+                    return Err(format!(
+                        "guest {name} already uses {address}: choose another address"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}

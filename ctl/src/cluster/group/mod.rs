@@ -1,0 +1,154 @@
+//! `hearth group`: copies of one guest, whose number follows their load.
+//!
+//! This file has the command line. [`operations`] plans changes and [`follow`] waits for them. [`view`] and [`roll`]
+//! work out the status, and [`text`] prints it.
+
+mod follow;
+pub mod operations;
+mod roll;
+#[cfg(test)]
+mod tests;
+pub mod text;
+pub mod view;
+
+use clap::{ArgGroup, Args, value_parser};
+use cluster_proto::ledger::types::Name;
+use hearth_common::interrupt::Interrupt;
+use hearth_common::report::{Answer, EXIT_CODES, Failure};
+use hearth_pack::parse::{self, GroupSize, Ipv4Range};
+
+use super::addresses::Learned;
+use super::agreed::{Question, confirmed};
+use super::naming::new_name;
+use super::orders::{Done, Waited};
+use super::reach::Reach;
+use super::session::Session;
+use super::waiting::{self, WaitOptions};
+pub use follow::follow_roll;
+use operations::{GroupRequest, plan_change, plan_delete};
+use text::GroupList;
+use view::GroupView;
+
+const ABOUT: &str = "\
+Examples:
+  hearth group                                list all groups and their members
+  hearth group web --size 2..5 --busy 70      change group web, or create it from guest web
+  hearth group web --from web-next --restart  replace its members with copies of another guest
+
+Members are called web-1, web-2 and so on, and run on different boards where that is possible. They have the copied \
+guest's configuration and images, not its memory or what it has written. --restart and --delete wait unless you give \
+--no-wait; other changes wait with --wait.";
+
+const DELETE: Question = Question {
+    asks: "Delete the group?",
+    nobody: "--yes deletes the group and these guests",
+};
+
+/// List, create, resize, restart and delete groups: copies of a guest, whose number follows their load.
+#[derive(Args)]
+#[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
+#[command(group = ArgGroup::new("change").multiple(true).requires("name"))]
+#[command(mut_group("WaitOptions", |it| it.requires("name")))]
+pub struct Arguments {
+    /// The group. Without options it is only shown.
+    #[arg(value_parser = new_name)]
+    name: Option<Name>,
+    /// How many members it has: a number, or a range such as 2..5.
+    #[arg(long, group = "change", value_parser = parse::size)]
+    size: Option<GroupSize>,
+    /// Grow when the members use more than this share of their vCPUs; 70 for a new group.
+    #[arg(long, group = "change", value_name = "PERCENT", value_parser = value_parser!(u8).range(1..=100))]
+    busy: Option<u8>,
+    /// The addresses of the members' first NICs, such as 192.168.1.21-192.168.1.29/24.
+    #[arg(long, group = "change", value_name = "RANGE", value_parser = parse::range)]
+    addresses: Option<Ipv4Range>,
+    /// The guest that new members are copies of; for a new group, the guest with its name by default.
+    #[arg(long, group = "change", value_name = "GUEST")]
+    from: Option<String>,
+    /// Replace the members one at a time, continuing only when the new one is healthy.
+    #[arg(long, group = "change")]
+    restart: bool,
+    /// Delete the group and its members.
+    #[arg(long, requires = "name", conflicts_with = "change")]
+    delete: bool,
+    /// Do not ask before deleting.
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    wait: WaitOptions,
+    #[command(flatten)]
+    reach: Reach,
+}
+
+impl Arguments {
+    fn only_lists(&self) -> bool {
+        let sets = self.size.is_some()
+            || self.busy.is_some()
+            || self.addresses.is_some()
+            || self.from.is_some();
+        !(sets || self.restart || self.delete || self.wait.waits(false))
+    }
+}
+
+/// Lists groups, or changes one.
+///
+/// # Errors
+/// A check fails, the cluster refuses, nobody answers, or what was waited for has not happened.
+pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
+    match &arguments.name {
+        Some(name) if !arguments.only_lists() => arguments
+            .reach
+            .order(|session| change(session, name, arguments)),
+        name => list(&mut arguments.reach.open()?, name.as_deref()),
+    }
+}
+
+fn list(session: &mut Session, name: Option<&str>) -> Result<Answer, Failure> {
+    let look = session.look()?;
+    let mut groups = GroupView::ask(session, &look)?;
+    if let Some(name) = name {
+        look.group_called(name)?;
+        groups.retain(|it| it.name == name);
+    }
+    Ok(GroupList { groups }.into())
+}
+
+fn change(session: &mut Session, name: &Name, arguments: &Arguments) -> Result<Answer, Failure> {
+    let look = session.look()?;
+    let plan = if arguments.delete {
+        if !confirmed(&plan_delete(&look, name)?.destroys, DELETE, arguments.yes)? {
+            return Ok(Done::new("nothing was changed").into());
+        }
+        // Another group may have taken its slot while the question was open.
+        plan_delete(&session.look()?, name)?
+    } else {
+        let request = GroupRequest {
+            name: name.clone(),
+            size: arguments.size,
+            busy_percent: arguments.busy,
+            addresses: arguments.addresses,
+            from: arguments.from.clone(),
+            restart: arguments.restart,
+        };
+        let learned = Learned::ask(session, &look)?;
+        plan_change(&session.outline, &look, &learned, &request)?
+    };
+    let done = plan.execute(session)?;
+    if !arguments.wait.waits(arguments.restart || arguments.delete) {
+        return Ok(Done::new(done).into());
+    }
+    let waited = match session.look()?.ledger.group_named(name) {
+        Some(group) => follow_roll(
+            session,
+            &Interrupt::catch()?,
+            group,
+            arguments.wait.timeout(),
+        )?,
+        None => Waited::Complete,
+    };
+    let goal = match session.look()?.ledger.group_named(name) {
+        Some(_) => format!("all members of {name} are ready"),
+        None => format!("{name} and its members are gone"),
+    };
+    waiting::answer(&done, &goal, waited)
+}

@@ -1,0 +1,293 @@
+//! The status of groups and their members.
+
+use std::net::Ipv4Addr;
+
+use cluster_proto::ids::{BoardId, GroupId, GuestId};
+use cluster_proto::ledger::types::{Backends, Group, GroupObstacle, Phase, Wanted};
+use cluster_proto::limits::GUESTS;
+use cluster_proto::service::load::BoardLoad;
+use hearth_common::report::Failure;
+use hearth_pack::parse::Ipv4Range;
+use serde::Serialize;
+
+use super::roll;
+use crate::cluster::clock::own_ms;
+use crate::cluster::service::view::{BackendState, Reports, ServiceView};
+use crate::cluster::session::{Look, Session};
+use crate::cluster::troubles::{guest_trouble, nearest};
+use crate::cluster::{load, words};
+
+/// What a group is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum GroupState {
+    /// It has its size, and all members are ready.
+    Steady,
+    /// It has its least size, and waits for further members.
+    Growing,
+    /// Members are on their way out.
+    Shrinking,
+    /// Members are being replaced.
+    Rolling,
+    /// Members are to be replaced, and that makes no progress.
+    Stuck,
+    /// Fewer members are ready than its least size.
+    BelowMinimum,
+    /// It goes when its last member has gone.
+    Deleting,
+}
+
+/// Whether a member does its work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MemberState {
+    /// It runs, and is healthy in all of the group's services.
+    Ready,
+    /// It does not run yet, or its checks have no result yet.
+    Starting,
+    /// It fails the checks of a service.
+    Unhealthy,
+    /// It finishes its connections, and is then deleted.
+    Draining,
+    /// An operator has stopped it.
+    Stopped,
+}
+
+/// A group.
+#[derive(Debug, Serialize)]
+pub struct GroupView {
+    /// Its name.
+    pub name: String,
+    /// Who manages it.
+    pub manager: &'static str,
+    /// Its least size.
+    pub min: u8,
+    /// Its greatest size.
+    pub max: u8,
+    /// The size that it should have now.
+    pub size: u8,
+    /// The number of members that run.
+    pub running: usize,
+    /// The number of members that are ready.
+    pub ready: usize,
+    /// The load above which it grows, in percent of its members' vCPUs.
+    pub busy_target: u8,
+    /// The time that its ready members run or wait for a core, in the same unit.
+    pub busy_percent: Option<f64>,
+    /// The range from which members get their addresses.
+    pub addresses: Option<String>,
+    /// The services whose back ends its members are.
+    pub services: Vec<String>,
+    /// What it is doing.
+    pub state: GroupState,
+    /// Why its roll is stuck, or why it cannot add a member that it needs.
+    pub reason: Option<String>,
+    /// The number of members that the roll has yet to replace.
+    pub to_replace: usize,
+    /// Its members.
+    pub members: Vec<MemberView>,
+}
+
+/// A member of a group.
+#[derive(Debug, Serialize)]
+pub struct MemberView {
+    /// The guest's name.
+    pub guest: String,
+    /// Its board.
+    pub board: Option<String>,
+    /// The address of its first NIC.
+    pub address: Option<Ipv4Addr>,
+    /// Whether it does its work.
+    pub state: MemberState,
+    /// Why it is not ready.
+    pub reason: Option<String>,
+    /// Whether it was made before the group's configuration last changed.
+    pub outdated: bool,
+}
+
+/// What the view of a group is made from.
+pub struct Sources<'a> {
+    /// The cluster state.
+    pub look: &'a Look,
+    /// The boards' reports.
+    pub reports: &'a Reports,
+    /// The boards' loads.
+    pub loads: &'a [(BoardId, BoardLoad)],
+}
+
+impl GroupView {
+    /// All groups, with what their boards report.
+    ///
+    /// # Errors
+    /// The network is broken.
+    pub fn ask(session: &mut Session, look: &Look) -> Result<Vec<Self>, Failure> {
+        let (reports, loads) = (
+            &Reports::ask(session, look)?,
+            &load::ask_all(session, look)?,
+        );
+        Ok(Self::all(&Sources {
+            look,
+            reports,
+            loads,
+        }))
+    }
+
+    /// All groups.
+    pub fn all(sources: &Sources<'_>) -> Vec<Self> {
+        let groups = sources.look.ledger.groups();
+        groups
+            .map(|(id, group)| Self::of(sources, id, group))
+            .collect()
+    }
+
+    fn of(sources: &Sources<'_>, id: GroupId, group: &Group) -> Self {
+        let (look, spec) = (sources.look, &group.spec);
+        let names = services_of(look, id);
+        let service = |name: &String| ServiceView::named(look, sources.reports, name);
+        let services: Vec<_> = names.iter().filter_map(service).collect();
+        let members = look.in_name_order(group.members).into_iter();
+        let members = members.filter_map(|guest| MemberView::of(sources, &services, id, guest));
+        let guests = group.members.iter().filter_map(|it| look.ledger.guest(it));
+        let ready = look.ledger.ready_members(id).len();
+        let obstacle = obstacle(look, id, group);
+        let stuck = roll::why_stuck(look, id, obstacle.as_deref(), own_ms());
+        let state = if group.deleting {
+            GroupState::Deleting
+        } else if stuck.is_some() {
+            GroupState::Stuck
+        } else if ready < spec.min.into() {
+            GroupState::BelowMinimum
+        } else if group.is_rolling() {
+            GroupState::Rolling
+        } else if group.members.len() > group.size.into() || !group.retiring.is_empty() {
+            GroupState::Shrinking
+        } else if ready < group.size.into() {
+            GroupState::Growing
+        } else {
+            GroupState::Steady
+        };
+        Self {
+            name: spec.name.to_string(),
+            manager: words::manager(spec.manager),
+            min: spec.min,
+            max: spec.max,
+            size: group.size,
+            running: guests.filter(|it| it.phase == Phase::Running).count(),
+            ready,
+            busy_target: spec.busy_percent,
+            busy_percent: busy_percent(sources, id),
+            addresses: spec
+                .addresses
+                .as_ref()
+                .map(|it| Ipv4Range::from(it).to_string()),
+            services: names,
+            state,
+            reason: stuck.or(obstacle),
+            to_replace: group.replacing.len(),
+            members: members.collect(),
+        }
+    }
+
+    /// What an operator has to attend to.
+    pub fn trouble(&self) -> Option<String> {
+        let Self {
+            name, ready, min, ..
+        } = self;
+        let what = match self.state {
+            GroupState::Stuck => "its rolling restart is stuck".into(),
+            GroupState::BelowMinimum => {
+                format!("below its least size, with {ready} of {min} members ready")
+            }
+            _ => return None,
+        };
+        let reason = self
+            .reason
+            .as_ref()
+            .map(|it| format!(": {it}"))
+            .unwrap_or_default();
+        Some(format!(
+            "group {name}: {what}{reason} (`hearth why {name}`)"
+        ))
+    }
+
+    /// What is good to know about a group that has no trouble.
+    pub fn note(&self) -> Option<String> {
+        let name = &self.name;
+        let is_outdated = |it: &MemberView| it.outdated && it.state != MemberState::Draining;
+        match &self.reason {
+            _ if self.trouble().is_some() => None,
+            Some(reason) => Some(format!("group {name} cannot add a member: {reason}")),
+            None if self.to_replace == 0 && self.members.iter().any(is_outdated) => Some(format!(
+                "group {name} has members with an earlier configuration: `hearth group {name} --restart` replaces them"
+            )),
+            None => None,
+        }
+    }
+}
+
+impl MemberView {
+    fn of(
+        sources: &Sources<'_>,
+        services: &[ServiceView],
+        id: GroupId,
+        guest: GuestId,
+    ) -> Option<Self> {
+        let look = sources.look;
+        let (group, known) = (look.ledger.group(id)?, look.ledger.guest(guest)?);
+        let name = known.spec.name.to_string();
+        let mut backends = services.iter().flat_map(|it| &it.backends);
+        let failing =
+            backends.find(|it| it.guest == name && it.is_missing() && it.reason.is_some());
+        let (state, reason) = match failing {
+            _ if group.retiring.has(guest) => (MemberState::Draining, None),
+            _ if known.wanted == Wanted::Stopped => (MemberState::Stopped, None),
+            _ if look.ledger.ready_members(id).has(guest) => (MemberState::Ready, None),
+            Some(it) if it.state == BackendState::Checking => {
+                (MemberState::Starting, it.reason.clone())
+            }
+            Some(it) => (MemberState::Unhealthy, it.reason.clone()),
+            None if known.phase == Phase::Starting => (MemberState::Starting, None),
+            None => (MemberState::Starting, guest_trouble(look, guest, known)),
+        };
+        Some(Self {
+            guest: name,
+            board: look.owner(guest).map(|board| look.board_name(board)),
+            address: sources.reports.learned.ipv4(look, guest, 0),
+            state,
+            reason,
+            outdated: group.outdated.has(guest),
+        })
+    }
+}
+
+/// The names of the services whose back ends are the group's members.
+pub fn services_of(look: &Look, group: GroupId) -> Vec<String> {
+    let specs = look.ledger.services().map(|it| &it.1.spec);
+    let using = specs.filter(|it| it.backends == Backends::Group { group });
+    using.map(|it| it.name.to_string()).collect()
+}
+
+fn obstacle(look: &Look, id: GroupId, group: &Group) -> Option<String> {
+    Some(match look.ledger.group_obstacle(id)? {
+        GroupObstacle::NoSlot => {
+            format!("the cluster has reached its limit of {GUESTS} guests, or that of volumes")
+        }
+        GroupObstacle::NoAddress => "its range has no free address".into(),
+        GroupObstacle::NoRoom => format!(
+            "no board can run another member: {}",
+            nearest(look, group.template)
+        ),
+    })
+}
+
+fn busy_percent(sources: &Sources<'_>, id: GroupId) -> Option<f64> {
+    let ledger = &sources.look.ledger;
+    let busy = |member| {
+        let guest = ledger.guest(member)?;
+        let board = sources.loads.iter().find(|it| it.0 == guest.owner)?;
+        let load = board.1.guest(member)?;
+        Some(load::percent(load.used.saturating_add(load.waited)) / f64::from(guest.spec.vcpus))
+    };
+    let each: Vec<_> = ledger.ready_members(id).iter().filter_map(busy).collect();
+    (!each.is_empty()).then(|| each.iter().sum::<f64>() / each.len() as f64)
+}

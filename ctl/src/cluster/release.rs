@@ -1,0 +1,64 @@
+//! Features that every board and witness must know before the cluster may use them.
+
+use cluster_proto::wire::frame::SERVICES_SINCE;
+use hearth_common::report::Failure;
+
+use super::session::Look;
+use super::words::listed;
+
+/// Checks that no board or witness predates services. `what` is the feature as a plural, such as "groups".
+///
+/// # Errors
+/// Names those of an earlier release. Until the cluster has used such a feature, it also names those that do not
+/// answer, because the first use locks earlier releases out for good.
+pub fn require_services(look: &Look, what: &str) -> Result<(), Failure> {
+    let (mut earlier, mut silent) = (Vec::new(), Vec::new());
+    for (id, board) in look.ledger.boards() {
+        match look.report(id) {
+            Some(report) if report.status.speaks < SERVICES_SINCE => {
+                earlier.push(board.name.to_string())
+            }
+            None if look.ledger.terms.version < SERVICES_SINCE => {
+                silent.push(board.name.to_string())
+            }
+            _ => {}
+        }
+    }
+    if !earlier.is_empty() {
+        let runs = if earlier.len() == 1 { "runs" } else { "run" };
+        return Err(Failure::Trouble(format!(
+            "{} {runs} an earlier release, which does not support {what}: run `hearth upgrade` first",
+            listed(&earlier, "and")
+        )));
+    }
+    if !silent.is_empty() {
+        return Err(Failure::Trouble(format!(
+            "no answer from {}: every board and witness must answer when {what} are first used, because one with an \
+             earlier release could not rejoin afterwards",
+            listed(&silent, "and")
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::scene::{BETA, Scene};
+    use super::*;
+
+    #[test]
+    fn boards_that_may_not_know_services_are_named() {
+        let said = |scene: &Scene| format!("{:?}", require_services(&scene.0, "groups"));
+        let mut scene = Scene::new();
+        scene.pack([1; 3]);
+        assert_eq!(said(&scene), "Ok(())");
+        scene.0.reports[BETA.at()].as_mut().unwrap().status.speaks = SERVICES_SINCE - 1;
+        assert!(
+            said(&scene).contains("beta runs an earlier release, which does not support groups")
+        );
+        scene.0.reports[BETA.at()] = None;
+        assert!(said(&scene).contains("no answer from beta"));
+        scene.0.ledger.terms.version = SERVICES_SINCE;
+        assert_eq!(said(&scene), "Ok(())");
+    }
+}

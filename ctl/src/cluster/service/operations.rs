@@ -1,0 +1,224 @@
+//! Plans changes of services. A plan has passed every check, and nothing has changed yet.
+
+use std::net::Ipv4Addr;
+
+use cluster_proto::ids::{GuestId, GuestSet};
+use cluster_proto::ledger::types::{
+    Backends, CheckPath, Manager, Name, Operation, ServicePort, ServiceSpec,
+};
+use cluster_proto::limits::{SERVICE_MEMORY_MIB, SERVICE_PORTS, SERVICES};
+use cluster_proto::placement::lacks_service_memory;
+use hearth_common::report::Failure;
+use hearth_pack::{AddressMap, Claim, Outline, has_port, parse};
+
+use crate::cluster::addresses::Learned;
+use crate::cluster::orders::Plan;
+use crate::cluster::release::require_services;
+use crate::cluster::session::Look;
+use crate::cluster::words;
+
+/// Marks a back end's name as that of a group.
+const GROUP_PREFIX: &str = "group:";
+
+/// A service as its user describes it.
+#[derive(Clone, Debug)]
+pub struct ServiceRequest {
+    /// Its name.
+    pub name: Name,
+    /// Its IP address.
+    pub address: Ipv4Addr,
+    /// Its VLAN.
+    pub vlan: Option<u16>,
+    /// Its ports.
+    pub ports: Vec<ServicePort>,
+    /// Names of guests, or a single `group:NAME`.
+    pub to: Vec<String>,
+    /// Whether all connections of a client go to one back end.
+    pub sticky: bool,
+    /// The path of an HTTP health check.
+    pub http: Option<CheckPath>,
+    /// The guest port that is checked.
+    pub check_port: Option<u16>,
+    /// Whether an existing service of that name may be changed.
+    pub replace: bool,
+}
+
+/// Plans to create a service. The plan is empty if the service already exists as requested.
+///
+/// # Errors
+/// What is wrong with the request, and what to do about it.
+pub fn plan_create(
+    outline: &Outline,
+    look: &Look,
+    learned: &Learned,
+    request: &ServiceRequest,
+) -> Result<Plan, Failure> {
+    require_services(look, "services")?;
+    let ServiceRequest {
+        name,
+        address,
+        vlan,
+        ..
+    } = request;
+    let existing = look.ledger.services().find(|it| it.1.spec.name == *name);
+    let mut spec = spec_of(outline, look, request)?;
+    match existing {
+        Some((_, service)) => {
+            spec.manager = service.spec.manager;
+            if service.spec == spec {
+                return Ok(Plan::new(format!(
+                    "service {name} already exists with these settings"
+                )));
+            }
+            if !request.replace {
+                return Err(Failure::Trouble(format!(
+                    "service {name} already exists with other settings (`hearth why {name}`): --replace changes it"
+                )));
+            }
+        }
+        None => check_capacity(look).map_err(Failure::Trouble)?,
+    }
+    AddressMap::of(&outline.boards, &look.ledger)
+        .check(&Claim::service(name, *address, *vlan))
+        .and_then(|()| learned.check_unused(look, *address..=*address, *vlan, GuestSet::EMPTY))
+        .and_then(|()| check_ports(look, &spec))
+        .map_err(Failure::Trouble)?;
+    let manager = spec.manager;
+    let (done, operation) = match existing {
+        Some((service, _)) => ("changed", Operation::UpdateService { service, spec }),
+        None => ("created", Operation::CreateService { spec }),
+    };
+    let summary = format!(
+        "{done} service {name} at {address}{}",
+        words::undone_by_apply(manager)
+    );
+    Plan::checked(look, summary, vec![operation])
+}
+
+/// Plans to delete a service. Its back ends keep running.
+///
+/// # Errors
+/// There is no such service.
+pub fn plan_delete(look: &Look, name: &str) -> Result<Plan, Failure> {
+    let (service, state) = look.service_called(name)?;
+    let summary = format!(
+        "deleted service {name}{}",
+        words::undone_by_apply(state.spec.manager)
+    );
+    Plan::checked(look, summary, vec![Operation::DeleteService { service }])
+}
+
+fn spec_of(
+    outline: &Outline,
+    look: &Look,
+    request: &ServiceRequest,
+) -> Result<ServiceSpec, Failure> {
+    let (address, vlan) = (request.address, request.vlan);
+    if request.ports.is_empty() {
+        return Err(Failure::Trouble(format!(
+            "a service needs a port: write {address}:80, or add --port 80"
+        )));
+    }
+    let ports = request.ports.as_slice().try_into().map_err(|_| {
+        Failure::Trouble(format!(
+            "a service has at most {SERVICE_PORTS} ports: create a second one on the same address"
+        ))
+    })?;
+    // Services on one address share their MAC address, even if `cluster.lock` has changed in between.
+    let mut others = look.ledger.services().map(|it| &it.1.spec);
+    let sharing = others.find(|it| (it.address, it.vlan) == (address.octets(), vlan));
+    Ok(ServiceSpec {
+        name: request.name.clone(),
+        address: address.octets(),
+        mac: sharing.map_or_else(|| outline.service_mac(address, vlan), |it| it.mac),
+        vlan,
+        ports,
+        backends: backends(look, request)?,
+        sticky: request.sticky,
+        check: parse::check(&request.ports, request.http.clone(), request.check_port)
+            .map_err(Failure::Trouble)?,
+        manager: Manager::Command,
+    })
+}
+
+fn backends(look: &Look, request: &ServiceRequest) -> Result<Backends, Failure> {
+    let mut guests = GuestSet::EMPTY;
+    for name in &request.to {
+        if let Some(name) = name.strip_prefix(GROUP_PREFIX) {
+            if request.to.len() > 1 {
+                return Err(Failure::Trouble(
+                    "back ends are either guests or a single group".into(),
+                ));
+            }
+            let (group, state) = look.group_called(name)?;
+            check_nic(look, state.template, &format!("group {name}"), request.vlan)?;
+            return Ok(Backends::Group { group });
+        }
+        let guest = look.guest_called(name);
+        let group = match &guest {
+            Ok(guest) => look.ledger.group_of(*guest),
+            Err(_) => look.ledger.group_named(name),
+        };
+        if let Some(group) = group.map(|it| look.group_name(it)) {
+            return Err(Failure::Trouble(format!(
+                "the members of group {group} come and go: write --to {GROUP_PREFIX}{group}"
+            )));
+        }
+        let guest = guest?;
+        check_nic(look, guest, &format!("guest {name}"), request.vlan)?;
+        guests.set(guest, true);
+    }
+    Ok(Backends::Guests { guests })
+}
+
+fn check_nic(look: &Look, guest: GuestId, subject: &str, vlan: Option<u16>) -> Result<(), Failure> {
+    if look.ledger.nics(guest).any(|nic| nic.vlan == vlan) {
+        return Ok(());
+    }
+    let help = match look.ledger.nics(guest).next().map(|nic| nic.vlan) {
+        None => "give it one in cluster.toml".into(),
+        Some(None) => "leave out --vlan, or set `vlan` on its NIC".into(),
+        Some(Some(other)) => format!("its NIC needs --vlan {other}"),
+    };
+    Err(Failure::Trouble(format!(
+        "{subject} has no {}: {help}",
+        words::nic_in(vlan)
+    )))
+}
+
+fn check_capacity(look: &Look) -> Result<(), String> {
+    if look.ledger.services().count() == SERVICES {
+        return Err(format!(
+            "a cluster has at most {SERVICES} services: delete one first"
+        ));
+    }
+    match lacks_service_memory(&look.ledger) {
+        Some(board) => Err(format!(
+            "services need {SERVICE_MEMORY_MIB} MiB on every board, and {} has less left: move or stop a guest there",
+            look.board_name(board)
+        )),
+        None => Ok(()),
+    }
+}
+
+fn check_ports(look: &Look, spec: &ServiceSpec) -> Result<(), String> {
+    for (index, port) in spec.ports.iter().enumerate() {
+        if has_port(&spec.ports[..index], port) {
+            return Err(format!("port {} is given twice", port.port));
+        }
+        let mut others = look
+            .ledger
+            .services()
+            .map(|it| &it.1.spec)
+            .filter(|it| it.name != spec.name);
+        if let Some(other) = others.find(|it| {
+            (it.address, it.vlan) == (spec.address, spec.vlan) && has_port(&it.ports, port)
+        }) {
+            return Err(format!(
+                "service {} already has port {} of that address: choose another port or address",
+                other.name, port.port
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,371 @@
+//! The status of services: the cluster state, joined with what announcers and back ends' boards report.
+
+use std::net::Ipv4Addr;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, ServiceId};
+use cluster_proto::ledger::types::{
+    Backends, HealthCheck, Phase, Protocol, Service, ServicePort, Wanted,
+};
+use cluster_proto::service::Parcel;
+use cluster_proto::service::balancing::{BackendReport, CheckFailure, ServiceReport};
+use cluster_proto::wire::codec::whole;
+use cluster_proto::wire::frame::SERVICES_SINCE;
+use hearth_common::report::Failure;
+use hearth_pack::written;
+use serde::{Serialize, Serializer};
+use serde_json::json;
+
+use crate::cluster::addresses::Learned;
+use crate::cluster::session::{Look, Session};
+use crate::cluster::words;
+
+/// Whether clients can use a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ServiceState {
+    /// They can.
+    Serving,
+    /// They can, but a back end that should serve does not.
+    Degraded,
+    /// They are refused.
+    NoBackend,
+    /// They get no answer.
+    NoAnnouncer,
+    /// Another station claims the address.
+    Conflict,
+}
+
+/// Whether a back end gets connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackendState {
+    /// It does.
+    Healthy,
+    /// It runs, and its checks have no result yet.
+    Checking,
+    /// It runs, and fails its checks.
+    Unhealthy,
+    /// It only finishes the connections that it has.
+    Draining,
+    /// It does not run.
+    Stopped,
+}
+
+/// A service.
+#[derive(Debug, Serialize)]
+pub struct ServiceView {
+    /// Its name.
+    pub name: String,
+    /// Its IP address.
+    pub address: Ipv4Addr,
+    /// Its MAC address.
+    pub mac: String,
+    /// Its VLAN.
+    pub vlan: Option<u16>,
+    /// Who manages it.
+    pub manager: &'static str,
+    /// Its ports.
+    #[serde(serialize_with = "ports_json")]
+    pub ports: Vec<ServicePort>,
+    /// Whether all connections of a client go to one back end.
+    pub sticky: bool,
+    /// How back ends are checked.
+    #[serde(serialize_with = "check_json")]
+    pub check: HealthCheck,
+    /// The group whose members are its back ends.
+    pub group: Option<String>,
+    /// Whether clients can use it.
+    pub state: ServiceState,
+    /// The board that announces its address.
+    pub announcer: Option<String>,
+    /// The MAC address of another station that claims its address.
+    pub conflict: Option<String>,
+    /// The number of healthy back ends.
+    pub healthy: usize,
+    /// Open connections, on the boards that answered.
+    pub connections: u64,
+    /// Frames that the announcer has forwarded.
+    pub forwarded: Option<u64>,
+    /// Frames that the announcer has refused.
+    pub refused: Option<u64>,
+    /// Its back ends.
+    pub backends: Vec<BackendView>,
+}
+
+/// A back end of a service.
+#[derive(Debug, Serialize)]
+pub struct BackendView {
+    /// The guest's name.
+    pub guest: String,
+    /// Its board.
+    pub board: Option<String>,
+    /// The address of its NIC in the service's VLAN.
+    pub address: Option<Ipv4Addr>,
+    /// Whether it gets connections.
+    pub state: BackendState,
+    /// Why its last check failed, as an identifier.
+    pub failure: Option<&'static str>,
+    /// The same in words.
+    pub reason: Option<String>,
+    /// Its open connections.
+    pub connections: Option<u32>,
+    /// The connections that it has accepted on this board.
+    pub accepted: Option<u64>,
+    /// Whether it should serve: it is neither stopped on purpose nor on its way out.
+    #[serde(skip)]
+    pub expected: bool,
+}
+
+fn ports_json<S: Serializer>(ports: &[ServicePort], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(ports.iter().map(|it| {
+        let protocol = match it.protocol {
+            Protocol::Tcp => "tcp",
+            Protocol::Udp => "udp",
+        };
+        json!({ "protocol": protocol, "port": it.port, "guest_port": it.guest_port })
+    }))
+}
+
+fn check_json<S: Serializer>(check: &HealthCheck, to: S) -> Result<S::Ok, S::Error> {
+    let (kind, port, path) = match check {
+        HealthCheck::None {} => ("none", None, None),
+        HealthCheck::Tcp { port } => ("tcp", Some(port), None),
+        HealthCheck::Http { port, path } => ("http", Some(port), Some(path.as_str())),
+    };
+    json!({ "kind": kind, "port": port, "path": path }).serialize(to)
+}
+
+/// What only the boards know about services and addresses. The default is empty, for views of the cluster state alone.
+#[derive(Debug, Default)]
+pub struct Reports {
+    services: Vec<(ServiceId, BoardId, ServiceReport)>,
+    /// Guests' learned addresses.
+    pub learned: Learned,
+}
+
+impl Reports {
+    /// Asks each service's announcer and the boards of its back ends.
+    ///
+    /// # Errors
+    /// The network is broken.
+    pub fn ask(session: &mut Session, look: &Look) -> Result<Self, Failure> {
+        let ledger = &look.ledger;
+        let mut services = Vec::new();
+        for (service, state) in ledger.services() {
+            let guests = ledger.backends(service) | state.draining;
+            let owners = guests.iter().filter_map(|guest| look.owner(guest));
+            let boards: BoardSet = owners.chain(ledger.announcer(service)).collect();
+            for board in boards.iter().filter(|it| look.speaks(*it, SERVICES_SINCE)) {
+                let report =
+                    session.told(board, &Parcel::AskService { service }, |it| match it {
+                        Parcel::Service {
+                            service: of,
+                            report,
+                        } if of == service => whole(report).ok(),
+                        _ => None,
+                    })?;
+                services.extend(report.map(|report| (service, board, report)));
+            }
+        }
+        Ok(Self {
+            services,
+            learned: Learned::ask(session, look)?,
+        })
+    }
+
+    fn of_board(&self, service: ServiceId, board: BoardId) -> Option<&ServiceReport> {
+        let found = self
+            .services
+            .iter()
+            .find(|it| (it.0, it.1) == (service, board));
+        found.map(|it| &it.2)
+    }
+
+    fn of_backend(
+        &self,
+        look: &Look,
+        service: ServiceId,
+        guest: GuestId,
+    ) -> Option<&BackendReport> {
+        let backends = &self.of_board(service, look.owner(guest)?)?.backends;
+        backends
+            .iter()
+            .find(|it| it.guest == guest)
+            .map(|it| &it.report)
+    }
+}
+
+impl ServiceView {
+    /// All services.
+    pub fn all(look: &Look, reports: &Reports) -> Vec<Self> {
+        let services = look.ledger.services();
+        services
+            .map(|(id, service)| Self::of(look, reports, id, service))
+            .collect()
+    }
+
+    /// The service of that name.
+    pub fn named(look: &Look, reports: &Reports, name: &str) -> Option<Self> {
+        let id = look.ledger.service_named(name)?;
+        Some(Self::of(look, reports, id, look.ledger.service(id)?))
+    }
+
+    fn of(look: &Look, reports: &Reports, id: ServiceId, service: &Service) -> Self {
+        let (ledger, spec) = (&look.ledger, &service.spec);
+        let guests = look.in_name_order(ledger.backends(id) | service.draining);
+        let backend = |guest| BackendView::of(look, reports, id, guest);
+        let backends: Vec<_> = guests.into_iter().filter_map(backend).collect();
+        let announcer = ledger.announcer(id);
+        let announced = announcer.and_then(|board| reports.of_board(id, board)?.announcer.as_ref());
+        let conflict = announced.and_then(|it| it.conflict);
+        let state = if announcer.is_none() {
+            ServiceState::NoAnnouncer
+        } else if conflict.is_some() {
+            ServiceState::Conflict
+        } else if service.healthy.is_empty() {
+            ServiceState::NoBackend
+        } else if backends.iter().any(BackendView::is_missing) {
+            ServiceState::Degraded
+        } else {
+            ServiceState::Serving
+        };
+        Self {
+            name: spec.name.to_string(),
+            address: spec.address.into(),
+            mac: written(&spec.mac),
+            vlan: spec.vlan,
+            manager: words::manager(spec.manager),
+            ports: spec.ports.to_vec(),
+            sticky: spec.sticky,
+            check: spec.check.clone(),
+            group: match spec.backends {
+                Backends::Group { group } => Some(look.group_name(group)),
+                Backends::Guests { .. } => None,
+            },
+            state,
+            announcer: announcer.map(|board| look.board_name(board)),
+            conflict: conflict.map(|mac| written(&mac)),
+            healthy: service.healthy.len(),
+            connections: backends
+                .iter()
+                .filter_map(|it| it.connections)
+                .map(u64::from)
+                .sum(),
+            forwarded: announced.map(|it| it.forwarded),
+            refused: announced.map(|it| it.refused),
+            backends,
+        }
+    }
+
+    /// Why clients cannot use it, if they cannot.
+    pub fn trouble(&self) -> Option<String> {
+        let Self { name, address, .. } = self;
+        let what = match self.state {
+            ServiceState::Serving | ServiceState::Degraded => return None,
+            ServiceState::NoBackend => "no healthy back end, so clients are refused".into(),
+            ServiceState::NoAnnouncer => format!("no board announces {address}"),
+            ServiceState::Conflict => format!(
+                "another machine ({}) also uses {address}",
+                self.conflict.as_ref()?
+            ),
+        };
+        Some(format!("service {name}: {what} (`hearth why {name}`)"))
+    }
+
+    /// Which back ends it serves without, if it is degraded.
+    pub fn note(&self) -> Option<String> {
+        let missing = self.backends.iter().filter(|it| it.is_missing());
+        let missing: Vec<_> = missing.map(|it| it.guest.clone()).collect();
+        let (name, missing) = (&self.name, words::listed(&missing, "and"));
+        (self.state == ServiceState::Degraded)
+            .then(|| format!("service {name} serves without {missing} (`hearth why {name}`)"))
+    }
+}
+
+impl BackendView {
+    fn of(look: &Look, reports: &Reports, id: ServiceId, guest: GuestId) -> Option<Self> {
+        let ledger = &look.ledger;
+        let (service, known) = (ledger.service(id)?, ledger.guest(guest)?);
+        let (nic, report) = (
+            ledger.backend_nic(id, guest),
+            reports.of_backend(look, id, guest),
+        );
+        let failure = match nic {
+            Some(_) => report.and_then(|it| it.failure.as_ref()).map(explain),
+            None => Some((
+                "no_nic",
+                format!("it has no {}", words::nic_in(service.spec.vlan)),
+            )),
+        };
+        let is_retiring = look.is_retiring(guest);
+        let state = if service.healthy.has(guest) {
+            BackendState::Healthy
+        } else if known.phase != Phase::Running {
+            BackendState::Stopped
+        } else if service.draining.has(guest) || is_retiring {
+            BackendState::Draining
+        } else if nic.is_none() || report.is_some_and(|it| it.verdict == Some(false)) {
+            BackendState::Unhealthy
+        } else {
+            BackendState::Checking
+        };
+        let (failure, reason) = failure.unzip();
+        Some(Self {
+            guest: known.spec.name.to_string(),
+            board: look.owner(guest).map(|board| look.board_name(board)),
+            address: nic.and_then(|nic| reports.learned.ipv4(look, guest, nic.index)),
+            state,
+            failure,
+            reason,
+            connections: report.map(|it| it.connections),
+            accepted: report.map(|it| it.accepted),
+            expected: known.wanted == Wanted::Running
+                && !is_retiring
+                && ledger.backends(id).has(guest),
+        })
+    }
+
+    /// Whether it should serve and does not.
+    pub fn is_missing(&self) -> bool {
+        self.expected && self.state != BackendState::Healthy
+    }
+}
+
+/// The back ends that were healthy `before` a board's upgrade, should still serve, and do not. Draining the next board
+/// meanwhile could take a service's last back end.
+pub fn recovering(before: &[ServiceView], look: &Look) -> Vec<String> {
+    let mut waits = Vec::new();
+    for then in before {
+        let was_healthy = |name: &str| {
+            then.backends
+                .iter()
+                .any(|it| it.guest == name && it.state == BackendState::Healthy)
+        };
+        let now = ServiceView::named(look, &Reports::default(), &then.name);
+        let backends = now.iter().flat_map(|it| &it.backends);
+        let missing = backends.filter(|it| it.is_missing() && was_healthy(&it.guest));
+        waits.extend(missing.map(|it| {
+            format!(
+                "{} is not yet healthy again in service {}",
+                it.guest, then.name
+            )
+        }));
+    }
+    waits
+}
+
+/// A failed check as an identifier and in words.
+fn explain(failure: &CheckFailure) -> (&'static str, String) {
+    match failure {
+        CheckFailure::NoAddress {} => (
+            "no_address",
+            "its IP address is unknown; set `address` on its NIC".into(),
+        ),
+        CheckFailure::Timeout {} => ("timeout", "the check timed out".into()),
+        CheckFailure::Refused {} => ("refused", "nothing listens on the checked port".into()),
+        CheckFailure::Status { code } => {
+            ("http_status", format!("the check got HTTP status {code}"))
+        }
+        CheckFailure::NotHttp {} => ("not_http", "the answer to the check is not HTTP".into()),
+    }
+}

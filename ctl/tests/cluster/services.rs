@@ -1,0 +1,255 @@
+//! `hearth service`, and what the other commands show of services and guests' addresses.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::service::balancing::{
+    AnnouncerReport, BackendReport, CheckFailure, LearnedAddresses,
+};
+use serde_json::{Value, json};
+
+use super::boards::Boards;
+use super::{NAMES, THREE, named};
+
+/// What the switches of the fake boards report.
+#[derive(Default)]
+pub struct Switches {
+    /// The names of the guests that were started.
+    pub names: BTreeMap<GuestId, String>,
+    /// The guests that answer health checks with an error.
+    pub failing: Vec<&'static str>,
+    /// The open connections of each healthy back end.
+    connections: u32,
+    /// Another station that claims every service's address.
+    conflict: Option<[u8; 6]>,
+}
+
+impl Switches {
+    pub fn backend(&self, guest: GuestId) -> BackendReport {
+        let fails = self.failing.contains(&self.names[&guest].as_str());
+        BackendReport {
+            verdict: Some(!fails),
+            failure: fails.then_some(CheckFailure::Status { code: 503 }),
+            connections: if fails { 0 } else { self.connections },
+            accepted: 40,
+        }
+    }
+
+    pub fn announcer(&self) -> AnnouncerReport {
+        AnnouncerReport {
+            conflict: self.conflict,
+            forwarded: 900,
+            refused: 2,
+        }
+    }
+
+    pub fn learned(&self, guest: GuestId) -> LearnedAddresses {
+        let host = match self.names.get(&guest).map(String::as_str) {
+            Some("one") => 21,
+            Some("two") => 22,
+            Some("tagged") => 23,
+            _ => return LearnedAddresses::new(),
+        };
+        let address = Ipv4Addr::new(10, 7, 0, host).to_ipv6_mapped().octets();
+        [[address].into_iter().collect()].into_iter().collect()
+    }
+}
+
+/// Three boards with the usual guests, which have no NIC, and three that have one.
+pub fn cluster() -> Boards {
+    let guests = [
+        ("one", "address = '10.7.0.21/24'"),
+        ("two", ""),
+        ("tagged", "vlan = 20"),
+    ]
+    .map(|(name, nic)| {
+        format!(
+            "[[guest]]\nname = '{name}'\nmemory = 16\nkernel = 'kernel'\n[[guest.nic]]\n{nic}\n"
+        )
+    });
+    let boards = Boards::start(&format!("{THREE}{}", guests.concat()), &NAMES, &[]);
+    boards.well();
+    boards
+}
+
+/// Runs a command line, which must end with `code` and print `part`.
+#[track_caller]
+pub fn expect(boards: &Boards, code: i32, line: &str, part: &str) {
+    let text = boards.says(code, &line.split(' ').collect::<Vec<_>>());
+    assert!(
+        text.contains(part),
+        "`{line}` should say \"{part}\":\n{text}"
+    );
+}
+
+/// Waits until the first service is in that state.
+fn service(boards: &Boards, state: &str) -> Value {
+    boards.eventually(&["service", "list"], |it| {
+        it["services"][0]["state"] == state
+    })["services"][0]
+        .take()
+}
+
+const CREATE: &str = "service create www 10.7.0.50:80 --to one,two --http /health --timeout 60";
+
+#[test]
+fn a_service_is_created_shown_changed_and_deleted() {
+    let boards = cluster();
+    boards.switches(|it| it.connections = 7);
+    expect(&boards, 0, CREATE, "www is serving");
+    expect(&boards, 0, CREATE, "already exists with these settings");
+    let www = service(&boards, "serving");
+    assert_eq!(
+        www["ports"],
+        json!([{ "protocol": "tcp", "port": 80, "guest_port": 80 }])
+    );
+    assert_eq!(
+        www["check"],
+        json!({ "kind": "http", "port": 80, "path": "/health" })
+    );
+    assert_eq!(www["manager"], "command");
+    boards.eventually(&["why", "www"], |it| {
+        it["service"]["connections"] == 14 && it["service"]["backends"][1]["address"] == "10.7.0.22"
+    });
+    expect(&boards, 0, "status", "\nwww      serving  10.7.0.50  80 ");
+    expect(
+        &boards,
+        0,
+        "metrics",
+        "hearth_service_backends_healthy{service=\"www\"} 2\n",
+    );
+
+    let announcer = www["announcer"].as_str().unwrap();
+    boards.says(0, &["drain", announcer, "--timeout", "60"]);
+    let list = boards.eventually(&["service", "list"], |it| it["ok"] == true);
+    assert_ne!(list["services"][0]["announcer"], announcer);
+
+    let other = "service create www 10.7.0.50 --port 443:8443,53/udp --to one";
+    expect(&boards, 3, other, "--replace changes it");
+    expect(
+        &boards,
+        0,
+        &format!("{other} --replace"),
+        "changed service www",
+    );
+    expect(&boards, 0, "service list www", "443:8443,53/udp");
+    assert_eq!(service(&boards, "serving")["mac"], www["mac"]);
+    expect(
+        &boards,
+        0,
+        "guest stop one --wait",
+        "the last healthy back end of service www",
+    );
+    expect(
+        &boards,
+        0,
+        "guest delete one",
+        "removed it from service www",
+    );
+    expect(&boards, 0, "service delete www", "deleted service www");
+    expect(&boards, 3, "service delete www", "there is no service www");
+    for event in [
+        "service www was created",
+        "service www is announced by",
+        "two is healthy in service www",
+    ] {
+        expect(&boards, 0, "events", event);
+    }
+}
+
+#[test]
+fn status_complains_when_clients_cannot_use_a_service() {
+    let boards = cluster();
+    boards.switches(|it| it.failing = vec!["two"]);
+    expect(&boards, 0, CREATE, "www is serving");
+    boards.eventually(&["why", "www"], |it| {
+        it["service"]["backends"][1]["failure"] == "http_status"
+    });
+    expect(
+        &boards,
+        0,
+        "status --check",
+        "- service www serves without two",
+    );
+    boards.eventually(&["why", "two"], |it| {
+        it["notes"]
+            .to_string()
+            .contains("service www it is unhealthy: the check got HTTP status 503")
+    });
+
+    boards.switches(|it| it.failing.push("one"));
+    service(&boards, "no_backend");
+    expect(
+        &boards,
+        1,
+        "status --check",
+        "! service www: no healthy back end",
+    );
+    expect(&boards, 1, &CREATE.replace("60", "0"), "still missing");
+    let image = super::upgrade::image(&boards);
+    expect(
+        &boards,
+        3,
+        &format!("upgrade --yes --image {image}"),
+        "over the network",
+    );
+
+    boards.switches(|it| it.failing.clear());
+    boards.well();
+    boards.switches(|it| it.conflict = Some([2, 0, 0, 0, 0, 9]));
+    boards.eventually(&["status"], |it| {
+        it["well"] == false
+            && it["troubles"]
+                .to_string()
+                .contains("(02:00:00:00:00:09) also uses 10.7.0.50")
+    });
+}
+
+#[test]
+fn a_service_is_checked_before_it_is_created() {
+    let boards = cluster();
+    let list = boards.eventually(&["guest", "list"], |it| {
+        named(it, "guests", "two")["addresses"][0]["source"] == "learned"
+    });
+    let configured =
+        json!([{ "nic": 0, "address": "10.7.0.21", "prefix": 24, "source": "configured" }]);
+    assert_eq!(named(&list, "guests", "one")["addresses"], configured);
+    expect(&boards, 0, "guest list", "10.7.0.21");
+    expect(
+        &boards,
+        0,
+        "why one",
+        "NIC 0 has the configured address 10.7.0.21/24",
+    );
+    expect(&boards, 0, CREATE, "created");
+    for (options, part) in [
+        ("10.7.0.51 --to one", "needs a port"),
+        ("10.7.0.51:80 --port 80:81 --to one", "given twice"),
+        (
+            "10.7.0.51 --port 1,2,3,4,5,6,7,8,9 --to one",
+            "at most 8 ports",
+        ),
+        ("10.7.0.50:80 --to one", "www already has port 80"),
+        ("10.7.0.1:80 --to one", "alpha"),
+        ("10.7.0.255:80 --to one", "broadcast"),
+        ("10.7.0.21:80 --to two", "guest one"),
+        ("10.7.0.22:80 --to one", "two already uses 10.7.0.22"),
+        ("10.7.0.23:80 --to tagged --vlan 20", "tagged already uses"),
+        ("10.7.0.51:80 --to three", "no guest three"),
+        ("10.7.0.51:80 --to group:three", "no group three"),
+        ("10.7.0.51:80 --to db", "has no untagged NIC"),
+        ("10.7.0.51:80 --to tagged", "needs --vlan 20"),
+    ] {
+        expect(&boards, 3, &format!("service create new {options}"), part);
+    }
+    expect(&boards, 3, "why new", "the services are: www\n");
+    // Another protocol, or another VLAN, is no clash.
+    for options in [
+        "a 10.7.0.50:80/udp --to one",
+        "b 10.7.0.23:80 --to one",
+        "c 10.7.0.22:80 --to tagged --vlan 20",
+    ] {
+        expect(&boards, 0, &format!("service create {options}"), "created");
+    }
+}
