@@ -4,17 +4,12 @@
 
 use std::fmt;
 use std::net::Ipv4Addr;
-use std::ops::RangeInclusive;
 
 use cluster_proto::ledger::types::{
-    AddressRange, CheckPath, HealthCheck, NicAddress, Protocol, ServicePort,
+    AddressRange, CheckPath, HealthCheck, NicAddress, Protocol, RESERVED_UDP_PORTS, ServicePort,
 };
 use cluster_proto::limits::{CHECK_PATH_BYTES, GROUP_SIZE_MAX};
 use cluster_proto::manifest::Ipv4Place;
-use hearth_common::wire::PORT;
-
-/// The UDP ports of the cluster's own protocol, which the switch never passes to or from a guest.
-const CLUSTER_PORTS: RangeInclusive<u16> = PORT..=PORT + 3;
 
 /// A service's address, and the port that was written behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -177,9 +172,9 @@ pub fn port(text: &str) -> Result<ServicePort, String> {
     if protocol == Protocol::Udp
         && [port, guest_port]
             .iter()
-            .any(|it| CLUSTER_PORTS.contains(it))
+            .any(|it| RESERVED_UDP_PORTS.contains(it))
     {
-        let (first, last) = CLUSTER_PORTS.into_inner();
+        let (first, last) = RESERVED_UDP_PORTS.into_inner();
         return Err(format!(
             "UDP ports {first} to {last} are the cluster's own: use another"
         ));
@@ -210,7 +205,7 @@ pub fn port_text(port: &ServicePort) -> String {
 pub fn size(text: &str) -> Result<GroupSize, String> {
     let number = |it: &str| {
         let number = it.trim().parse::<u8>().ok();
-        number.filter(|it| usize::from(*it) <= GROUP_SIZE_MAX)
+        number.filter(|it| *it <= GROUP_SIZE_MAX)
     };
     let (min, max) = text.split_once("..").unwrap_or((text, text));
     match number(min).zip(number(max)) {

@@ -116,7 +116,7 @@ impl ServiceReader<'_> {
             .add(Claim::service(name.as_str(), address, vlan));
         keys.checked(endpoint.span, claimed);
         let others = self.services.iter();
-        for other in others.filter(|it| (it.address, it.vlan) == (address.octets(), vlan)) {
+        for other in others.filter(|it| it.is_at(address.octets(), vlan)) {
             for port in placed_ports
                 .iter()
                 .filter(|it| has_port(&other.ports, &it.value))
@@ -212,9 +212,7 @@ fn find(kind: &str, all: &[&ReadGuest], name: &str, vlan: Option<u16>) -> Result
 
 /// Whether clients would reach one of `ports` where they reach `port`.
 pub fn has_port(ports: &[ServicePort], port: &ServicePort) -> bool {
-    ports
-        .iter()
-        .any(|it| (it.protocol, it.port) == (port.protocol, port.port))
+    ports.iter().any(|it| it.clashes_with(port))
 }
 
 /// The port behind the address, and those of `ports`.

@@ -9,21 +9,25 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::ledger::types::{
     self, GuestSpec, Operation, Phase, Protection, ReplicaRules, Volume, Wanted,
 };
-use cluster_proto::manifest::{Image, ImageNumber};
+use cluster_proto::manifest::{Guest, Image, ImageNumber, Nic, addresses_of};
 use cluster_proto::placement::left;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_common::source::Source;
-use hearth_pack::{self as pack, FoundImage, GuestFiles, tell};
+use hearth_pack::{
+    self as pack, AddressMap, Claim, FoundImage, FullLedger, GuestFiles, is_member_name, tell,
+};
 use lab_clock::Instant;
 use serde::Serialize;
 
 use super::agreed::show;
+use super::apply::successor_name;
 use super::orders::{order, rehearse};
 use super::reach::Reach;
+use super::release::require_services;
 use super::session::{Look, Session};
 use super::upload::upload;
 use super::volumes::from_images;
-use super::volumes::provision::{Configured, Growth, Provision, Scope, survey};
+use super::volumes::provision::{Configured, Growth, Provision, Scope, refusal, survey};
 use super::why::{self, Explained};
 
 /// How long it may take until the cluster knows who has an image.
@@ -32,6 +36,9 @@ const KNOWN_PATIENCE: Duration = Duration::from_secs(10);
 const PLACED_PATIENCE: Duration = Duration::from_secs(5);
 /// Between two looks.
 const AGAIN: Duration = Duration::from_millis(200);
+
+/// What of a guest's configuration boards of earlier releases do not know.
+pub const GUEST_KEYS: &str = "guests' addresses and `prefer_apart`";
 
 const ABOUT: &str = "\
 FILE has a [[guest]] table as in cluster.toml (`hearth pack --help`); or the options say it. Images are given to one board, from which a second one fetches a copy, and others when they are to start the guest. A guest that is made so
@@ -72,6 +79,9 @@ pub struct Arguments {
     /// A network card, with an address made from the cluster's and the guest's name.
     #[arg(long)]
     nic: bool,
+    /// A NIC whose DHCP requests the board answers with this address, and with the cluster's gateway and dns.
+    #[arg(long, value_name = "ADDRESS/PREFIX", conflicts_with = "file")]
+    address: Option<String>,
     /// What is left of its memory when its board is lost (`hearth protect --help`).
     #[arg(long, value_name = "KIND", conflicts_with = "file", num_args = 0..=1, default_missing_value = "memory")]
     #[arg(value_parser = pack::protect::KINDS.map(pack::protect::name))]
@@ -107,7 +117,9 @@ impl Arguments {
         if let Some(kind) = &self.protect {
             line("protect", quoted(kind));
         }
-        if self.nic {
+        if let Some(address) = &self.address {
+            line("nic", format!("[{{ address = {} }}]", quoted(address)));
+        } else if self.nic {
             line("nic", "[{}]".into());
         }
         let disks = self
@@ -121,6 +133,19 @@ impl Arguments {
         let path = PathBuf::from("the command line");
         Ok(Source { path, text })
     }
+}
+
+/// What a guest is created for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// To start at once.
+    Running,
+    /// To be started later.
+    Stopped,
+    /// To take the place of this guest.
+    Successor(GuestId),
+    /// To become a group's template.
+    Template,
 }
 
 /// A guest that was made.
@@ -162,12 +187,18 @@ fn create(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failur
     };
     let name = &files.guest.name;
     let look = session.look()?;
+    check_name(&look.ledger, name.as_str()).map_err(refusal)?;
     let same = |it: &GuestSpec| it.name == name.as_str();
     if look.ledger.guests().any(|it| same(&it.2.spec)) {
         return Err(Failure::Trouble(format!(
             "there is a guest {name} already: `hearth guest delete {name}` removes it"
         )));
     }
+    if files.guest.prefer_apart != 0 || !addresses_of(&files.guest.nics).is_empty() {
+        require_services(&look, GUEST_KEYS)?;
+    }
+    let taken = AddressMap::of(&session.outline.boards, &look.ledger);
+    check_addresses(&taken, &files.guest).map_err(refusal)?;
     let starts = files.guest.starts && !arguments.stopped;
     let volumes = volumes_for(session, &look, &files)?;
     show(
@@ -181,7 +212,12 @@ fn create(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failur
     tell(volumes.small.iter().map(Growth::advice));
     // The volumes come first, so that an interrupted command leaves no guest and can be repeated.
     from_images::make(session, volumes.new)?;
-    let guest = bring(session, &look, &files, (name.as_str(), starts))?;
+    let purpose = if starts {
+        Purpose::Running
+    } else {
+        Purpose::Stopped
+    };
+    let guest = bring(session, &look, &files, purpose)?;
     Ok(Made {
         done: format!("guest {name} is made (number {guest})"),
         number: guest.0,
@@ -199,8 +235,58 @@ fn volumes_for(
     if files.new_volumes.is_empty() {
         return Ok(Provision::default());
     }
-    let (mut goal, spec) = (look.ledger.clone(), spec_of(files)?);
-    receiver(look, &spec, &files.all())?;
+    let mut goal = look.ledger.clone();
+    receiver(look, &spec_of(files)?, &files.all())?;
+    let place = rehearse_guest(&mut goal, files, Purpose::Stopped)?;
+    let configured = Configured::of((&goal, place), None, &files.guest, &files.new_volumes);
+    survey(session, look, &configured, Scope::Listed)
+}
+
+/// Checks that nobody else has the addresses of a guest's NICs.
+///
+/// # Errors
+/// Who has one.
+pub fn check_addresses(taken: &AddressMap, guest: &Guest) -> Result<(), String> {
+    let claim = |nic: &Nic| {
+        Some(Claim::guest(
+            guest.name.as_str(),
+            nic.address.as_ref()?,
+            nic.rules.vlan,
+        ))
+    };
+    guest
+        .nics
+        .iter()
+        .filter_map(claim)
+        .try_for_each(|it| taken.check(&it))
+}
+
+/// Checks that a new guest's name is not one that a group gives its members.
+///
+/// # Errors
+/// Which group does.
+pub fn check_name(state: &FullLedger, name: &str) -> Result<(), String> {
+    match state
+        .groups()
+        .find(|it| is_member_name(&it.1.spec.name, name))
+    {
+        Some((_, group)) => Err(format!(
+            "the name {name} belongs to group {}: choose another",
+            group.spec.name
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Creates a guest in a private copy of the cluster state.
+///
+/// # Errors
+/// Why the cluster would refuse it.
+pub fn rehearse_guest(
+    goal: &mut FullLedger,
+    files: &GuestFiles,
+    purpose: Purpose,
+) -> Result<GuestId, Failure> {
     // The images are not uploaded yet.
     for found in files.all() {
         let (digest, size) = (found.image.digest.0, found.image.length.into());
@@ -210,9 +296,7 @@ fn volumes_for(
             let _ = goal.images.push(types::Image { digest, size, held });
         }
     }
-    let place = make(&mut |it| rehearse(&mut goal, it), files, spec, false)?;
-    let configured = Configured::of((&goal, place), None, &files.guest, &files.new_volumes);
-    survey(session, look, &configured, Scope::Listed)
+    make(&mut |it| rehearse(goal, it), files, purpose)
 }
 
 fn spec_of(files: &GuestFiles) -> Result<GuestSpec, Failure> {
@@ -237,7 +321,7 @@ fn placed(session: &mut Session, guest: GuestId, starts: bool) -> Option<Explain
     }
 }
 
-/// Brings a guest's images to a board, and has the guest made under that name.
+/// Brings a guest's images to a board, and has the guest made.
 ///
 /// # Errors
 /// A board does not take its images, or the cluster refuses.
@@ -245,10 +329,9 @@ pub fn bring(
     session: &mut Session,
     look: &Look,
     files: &GuestFiles,
-    (name, starts): (&str, bool),
+    purpose: Purpose,
 ) -> Result<GuestId, Failure> {
-    let mut spec = spec_of(files)?;
-    spec.name = name.try_into().unwrap_or_default();
+    let spec = spec_of(files)?;
     let images = files.all();
     let board = receiver(look, &spec, &images)?;
     for found in images {
@@ -256,7 +339,7 @@ pub fn bring(
         upload(session, board, found)?;
         known(session, &found.image, board)?;
     }
-    make(&mut |it| order(session, it), files, spec, starts)
+    make(&mut |it| order(session, it), files, purpose)
 }
 
 /// The board that is given the images: of those that may run the guest and answer, the one with the most memory left behind them.
@@ -317,13 +400,22 @@ fn known(session: &mut Session, image: &Image, board: BoardId) -> Result<(), Fai
 fn make(
     order: &mut dyn FnMut(Operation) -> Result<u16, Failure>,
     files: &GuestFiles,
-    mut spec: GuestSpec,
-    starts: bool,
+    purpose: Purpose,
 ) -> Result<GuestId, Failure> {
+    let mut spec = spec_of(files)?;
+    if matches!(purpose, Purpose::Successor(_) | Purpose::Template) {
+        spec.name = successor_name(&spec.name)
+            .as_str()
+            .try_into()
+            .unwrap_or_default();
+    }
     // Volumes are given to a guest that has no owner yet.
     spec.wanted = Wanted::Stopped;
-    // It takes over the protection of the guest whose place it takes.
-    let is_successor = spec.name != files.guest.name.as_str();
+    // A successor inherits protection and `prefer_apart`, and may have the same addresses.
+    let replaces = match purpose {
+        Purpose::Successor(of) => Some(of),
+        _ => None,
+    };
     let stays = files.guest.stay.then(|| spec.clone());
     let guest = GuestId(order(Operation::CreateGuest { spec })?);
     let digest = |number| digest_of(files, number);
@@ -347,15 +439,26 @@ fn make(
                 order(Operation::SetRules { guest, rules })?;
             }
             let wanted = files.guest.protect;
-            if wanted != Protection::None && !is_successor {
+            if wanted != Protection::None && replaces.is_none() {
                 order(Operation::Protect { guest, wanted })?;
+            }
+            let (addresses, set) = (addresses_of(&files.guest.nics), files.guest.prefer_apart);
+            if !addresses.is_empty() {
+                order(Operation::SetAddresses {
+                    guest,
+                    addresses,
+                    replaces,
+                })?;
+            }
+            if set != 0 && replaces.is_none() {
+                order(Operation::PreferApart { guest, set })?;
             }
             match stays {
                 Some(spec) => order(Operation::revise(guest, spec, true)).map(|_| ()),
                 None => Ok(()),
             }
         });
-    if made.is_ok() && starts {
+    if made.is_ok() && purpose == Purpose::Running {
         let wanted = Wanted::Running;
         made = order(Operation::Want { guest, wanted }).map(|_| ());
     }

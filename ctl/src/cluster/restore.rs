@@ -185,6 +185,11 @@ fn restore(
     if takes_addresses {
         addresses::pin(&arguments.reach.cluster, &session.look()?, id)?;
     }
+    if look.ledger.nic_addresses(id).iter().any(Option::is_some) {
+        tell([format!(
+            "{guest} has the DHCP lease that it was saved with; if its `address` has changed since, restart it"
+        )]);
+    }
     let (epoch, seconds) = (Epoch(stream.epoch.0 + 1), begun.elapsed().as_secs_f64());
     Ok(Told {
         done: format!(

@@ -25,7 +25,8 @@ use super::volumes::provision::{Configured, Growth, Scope, survey};
 
 const ABOUT: &str = "\
 Starts a lab (see `hearth lab --help`) with the boards of the cluster, a witness process for each [[witness]], and waits until there is a leader, all boards are let in and
-every guest that is wanted runs. Ctrl-C ends the waiting only; `hearth down` ends the lab and its witnesses.
+every guest that is wanted runs, every group has its least size, and every service has a healthy back end.
+Ctrl-C ends the waiting only; `hearth down` ends the lab and its witnesses.
 
 Without a description (no argument, no HEARTH_CLUSTER, no cluster.toml here) an empty folder gets one, of three boards and a web server, and that is started.";
 
@@ -287,7 +288,10 @@ pub fn still_to_come(cluster: &str, look: &Look) -> Vec<String> {
         let trouble = guest.trouble.as_deref().unwrap_or(guest.phase);
         format!("guest {}: {trouble}", guest.name)
     });
-    boards.chain(guests).collect()
+    boards
+        .chain(guests)
+        .chain(view.unready_services())
+        .collect()
 }
 
 /// Ends a lab.

@@ -1,5 +1,7 @@
 //! A description that is carried out on a cluster that runs.
 
+mod services;
+
 use std::fs;
 
 use super::boards::Boards;

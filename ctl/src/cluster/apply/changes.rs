@@ -1,11 +1,14 @@
 //! What a description wants otherwise than the cluster is: worked out from two ledgers, the one that runs and the one with which a cluster of that description would begin.
 
-use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{
-    Gear, Guest, GuestSpec, Protection, ReplicaRules, Volume, VolumeKind, Wanted,
-};
-use hearth_pack::{FullLedger, protect, written};
+use cluster_proto::ids::{BoardId, GroupId, GuestId, ServiceId};
+use cluster_proto::ledger::types::{Gear, Guest, Manager, Protection, ReplicaRules, Wanted};
+use hearth_pack::{FullLedger, protect};
 
+use super::groups::GroupChanges;
+use super::machine::Machine;
+use super::managers::adoption;
+use super::services::{self, KeptGuests};
+use super::steps::NEXT;
 use crate::cluster::protect::against;
 
 /// One thing to be done.
@@ -33,11 +36,41 @@ pub enum Step {
     Forget { guest: GuestId, by: GuestId },
     /// A guest is not described any more.
     Delete { guest: GuestId },
+    /// A group is configured differently, or is new.
+    SetGroup {
+        group: Option<GroupId>,
+        new_template: bool,
+    },
+    /// A group's outdated members are replaced.
+    Roll { group: GroupId },
+    /// A group is no longer configured.
+    DeleteGroup { group: GroupId },
+    /// A service is configured differently, or is new.
+    SetService,
+    /// A service is no longer configured.
+    DeleteService { service: ServiceId },
     /// What follows the boards' packages.
     Pack,
 }
 
 impl Step {
+    /// What kind of thing it changes. Things of different kinds may have the same name.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Admit { .. } | Self::Dismiss { .. } => "board",
+            Self::Create
+            | Self::Revise { .. }
+            | Self::Protect { .. }
+            | Self::SetRules { .. }
+            | Self::Replace { .. }
+            | Self::Forget { .. }
+            | Self::Delete { .. } => "guest",
+            Self::SetGroup { .. } | Self::Roll { .. } | Self::DeleteGroup { .. } => "group",
+            Self::SetService | Self::DeleteService { .. } => "service",
+            Self::Pack => "cluster",
+        }
+    }
+
     /// Whether boards are to be packed anew for it.
     pub fn concerns_packages(&self) -> bool {
         matches!(self, Self::Admit { .. } | Self::Dismiss { .. } | Self::Pack)
@@ -48,7 +81,7 @@ impl Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub step: Step,
-    /// The board's or guest's name in the description, or in the cluster where that names it no more.
+    /// The name of what it changes in the description, or in the cluster where that names it no more.
     pub name: String,
     pub text: String,
 }
@@ -84,7 +117,7 @@ pub fn changes(
     };
     let (mut all, left): (Vec<_>, Vec<_>) = left.partition(is_replaced);
     all.extend(new_boards(now, goal.ledger));
-    let mut kept = Vec::new();
+    let mut kept = KeptGuests::new();
     for ((id, _, wanted), (former, gear)) in goal.ledger.guests().zip(&goal.guests) {
         let names = [Some(wanted.spec.name.as_str()), former.as_deref()];
         let known = names.into_iter().flatten().find_map(|name| find(now, name));
@@ -96,11 +129,22 @@ pub fn changes(
             });
             continue;
         };
-        kept.push(guest);
-        let stay = (now.is_to_stay(guest), goal.ledger.is_to_stay(id));
-        all.extend(at_once(now, (guest, has), (wanted, stay)));
+        kept.insert(guest, wanted.spec.name.to_string());
         let gear_now = now.gear(guest).cloned().or_else(|| geared(guest));
         let gear_now = gear_now.unwrap_or_else(|| gear.clone());
+        let present = Machine {
+            state: now,
+            id: guest,
+            spec: &has.spec,
+            gear: &gear_now,
+        };
+        let configured = Machine {
+            state: goal.ledger,
+            id,
+            spec: &wanted.spec,
+            gear,
+        };
+        all.extend(at_once(&present, &configured));
         let kind = goal.ledger.shelter(id).wanted;
         let mut protection = protection(now, (guest, &wanted.spec.name), kind);
         // It follows the guest's new volumes if its present ones do not allow it.
@@ -110,27 +154,23 @@ pub fn changes(
         );
         let rules = goal.ledger.replicas(id).map(|it| it.rules);
         all.extend(rules.and_then(|rules| other_rules(now, (guest, &wanted.spec.name), rules)));
-        let goal = (goal.ledger, id, wanted, gear);
-        all.extend(at_next_start(now, (guest, has, &gear_now), goal));
+        all.extend(at_next_start(&present, &configured));
         all.extend(protection);
     }
-    let gone = now
-        .guests()
-        .filter(|it| !kept.contains(&it.0) && !now.is_successor(it.0));
-    // Whoever gives a guest another name and forgets `was` loses it.
+    let groups = GroupChanges::between(now, goal.ledger);
     let new = all.iter().find(|it| it.step == Step::Create);
-    let new = new.map(|it| it.name.clone());
-    all.extend(gone.map(|(guest, _, it)| {
-        let name = it.spec.name.to_string();
-        let hint = new.as_ref().map_or_else(String::new, |new| {
-            format!(" (if it is called {new} now, write `was = \"{name}\"` there)")
-        });
-        Change {
-            step: Step::Delete { guest },
-            text: format!("guest {name} is stopped and removed{hint}"),
-            name,
-        }
-    }));
+    let gone = removed_guests(now, &kept, new.map(|it| it.name.as_str()));
+    // What an interrupted command left behind has a name that this one may need.
+    let (leftovers, gone): (Vec<_>, Vec<_>) =
+        gone.into_iter().partition(|it| it.name.ends_with(NEXT));
+    all.splice(..0, leftovers);
+    all.extend(groups.set);
+    all.extend(services::removed(now, goal.ledger));
+    // New members are judged by the new health checks, and back ends leave their services before they are removed.
+    all.extend(services::changed(now, goal.ledger, &kept));
+    all.extend(groups.rolls);
+    all.extend(groups.removed);
+    all.extend(gone);
     all.extend(left);
     let lease_ms = (now.terms.lease_ms, goal.ledger.terms.lease_ms);
     all.extend(differ("patience", lease_ms).map(|patience| Change {
@@ -139,6 +179,31 @@ pub fn changes(
         text: format!("{patience} ms, once all boards are packed anew"),
     }));
     all
+}
+
+/// The file's guests that it no longer has. `new` is the name of one that it adds.
+fn removed_guests(now: &FullLedger, kept: &KeptGuests, new: Option<&str>) -> Vec<Change> {
+    let is_gone =
+        |id| is_standalone(now, id) && now.manager(id) == Manager::File && !kept.contains_key(&id);
+    let change = |guest, name: &str| {
+        let mut text = format!("guest {name} is stopped and removed");
+        // Whoever gives a guest another name and forgets `was` loses it.
+        text.extend(
+            new.map(|new| format!(" (if it is called {new} now, write `was = \"{name}\"` there)")),
+        );
+        let others = now
+            .services()
+            .filter(|it| it.1.spec.manager != Manager::File);
+        let served = others.filter(|it| now.backends(it.0).has(guest));
+        text.extend(served.map(|it| format!("; service {} loses this back end", it.1.spec.name)));
+        Change {
+            step: Step::Delete { guest },
+            name: name.into(),
+            text,
+        }
+    };
+    let gone = now.guests().filter(|it| is_gone(it.0));
+    gone.map(|it| change(it.0, &it.2.spec.name)).collect()
 }
 
 fn new_boards(now: &FullLedger, goal: &FullLedger) -> Vec<Change> {
@@ -165,23 +230,24 @@ fn new_boards(now: &FullLedger, goal: &FullLedger) -> Vec<Change> {
     all
 }
 
-/// The guest of that name, unless it waits to take another's place.
+/// Whether a guest could be a `[[guest]]`: it belongs to no group, and does not wait to take another's place.
+pub fn is_standalone(state: &FullLedger, id: GuestId) -> bool {
+    !state.is_successor(id) && !state.is_template(id) && state.group_of(id).is_none()
+}
+
+/// The [standalone](is_standalone) guest of that name.
 pub fn find<'a>(ledger: &'a FullLedger, name: &str) -> Option<(GuestId, &'a Guest)> {
-    let mut guests = ledger.guests().filter(|it| !ledger.is_successor(it.0));
+    let mut guests = ledger.guests().filter(|it| is_standalone(ledger, it.0));
     let found = guests.find(|it| it.2.spec.name == name)?;
     Some((found.0, found.2))
 }
 
 /// `what: before -> after`, where they differ.
-fn differ<T: PartialEq + std::fmt::Display>(what: &str, (now, wanted): (T, T)) -> Option<String> {
+pub fn differ<T: PartialEq + std::fmt::Display>(
+    what: &str,
+    (now, wanted): (T, T),
+) -> Option<String> {
     (now != wanted).then(|| format!("{what} {now} -> {wanted}"))
-}
-
-/// " (what a -> b)" for each value of `now` whose place another one takes; empty if there is none.
-fn replaced(what: &str, now: Vec<String>, wanted: Vec<String>) -> String {
-    let pairs = now.into_iter().zip(wanted);
-    let differences = pairs.filter_map(|pair| differ(what, pair));
-    differences.map(|it| format!(" ({it})")).collect()
 }
 
 fn protection(
@@ -221,43 +287,20 @@ fn other_rules(
     })
 }
 
-fn at_once(
-    now: &FullLedger,
-    (guest, has): (GuestId, &Guest),
-    (wanted, stay): (&Guest, (bool, bool)),
-) -> Option<Change> {
-    let (old, new) = (&has.spec, &wanted.spec);
-    let boards = |spec: &GuestSpec| match spec.allowed.is_empty() {
-        true => "everywhere".to_string(),
-        false => {
-            let names = now.boards().filter(|it| spec.allowed.has(it.0));
-            let names: Vec<_> = names.map(|it| it.1.name.to_string()).collect();
-            let unknown = spec.allowed.len() > names.len();
-            format!(
-                "{}{}",
-                names.join(", "),
-                if unknown { " and new ones" } else { "" }
-            )
-        }
-    };
+fn at_once(present: &Machine<'_>, configured: &Machine<'_>) -> Option<Change> {
+    let (old, new, guest) = (present.spec, configured.spec, present.id);
     let state = |wanted: Wanted| match wanted {
         Wanted::Running => "running",
         Wanted::Stopped => "stopped",
     };
     let name = (old.name != new.name).then(|| format!("is called {}", new.name));
-    let allowed = (old.allowed != new.allowed)
-        .then(|| format!("may run on: {} -> {}", boards(old), boards(new)));
-    let wanted = new.wanted != old.wanted && new.wanted != has.wanted;
-    let says = [
-        name,
-        differ("priority", (old.priority, new.priority)),
-        differ("apart", (old.apart, new.apart)),
-        allowed,
-        differ("stay", stay),
-        // Whoever stopped or started it by hand did so after that was described.
-        wanted.then(|| format!("is to be {}", state(new.wanted))),
-    ];
-    let says: Vec<_> = says.into_iter().flatten().collect();
+    let mut says = Vec::from_iter(adoption(present.state.manager(guest)));
+    says.extend(name);
+    says.extend(present.placement_differences(configured));
+    // Whoever stopped or started it by hand did so after that was described.
+    if new.wanted != old.wanted && new.wanted != present.state.guest(guest)?.wanted {
+        says.push(format!("is to be {}", state(new.wanted)));
+    }
     (!says.is_empty()).then(|| Change {
         step: Step::Revise { guest },
         name: new.name.to_string(),
@@ -265,65 +308,10 @@ fn at_once(
     })
 }
 
-/// What of a volume makes it another. `home` says where those are that are described on a board.
-fn volumes(ledger: &FullLedger, guest: GuestId, home: &dyn Fn(BoardId) -> BoardId) -> Vec<Volume> {
-    let its = ledger
-        .volumes
-        .iter()
-        .flatten()
-        .filter(|it| it.guest == guest);
-    its.map(|it| Volume {
-        guest: GuestId(0),
-        // A local one stays where it is. Where the copies of a replicated one are was settled when it was made.
-        board: match it.kind {
-            VolumeKind::Local => home(it.board),
-            VolumeKind::Ephemeral | VolumeKind::Replicated => BoardId(0),
-        },
-        ..it.clone()
-    })
-    .collect()
-}
-
-fn at_next_start(
-    now: &FullLedger,
-    (guest, has, gear_now): (GuestId, &Guest, &Gear),
-    (goal, id, wanted, gear): (&FullLedger, GuestId, &Guest, &Gear),
-) -> Option<Change> {
-    let mib = |spec: &GuestSpec| format!("{} MiB", spec.memory_mib);
-    let what = |of: GuestId, old: &GuestSpec, old_gear: &Gear| {
-        let new = &wanted.spec;
-        let another = |differs: bool, what: &str| differs.then(|| what.to_string());
-        let cards = (old.mac, &old_gear.cards) != (new.mac, &gear.cards);
-        let rules = old_gear.rules != gear.rules;
-        let home = |board| now.present_home(guest, board);
-        let disks =
-            volumes(now, of, &home) != volumes(goal, id, &home) || old_gear.disks != gear.disks;
-        // A guest's network and its mounts may depend on these, so the plan names them.
-        let addresses = |spec: &GuestSpec, gear: &Gear| -> Vec<String> {
-            let all = [&spec.mac].into_iter().chain(&gear.cards);
-            all.filter(|it| **it != [0; 6]).map(written).collect()
-        };
-        let serials = |gear: &Gear| gear.disks.iter().map(|it| it.serial.to_string()).collect();
-        let addresses = replaced("address", addresses(old, old_gear), addresses(new, gear));
-        let serials = replaced("serial", serials(old_gear), serials(gear));
-        let says = [
-            differ("memory", (mib(old), mib(new))),
-            differ("vCPUs", (old.vcpus, new.vcpus)),
-            another(old.kernel != new.kernel, "another kernel"),
-            another(old.initrd != new.initrd, "another initrd"),
-            another(old.command_line != new.command_line, "another command line"),
-            another(cards, &format!("other network cards{addresses}")),
-            another(rules && !cards, "other rules for its network cards"),
-            another(disks, &format!("other disks{serials}")),
-            differ(
-                "virtio console",
-                (old_gear.virtio_console, gear.virtio_console),
-            ),
-            differ("random numbers", (old_gear.entropy, gear.entropy)),
-        ];
-        says.into_iter().flatten().collect::<Vec<_>>()
-    };
-    let says = what(guest, &has.spec, gear_now);
+fn at_next_start(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change> {
+    let (now, guest) = (present.state, present.id);
+    let home = |board| now.present_home(guest, board);
+    let says = present.device_differences(wanted, &home);
     let name = wanted.spec.name.to_string();
     let waits = now.successor(guest);
     if says.is_empty() {
@@ -334,8 +322,8 @@ fn at_next_start(
         });
     }
     let same = |by: &GuestId| {
-        let heir = now.guest(*by).zip(now.gear(*by));
-        heir.is_some_and(|(heir, geared)| what(*by, &heir.spec, geared).is_empty())
+        let heir = now.gear(*by).and_then(|gear| Machine::of(now, *by, gear));
+        heir.is_some_and(|heir| heir.device_differences(wanted, &home).is_empty())
     };
     Some(Change {
         step: Step::Replace {
@@ -350,7 +338,7 @@ fn at_next_start(
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::BoardSet;
-    use cluster_proto::ledger::types::Board;
+    use cluster_proto::ledger::types::{Board, GuestSpec};
 
     use super::*;
     use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};

@@ -7,6 +7,7 @@ use hearth_common::report::Failure;
 use hearth_pack::FullLedger;
 
 use super::changes::{Change, Step, find};
+use super::groups;
 use crate::cluster::session::Look;
 
 /// Refuses changes by which a guest would run nowhere. One that is stopped for them needs room beside the others; of another it is enough that a board could take it alone.
@@ -34,7 +35,18 @@ pub fn all_fit(
     for Change { step, name, .. } in found {
         match *step {
             Step::Delete { guest } => remove(&mut all, guest),
-            Step::Create | Step::Replace { .. } => {
+            Step::DeleteGroup { group } => {
+                let members = all.group(group).map(|it| it.members);
+                members
+                    .into_iter()
+                    .flat_map(|it| it.iter())
+                    .for_each(|it| remove(&mut all, it));
+            }
+            Step::Create
+            | Step::Replace { .. }
+            | Step::SetGroup {
+                new_template: true, ..
+            } => {
                 let described = describe(&mut all, wanted, (name, step), restart);
                 starts.extend(described);
             }
@@ -71,7 +83,11 @@ fn describe(
     (name, step): (&str, &Step),
     restart: bool,
 ) -> Option<(GuestId, bool)> {
-    let (place, described) = find(wanted, name)?;
+    let place = match step {
+        Step::SetGroup { .. } => groups::named(wanted, name)?.template,
+        _ => find(wanted, name)?.0,
+    };
+    let described = wanted.guest(place)?;
     let (guest, runs) = match *step {
         Step::Replace { guest, .. } => {
             let runs = all.guest(guest)?.wanted == Wanted::Running;
@@ -85,6 +101,8 @@ fn describe(
     };
     let mut described = described.clone();
     described.phase = Phase::Unowned;
+    // The operator knows a template by its group's name.
+    described.spec.name = name.try_into().ok()?;
     all.guests[guest.at()].guest = Some(described);
     let volumes = wanted.volumes.iter().flatten();
     for volume in volumes.filter(|it| it.guest == place) {

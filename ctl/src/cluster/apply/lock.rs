@@ -35,7 +35,10 @@ pub fn kept_or_rebuilt(description: &Path, look: &Look) -> Result<Lock, Failure>
         boards: names.map(Option::unwrap_or_default).collect(),
         ..Lock::read(description)?.unwrap_or_default()
     };
-    for (id, _, guest) in ledger.guests().filter(|it| !ledger.is_successor(it.0)) {
+    for (id, _, guest) in ledger
+        .guests()
+        .filter(|it| !ledger.is_successor(it.0) && ledger.group_of(it.0).is_none())
+    {
         let newest = ledger.successor(id).unwrap_or(id);
         lock.pin(&guest.spec.name, &addresses(ledger, newest));
     }

@@ -1,19 +1,30 @@
 //! `hearth apply`: makes a cluster that runs as its description says. [`changes`] works out what that takes, [`checks`]
 //! and [`fits`] refuse what would fail halfway, and [`steps`] does it. [`lock`] rebuilds a lost `cluster.lock`.
+//!
+//! [`machine`], [`groups`] and [`services`] compare one kind of thing each, and [`managers`] says which are the file's.
+//! A [`rehearsal`] finds clashes between them, and [`rollout`] has their steps.
 
 mod changes;
 mod checks;
 mod fits;
+mod groups;
 pub mod lock;
+mod machine;
+mod managers;
+mod rehearsal;
+mod rollout;
+mod services;
 mod starting;
 mod steps;
 
 use std::fmt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use cluster_proto::from_manifest::gear_of;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{Guest, Phase, Wanted};
+use cluster_proto::wire::frame::SERVICES_SINCE;
 use cluster_proto::wire::frame::VERSION_6;
 use cluster_proto::wire::message::Status;
 use hearth_common::interrupt::Interrupt;
@@ -22,24 +33,36 @@ use hearth_pack::{self as pack, FullLedger, Plan, Size};
 use serde::Serialize;
 
 use super::agreed::{Question, confirmed};
+use super::create::GUEST_KEYS;
 use super::reach::Reach;
+use super::release::require_services;
 use super::session::{Look, Session};
 use super::volumes::from_images;
 use super::volumes::provision::{Configured, Growth, Provision, Scope, survey};
-use changes::{Change, Goal, Step, changes, find};
+use changes::{Change, Goal, Step, changes, find, is_standalone};
 use checks::{boards_can_go, data_for_all, protection_for_all, volumes_for_all};
 use fits::all_fit;
+use managers::{Unmanaged, unmanaged};
+use rehearsal::Rehearsal;
 pub use steps::successor_name;
 
 const ABOUT: &str = "\
 It shows what differs, asks, and does it: how patient it is, boards and witnesses that are new or removed, guests that are new, removed, renamed (`was = \"NAME\"`) or described otherwise.
 What a guest has to start anew for takes effect when it starts next, for whatever reason; with --restart now, one guest after another.
 
+Services and groups' sizes change at once. A group's other keys count for new members; --restart replaces the old ones,
+one at a time, and goes on only when the new one is healthy.
+
+It removes what the file had, and guests of `hearth guest create`. Services and groups that a command made are listed
+and left alone. If the file names one of them, it takes it over.
+
 It can be interrupted and given again at any time: what is done stays done, and nothing is done twice. Each description that differs from the one before has a number, so that an
 older copy of it is not carried out over a newer one. Numbers and other things that have to stay as they are stand in cluster.lock beside the description.
 
 Boards go on with the packages that they have. Pack them anew soon, one after another: new boards get a vote, and removed ones lose theirs, when all have the same description;
 and a cluster that has lost all memory begins from its packages.";
+
+const DEFAULT_TIMEOUT_S: u64 = 120;
 
 const QUESTION: Question = Question {
     asks: "carry that out?",
@@ -58,9 +81,13 @@ pub struct Arguments {
     /// Do not ask. The plan is printed all the same.
     #[arg(long, short)]
     yes: bool,
-    /// Restart the guests that need it for what changes, one after another; also to grow their volumes.
+    /// Restart the guests that need it for what changes, one after another; also to grow their volumes. Replace groups'
+    /// outdated members.
     #[arg(long)]
     restart: bool,
+    /// Give up when a step makes no progress for so long, such as a new member that does not get healthy.
+    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TIMEOUT_S)]
+    timeout: u64,
     #[command(flatten)]
     reach: Reach,
     /// Carry out only what follows from giving this board's name to new hardware.
@@ -76,6 +103,7 @@ impl Arguments {
             dry_run: false,
             yes: true,
             restart: false,
+            timeout: DEFAULT_TIMEOUT_S,
             reach: reach.clone(),
             replaced: Some(board),
         }
@@ -85,7 +113,9 @@ impl Arguments {
 /// A change, as it is told.
 #[derive(Debug, Serialize)]
 struct Told {
-    /// What is changed: board, witness or guest.
+    /// What is changed: "cluster", "board" (also a witness), "guest", "volume", "group" or "service".
+    kind: &'static str,
+    /// Its name.
     name: String,
     /// In words.
     change: String,
@@ -107,6 +137,8 @@ struct Applied {
     /// What is left to do by hand.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     next: Vec<String>,
+    /// What others manage, which is left alone.
+    unmanaged: Vec<Unmanaged>,
 }
 
 impl fmt::Display for Applied {
@@ -119,7 +151,10 @@ impl fmt::Display for Applied {
         writeln!(f, "{}", self.done)?;
         self.next
             .iter()
-            .try_for_each(|next| writeln!(f, "  {next}"))
+            .try_for_each(|next| writeln!(f, "  {next}"))?;
+        self.unmanaged
+            .iter()
+            .try_for_each(|it| writeln!(f, "not in the file, and left alone: {it}"))
     }
 }
 
@@ -184,12 +219,25 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         .small
         .extract_if(.., |it| !arguments.restart && needs_stop(it));
     volumes.notes.extend(postponed.map(|it| it.advice()));
+    let rolls = found.extract_if(.., |it| {
+        !arguments.restart && matches!(it.step, Step::Roll { .. })
+    });
+    volumes.notes.extend(rolls.map(|it| {
+        format!(
+            "group {} has outdated members: `hearth apply --restart` replaces them, one at a time",
+            it.name
+        )
+    }));
+    if arguments.replaced.is_none() {
+        found = rehearsed(&look, &plan, &wanted, found, arguments.restart)?;
+    }
     let mut answer = Applied {
         done: String::new(),
         changes: lines(&look, &volumes, &found, arguments.restart),
         applied: false,
         edition,
         next: volumes.notes,
+        unmanaged: unmanaged(&look.ledger, &plan),
     };
     let is_lost = volumes.absent.iter().any(|it| it.is_lost);
     let finish = |answer: Applied| match is_lost {
@@ -229,9 +277,11 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         wanted: &wanted,
         edition,
         restart: arguments.restart,
+        changes: &found,
+        timeout: Duration::from_secs(arguments.timeout),
         interrupt: &interrupt,
     };
-    carrying.all(&volumes.small, &found)?;
+    carrying.all(&volumes.small)?;
     answer.applied = true;
     answer.done = if let Some(board) = arguments.replaced {
         format!("{} is replaced:", look.board_name(board))
@@ -250,6 +300,35 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         answer.next.extend(packed_before(session, &look, &wanted));
     }
     finish(answer)
+}
+
+/// The changes in an order that works. A cluster without addresses, groups or services has nothing that could clash.
+fn rehearsed(
+    look: &Look,
+    plan: &Plan,
+    wanted: &FullLedger,
+    found: Vec<Change>,
+    restart: bool,
+) -> Result<Vec<Change>, Failure> {
+    if look.ledger.terms.version < SERVICES_SINCE {
+        if wanted.terms.version < SERVICES_SINCE {
+            return Ok(found);
+        }
+        let what = match (&plan.services[..], &plan.groups[..]) {
+            ([_, ..], _) => "services",
+            (_, [_, ..]) => "groups",
+            _ => GUEST_KEYS,
+        };
+        require_services(look, what)?;
+    }
+    let state = look.ledger.clone();
+    Rehearsal {
+        state,
+        plan,
+        wanted,
+        restart,
+    }
+    .schedule(found)
 }
 
 /// The volumes of all guests of the configuration.
@@ -288,6 +367,7 @@ fn only_replacement(look: &Look, board: BoardId, found: &mut Vec<Change>) -> Pro
 /// The plan: first what happens to volumes, then to boards and guests.
 fn lines(look: &Look, volumes: &Provision, found: &[Change], restart: bool) -> Vec<Told> {
     let line = |name: &str, change, waits: bool| Told {
+        kind: "volume",
         name: name.into(),
         change,
         at_next_start: waits && !restart,
@@ -309,7 +389,10 @@ fn lines(look: &Look, volumes: &Provision, found: &[Change], restart: bool) -> V
     let effects = effects.map(|it| line(&it.name, it.text.clone(), it.at_next_start));
     let changes = found.iter().map(|it| {
         let waits = matches!(it.step, Step::Replace { .. });
-        line(&it.name, it.text.clone(), waits)
+        Told {
+            kind: it.step.kind(),
+            ..line(&it.name, it.text.clone(), waits)
+        }
     });
     new.chain(grown).chain(effects).chain(changes).collect()
 }
@@ -389,7 +472,7 @@ fn compare(
     for (guest, _, _) in look
         .ledger
         .guests()
-        .filter(|it| look.ledger.gear(it.0).is_none())
+        .filter(|it| look.ledger.gear(it.0).is_none() && is_standalone(&look.ledger, it.0))
     {
         if let Some(gear) = session.gear(look.source, guest)? {
             geared.insert(guest, gear);

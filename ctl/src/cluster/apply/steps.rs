@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Operation, ReplicaRules, Wanted};
+use cluster_proto::ledger::types::{Manager, Operation, ReplicaRules, Wanted};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
 use hearth_pack::{FullLedger, Plan};
@@ -13,7 +13,7 @@ use lab_clock::Instant;
 
 use super::changes::{Change, Step, find};
 use super::starting;
-use crate::cluster::create::bring;
+use crate::cluster::create::{Purpose, bring};
 use crate::cluster::maintain::staying;
 use crate::cluster::orders::{Waited, order, wait_for};
 use crate::cluster::relocate;
@@ -22,9 +22,7 @@ use crate::cluster::volumes::grow;
 use crate::cluster::volumes::provision::Growth;
 
 /// What a guest is called that waits to take another's place. No guest of a description has a dot in its name.
-const NEXT: &str = ".next";
-/// What has not changed for so long is not waited for any longer.
-const PATIENCE: Duration = Duration::from_secs(120);
+pub const NEXT: &str = ".next";
 /// The longest name that the ledger holds, bytes.
 const NAME_BYTES: usize = 63;
 
@@ -36,6 +34,9 @@ pub struct Carrying<'a> {
     pub wanted: &'a FullLedger,
     pub edition: u32,
     pub restart: bool,
+    pub changes: &'a [Change],
+    /// A wait ends when nothing has changed for so long.
+    pub timeout: Duration,
     pub interrupt: &'a Interrupt,
 }
 
@@ -44,11 +45,11 @@ impl Carrying<'_> {
     ///
     /// # Errors
     /// The cluster refuses one, nobody answers, or Ctrl-C.
-    pub fn all(&mut self, small: &[Growth], changes: &[Change]) -> Result<(), Failure> {
+    pub fn all(&mut self, small: &[Growth]) -> Result<(), Failure> {
         let edition = self.edition;
         order(self.session, Operation::Follow { edition })?;
         small.iter().try_for_each(|growth| self.grow(growth))?;
-        for change in changes {
+        for change in self.changes {
             // Nobody may be reading.
             let _ = writeln!(std::io::stderr(), "{}", change.text);
             self.one(change)?;
@@ -69,7 +70,7 @@ impl Carrying<'_> {
             }
             Step::Dismiss { board } => self.dismiss(board, name),
             Step::Create => {
-                let guest = self.create(name, name)?;
+                let guest = self.create(self.place(name)?, Purpose::Stopped)?;
                 // So the ledger knows what its description wants.
                 self.revise(guest, name)
             }
@@ -83,6 +84,16 @@ impl Carrying<'_> {
                 order(self.session, Operation::DeleteGuest { guest: by }).map(|_| ())
             }
             Step::Delete { guest } => self.delete(guest, name),
+            Step::SetGroup {
+                group,
+                new_template,
+            } => self.set_group(name, group, new_template),
+            Step::Roll { group } => self.roll(name, group),
+            Step::DeleteGroup { group } => self.delete_group(name, group),
+            Step::SetService => self.set_service(name),
+            Step::DeleteService { service } => {
+                order(self.session, Operation::DeleteService { service }).map(drop)
+            }
             Step::Pack => Ok(()),
         }
     }
@@ -101,7 +112,7 @@ impl Carrying<'_> {
             };
             if now != before {
                 (before, since) = (now.clone(), Instant::now());
-            } else if !now.is_empty() && since.elapsed() > PATIENCE {
+            } else if !now.is_empty() && since.elapsed() > self.timeout {
                 return Err(unfinished("nothing changes any more", &now));
             }
             Ok(now)
@@ -114,19 +125,19 @@ impl Carrying<'_> {
         }
     }
 
-    /// The number of the guest called so in the description.
-    fn place(&self, name: &str) -> Result<usize, Failure> {
-        let mut guests = self.plan.guests.iter();
-        let at = guests.position(|planned| planned.guest.name.as_str() == name);
-        at.ok_or_else(|| not_described(name))
+    /// The position of the guest called so in the configuration.
+    fn place(&self, name: &str) -> Result<GuestId, Failure> {
+        Ok(find(self.wanted, name)
+            .ok_or_else(|| not_described(name))?
+            .0)
     }
 
-    /// Has the guest called `name` in the description made, under another name if that is given.
-    fn create(&mut self, name: &str, made_as: &str) -> Result<GuestId, Failure> {
-        let files = self.plan.files(self.place(name)?);
-        let files = files.ok_or_else(|| Failure::Trouble(format!("guest {name} has no files")))?;
+    /// Creates the guest or template at that position of the configuration.
+    pub(super) fn create(&mut self, place: GuestId, purpose: Purpose) -> Result<GuestId, Failure> {
+        let files = self.plan.files(place.at());
+        let files = files.ok_or_else(|| Failure::Trouble(format!("guest {place} has no files")))?;
         let look = self.session.look()?;
-        bring(self.session, &look, &files, (made_as, false))
+        bring(self.session, &look, &files, purpose)
     }
 
     /// A third copy of volumes that were used comes and goes as by `hearth volume copies`.
@@ -145,6 +156,15 @@ impl Carrying<'_> {
 
     fn revise(&mut self, guest: GuestId, name: &str) -> Result<(), Failure> {
         let (place, described) = find(self.wanted, name).ok_or_else(|| not_described(name))?;
+        // Only where they differ: these operations shut out boards of earlier releases.
+        let now = self.session.look()?.ledger;
+        let (set, manager) = (self.wanted.prefer_apart(place), Manager::File);
+        if now.prefer_apart(guest) != set {
+            order(self.session, Operation::PreferApart { guest, set })?;
+        }
+        if now.manager(guest) != manager {
+            order(self.session, Operation::SetManager { guest, manager })?;
+        }
         let stay = self.wanted.is_to_stay(place);
         let revise = Operation::revise(guest, described.spec.clone(), stay);
         order(self.session, revise).map(|_| ())
@@ -155,18 +175,20 @@ impl Carrying<'_> {
         let by = match by {
             Some(_) if !now => return Ok(()),
             Some(by) => by,
-            None => self.successor(name)?,
+            None => self.successor(guest, name)?,
         };
+        let served = self.served_by(guest)?;
         order(self.session, Operation::Replace { guest, by, now })?;
         if !now {
             return Ok(());
         }
         // One after another: guests that serve the same clients are not all away at once.
-        starting::wait(self, guest, name)
+        starting::wait(self, guest, name)?;
+        self.wait_healthy(guest, &served)
     }
 
     /// A guest as the description has it, which waits. One that an interrupted order left behind is removed first.
-    fn successor(&mut self, name: &str) -> Result<GuestId, Failure> {
+    fn successor(&mut self, of: GuestId, name: &str) -> Result<GuestId, Failure> {
         let next = successor_name(name);
         let look = self.session.look()?;
         let left = look
@@ -176,7 +198,7 @@ impl Carrying<'_> {
         if let Some((guest, _, _)) = left {
             order(self.session, Operation::DeleteGuest { guest })?;
         }
-        self.create(name, &next)
+        self.create(self.place(name)?, Purpose::Successor(of))
     }
 
     /// Grows a volume. Its guest is stopped for that, and started again even if growing fails or is interrupted.
@@ -205,6 +227,7 @@ impl Carrying<'_> {
     }
 
     fn delete(&mut self, guest: GuestId, name: &str) -> Result<(), Failure> {
+        self.wait_drained(guest)?;
         self.stop(guest, name)?;
         order(self.session, Operation::DeleteGuest { guest }).map(|_| ())
     }
@@ -231,11 +254,11 @@ pub fn successor_name(name: &str) -> String {
     format!("{}{NEXT}", &name[..kept])
 }
 
-fn not_described(name: &str) -> Failure {
-    Failure::Trouble(format!("guest {name} is not described"))
+pub fn not_described(name: &str) -> Failure {
+    Failure::Trouble(format!("{name} is not in the configuration"))
 }
 
-fn unfinished(why: &str, left: &[String]) -> Failure {
+pub fn unfinished(why: &str, left: &[String]) -> Failure {
     Failure::Trouble(format!(
         "{why}; what was changed stays so, and `hearth apply` does the rest. It waited for: {}",
         left.join("; ")

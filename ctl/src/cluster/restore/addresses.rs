@@ -19,7 +19,7 @@ use crate::cluster::volumes::provision::refusal;
 /// The lines of the plan for giving guest `id` these addresses; none if it has them.
 ///
 /// # Errors
-/// Another guest has one of them: the file is probably that guest's.
+/// Another guest has one of them: the file is probably that guest's. Or a group's member would need others.
 pub fn plan(look: &Look, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<String>, Failure> {
     let (ledger, name) = (&look.ledger, look.guest_name(id));
     let newest = ledger.successor(id).unwrap_or(id);
@@ -41,7 +41,14 @@ pub fn plan(look: &Look, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<String>, 
         let (now, saved) = (written(&now), written(saved));
         format!("guest {name} takes the Ethernet address that it was saved with: {now} -> {saved}")
     };
-    Ok(changed.map(line).collect())
+    let lines: Vec<_> = changed.map(line).collect();
+    if !lines.is_empty() && ledger.group_of(id).is_some() {
+        return Err(refusal(format!(
+            "{name} is a group's member, and cannot take the saved guest's Ethernet addresses: restore the file to a \
+             [[guest]] with the group's keys"
+        )));
+    }
+    Ok(lines)
 }
 
 /// Whether a guest has these addresses, as far as the cluster state lists its NICs.
@@ -103,6 +110,15 @@ fn replace(
     let mut gear = gear(session, look, guest)?.ok_or_else(unknown)?;
     gear.cards = addresses.iter().copied().collect();
     order(session, Operation::Equip { guest: by, gear })?;
+    let configured = look.ledger.nic_addresses(guest);
+    if configured.iter().any(Option::is_some) {
+        let keep = Operation::SetAddresses {
+            guest: by,
+            addresses: configured.iter().cloned().collect(),
+            replaces: Some(guest),
+        };
+        order(session, keep)?;
+    }
     let now = false;
     order(session, Operation::Replace { guest, by, now }).map(drop)
 }

@@ -11,7 +11,7 @@ use crate::boards::hearth;
 
 /// The tables of `cluster.toml`: the prefix of their keys, a line of the configuration, and what replaces it to put an
 /// unknown key into that table.
-const TABLES: [(&str, &str, &str); 7] = [
+const TABLES: [(&str, &str, &str); 11] = [
     ("", "[cluster]", "zzz = 1\n[cluster]"),
     ("cluster.", "[cluster]", "[cluster]\nzzz = 1"),
     ("board.", "[[board]]", "[[board]]\nzzz = 1"),
@@ -19,6 +19,10 @@ const TABLES: [(&str, &str, &str); 7] = [
     ("guest.", "[[guest]]", "[[guest]]\nzzz = 1"),
     ("guest.nic.", "[[guest.nic]]", "[[guest.nic]]\nzzz = 1"),
     ("guest.disk.", "[[guest.disk]]", "[[guest.disk]]\nzzz = 1"),
+    ("group.", "# end", "[[group]]\nzzz = 1"),
+    ("group.nic.", "# end", "[[group]]\n[[group.nic]]\nzzz = 1"),
+    ("group.disk.", "# end", "[[group]]\n[[group.disk]]\nzzz = 1"),
+    ("service.", "# end", "[[service]]\nzzz = 1"),
 ];
 const PACK: [&str; 6] = [
     "pack",

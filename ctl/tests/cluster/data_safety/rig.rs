@@ -3,12 +3,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use cluster_proto::ledger::types::{Class, Phase, VolumeKind, Wanted};
+use cluster_proto::ledger::types::{Class, Manager, Phase, Service, VolumeKind, Wanted};
 use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::record::{Decoder, Section};
 use nix::sys::signal::{Signal, kill};
@@ -173,7 +173,8 @@ impl Rig {
     }
 
     /// All data and identities: each volume's first word and size, each board's number, and each guest's state,
-    /// Ethernet address and volumes.
+    /// Ethernet address and volumes, and the IPv4 addresses of guests and services. Members have no identity, so a
+    /// group has only their number.
     pub fn inventory(&self) -> BTreeSet<String> {
         let mut all = BTreeSet::new();
         for board in NAMES {
@@ -193,7 +194,19 @@ impl Rig {
                 .boards()
                 .map(|(id, it)| format!("{}: board {}", it.name, id.0)),
         );
-        for (id, _, guest) in state.guests().filter(|it| !state.is_successor(it.0)) {
+        for (_, it) in state.groups() {
+            all.insert(format!(
+                "group {}: {} members",
+                it.spec.name,
+                it.members.len()
+            ));
+        }
+        for (_, Service { spec, .. }) in state.services() {
+            let (address, mac) = (Ipv4Addr::from(spec.address), self.number_of(spec.mac));
+            all.insert(format!("service {}: address {mac}, {address}", spec.name));
+        }
+        let has_identity = |id| !state.is_successor(id) && state.manager(id) != Manager::Group;
+        for (id, _, guest) in state.guests().filter(|it| has_identity(it.0)) {
             let phase = match (guest.wanted, guest.phase) {
                 (_, Phase::Running) => "runs",
                 (Wanted::Stopped, Phase::Unowned) => "stopped",
@@ -202,6 +215,9 @@ impl Rig {
             let mut entry = format!("{}: {phase}", guest.spec.name);
             if guest.spec.mac != [0; 6] {
                 entry += &format!(", address {}", self.number_of(guest.spec.mac));
+            }
+            for configured in state.nic_addresses(id).iter().flatten() {
+                entry += &format!(", {}", Ipv4Addr::from(configured.address));
             }
             let volumes = state.volumes.iter().flatten();
             for volume in volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral) {

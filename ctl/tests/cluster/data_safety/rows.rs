@@ -12,7 +12,8 @@ use super::Step::{self, *};
 /// The commands that have no row, in lists by reason.
 pub const NO_ROW: [&str; 3] = [
     // They change nothing.
-    "board log, completions, events, guest list, manual, metrics, show, status, symbolize, top, volume list, why",
+    "board log, completions, events, guest list, manual, metrics, service list, show, status, symbolize, top, \
+     volume list, why",
     // They pass keys or votes on, and store nothing of a guest.
     "guest console, witness",
     // They need QEMU or the real replication engine, so the system tests have them.
@@ -24,6 +25,18 @@ const SAME: Step = Run("apply --restart", "the cluster is as its description say
 
 const FILES: &str = "[[guest]]\nname = 'files'\nmemory = 32\nkernel = 'kernel'\nboard = 'gamma'\n[[guest.nic]]\n\
                      [[guest.disk]]\nimage = 'seed.img'\nvolume = 'store'\n";
+
+/// Adds a group.
+const GROUP: Step = Edit(
+    "# end",
+    "[[group]]\nname = 'app'\nsize = 2\naddresses = '10.7.0.21-10.7.0.29/24'\nmemory = 18\nkernel = 'kernel'\n\
+     [[group.nic]]\n# end",
+);
+/// Adds a service.
+const SERVICE: Step = Edit(
+    "# end",
+    "[[service]]\nname = 'www'\naddress = '10.7.0.50:80'\nto = ['db']\n# end",
+);
 
 #[rustfmt::skip]
 pub const ROWS: &[Row] = &[
@@ -284,6 +297,128 @@ pub const ROWS: &[Row] = &[
             Asks("apply --restart", 0, "-> 02:00:00:00:00:07"),
             Edit("mac = '02:00:00:00:00:07'\n", ""),
             Asks("apply --restart", 0, "02:00:00:00:00:07 ->"),
+        ],
+        changes: &[],
+    },
+    Row {
+        title: "a guest gets an IPv4 address, which then passes to another",
+        covers: "guest.nic.address, guest.nic.gateway, guest.nic.dns, cluster.gateway, cluster.dns, guest.prefer_apart",
+        steps: &[
+            Edit("patience", "gateway = '10.7.0.254'\ndns = '10.7.0.253'\npatience"),
+            SAME,
+            Edit("'gamma'\n[[guest.nic]]", "'gamma'\nprefer_apart = 1\n[[guest.nic]]\naddress = '10.7.0.11/24'"),
+            Asks("apply --restart", 0, "address none -> 10.7.0.11/24, gateway 10.7.0.254, DNS 10.7.0.253"),
+            Edit("10.7.0.11/24'", "10.7.0.12/24'\ngateway = '10.7.0.11'\ndns = []"),
+            Edit("[[guest.nic]]", "[[guest.nic]]\naddress = '10.7.0.11/24'"),
+            Refused("apply --yes", 3, "10.7.0.11 is the address of guest files"),
+            Asks("apply --restart", 0, "-> 10.7.0.12/24, gateway 10.7.0.11"),
+        ],
+        changes: &["db: runs, address 1, 10.7.0.11, data", "files: runs, address 2, 10.7.0.12, store"],
+    },
+    Row {
+        title: "a guest with an IPv4 address is restored in vain",
+        covers: "guest restore, guest.nic.address",
+        steps: &[
+            Edit("[[guest.nic]]", "[[guest.nic]]\naddress = '10.7.0.11/24'"),
+            Asks("apply --restart", 0, "address none -> 10.7.0.11/24"),
+            Asks("guest restore db --from db.hearth --force", 3, "takes the Ethernet address"),
+            SAME,
+        ],
+        changes: &["db: stopped, address 1, 10.7.0.11, data"],
+    },
+    // Services and groups
+    Row {
+        title: "a service changes after the lock is lost",
+        covers: "service, service.address, service.ports, service.to, service.sticky, service.http, \
+                 service.check_port, service.vlan",
+        steps: &[
+            SERVICE,
+            Asks("apply --restart", 0, "service www is new: 10.7.0.50; ports 80; to db"),
+            Await("service www: address 3, 10.7.0.50"),
+            Lose("cluster.lock"),
+            SAME,
+            Edit("['db']", "['files', 'db']\nports = ['53/udp']\nsticky = true\nhttp = '/up'\ncheck_port = 81"),
+            Asks("apply --restart", 0, "ports 80 -> 80, 53/udp; to db -> db, files; sticky false -> true"),
+            Edit("sticky", "vlan = 20\nsticky"),
+            Refused("apply --yes --restart", 1, "has no NIC in VLAN 20"),
+        ],
+        changes: &["service www: address 3, 10.7.0.50"],
+    },
+    Row {
+        title: "a service and its back end are renamed",
+        covers: "service.name",
+        steps: &[
+            SERVICE,
+            Asks("apply --restart", 0, "service www is new"),
+            Edit("name = 'db'", "name = 'sql'\nwas = 'db'"),
+            Edit("['db']", "['sql']"),
+            Asks("apply --restart", 0, "is called sql"),
+            Edit("name = 'www'", "name = 'shop'"),
+            Asks("apply --restart", 0, "service www (10.7.0.50) is removed; its connections break"),
+        ],
+        changes: &["db: gone", "sql: runs, address 1, data", "service shop: address 3, 10.7.0.50"],
+    },
+    Row {
+        title: "a service is created and deleted by commands",
+        covers: "service create, service delete",
+        steps: &[
+            Run("service create www 10.7.0.50:80 --to db,files", "created service www"),
+            Refused("service create www 10.7.0.51:80 --to db", 3, "www"),
+            Run("apply --yes --restart", "left alone: service www"),
+            Edit(FILES, ""),
+            Refused("apply", 3, "service www loses this back end"),
+            Run("service delete www", "deleted service www"),
+        ],
+        changes: &[],
+    },
+    Row {
+        title: "a group is added, resized and renamed",
+        covers: "group, group.name, group.size, group.busy, group.addresses",
+        steps: &[
+            GROUP,
+            Asks("apply --restart", 0, "group app is new"),
+            Edit("size = 2", "size = '3..4'\nbusy = 50"),
+            Edit("29/24", "39/24"),
+            Asks("apply", 0, "size 2 -> 3..4; busy 70 -> 50"),
+            SAME,
+            Edit("name = 'app'", "name = 'shop'"),
+            Asks("apply --restart", 0, "group app is removed; its members finish their connections and are deleted"),
+        ],
+        changes: &["group shop: 3 members"],
+    },
+    Row {
+        title: "a group's template changes",
+        covers: "group.vcpus, group.memory, group.kernel, group.initrd, group.command_line, group.virtio_console, \
+                 group.entropy, group.priority, group.apart, group.prefer_apart, group.allowed, group.stay, \
+                 group.protect, group.nic, group.nic.macs, group.nic.multicast, group.nic.xdp, group.nic.vlan, \
+                 group.nic.trunk, group.nic.gateway, group.nic.dns, group.disk, group.disk.name, group.disk.image, \
+                 group.disk.read_only, group.disk.size, group.disk.overlay",
+        steps: &[
+            GROUP,
+            SERVICE,
+            Edit("['db']", "'group:app'"),
+            Asks("apply --restart", 0, "to group:app"),
+            Edit("memory = 18", "memory = 20\nvcpus = 2\ninitrd = 'kernel'\ncommand_line = 'quiet'\n\
+                                 virtio_console = true\nentropy = false\npriority = 7\napart = 1\nprefer_apart = 2\n\
+                                 allowed = ['alpha', 'beta', 'gamma']\nstay = true\nprotect = 'snapshot'"),
+            Edit("[[group.nic]]", "[[group.nic]]\ngateway = '10.7.0.254'\ndns = '10.7.0.254'\ntrunk = true\n\
+                                   [[group.nic]]\nmacs = 'any'\nmulticast = 900\nxdp = true\nvlan = 20\n\
+                                   [[group.disk]]\nimage = 'kernel'\nname = 'root'\nsize = 4\noverlay = 2\n\
+                                   [[group.disk]]\nimage = 'kernel'\nread_only = true"),
+            Asks("apply --restart", 0, "its outdated members are replaced, one at a time"),
+            Lose("cluster.lock"),
+            SAME,
+        ],
+        changes: &["group app: 2 members", "service www: address 3, 10.7.0.50"],
+    },
+    Row {
+        title: "a group is to have a guest's volume",
+        covers: "group",
+        steps: &[
+            Refused("group db --size 2", 3, "members cannot keep data"),
+            GROUP,
+            Edit("# end", "[[group.disk]]\nimage = 'seed.img'\nvolume = 'store'"),
+            Refused("apply --yes --restart", 1, "cannot have `volume`"),
         ],
         changes: &[],
     },

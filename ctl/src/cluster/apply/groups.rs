@@ -1,0 +1,165 @@
+//! How the configuration's groups differ from the cluster's.
+
+use cluster_proto::from_manifest::usual_gear;
+use cluster_proto::ids::{GroupId, GuestId};
+use cluster_proto::ledger::types::{Gear, Group, GroupSpec, Manager, Operation, Template};
+use hearth_common::report::Failure;
+use hearth_pack::parse::{GroupSize, Ipv4Range};
+use hearth_pack::{FullLedger, options_text, protect};
+
+use super::changes::{Change, Step, differ};
+use super::machine::Machine;
+use super::managers::adoption;
+
+/// What has to happen to groups.
+#[derive(Default)]
+pub struct GroupChanges {
+    /// Groups that are new or configured differently.
+    pub set: Vec<Change>,
+    /// Groups that have outdated members, now or after `set`.
+    pub rolls: Vec<Change>,
+    /// The file's groups that it no longer has.
+    pub removed: Vec<Change>,
+}
+
+impl GroupChanges {
+    pub fn between(now: &FullLedger, goal: &FullLedger) -> Self {
+        let mut all = Self::default();
+        goal.groups().for_each(|it| all.compare(now, goal, it.1));
+        for (group, old) in now.groups() {
+            let is_dropped = old.spec.manager == Manager::File && !old.deleting;
+            // One that is being deleted has to be gone before the file's can have its name.
+            let text = match named(goal, &old.spec.name) {
+                None if is_dropped => {
+                    " is removed; its members finish their connections and are deleted"
+                }
+                Some(_) if old.deleting => " finishes being deleted",
+                _ => continue,
+            };
+            all.removed
+                .push(change(Step::DeleteGroup { group }, old, text));
+        }
+        all
+    }
+
+    fn compare(&mut self, now: &FullLedger, goal: &FullLedger, new: &Group) {
+        let present = now
+            .groups()
+            .find(|it| it.1.spec.name == new.spec.name && !it.1.deleting);
+        let Some((group, old)) = present else {
+            let step = Step::SetGroup {
+                group: None,
+                new_template: true,
+            };
+            let text = format!(
+                " is new: size {}; addresses {}",
+                size(&new.spec),
+                addresses(&new.spec)
+            );
+            return self.set.push(change(step, new, &text));
+        };
+        let template = template_differences(now, old.template, goal, new.template);
+        let new_template = !template.is_empty();
+        let keeps_address = |member| match (&new.spec.addresses, now.nic_address(member, 0)) {
+            (Some(range), Some(own)) => range.iter().any(|it| it == *own),
+            (range, own) => range.is_none() && own.is_none(),
+        };
+        let outdated = old
+            .active()
+            .filter(|it| new_template || old.outdated.has(it) || !keeps_address(it));
+        let says = [
+            adoption(old.spec.manager),
+            differ("size", (size(&old.spec), size(&new.spec))),
+            differ("busy", (old.spec.busy_percent, new.spec.busy_percent)),
+            differ("addresses", (addresses(&old.spec), addresses(&new.spec))),
+        ];
+        let says: Vec<_> = says.into_iter().flatten().chain(template).collect();
+        if !says.is_empty() {
+            let step = Step::SetGroup {
+                group: Some(group),
+                new_template,
+            };
+            self.set
+                .push(change(step, new, &format!(": {}", says.join("; "))));
+        }
+        if !outdated.is_empty() || old.is_rolling() {
+            let text = ": its outdated members are replaced, one at a time";
+            self.rolls.push(change(Step::Roll { group }, new, text));
+        }
+    }
+}
+
+/// A change whose text is the group's name followed by `rest`.
+fn change(step: Step, group: &Group, rest: &str) -> Change {
+    let name = group.spec.name.to_string();
+    let text = format!("group {name}{rest}");
+    Change { step, name, text }
+}
+
+/// The group of that name.
+pub fn named<'a>(state: &'a FullLedger, name: &str) -> Option<&'a Group> {
+    state.group(state.group_named(name)?)
+}
+
+fn size(&GroupSpec { min, max, .. }: &GroupSpec) -> GroupSize {
+    GroupSize { min, max }
+}
+
+fn addresses(spec: &GroupSpec) -> String {
+    match &spec.addresses {
+        Some(range) => format!("{}{}", Ipv4Range::from(range), options_text(&range.first)),
+        None => "none".into(),
+    }
+}
+
+/// How two templates differ. Members copy everything when they are made, so every difference outdates them.
+fn template_differences(
+    now: &FullLedger,
+    old: GuestId,
+    goal: &FullLedger,
+    new: GuestId,
+) -> Vec<String> {
+    let protection = |state: &FullLedger, id| protect::name(state.shelter(id).wanted);
+    let protection = differ("protect", (protection(now, old), protection(goal, new)));
+    let (old_gear, new_gear) = (gear(now, old), gear(goal, new));
+    let machines = Machine::of(now, old, &old_gear).zip(Machine::of(goal, new, &new_gear));
+    let Some((old, new)) = machines else {
+        return Vec::new();
+    };
+    let mut says = old.device_differences(&new, &|board| board);
+    says.extend(old.placement_differences(&new));
+    says.extend(protection);
+    says
+}
+
+fn gear(state: &FullLedger, id: GuestId) -> Gear {
+    let volumes = state.volumes.iter().flatten().filter(|it| it.guest == id);
+    state
+        .gear(id)
+        .cloned()
+        .unwrap_or_else(|| usual_gear(volumes))
+}
+
+/// The operation that changes `group`, or creates one. `template` is a guest that was made to become its template.
+///
+/// # Errors
+/// A new group has no template.
+pub fn operation(
+    spec: &GroupSpec,
+    group: Option<GroupId>,
+    template: Option<GuestId>,
+) -> Result<Operation, Failure> {
+    let spec = spec.clone();
+    match (group, template.map(|guest| Template::Adopt { guest })) {
+        (Some(group), template) => Ok(Operation::UpdateGroup {
+            group,
+            spec,
+            template,
+        }),
+        (None, Some(template)) => Ok(Operation::CreateGroup { spec, template }),
+        (None, None) => Err(Failure::Trouble(format!(
+            "group {} has no template",
+            spec.name
+        ))),
+    }
+}

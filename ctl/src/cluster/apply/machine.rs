@@ -1,0 +1,130 @@
+//! How two versions of a guest, or of a group's template, differ.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ledger::types::{Gear, GuestSpec, Volume, VolumeKind};
+use cluster_proto::manifest::MAX_NICS;
+use hearth_pack::{FullLedger, address_text, written};
+
+use super::changes::differ;
+
+/// A guest in the cluster's state, or in the one that the configuration would begin with.
+pub struct Machine<'a> {
+    pub state: &'a FullLedger,
+    pub id: GuestId,
+    pub spec: &'a GuestSpec,
+    pub gear: &'a Gear,
+}
+
+impl<'a> Machine<'a> {
+    pub fn of(state: &'a FullLedger, id: GuestId, gear: &'a Gear) -> Option<Self> {
+        let spec = &state.guest(id)?.spec;
+        Some(Self {
+            state,
+            id,
+            spec,
+            gear,
+        })
+    }
+
+    /// The differences in where it runs, which can change while it does.
+    pub fn placement_differences(&self, wanted: &Self) -> Vec<String> {
+        let (old, new) = (self.spec, wanted.spec);
+        let boards = |spec: &GuestSpec| {
+            if spec.allowed.is_empty() {
+                return "everywhere".to_string();
+            }
+            let names = self.state.boards().filter(|it| spec.allowed.has(it.0));
+            let names: Vec<_> = names.map(|it| it.1.name.to_string()).collect();
+            let has_new = spec.allowed.len() > names.len();
+            names.join(", ") + if has_new { " and new ones" } else { "" }
+        };
+        let prefer_apart = |it: &Self| it.state.prefer_apart(it.id);
+        let stay = |it: &Self| it.state.is_to_stay(it.id);
+        let says = [
+            differ("priority", (old.priority, new.priority)),
+            differ("apart", (old.apart, new.apart)),
+            differ("prefer_apart", (prefer_apart(self), prefer_apart(wanted))),
+            (old.allowed != new.allowed)
+                .then(|| format!("may run on: {} -> {}", boards(old), boards(new))),
+            differ("stay", (stay(self), stay(wanted))),
+        ];
+        says.into_iter().flatten().collect()
+    }
+
+    /// The differences that need a restart. `home` says where the volumes are now that are configured on a board.
+    pub fn device_differences(
+        &self,
+        wanted: &Self,
+        home: &dyn Fn(BoardId) -> BoardId,
+    ) -> Vec<String> {
+        let (old, new) = (self.spec, wanted.spec);
+        let (old_gear, gear) = (self.gear, wanted.gear);
+        let mib = |spec: &GuestSpec| format!("{} MiB", spec.memory_mib);
+        let another = |differs: bool, what: &str| differs.then(|| what.to_string());
+        let nics = self.macs() != wanted.macs();
+        let rules = old_gear.rules != gear.rules;
+        let disks = self.volumes(home) != wanted.volumes(home) || old_gear.disks != gear.disks;
+        // A guest's network and its mounts may depend on these, so the plan names them.
+        let serials = |gear: &Gear| gear.disks.iter().map(|it| it.serial.to_string()).collect();
+        let macs = replaced("address", self.macs(), wanted.macs());
+        let serials = replaced("serial", serials(old_gear), serials(gear));
+        let says = [
+            differ("memory", (mib(old), mib(new))),
+            differ("vCPUs", (old.vcpus, new.vcpus)),
+            another(old.kernel != new.kernel, "another kernel"),
+            another(old.initrd != new.initrd, "another initrd"),
+            another(old.command_line != new.command_line, "another command line"),
+            another(nics, &format!("other network cards{macs}")),
+            another(rules && !nics, "other rules for its network cards"),
+            another(disks, &format!("other disks{serials}")),
+            differ(
+                "virtio console",
+                (old_gear.virtio_console, gear.virtio_console),
+            ),
+            differ("random numbers", (old_gear.entropy, gear.entropy)),
+        ];
+        let addresses =
+            (0..MAX_NICS).map(|nic| differ("address", (self.address(nic), wanted.address(nic))));
+        says.into_iter().chain(addresses).flatten().collect()
+    }
+
+    /// Its NICs' MAC addresses. A template's are blank: members get their own, so only their number matters.
+    fn macs(&self) -> Vec<String> {
+        let all = [&self.spec.mac].into_iter().chain(&self.gear.cards);
+        let text = |mac| match self.state.is_template(self.id) {
+            true => String::new(),
+            false => written(mac),
+        };
+        all.filter(|it| **it != [0; 6]).map(text).collect()
+    }
+
+    fn address(&self, nic: usize) -> String {
+        self.state
+            .nic_address(self.id, nic)
+            .map_or("none".into(), address_text)
+    }
+
+    /// Its volumes, without what may differ between equal ones.
+    fn volumes(&self, home: &dyn Fn(BoardId) -> BoardId) -> Vec<Volume> {
+        let all = self.state.volumes.iter().flatten();
+        let comparable = |it: &Volume| Volume {
+            guest: GuestId(0),
+            // A local one stays where it is. Where the copies of a replicated one are was settled when it was made.
+            board: match it.kind {
+                VolumeKind::Local => home(it.board),
+                VolumeKind::Ephemeral | VolumeKind::Replicated => BoardId(0),
+            },
+            ..it.clone()
+        };
+        all.filter(|it| it.guest == self.id)
+            .map(comparable)
+            .collect()
+    }
+}
+
+/// " (what a -> b)" for each value of `now` whose place another one takes; empty if there is none.
+fn replaced(what: &str, now: Vec<String>, wanted: Vec<String>) -> String {
+    let pairs = now.into_iter().zip(wanted);
+    let differences = pairs.filter_map(|pair| differ(what, pair));
+    differences.map(|it| format!(" ({it})")).collect()
+}

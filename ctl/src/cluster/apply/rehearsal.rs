@@ -1,0 +1,250 @@
+//! Tries a plan on a copy of the cluster state, so that a clash of names, addresses or ports is refused before anything
+//! changes. That also orders the plan: a step that needs what a later one frees moves behind it.
+
+use cluster_proto::ids::{GroupId, GuestId};
+use cluster_proto::ledger::types::{Backends, Operation, Phase, Protection, Wanted};
+use cluster_proto::limits::{GROUPS, SERVICE_MEMORY_MIB, SERVICES};
+use cluster_proto::placement::lacks_service_memory;
+use hearth_common::report::Failure;
+use hearth_pack::{AddressMap, Claim, FullLedger, GuestFiles, Plan, has_port};
+
+use super::changes::{Change, Step, find};
+use super::steps::not_described;
+use super::{groups, services};
+use crate::cluster::create::{Purpose, check_addresses, check_name, rehearse_guest};
+use crate::cluster::orders::rehearse;
+use crate::cluster::volumes::provision::refusal;
+
+/// The cluster as it would be after some steps.
+#[derive(Clone)]
+pub struct Rehearsal<'a> {
+    pub state: Box<FullLedger>,
+    pub plan: &'a Plan,
+    /// The state with which a cluster of that plan begins.
+    pub wanted: &'a FullLedger,
+    pub restart: bool,
+}
+
+impl Rehearsal<'_> {
+    /// Returns the changes in an order that works, as close to the given one as can be.
+    ///
+    /// # Errors
+    /// What stands in the way of the first change that works in no order.
+    pub fn schedule(mut self, mut pending: Vec<Change>) -> Result<Vec<Change>, Failure> {
+        let mut scheduled = Vec::new();
+        while let Some(first) = pending.first() {
+            let at = match self.attempt(first) {
+                Ok(()) => 0,
+                Err(failure) => (1..pending.len())
+                    .filter(|at| may_overtake(&pending[*at], &pending[..*at]))
+                    .find(|at| self.attempt(&pending[*at]).is_ok())
+                    .ok_or_else(|| refused(first, failure))?,
+            };
+            scheduled.push(pending.remove(at));
+        }
+        // The cluster state does not know the boards' addresses.
+        let taken = AddressMap::of(&[], &self.state);
+        let mut boards = self.plan.boards.iter().filter_map(Claim::board);
+        boards
+            .try_for_each(|it| taken.check(&it))
+            .map_err(refusal)?;
+        Ok(scheduled)
+    }
+
+    /// Makes the whole change or nothing of it.
+    fn attempt(&mut self, change: &Change) -> Result<(), Failure> {
+        let mut copy = self.clone();
+        copy.make(change)?;
+        *self = copy;
+        Ok(())
+    }
+
+    fn make(&mut self, Change { step, name, .. }: &Change) -> Result<(), Failure> {
+        match *step {
+            Step::Create => {
+                check_name(&self.state, name).map_err(Failure::Trouble)?;
+                self.create(name, Purpose::Stopped).map(drop)
+            }
+            Step::Revise { guest } => {
+                if find(&self.state, name).is_none() {
+                    check_name(&self.state, name).map_err(Failure::Trouble)?;
+                }
+                if let Some(guest) = &mut self.state.guests[guest.at()].guest {
+                    guest.spec.name = name.as_str().try_into().unwrap_or_default();
+                }
+                Ok(())
+            }
+            Step::Replace { guest, .. } => self.replace(guest, name),
+            Step::Forget { by: guest, .. } | Step::Delete { guest } => {
+                self.stop(guest);
+                self.order(Operation::DeleteGuest { guest })
+            }
+            Step::SetGroup {
+                group,
+                new_template,
+            } => self.set_group(name, group, new_template),
+            Step::Roll { group } => {
+                let outdated = self.state.group(group).map(|it| it.outdated);
+                for guest in outdated.into_iter().flat_map(|it| it.iter()) {
+                    self.stop(guest);
+                    self.order(Operation::DeleteGuest { guest })?;
+                }
+                Ok(())
+            }
+            Step::DeleteGroup { group } => self.delete_group(group),
+            Step::SetService => self.set_service(name),
+            Step::DeleteService { service } => self.order(Operation::DeleteService { service }),
+            Step::Admit { .. }
+            | Step::Dismiss { .. }
+            | Step::Protect { .. }
+            | Step::SetRules { .. }
+            | Step::Pack => Ok(()),
+        }
+    }
+
+    fn order(&mut self, operation: Operation) -> Result<(), Failure> {
+        rehearse(&mut self.state, operation).map(drop)
+    }
+
+    /// Stands in for the board that would stop a guest.
+    fn stop(&mut self, id: GuestId) {
+        if let Some(guest) = &mut self.state.guests[id.at()].guest {
+            (guest.phase, guest.wanted, guest.moving) = (Phase::Unowned, Wanted::Stopped, None);
+        }
+    }
+
+    /// A guest or template of the configuration, allowed everywhere: boards that are new are not in this state.
+    fn files(&self, place: Option<GuestId>, name: &str) -> Result<GuestFiles, Failure> {
+        let mut files = place
+            .and_then(|it| self.plan.files(it.at()))
+            .ok_or_else(|| not_described(name))?;
+        files.guest.allowed = 0;
+        Ok(files)
+    }
+
+    fn create(&mut self, name: &str, purpose: Purpose) -> Result<GuestId, Failure> {
+        let mut files = self.files(find(self.wanted, name).map(|it| it.0), name)?;
+        // Whether these work depends on the boards' disks, which other checks ask.
+        files.guest.disks.clear();
+        files.guest.protect = Protection::None;
+        check_addresses(&AddressMap::of(&[], &self.state), &files.guest).map_err(address_taken)?;
+        rehearse_guest(&mut self.state, &files, purpose)
+    }
+
+    fn replace(&mut self, guest: GuestId, name: &str) -> Result<(), Failure> {
+        if let Some(guest) = self.state.successor(guest) {
+            self.order(Operation::DeleteGuest { guest })?;
+        }
+        let by = self.create(name, Purpose::Successor(guest))?;
+        if self.restart {
+            self.stop(guest);
+        }
+        let now = false;
+        self.order(Operation::Replace { guest, by, now })
+    }
+
+    fn check_address(&self, claim: &Claim) -> Result<(), Failure> {
+        AddressMap::of(&[], &self.state)
+            .check(claim)
+            .map_err(address_taken)
+    }
+
+    fn set_group(
+        &mut self,
+        name: &str,
+        group: Option<GroupId>,
+        new_template: bool,
+    ) -> Result<(), Failure> {
+        let wanted = groups::named(self.wanted, name).ok_or_else(|| not_described(name))?;
+        let files = self.files(Some(wanted.template), name)?;
+        if let Some((range, nic)) = wanted.spec.addresses.as_ref().zip(files.guest.nics.first()) {
+            self.check_address(&Claim::members(name, range, nic.rules.vlan))?;
+        }
+        if group.is_none() && self.state.groups().count() == GROUPS {
+            return Err(Failure::Trouble(format!(
+                "a cluster has at most {GROUPS} groups, and `hearth group` lists them"
+            )));
+        }
+        let template =
+            new_template.then(|| rehearse_guest(&mut self.state, &files, Purpose::Template));
+        self.order(groups::operation(
+            &wanted.spec,
+            group,
+            template.transpose()?,
+        )?)
+    }
+
+    fn delete_group(&mut self, group: GroupId) -> Result<(), Failure> {
+        let user = self
+            .state
+            .services()
+            .find(|it| it.1.spec.backends == Backends::Group { group });
+        if let Some(name) = user.map(|it| &it.1.spec.name) {
+            return Err(Failure::Trouble(format!(
+                "service {name} uses it. Keep the group in the file, or run `hearth service delete {name}` first"
+            )));
+        }
+        let members = self.state.group(group).map(|it| it.members);
+        members
+            .into_iter()
+            .flat_map(|it| it.iter())
+            .for_each(|it| self.stop(it));
+        self.order(Operation::DeleteGroup { group })
+    }
+
+    fn set_service(&mut self, name: &str) -> Result<(), Failure> {
+        let spec = services::named(self.wanted, name).ok_or_else(|| not_described(name))?;
+        self.check_address(&Claim::service(name, spec.address.into(), spec.vlan))?;
+        let others = || {
+            self.state
+                .services()
+                .map(|it| &it.1.spec)
+                .filter(|it| it.name != name)
+        };
+        for other in others().filter(|it| it.is_at(spec.address, spec.vlan)) {
+            if let Some(port) = spec.ports.iter().find(|it| has_port(&other.ports, it)) {
+                let (other, port) = (&other.name, port.port);
+                return Err(Failure::Trouble(format!(
+                    "service {other} has port {port} of that address. Use another, or run `hearth service delete {other}` first"
+                )));
+            }
+        }
+        if others().count() == SERVICES {
+            return Err(Failure::Trouble(format!(
+                "a cluster has at most {SERVICES} services, and `hearth service list` lists them"
+            )));
+        }
+        if let Some(board) = lacks_service_memory(&self.state).and_then(|it| self.state.board(it)) {
+            return Err(Failure::Trouble(format!(
+                "services take {SERVICE_MEMORY_MIB} MiB on each board, and {} has less left. Migrate or stop one of its guests",
+                board.name
+            )));
+        }
+        let operation = services::operation(&self.state, self.wanted, name);
+        self.order(operation.ok_or_else(|| Failure::Trouble("a back end is missing".into()))?)
+    }
+}
+
+/// Whether a change may come before those that are planned `earlier`.
+fn may_overtake(change: &Change, earlier: &[Change]) -> bool {
+    let is_same = |it: &Change| (it.step.kind(), &it.name) == (change.step.kind(), &change.name);
+    match change.step {
+        // Its guests and volumes have to leave first.
+        Step::Dismiss { .. } => false,
+        Step::Delete { .. } | Step::DeleteGroup { .. } => true,
+        _ => !earlier.iter().any(is_same),
+    }
+}
+
+fn address_taken(clash: String) -> Failure {
+    Failure::Trouble(format!(
+        "{clash}. A running guest gives up its address only with --restart, and swapping two takes two steps"
+    ))
+}
+
+fn refused(change: &Change, failure: Failure) -> Failure {
+    match failure {
+        Failure::Trouble(why) => refusal(format!("{} {}: {why}", change.step.kind(), change.name)),
+        other => other,
+    }
+}

@@ -1,0 +1,146 @@
+//! The steps for groups and services, and the waits that keep services up while their back ends change.
+
+use cluster_proto::ids::{GroupId, GuestId, ServiceId};
+use cluster_proto::ledger::types::{Group, Operation};
+use hearth_common::report::Failure;
+
+use super::changes::Step;
+use super::steps::{Carrying, not_described, unfinished};
+use super::{groups, services};
+use crate::cluster::create::Purpose;
+use crate::cluster::group::follow_roll;
+use crate::cluster::orders::{Waited, order};
+
+impl Carrying<'_> {
+    pub(super) fn set_group(
+        &mut self,
+        name: &str,
+        group: Option<GroupId>,
+        new_template: bool,
+    ) -> Result<(), Failure> {
+        let wanted = groups::named(self.wanted, name).ok_or_else(|| not_described(name))?;
+        let template = new_template.then(|| self.create(wanted.template, Purpose::Template));
+        let template = template.transpose()?;
+        let done = order(
+            self.session,
+            groups::operation(&wanted.spec, group, template)?,
+        );
+        if let (Err(_), Some(guest)) = (&done, template) {
+            // If this fails, too, the next `apply` removes it.
+            let _ = order(self.session, Operation::DeleteGuest { guest });
+        }
+        done.map(drop)
+    }
+
+    pub(super) fn roll(&mut self, name: &str, group: GroupId) -> Result<(), Failure> {
+        order(self.session, Operation::RollGroup { group, all: false })?;
+        match self.follow(group)? {
+            Waited::Complete => Ok(()),
+            Waited::Interrupted(left) => Err(unfinished(
+                "interrupted, and the cluster goes on replacing members",
+                &left,
+            )),
+            Waited::TooLong(left) => Err(Failure::Trouble(format!(
+                "group {name} gets no healthy new member: {}. The old members that are left go on serving, and the cluster keeps \
+                 trying (`hearth why {name}`). Correct the configuration, and apply it again with --restart",
+                left.join("; ")
+            ))),
+        }
+    }
+
+    /// Follows a roll for as long as it gets further within each timeout.
+    fn follow(&mut self, group: GroupId) -> Result<Waited, Failure> {
+        let mut before = self
+            .session
+            .look()?
+            .ledger
+            .group(group)
+            .map(|it| it.replacing);
+        loop {
+            let waited = follow_roll(self.session, self.interrupt, group, Some(self.timeout))?;
+            let Waited::TooLong(_) = waited else {
+                return Ok(waited);
+            };
+            let look = self.session.look()?;
+            let now = look.ledger.group(group);
+            // The cluster ends draining by itself, but that may take longer than the timeout.
+            let drains = |it: &Group| {
+                look.ledger
+                    .services()
+                    .any(|(_, service)| !(service.draining & it.retiring).is_empty())
+            };
+            if now.map(|it| it.replacing) == before
+                && !(look.leader.is_some() && now.is_some_and(drains))
+            {
+                return Ok(waited);
+            }
+            before = now.map(|it| it.replacing);
+        }
+    }
+
+    pub(super) fn delete_group(&mut self, name: &str, group: GroupId) -> Result<(), Failure> {
+        // One that was being deleted already may be gone, and its slot taken.
+        if self.session.look()?.ledger.group_named(name) == Some(group) {
+            order(self.session, Operation::DeleteGroup { group })?;
+        }
+        self.wait(|_, look| {
+            let left = groups::named(&look.ledger, name).map(|it| it.members.len());
+            Ok(Vec::from_iter(
+                left.map(|it| format!("members left in group {name}: {it}")),
+            ))
+        })
+    }
+
+    pub(super) fn set_service(&mut self, name: &str) -> Result<(), Failure> {
+        let wanted = self.wanted;
+        // The board that answers may not know yet of back ends that were just created.
+        self.wait(
+            |session, look| match services::operation(&look.ledger, wanted, name) {
+                Some(operation) => order(session, operation).map(|_| Vec::new()),
+                None => Ok(vec![format!("service {name} waits for its back ends")]),
+            },
+        )
+    }
+
+    /// The services in which a guest is healthy, and should be again after a restart because they do not change.
+    pub(super) fn served_by(&mut self, guest: GuestId) -> Result<Vec<ServiceId>, Failure> {
+        let look = self.session.look()?;
+        let changes = |name: &str| {
+            self.changes
+                .iter()
+                .any(|it| it.step == Step::SetService && it.name == name)
+        };
+        let services = look.ledger.services();
+        let served = services.filter(|(_, it)| it.healthy.has(guest) && !changes(&it.spec.name));
+        Ok(served.map(|it| it.0).collect())
+    }
+
+    /// Waits until a restarted guest is healthy in those of `services` that still check it.
+    pub(super) fn wait_healthy(
+        &mut self,
+        guest: GuestId,
+        services: &[ServiceId],
+    ) -> Result<(), Failure> {
+        self.wait(|_, look| {
+            let (state, name) = (&look.ledger, look.guest_name(guest));
+            let waiting = state.services().filter(|(id, it)| {
+                services.contains(id)
+                    && state.backend_nic(*id, guest).is_some()
+                    && !it.healthy.has(guest)
+            });
+            Ok(waiting
+                .map(|it| format!("{name} is not healthy in service {} yet", it.1.spec.name))
+                .collect())
+        })
+    }
+
+    /// Waits until a guest that was taken out of services has finished its connections. The cluster limits that.
+    pub(super) fn wait_drained(&mut self, guest: GuestId) -> Result<(), Failure> {
+        self.wait(|_, look| {
+            let drains = look.ledger.services().any(|it| it.1.draining.has(guest));
+            Ok(Vec::from_iter(drains.then(|| {
+                format!("{} finishes its connections", look.guest_name(guest))
+            })))
+        })
+    }
+}
