@@ -396,16 +396,7 @@ pub(crate) fn refusal(packet: &Packet) -> Option<Built> {
         Kind::Tcp if flags & flag::ACK != 0 => {
             Some(back.tcp(TcpControl::Rst, packet.tcp_acknowledgement(), None, &[]))
         }
-        Kind::Tcp => {
-            let length =
-                packet.tcp_payload().len() as u32 + (flags & (flag::SYN | flag::FIN)).count_ones();
-            Some(back.tcp(
-                TcpControl::Rst,
-                0,
-                Some(packet.tcp_sequence().wrapping_add(length)),
-                &[],
-            ))
-        }
+        Kind::Tcp => Some(back.tcp(TcpControl::Rst, 0, Some(packet.tcp_next_sequence()), &[])),
         _ => None,
     }
 }

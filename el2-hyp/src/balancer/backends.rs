@@ -49,7 +49,16 @@ pub struct BackendStats {
 pub(super) struct Binding {
     pub service_id: usize,
     pub accepted: u64,
+    /// Whether the announcer may still send it frames.
+    is_candidate: bool,
     probe: Probe,
+}
+
+impl Binding {
+    /// False once an unhealthy back end has drained. The announcer has then reset its clients.
+    fn has_clients(&self) -> bool {
+        self.is_candidate || self.probe.is_healthy != Some(false)
+    }
 }
 
 pub(super) struct Nic {
@@ -148,12 +157,19 @@ impl Backends {
             guest_ports
                 .chain(service.check.port())
                 .for_each(|it| nic.filter.add(it));
-            if nic.bindings.iter().all(|it| it.service_id != service_id) {
-                nic.bindings.push(Binding {
+            let is_candidate = members(service.candidates).any(|it| service.macs[it] == config.mac);
+            match nic
+                .bindings
+                .iter_mut()
+                .find(|it| it.service_id == service_id)
+            {
+                Some(binding) => binding.is_candidate = is_candidate,
+                None => nic.bindings.push(Binding {
                     service_id,
                     accepted: 0,
+                    is_candidate,
                     probe: Probe::default(),
-                });
+                }),
             }
         }
         self.choose_address(port, config.addresses);
@@ -219,7 +235,11 @@ impl Backends {
         self.now_ms = now_ms;
         self.table.sweep(now_ms, |port, connection| {
             let nic = &self.nics[port.index()];
-            let is_bound = |id| nic.bindings.iter().any(|it| it.service_id == id);
+            let is_bound = |id| {
+                nic.bindings
+                    .iter()
+                    .any(|it| it.service_id == id && it.has_clients())
+            };
             match connection.via.service_id() {
                 _ if nic.mac.is_none() => true,
                 Some(id) => is_bound(id),

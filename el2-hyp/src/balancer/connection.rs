@@ -7,6 +7,9 @@ use super::packet::{Packet, Socket};
 /// Seconds for which a silent UDP flow can stay in a table.
 pub(super) const LONGEST_UDP_SECONDS: u16 = State::Datagram.lifetime();
 
+/// How far a reset's sequence number may be from the expected one, in units of 64 KiB.
+const RESET_WINDOW: u16 = 64;
+
 /// A connection's state. The numbers are part of the guest record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -20,8 +23,8 @@ pub(super) enum State {
     Established = 3,
     ClientClosed = 4,
     GuestClosed = 5,
-    /// An established connection got a reset from outside, which may have been forged.
-    Reset = 6,
+    /// Both have sent a FIN, and the client has yet to acknowledge the guest's.
+    Closing = 6,
     Closed = 7,
     /// A UDP flow.
     Datagram = 8,
@@ -36,7 +39,7 @@ impl State {
         Self::Established,
         Self::ClientClosed,
         Self::GuestClosed,
-        Self::Reset,
+        Self::Closing,
         Self::Closed,
         Self::Datagram,
     ];
@@ -48,8 +51,8 @@ impl State {
             Self::Opening | Self::Answered | Self::Adopted => 30,
             // Twice the default interval of TCP's keepalive.
             Self::Established => 4 * 3600,
-            Self::ClientClosed | Self::GuestClosed => 600,
-            Self::Reset | Self::Closed => 10,
+            Self::ClientClosed | Self::GuestClosed | Self::Closing => 600,
+            Self::Closed => 10,
             Self::Datagram => 120,
         }
     }
@@ -63,7 +66,7 @@ impl State {
     pub fn is_established(self) -> bool {
         matches!(
             self,
-            Self::Established | Self::ClientClosed | Self::GuestClosed
+            Self::Established | Self::ClientClosed | Self::GuestClosed | Self::Closing
         )
     }
 
@@ -109,8 +112,9 @@ pub(super) struct Connection {
     /// The client's port as the guest sees it.
     pub peer_port: u16,
     pub guest_port: u16,
-    /// The low bits of the acknowledgement number that completes the handshake.
-    pub awaited_ack: u16,
+    /// What a genuine segment of the client has. After the guest's SYN or FIN, the low half of the acknowledgement
+    /// number for it. Between the two, the high half of the sequence number that the guest last acknowledged.
+    pub expected: u16,
     pub state: State,
     pub via: Via,
 }
@@ -160,55 +164,95 @@ impl Connection {
             || self.state == State::Datagram
     }
 
+    /// Notes how much the guest has received, from a TCP segment that it sends on an open connection.
+    #[inline(always)]
+    pub fn follow_window(&mut self, segment: &Packet) {
+        self.expected = high_half(segment.tcp_acknowledgement());
+    }
+
+    fn is_in_window(&self, sequence: u32) -> bool {
+        high_half(sequence)
+            .wrapping_sub(self.expected)
+            .cast_signed()
+            .unsigned_abs()
+            <= RESET_WINDOW
+    }
+
+    fn is_acknowledged_by(&self, segment: &Packet) -> bool {
+        segment.tcp_acknowledgement() as u16 == self.expected
+    }
+
     /// True if a client's TCP segment belongs to another connection with the same addresses, at another back end.
-    /// Without this, a forged SYN would capture a connection that the announcer has yet to look for.
+    /// Without this, a forged SYN or a closed connection would capture one that the announcer has yet to look for.
     pub fn disowns(&self, segment: &Packet) -> bool {
         let has_ack = segment.tcp_flags() & ACK != 0;
         match self.state {
             State::Opening => has_ack,
-            State::Answered => has_ack && segment.tcp_acknowledgement() as u16 != self.awaited_ack,
-            State::Reset | State::Closed => segment.is_marked(),
+            State::Closed if segment.is_marked() => true,
+            State::Answered | State::Closed => has_ack && !self.is_acknowledged_by(segment),
             _ => false,
         }
     }
 
     /// Follows a TCP segment from the client.
     pub fn track_client(&mut self, segment: &Packet) {
+        use State::{Adopted, Answered, ClientClosed, Closed, Closing, Established, GuestClosed};
         let has = |flag| segment.tcp_flags() & flag != 0;
         self.state = match self.state {
-            State::Established | State::Reset if has(RST) => State::Reset,
-            _ if has(RST) => State::Closed,
-            State::Reset | State::Closed if has(SYN) => State::Opening,
-            state if has(SYN) || !has(ACK) || self.disowns(segment) => state,
-            // Nothing has shown yet that a stray segment to the guest's own address is part of a connection.
-            State::Adopted if self.via == Via::DIRECT => State::Adopted,
-            State::GuestClosed if has(FIN) => State::Closed,
-            State::Answered | State::Adopted | State::Established if has(FIN) => {
-                State::ClientClosed
+            // The guest will ignore a reset that a stranger has forged blindly.
+            Established | ClientClosed
+                if has(RST) && !self.is_in_window(segment.tcp_sequence()) =>
+            {
+                return;
             }
-            State::Answered | State::Adopted | State::Reset => State::Established,
-            state => state,
+            _ if has(RST) => Closed,
+            _ if has(SYN) || !has(ACK) || self.disowns(segment) => return,
+            // Nothing has shown yet that a stray segment to the guest's own address is part of a connection.
+            Adopted if self.via == Via::DIRECT => return,
+            Answered | Adopted => {
+                self.expected = high_half(segment.tcp_sequence());
+                if has(FIN) { ClientClosed } else { Established }
+            }
+            Established if has(FIN) => ClientClosed,
+            GuestClosed if !has(FIN) => return,
+            GuestClosed | Closing if self.is_acknowledged_by(segment) => Closed,
+            GuestClosed => Closing,
+            _ => return,
         };
     }
 
     /// Follows a TCP segment from the guest.
     pub fn track_guest(&mut self, segment: &Packet) {
+        use State::{
+            Adopted, Answered, ClientClosed, Closed, Closing, Established, GuestClosed, Opening,
+        };
         let has = |flag| segment.tcp_flags() & flag != 0;
-        let awaited_ack = segment.tcp_sequence().wrapping_add(1) as u16;
         self.state = match self.state {
-            _ if has(RST) => State::Closed,
+            _ if has(RST) => Closed,
             // A repeated SYN-ACK may cross the client's ACK.
-            state if has(SYN) && state.is_established() && awaited_ack == self.awaited_ack => state,
-            _ if has(SYN) => {
-                self.awaited_ack = awaited_ack;
-                State::Answered
+            Established | ClientClosed
+                if has(SYN) && self.is_in_window(segment.tcp_acknowledgement()) =>
+            {
+                return;
             }
-            State::ClientClosed | State::Reset | State::Closed if has(FIN) => State::Closed,
-            _ if has(FIN) => State::GuestClosed,
-            State::Opening | State::Answered | State::Adopted if has(PSH) => State::Established,
+            _ if has(SYN) => Answered,
+            Closed => Closed,
+            ClientClosed | Closing if has(FIN) => Closing,
+            _ if has(FIN) => GuestClosed,
+            Opening | Answered | Adopted if has(PSH) => Established,
             // The guest challenges a SYN for a connection that it still has. The client's answer must reach it.
-            State::Opening => State::Adopted,
+            Opening => Adopted,
             state => state,
         };
+        if has(SYN | FIN) {
+            self.expected = segment.tcp_next_sequence() as u16;
+        } else if matches!(self.state, Established | ClientClosed) {
+            self.follow_window(segment);
+        }
     }
+}
+
+#[inline(always)]
+fn high_half(sequence: u32) -> u16 {
+    (sequence >> 16) as u16
 }

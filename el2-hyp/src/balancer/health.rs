@@ -1,7 +1,6 @@
 //! The health check of one back end for one service.
 //!
-//! Its frames go straight into the guest's NIC and are not reordered, so this TCP client needs no retransmission and
-//! no buffer: a lost frame is a failed check.
+//! Its frames go straight into the guest's NIC and are not reordered, so this TCP client needs no buffer.
 
 use core::fmt::Write as _;
 use core::net::{Ipv4Addr, SocketAddrV4};
@@ -17,6 +16,8 @@ use crate::frame::build::{Arp, Built, Envelope};
 
 /// Milliseconds from one check to the next, which is also a check's timeout.
 pub const CHECK_INTERVAL_MS: u64 = 2_000;
+/// From then on a check repeats its question at each poll, since a flooded guest loses most frames.
+const REPEAT_AFTER_MS: u64 = 400;
 /// Failures in a row that take a back end out, and successes that bring it back.
 const FALL: u8 = 3;
 const RISE: u8 = 2;
@@ -86,38 +87,60 @@ pub(super) struct Probe {
     due_ms: u64,
     phase: Phase,
     round: u16,
+    initial_sequence: u32,
     /// The next sequence number to send.
     sequence: u32,
     status_line: Vec<u8, STATUS_LINE>,
 }
 
 impl Probe {
-    /// Ends the check in flight and begins the next, if it is time.
+    /// Ends the check in flight and begins the next if it is time, or else repeats what has not been answered.
     pub fn poll(&mut self, target: &Target, now_ms: u64, send: &mut dyn FnMut(&Built)) {
-        if now_ms < self.due_ms {
+        if now_ms >= self.due_ms {
+            self.conclude(Some(CheckFailure::Timeout));
+            if self.phase != Phase::Closed {
+                send(&self.close(target));
+            }
+            self.begin(target, now_ms);
+        } else if now_ms + CHECK_INTERVAL_MS < self.due_ms + REPEAT_AFTER_MS {
             return;
         }
-        self.conclude(Some(CheckFailure::Timeout));
-        if self.phase != Phase::Closed {
-            send(&self.close(target));
+        if let Some(question) = self.question(target) {
+            send(&question);
         }
+    }
+
+    fn begin(&mut self, target: &Target, now_ms: u64) {
         self.due_ms = now_ms + CHECK_INTERVAL_MS;
         self.awaits_result = true;
         if target.address.is_unspecified() {
             self.conclude(Some(CheckFailure::NoAddress));
-        } else if target.service.check == Check::Arp {
-            send(&arp_request(target.service, target.mac, target.address));
-        } else {
+        } else if target.service.check != Check::Arp {
             // Sequence numbers rise by 250 a millisecond (RFC 9293, section 3.4.1).
-            let initial = (now_ms as u32).wrapping_mul(250);
+            self.initial_sequence = (now_ms as u32).wrapping_mul(250);
+            self.sequence = self.initial_sequence.wrapping_add(1);
             self.round = (self.round + 1) % PORTS_PER_SERVICE;
-            (self.phase, self.sequence) = (Phase::Connecting, initial.wrapping_add(1));
+            self.phase = Phase::Connecting;
             self.status_line.clear();
-            send(
-                &self
-                    .envelope(target)
-                    .tcp(TcpControl::Syn, initial, None, &[]),
-            );
+        }
+    }
+
+    /// The ARP request, SYN or HTTP request to which the check in flight awaits an answer.
+    fn question(&mut self, target: &Target) -> Option<Built> {
+        let envelope = self.envelope(target);
+        match (self.phase, &target.service.check) {
+            _ if !self.awaits_result => None,
+            (_, Check::Arp) => Some(arp_request(target.service, target.mac, target.address)),
+            (Phase::Connecting, _) => {
+                Some(envelope.tcp(TcpControl::Syn, self.initial_sequence, None, &[]))
+            }
+            (Phase::Reading { start, received: 0 }, Check::Http(_, path)) => {
+                let request = http_request(path, target.service.frontend.address);
+                let first = self.initial_sequence.wrapping_add(1);
+                self.sequence = first.wrapping_add(request.len() as u32);
+                Some(envelope.tcp(TcpControl::Psh, first, Some(start), request.as_bytes()))
+            }
+            _ => None,
         }
     }
 
@@ -143,7 +166,7 @@ impl Probe {
             Phase::Connecting
                 if has(flag::SYN) && segment.tcp_acknowledgement() == self.sequence =>
             {
-                Some(self.connected(target, segment.tcp_sequence().wrapping_add(1)))
+                self.connected(target, segment.tcp_next_sequence())
             }
             Phase::Reading { start, received }
                 if segment.tcp_sequence() == start.wrapping_add(received) =>
@@ -164,30 +187,14 @@ impl Probe {
         }
     }
 
-    fn connected(&mut self, target: &Target, start: u32) -> Built {
-        let Check::Http(_, path) = &target.service.check else {
+    fn connected(&mut self, target: &Target, start: u32) -> Option<Built> {
+        if let Check::Tcp(_) = target.service.check {
             // A reset instead of the last ACK keeps the check out of the server's log.
             self.conclude(None);
-            return self.close(target);
-        };
-        let (mut request, host) = (
-            String::<MAX_REQUEST>::new(),
-            target.service.frontend.address,
-        );
-        write!(
-            request,
-            "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: hearth\r\nConnection: close\r\n\r\n"
-        )
-        .expect("the path has a limit");
-        let segment = self.envelope(target).tcp(
-            TcpControl::Psh,
-            self.sequence,
-            Some(start),
-            request.as_bytes(),
-        );
-        self.sequence = self.sequence.wrapping_add(request.len() as u32);
+            return Some(self.close(target));
+        }
         self.phase = Phase::Reading { start, received: 0 };
-        segment
+        self.question(target)
     }
 
     /// Collects the status line. Even behind the longest TCP header, the copied headers have enough of the payload.
@@ -256,6 +263,16 @@ pub(super) fn arp_request(service: &Service, guest: Mac, target: Ipv4Addr) -> Bu
         target,
     }
     .build(guest)
+}
+
+fn http_request(path: &str, host: Ipv4Addr) -> String<MAX_REQUEST> {
+    let mut request = String::new();
+    write!(
+        request,
+        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: hearth\r\nConnection: close\r\n\r\n"
+    )
+    .expect("the path has a limit");
+    request
 }
 
 fn parse_status(line: &[u8]) -> Option<u16> {

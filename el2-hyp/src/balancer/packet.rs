@@ -225,6 +225,14 @@ impl Packet {
         self.u32(at::TRANSPORT + 4)
     }
 
+    /// The sequence number that follows this segment's data, SYN and FIN.
+    pub(super) fn tcp_next_sequence(&self) -> u32 {
+        let controls = (self.tcp_flags() & (flag::SYN | flag::FIN)).count_ones();
+        self.tcp_sequence()
+            .wrapping_add(self.tcp_payload().len() as u32 + controls)
+    }
+
+    #[inline(always)]
     pub(super) fn tcp_acknowledgement(&self) -> u32 {
         self.u32(at::TRANSPORT + 8)
     }

@@ -45,7 +45,7 @@ fn encode(connection: &Connection, seconds_left: u16, to: &mut Encoder<'_>) {
     to.u16(connection.front_port);
     to.u16(connection.peer_port);
     to.u16(connection.guest_port);
-    to.u16(connection.awaited_ack);
+    to.u16(connection.expected);
     to.u8(connection.state as u8);
     to.u8(connection.via.0);
     to.u16(seconds_left);
@@ -61,7 +61,7 @@ fn decode(entry: &[u8; ENTRY_BYTES]) -> Result<(Connection, u16), Malformed> {
         front_port: from.u16()?,
         peer_port: from.u16()?,
         guest_port: from.u16()?,
-        awaited_ack: from.u16()?,
+        expected: from.u16()?,
         state: *State::ALL
             .get(usize::from(from.u8()?))
             .ok_or(Malformed::Value("a connection's state"))?,

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::config::{MAX_SERVICES, Protocol};
-use super::connection::Connection;
+use super::connection::{Connection, State};
 use super::hash::Hasher;
 use super::memory::{NoMemory, filled};
-use super::packet::{Flow, Socket};
+use super::packet::{Flow, Packet, Socket};
 use crate::switch::{MAX_PORTS, PortId};
 
 /// Connections that a board can track.
@@ -195,6 +195,14 @@ impl Table {
         }
     }
 
+    /// The same for a guest's segment on an established connection. A standby need not know of its window: with a
+    /// stale one it ignores a reset at worst.
+    #[inline(always)]
+    pub fn touch_by_answer(&mut self, index: usize, segment: &Packet) {
+        self.slots[index].connection.follow_window(segment);
+        self.touch(index);
+    }
+
     #[cold]
     fn renew(&mut self, index: usize, seconds: u16) {
         let slot = &mut self.slots[index];
@@ -264,12 +272,21 @@ impl Table {
         for _ in 0..scan {
             let index = self.eviction_hand;
             self.eviction_hand = (index + 1) % MAX_CONNECTIONS;
-            if !self.get(index).state.is_established() || !self.is_live(&self.slots[index]) {
+            let is_needed = self.get(index).state.is_established() || self.has_unsent_close(index);
+            if !is_needed || !self.is_live(&self.slots[index]) {
                 self.remove(index);
                 return Some(());
             }
         }
         None
+    }
+
+    /// Removals are not exported, so a receiver that never heard of the close would keep the connection for hours.
+    fn has_unsent_close(&self, index: usize) -> bool {
+        let slot = &self.slots[index];
+        slot.connection.state == State::Closed
+            && self.accounts[slot.owner.port().index()].is_logged
+            && self.dirty[index / 64] >> (index % 64) & 1 != 0
     }
 
     pub fn remove(&mut self, index: usize) {
@@ -310,7 +327,7 @@ impl Table {
             let slot = &self.slots[index];
             let stays = slot.owner == Owner::NOBODY
                 || self.is_live(slot)
-                    && self.seconds_left(index) > 0
+                    && (self.seconds_left(index) > 0 || self.has_unsent_close(index))
                     && is_wanted(slot.owner.port(), &slot.connection);
             if !stays {
                 self.remove(index);

@@ -131,7 +131,7 @@ impl Backends {
             front_port: flow.destination.port,
             peer_port: flow.source.port,
             guest_port,
-            awaited_ack: 0,
+            expected: 0,
             state,
             via,
         };
@@ -247,7 +247,10 @@ impl Backends {
         };
         match kind {
             Kind::Error(_) => {}
-            _ if self.table.get(index).is_steady(packet) => self.table.touch(index),
+            Kind::Udp => self.table.touch(index),
+            _ if self.table.get(index).is_steady(packet) => {
+                self.table.touch_by_answer(index, packet)
+            }
             _ => self.track_answer(index, packet),
         }
         let connection = self.table.get(index);

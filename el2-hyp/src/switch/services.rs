@@ -61,6 +61,8 @@ impl Switch {
     fn answer_arp(&self, vlan: Vlan, frame: &Frame, ports: &impl Ports) {
         if let Some(arp) = Arp::parse(frame.head())
             && let Some(reply) = self.balancer.hear_arp(vlan, &arp)
+            // Replies to made-up senders would be floods on nobody's account.
+            && arp.sender_mac == frame.source()
         {
             self.send_built(vlan, &reply.build(arp.sender_mac), ports);
         }

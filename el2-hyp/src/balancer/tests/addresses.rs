@@ -41,6 +41,22 @@ fn a_board_without_a_lease_neither_announces_nor_forwards() {
 }
 
 #[test]
+fn a_request_in_another_stations_name_is_not_answered() {
+    let mut lan = Lan::new(Vlan::NONE);
+    let Host { mac, address, .. } = lan.hosts[CLIENT];
+    let request = Arp {
+        is_request: true,
+        sender_mac: mac,
+        sender: address,
+        target: ADDRESS,
+    };
+    let mut frame = super::packets::bytes(request.build(MAC));
+    frame[6..12].copy_from_slice(&lan.hosts[0].mac.0);
+    lan.send(0, &frame);
+    assert_eq!(lan.take(CLIENT).len(), 0);
+}
+
+#[test]
 fn a_withdrawn_address_is_not_answered_for() {
     let mut lan = Lan::new(Vlan::NONE);
     lan.balancer(0).withdraw(ADDRESS, Vlan::new(20));

@@ -80,3 +80,14 @@ fn a_silent_guest_is_asked_for_its_address_and_a_wrong_one_is_given_up() {
     }
     assert_eq!(lan.stats(1).is_healthy, Some(true));
 }
+
+#[test]
+fn a_guest_that_loses_most_frames_stays_healthy() {
+    let mut lan = Lan::new(Vlan::NONE);
+    lan.run_with(20_000, |lan| {
+        assert_eq!(lan.stats(1).failure, None);
+        if lan.now_ms % 1000 != 950 {
+            lan.take(1);
+        }
+    });
+}

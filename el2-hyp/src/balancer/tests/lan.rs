@@ -321,11 +321,17 @@ impl Lan {
     }
 
     pub fn run(&mut self, ms: u64) {
+        self.run_with(ms, |_| {});
+    }
+
+    /// Lets time pass, and calls `before_hosts` when the boards have sent what was due.
+    pub fn run_with(&mut self, ms: u64, before_hosts: impl Fn(&mut Self)) {
         for _ in 0..ms / POLL_INTERVAL_MS {
             for Board { switch, ends } in &self.boards {
                 switch.poll_services(Ticks(self.now_ms), self.now_ms, ends);
             }
             self.carry();
+            before_hosts(self);
             self.settle();
             self.now_ms += POLL_INTERVAL_MS;
         }

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddrV4;
 
+use smoltcp::socket::tcp;
 use smoltcp::wire::TcpControl;
 
 use super::lan::{CLIENT, Lan};
@@ -58,12 +59,12 @@ fn a_forged_syn_or_reset_does_not_end_a_connection() {
     let mut lan = Lan::serving(1, Vlan::NONE);
     let handle = lan.connect(CLIENT, 5000);
     lan.set_healthy(0b0100);
-    for control in [TcpControl::Syn, TcpControl::Rst] {
+    for control in [TcpControl::Rst, TcpControl::Syn] {
         lan.send(
             CLIENT,
             &bytes(request(&lan, CLIENT, 80).tcp(control, 1, None, &[])),
         );
-        lan.settle();
+        lan.run(15_000);
         assert_eq!(lan.say(CLIENT, handle, "?"), "10.0.0.2 10.0.0.99:5000");
         assert_eq!(lan.stats(1).connections, 1);
     }
@@ -105,7 +106,7 @@ fn a_section_of_connections_has_the_documented_bytes() {
         None
     );
     let golden = [
-        10, 0, 0, 2, 198, 18, 0, 1, 0xd0, 7, 10, 0, 0, 50, 80, 0, 0xd0, 7, 0x90, 0x1f, 8, 0, 3, 0,
+        10, 0, 0, 2, 198, 18, 0, 1, 0xd0, 7, 10, 0, 0, 50, 80, 0, 0xd0, 7, 0x90, 0x1f, 0, 0, 3, 0,
         0x50, 0x46,
     ];
     assert_eq!(payload, golden);
@@ -114,5 +115,65 @@ fn a_section_of_connections_has_the_documented_bytes() {
         let mut damaged = golden;
         damaged[at] = byte;
         assert!(Connections::read(&damaged).is_err(), "byte {at}");
+    }
+}
+
+#[test]
+fn a_closed_connection_does_not_capture_the_next_one_from_its_port() {
+    for close in [tcp::Socket::close, tcp::Socket::abort] {
+        let mut lan = Lan::serving(1, Vlan::NONE);
+        let old = lan.connect(CLIENT, 5000);
+        close(lan.hosts[CLIENT].tcp(old));
+        lan.settle();
+        lan.hosts[CLIENT].sockets.remove(old);
+        lan.set_healthy(0b0100);
+        let new = lan.connect(CLIENT, 5000);
+        lan.set_healthy(0b0010);
+        assert_eq!(lan.say(CLIENT, new, "?"), "10.0.0.3 10.0.0.99:5000");
+    }
+}
+
+#[test]
+fn a_connection_lasts_until_the_guests_fin_is_acknowledged() {
+    let mut lan = Lan::serving(1, Vlan::NONE);
+    let request = request(&lan, CLIENT, 80);
+    let answer = answers(&lan, request)[0];
+    let script = [
+        (CLIENT, request.tcp(TcpControl::Syn, 1, None, &[]), 0),
+        (1, answer.tcp(TcpControl::Syn, 7, Some(2), &[]), 0),
+        (CLIENT, request.tcp(TcpControl::Fin, 2, Some(8), &[]), 1),
+        (1, answer.tcp(TcpControl::Fin, 8, Some(3), b"page"), 1),
+        (CLIENT, request.tcp(TcpControl::None, 3, Some(10), &[]), 1),
+        (CLIENT, request.tcp(TcpControl::None, 3, Some(13), &[]), 0),
+    ];
+    for (host, segment, open) in script {
+        lan.send(host, &bytes(segment));
+        assert_eq!(lan.stats(1).connections, open);
+    }
+}
+
+#[test]
+fn a_slow_migration_leaves_no_closed_connection_open() {
+    let mut lan = Lan::serving(1, Vlan::NONE);
+    let (handle, to) = (lan.connect(CLIENT, 5000), lan.reserve(2));
+    lan.copy_connections(1, to);
+    lan.hosts[CLIENT].tcp(handle).close();
+    lan.run(30_000);
+    lan.copy_connections(1, to);
+    lan.arrive(1, to);
+    lan.configure();
+    assert_eq!(lan.stats(1).connections, 0);
+}
+
+#[test]
+fn an_unhealthy_back_end_keeps_its_connections_until_it_has_drained() {
+    let mut lan = Lan::serving(1, Vlan::NONE);
+    lan.connect(CLIENT, 5000);
+    lan.hosts[1].page = None;
+    for (candidates, open) in [(0b0010, 1), (0, 0)] {
+        lan.service.candidates = candidates;
+        lan.set_healthy(0);
+        lan.run(8_000);
+        assert_eq!(lan.stats(1).connections, open);
     }
 }
