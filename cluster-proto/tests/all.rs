@@ -13,6 +13,7 @@ mod protection;
 mod restore;
 mod room;
 mod scene;
+mod services;
 mod shares;
 mod size;
 mod vectors;

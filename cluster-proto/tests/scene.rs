@@ -9,11 +9,20 @@ pub const SOURCE: BoardId = BoardId(0);
 pub const DESTINATION: BoardId = BoardId(1);
 
 /// A ledger of boards of 1,024 MiB, each in the tenure of its number plus one.
-pub struct Scene(pub Ledger<4, 4, 2>);
+pub struct Scene<const G: usize = 4, const D: usize = 2>(pub Ledger<4, G, D>);
 
 impl Scene {
     /// Three boards, and a guest of 400 MiB that runs on the first.
     pub fn new() -> Self {
+        let mut scene = Self::without_guests();
+        assert_eq!(scene.add("web"), GUEST);
+        scene.run(GUEST, SOURCE);
+        scene
+    }
+}
+
+impl<const G: usize, const D: usize> Scene<G, D> {
+    pub fn without_guests() -> Self {
         let mut ledger = Ledger::new();
         for at in 0..3 {
             ledger.boards[at] = Some(Board {
@@ -23,10 +32,7 @@ impl Scene {
                 ..Board::new(Default::default(), true, false)
             });
         }
-        let mut scene = Self(ledger);
-        assert_eq!(scene.add("web"), GUEST);
-        scene.run(GUEST, SOURCE);
-        scene
+        Self(ledger)
     }
 
     pub fn add(&mut self, name: &str) -> GuestId {

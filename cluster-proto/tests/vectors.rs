@@ -27,6 +27,56 @@ fn bytes(value: &impl Wire) -> Vec<u8> {
     to.bytes().to_vec()
 }
 
+fn order(operation: Operation) -> Message<'static> {
+    let id = RequestId {
+        operator: 15,
+        request: 2,
+    };
+    Message::Request(Request::Order { id, operation })
+}
+
+fn create_service() -> Operation {
+    let spec = ServiceSpec {
+        name: "www".try_into().unwrap(),
+        address: [10, 7, 0, 50],
+        mac: [0x06, 0x48, 0x53, 1, 2, 3],
+        vlan: Some(20),
+        ports: [ServicePort {
+            protocol: Protocol::Tcp,
+            port: 80,
+            guest_port: 8080,
+        }]
+        .into(),
+        backends: Backends::Group { group: GroupId(2) },
+        sticky: true,
+        check: HealthCheck::Http {
+            port: 8080,
+            path: "/health".try_into().unwrap(),
+        },
+        manager: Manager::Command,
+    };
+    Operation::CreateService { spec }
+}
+
+fn create_group() -> Operation {
+    let first = NicAddress {
+        address: [10, 7, 0, 21],
+        prefix: 24,
+        gateway: Some([10, 7, 0, 254]),
+        dns: [[10, 7, 0, 253]].into(),
+    };
+    let spec = GroupSpec {
+        name: "web".try_into().unwrap(),
+        min: 2,
+        max: 5,
+        busy_percent: 70,
+        addresses: Some(AddressRange { first, count: 9 }),
+        manager: Manager::File,
+    };
+    let template = Template::Copy { guest: GuestId(3) };
+    Operation::CreateGroup { spec, template }
+}
+
 fn status() -> Status {
     Status {
         speaks: 4,
@@ -279,6 +329,30 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
                 reason: Reason::None,
             }),
         ),
+        (
+            "service-proposal",
+            one,
+            Message::ServiceProposal(ServiceProposal {
+                era: ERA,
+                change: ServiceChange::Backend {
+                    service: ServiceId(1),
+                    revision: Index(40),
+                    guest: GuestId(3),
+                    epoch: Epoch((2 << 32) + 2),
+                    change: BackendChange::Unhealthy,
+                },
+            }),
+        ),
+        (
+            "show-for",
+            one,
+            Message::Request(Request::ShowFor {
+                version: 7,
+                from: Cursor::START,
+            }),
+        ),
+        ("create-service", one, order(create_service())),
+        ("create-group", one, order(create_group())),
     ];
     let auth = ClusterKey::new(&key());
     let incarnation = Incarnation(0xb1);

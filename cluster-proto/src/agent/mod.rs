@@ -30,6 +30,8 @@ mod repair_tests;
 mod repairs;
 #[cfg(test)]
 mod restore_tests;
+#[cfg(test)]
+mod service_tests;
 mod services;
 mod steering;
 #[cfg(test)]

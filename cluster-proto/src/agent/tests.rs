@@ -246,7 +246,7 @@ fn strangers_and_noise_change_nothing() {
 }
 
 /// Three boards with a link of their own.
-fn linked() -> Lab {
+pub(super) fn linked() -> Lab {
     let mut lab = Lab::new(&[0, 1, 2]);
     lab.paths = vec![Path::Link, Path::Network];
     for agent in &mut lab.agents {

@@ -86,3 +86,41 @@ record! {
         backends: Vec<GuestReport, BOARD_GUESTS>,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::codec::{Wire, Writer};
+
+    fn encoded_length(value: &impl Wire) -> usize {
+        let mut buffer = [0; crate::limits::PAYLOAD];
+        let mut to = Writer::new(&mut buffer);
+        value.put(&mut to).unwrap();
+        to.used()
+    }
+
+    #[test]
+    fn the_largest_reports_fill_their_buffers() {
+        let report = BackendReport {
+            verdict: Some(false),
+            failure: Some(CheckFailure::Status { code: 503 }),
+            ..BackendReport::default()
+        };
+        let service = ServiceReport {
+            announcer: Some(AnnouncerReport {
+                conflict: Some([2; 6]),
+                ..AnnouncerReport::default()
+            }),
+            backends: [GuestReport {
+                guest: GuestId(0),
+                report,
+            }; BOARD_GUESTS]
+                .into(),
+        };
+        assert_eq!(encoded_length(&service), MAX_SERVICE_REPORT);
+        let learned: LearnedAddresses = (0..MAX_NICS)
+            .map(|_| [[0; 16]; LEARNED_PER_NIC].into())
+            .collect();
+        assert_eq!(encoded_length(&learned), MAX_LEARNED_ADDRESSES);
+    }
+}

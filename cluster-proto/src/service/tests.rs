@@ -129,6 +129,18 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
             index: 1,
             page: &[0; 9]
         },
+        Parcel::AskService {
+            service: ServiceId(2)
+        },
+        Parcel::Service {
+            service: ServiceId(2),
+            report: &[0; 3]
+        },
+        Parcel::AskAddresses { guest },
+        Parcel::Addresses {
+            guest,
+            addresses: &[0; 2]
+        },
         Parcel::AskHealth {},
         Parcel::Health { health: None },
         Parcel::Health {
@@ -389,6 +401,8 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | Parcel::Contents { .. }
                 | Parcel::Load { .. }
                 | Parcel::Courses { .. }
+                | Parcel::Service { .. }
+                | Parcel::Addresses { .. }
                 | Parcel::Counts { .. }
         );
         assert!(open_ended || Parcel::get(&room[..used - 1]).is_err());

@@ -6,12 +6,13 @@ use std::vec::Vec;
 use super::{B, D, G};
 use crate::agent::book::Destination;
 use crate::agent::{Brought, Guests, Hands, Provision};
-use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
+use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId, ServiceId};
 use crate::ledger::Ledger;
 use crate::ledger::readiness::Readiness;
 use crate::ledger::types::{Digest, Hindrance, Reason};
 use crate::node::{Journal, Local};
 use crate::service::Unsaved;
+use crate::service::balancing::BackendReport;
 use crate::service::fetch::Store;
 use crate::service::load::Totals;
 
@@ -51,6 +52,10 @@ pub struct Body {
     pub provision: Option<Provision>,
     /// What its disk has of any guest's volumes; `None`: all.
     pub readiness: Option<Readiness>,
+    /// What its data plane knows of any back end.
+    pub backend: Option<BackendReport>,
+    /// The service addresses that it was told to stop announcing.
+    pub withdrawn: Vec<[u8; 4]>,
 }
 
 impl Store for Body {
@@ -75,6 +80,12 @@ impl Hands<B, G, D> for Body {
 }
 
 impl Guests<B, G, D> for Body {
+    fn backend_report(&self, _: ServiceId, _: GuestId) -> Option<BackendReport> {
+        self.backend
+    }
+    fn withdraw_address(&mut self, address: [u8; 4], _: Option<u16>) {
+        self.withdrawn.push(address);
+    }
     fn start(
         &mut self,
         guest: GuestId,
