@@ -247,7 +247,9 @@ fn the_largest_cluster_fits_but_for_its_volumes() {
     assert_eq!(ledger.volumes.iter().flatten().count(), VOLUMES);
     // With all that can happen to it, it has room on a board's disk.
     let happened = EVENTS * size_of::<Event>() + ANSWERS * size_of::<Answered>();
-    let journal = bytes_of(&ledger) + happened + LOG * MAX_RECORD;
+    let version_7 =
+        size_of_val(&ledger.options) + size_of_val(&ledger.services) + size_of_val(&ledger.groups);
+    let journal = bytes_of(&ledger) + version_7 + happened + LOG * MAX_RECORD;
     let room = (AREA_SECTORS - 2 - JOURNAL_GROWTH as usize) * SECTOR_BODY;
     assert!(journal < room, "{journal} bytes in {room}");
 

@@ -7,7 +7,7 @@ use crate::ids::{BoardId, GroupId, GuestId, GuestSet, Micros, ServiceId, Span};
 use crate::ledger::Ledger;
 use crate::ledger::types::{
     Backends, Denied, GroupSpec, GuestSpec, HealthCheck, Manager, Operation, Outcome, Protocol,
-    Service, ServicePort, ServiceSpec, Template,
+    Service, ServicePort, ServiceSpec, Template, Wanted,
 };
 use crate::service::Parcel;
 use crate::service::balancing::{BackendReport, GuestReport, ServiceReport};
@@ -83,15 +83,19 @@ fn serving(lab: Lab) -> Lab {
     lab
 }
 
-fn create_group(lab: &mut Lab, size: u8) {
-    let spec = GroupSpec {
+fn group(size: u8) -> GroupSpec {
+    GroupSpec {
         name: "web".try_into().unwrap(),
         min: size,
         max: size,
         busy_percent: 70,
         addresses: None,
         manager: Manager::Command,
-    };
+    }
+}
+
+fn create_group(lab: &mut Lab, size: u8) {
+    let spec = group(size);
     done(
         lab,
         Operation::CreateGroup {
@@ -277,4 +281,23 @@ fn crowded_members_migrate_apart_when_a_board_has_room_again() {
             .map(|it| it.2)
             .eq([others[0]])
     );
+}
+
+#[test]
+fn the_members_of_a_first_cluster_state_start_on_different_boards() {
+    let mut lab = Lab::new(&[0, 1, 2]);
+    lab.configure = |state| {
+        state.guests[0].guest.as_mut().unwrap().wanted = Wanted::Stopped;
+        state
+            .create_group(&group(3), Template::Adopt { guest: GuestId(0) })
+            .unwrap();
+    };
+    // Boards join in another order each time.
+    for _ in 0..8 {
+        (0..3).for_each(|board| lab.boot(board, &[0, 1, 2]));
+        lab.until("members", Span::millis(5_000), |lab| {
+            state(lab).ready_members(GROUP).len() == 3
+        });
+        assert!(lab.bodies.iter().all(|it| it.copies.len() == 1));
+    }
 }

@@ -33,13 +33,21 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         }
     }
 
-    /// The back ends whose health is to be checked: they run, have a NIC in the service's VLAN, and are not retiring.
+    /// The back ends whose health is to be checked: they run on a board that clients can reach, have a NIC in the
+    /// service's VLAN, and are not retiring.
     #[must_use]
     pub fn probed(&self, id: ServiceId) -> GuestSet {
         let staying = self
             .groups()
             .fold(self.backends(id), |left, it| left - it.1.retiring);
-        staying.filter(|guest| self.is_live(guest) && self.backend_nic(id, guest).is_some())
+        // Checks never leave the board, so they would pass with its cable pulled.
+        let is_reachable = |guest| {
+            self.guest(guest)
+                .is_some_and(|it| !self.unreachable.has(it.owner))
+        };
+        staying.filter(|guest| {
+            self.is_live(guest) && is_reachable(guest) && self.backend_nic(id, guest).is_some()
+        })
     }
 
     /// The NIC by which a guest provides a service: its first one in the service's VLAN.

@@ -64,7 +64,7 @@ tagged! {
     /// The guests that provide a service.
     #[derive(Copy)]
     Backends {
-        /// A fixed list. A guest that is deleted leaves it.
+        /// A fixed list of guests that belong to no group. A guest that is deleted leaves it.
         0 => Guests {
             /// The guests.
             guests: GuestSet,
@@ -273,15 +273,19 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         if !spec.is_valid() {
             return Err(Denied::Invalid);
         }
-        let can_run = |guest| {
-            self.guest(guest).is_some() && !self.is_template(guest) && !self.is_successor(guest)
-        };
+        let can_run = |guest| self.guest(guest).is_some() && !self.is_successor(guest);
         let backends_exist = match spec.backends {
             Backends::Guests { guests } => guests.iter().all(can_run),
             Backends::Group { group } => self.group(group).is_some_and(|it| !it.deleting),
         };
         if !backends_exist {
             return Err(Denied::Unknown);
+        }
+        // A group replaces its members under other names, which would silently empty the list.
+        if let Backends::Guests { guests } = spec.backends
+            && guests.iter().any(|it| self.belongs_to_group(it))
+        {
+            return Err(Denied::Invalid);
         }
         let mut users = self.address_users(spec.address, spec.vlan);
         if !users.all(|user| matches!(user, AddressUser::Service(_))) {

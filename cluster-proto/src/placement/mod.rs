@@ -345,11 +345,11 @@ fn begins_elsewhere<const B: usize, const G: usize, const D: usize>(
     replicas.is_some_and(|it| it.in_sync.is_empty() && it.first != board)
 }
 
-/// Of the boards that fit and are not `away`, one on which no backup has to give way, then one that has a core for each vCPU, if there is one, then one on which all caps can be kept,
-/// then the least [crowded](crowding),
-/// then one where guests do not wait for cores, or the least, then one that has the guest's images, then
-/// the one that would have the most memory left, then the lowest number: a guest with too little of the cores is better off than one that does not run. If one has just `failed`, the next by number instead: so each
-/// has its turn before that one is tried again.
+/// Of the boards that fit and are not `away`, one on which no backup has to give way, then one that has a core for each
+/// vCPU, if there is one, then one on which all caps can be kept, then the least [crowded](crowding), then one where
+/// guests do not wait for cores, or the least, then one that has the guest's images, then the one that would have the
+/// most memory left, then the lowest number: a guest with too little of the cores is better off than one that does not
+/// run. If one has just `failed`, the next by number instead: so each has its turn before that one is tried again.
 fn best<const B: usize, const G: usize, const D: usize>(
     ledger: &Ledger<B, G, D>,
     id: GuestId,

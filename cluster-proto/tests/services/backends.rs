@@ -119,3 +119,13 @@ fn boards_give_memory_only_while_there_is_a_service() {
         Denied::NoMemory,
     );
 }
+
+#[test]
+fn a_back_end_that_clients_cannot_reach_is_out_although_it_passes_its_check() {
+    let mut cluster = serving();
+    for boards in [BoardSet::of(SOURCE), BoardSet(0)] {
+        cluster.change(ServiceChange::Unreachable { boards });
+        cluster.report(GUEST, BackendChange::Healthy);
+        assert_eq!(cluster.www().healthy.has(GUEST), boards.is_empty());
+    }
+}

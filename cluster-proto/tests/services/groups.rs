@@ -61,6 +61,9 @@ fn a_template_never_runs_and_no_guest_of_a_group_holds_data() {
     let other = cluster.stopped("db", 64);
     for operation in [
         Operation::Restart { guest },
+        Operation::CreateService {
+            spec: service("api", 51, &[cluster.named("web-1")]),
+        },
         Operation::DeleteGuest { guest },
         Operation::revise(guest, GuestSpec::new("x".try_into().unwrap(), 64), false),
         Operation::Replace {

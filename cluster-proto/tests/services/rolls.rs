@@ -94,6 +94,53 @@ fn a_new_template_without_a_roll_affects_only_new_members() {
     assert_eq!(cluster.names(cluster.web().outdated), ["web-1"]);
 }
 
+#[test]
+fn a_second_roll_keeps_the_warm_member_and_drops_the_one_that_boots() {
+    let mut cluster = Cluster::with_group(group(1, 9), 64);
+    cluster.done(Operation::DeleteService { service: WWW });
+    let guest = cluster.named("web-1");
+    cluster.change(ServiceChange::Warm {
+        guest,
+        epoch: cluster.0.epoch(guest),
+    });
+    roll_to(&mut cluster, 128);
+    cluster.settle();
+    cluster.done(Operation::RollGroup {
+        group: WEB,
+        all: true,
+    });
+    assert_eq!(cluster.names(cluster.web().retiring), ["web-2"]);
+}
+
+#[test]
+fn a_new_service_does_not_make_serving_members_expendable() {
+    let mut cluster = Cluster::with_group(group(4, 9), 600);
+    roll_to(&mut cluster, 602);
+    cluster.serve(ServiceSpec {
+        backends: Backends::Group { group: WEB },
+        ..service("api", 51, &[])
+    });
+    assert_eq!(cluster.www().healthy.len(), 3);
+}
+
+#[test]
+fn a_roll_waits_for_a_stopped_member_but_not_for_a_service_in_another_vlan() {
+    let mut cluster = Cluster::with_group(group(1, 9), 64);
+    cluster.serve(ServiceSpec {
+        backends: Backends::Group { group: WEB },
+        vlan: Some(20),
+        ..service("api", 51, &[])
+    });
+    roll_to(&mut cluster, 128);
+    let guest = cluster.named("web-2");
+    cluster.stop(guest);
+    cluster.settle();
+    assert_eq!(cluster.0.member_halting_roll(WEB), Some(guest));
+    cluster.done(Operation::Restart { guest });
+    assert_eq!(cluster.settle(), 1);
+    assert_eq!(memory_of_ready(&cluster), [128]);
+}
+
 proptest! {
     #[test]
     fn any_mix_of_rolls_resizes_and_crashes_keeps_the_limit_and_ends(

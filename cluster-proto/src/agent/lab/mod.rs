@@ -11,6 +11,7 @@ use super::Agent;
 use super::book::{Destination, Endpoint};
 use crate::client::{Client, Question, Reply};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros, Span};
+use crate::ledger::Ledger;
 use crate::ledger::types::{
     Board, Capacity, Digest, GuestSpec, Image, Name, Operation, Outcome, Phase,
 };
@@ -67,6 +68,8 @@ pub struct Lab {
     pub cut_off: Option<usize>,
     /// A board whose frames do not come to another one.
     pub unheard: Option<(usize, usize)>,
+    /// Adds to the first cluster state of boards that boot from now on.
+    pub configure: fn(&mut Ledger<B, G, D>),
 }
 
 pub fn image_of(seed: u8, length: usize) -> (Digest, Vec<u8>) {
@@ -103,6 +106,7 @@ impl Lab {
             paths: vec![Path::Network],
             cut_off: None,
             unheard: None,
+            configure: |_| {},
         };
         for board in 0..3 {
             lab.bodies.push(Body::default());
@@ -159,6 +163,7 @@ impl Lab {
                 web.allowed = BoardSet(1);
             }
             ledger.create_guest(&web).expect("room");
+            (self.configure)(ledger);
         });
     }
 

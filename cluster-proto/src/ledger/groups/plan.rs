@@ -6,7 +6,7 @@
 use core::cmp::Reverse;
 
 use super::Group;
-use crate::ids::{GroupId, GuestId, GuestSet};
+use crate::ids::{GroupId, GuestId, GuestSet, ServiceId};
 use crate::ledger::Ledger;
 use crate::ledger::records::{Phase, Wanted};
 use crate::ledger::services::HealthCheck;
@@ -62,12 +62,23 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         }
     }
 
+    /// A new member that an operator has stopped. The group's roll waits until it is started or deleted.
+    #[must_use]
+    pub fn member_halting_roll(&self, id: GroupId) -> Option<GuestId> {
+        let group = self.group(id).filter(|it| it.is_rolling())?;
+        let mut new = (group.active() - group.replacing).iter();
+        new.find(|member| {
+            self.guest(*member)
+                .is_some_and(|it| it.wanted == Wanted::Stopped)
+        })
+    }
+
     /// The guests that a service with a health check has as back ends.
     pub(crate) fn checked_guests(&self) -> GuestSet {
         let checking = self
             .services()
             .filter(|it| it.1.spec.check != HealthCheck::None {});
-        checking.fold(GuestSet::EMPTY, |all, it| all | self.backends(it.0))
+        checking.fold(GuestSet::EMPTY, |all, it| all | self.judged_by(it.0))
     }
 
     /// The running members of all groups of which only time can tell that they have booted.
@@ -78,10 +89,27 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         (cold - self.checked_guests()).filter(|member| self.is_live(member))
     }
 
+    /// The back ends of a service, unless none has a NIC in its VLAN: such a service says nothing about them.
+    fn judged_by(&self, id: ServiceId) -> GuestSet {
+        let backends = self.backends(id);
+        match backends.iter().any(|it| self.backend_nic(id, it).is_some()) {
+            true => backends,
+            false => GuestSet::EMPTY,
+        }
+    }
+
+    /// The members on which clients may depend, even if a service that was just added has yet to check them.
+    fn in_use(&self, group: &Group) -> GuestSet {
+        let checking = self
+            .services()
+            .filter(|it| it.1.spec.check != HealthCheck::None {});
+        checking.fold(group.warm, |all, it| all | it.1.healthy) & group.members
+    }
+
     fn ready(&self, group: &Group) -> GuestSet {
         let live = group.active().filter(|member| self.is_live(member));
         self.services().fold(live, |ready, (id, it)| {
-            ready - (self.backends(id) - it.healthy)
+            ready - (self.judged_by(id) - it.healthy)
         })
     }
 
@@ -102,7 +130,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         }
         let surplus = active.len() - size;
         let old = active & group.replacing;
-        let serving = self.ready(group) - (self.warming_members() - old);
+        let serving = self.ready(group) - self.warming_members();
         let new_ones_serve = (active - old - serving).is_empty();
         let retire = |among| {
             self.least_useful(group, among)
@@ -150,12 +178,11 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
             None => GroupObstacle::NoRoom,
         };
         // No member that serves is given up while another is down, or for one that could not start.
-        let down = group.replacing - self.ready(group);
-        let first = if down.is_empty() {
-            group.replacing
-        } else {
-            down
-        };
+        let down = [self.in_use(group), self.ready(group)].map(|up| group.replacing - up);
+        let first = down
+            .into_iter()
+            .find(|it| !it.is_empty())
+            .unwrap_or(group.replacing);
         let replaceable = first.filter(|old| {
             self.has_slots_for(1, group.template, Some(old))
                 && (has_room || fits_instead_of(self, group.template, old))
@@ -175,10 +202,15 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
 
     /// The member to retire first: one that is down, outdated, or on a crowded board; else the highest number.
     fn least_useful(&self, group: &Group, among: GuestSet) -> Option<GuestId> {
-        let ready = self.ready(group);
+        let (in_use, ready) = (self.in_use(group), self.ready(group));
         among.iter().min_by_key(|&id| {
             let guest = self.guest(id)?;
-            let merits = [ready.has(id), self.is_live(id), !group.outdated.has(id)];
+            let merits = [
+                in_use.has(id),
+                ready.has(id),
+                self.is_live(id),
+                !group.outdated.has(id),
+            ];
             let name = guest.spec.name.as_str();
             Some((
                 merits,
