@@ -197,12 +197,12 @@ mod tests {
             numbers(&flow.take(&frame(CREDIT, 32))),
             Vec::from_iter(96..128)
         );
-        assert_eq!(numbers(&flow.take(&frame(CREDIT, 16))), []);
+        assert!(numbers(&flow.take(&frame(CREDIT, 16))).is_empty());
         assert_eq!(
             numbers(&flow.take(&frame(CREDIT, 1000))),
             Vec::from_iter(128..150)
         );
-        assert_eq!(numbers(&flow.take(&frame(CREDIT, 150))), []);
+        assert!(numbers(&flow.take(&frame(CREDIT, 150))).is_empty());
     }
 
     #[test]
@@ -210,8 +210,8 @@ mod tests {
         let mut flow = Flow::default();
         let mut other = frame(GO, 5);
         other[0] = 4;
-        assert_eq!(flow.take(&other), []);
-        assert_eq!(flow.take(&frame(GO, 5)[..19]), []);
+        assert!(flow.take(&other).is_empty());
+        assert!(flow.take(&frame(GO, 5)[..19]).is_empty());
         assert_eq!(flow.take(&frame(GO, 0)).len(), 4 + SHORT);
     }
 }
