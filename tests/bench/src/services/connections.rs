@@ -14,8 +14,8 @@ use crate::measure::Measured;
 
 /// Frames that reach a board together while they are counted. Linux splits a longer write than 32 KiB to a socket.
 const BURST: u32 = 20;
-/// The same while connections are opened or checked; a NIC's ring holds them.
-const SETUP_BURST: usize = 96;
+/// The same while connections are opened or checked. An announcer drops what exceeds half of its NIC's 128 slots.
+const SETUP_BURST: usize = 48;
 /// A cost is the median of so many samples of so many bursts.
 const SAMPLES: u32 = 5;
 const BURSTS: u32 = 32;
