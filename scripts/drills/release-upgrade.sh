@@ -1,19 +1,25 @@
 #!/bin/bash
 # Boards of the release 0dbbcd2 are upgraded one by one while a guest runs. It moves between both, each way, and never boots anew.
-set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")"
-trap 'hearth lab down' EXIT
-export HEARTH_CLUSTER=three.toml
+# Services are refused until the last board is upgraded, and work from then on.
+. "$(dirname "${BASH_SOURCE[0]}")/described.bash"
+# A back end has to find its clients by ARP, which `answer` does not.
+describe alpha beta gamma | sed s/answer.bin/web.bin/ >"$HEARTH_CLUSTER"
 # Another release's drill names its commit, and what `hearth balance` says of a cluster that it has founded.
 before=$(../lib/release "${1-0dbbcd2}")
 balances=${2-guests stay where they are}
 now=$PWD/../../target/hearth.img
 
-hearth lab up three.toml --smp 1 --memory 512 --image "$before"
+hearth lab up "$HEARTH_CLUSTER" --smp 1 --memory 512 --image "$before"
 hearth drill watch web --service 10.7.0.11:7007
 hearth drill until web --members 3 --running --led
 
+create=(hearth service create echo 10.7.0.50 --port 7007/udp --to web)
 for board in alpha beta gamma; do
+    if refusal=$("${create[@]}" 2>&1) || [[ $refusal != *"$board"* ]]; then
+        echo "a service must be refused because of $board, which is not upgraded yet: $refusal"
+        exit 1
+    fi
+    echo "$refusal"
     hearth drain "$board" --wait --timeout 60
     hearth lab kill "$board"
     hearth drill until web --members 2 --running --not-owner "$board" --led
@@ -29,3 +35,6 @@ done
 hearth balance | grep "$balances"
 hearth lab sleep 2s
 hearth drill judge --stall 2s --boots 1
+
+"${create[@]}" --wait --timeout 60
+hearth lab send 10.7.0.50:7007 1 | grep 10.7.0.50

@@ -12,5 +12,5 @@ for guest in web-1 web-3; do
     done
 done
 settle
-# A SYN that reaches a guest during its downtime is lost: five for each migration are its share of 300 ms.
+# SYNs to a guest are lost during its downtime: of 15 in at most 300 ms a third, in each of six migrations.
 hearth drill judge --stall 2s --failed 30 --boots 3
