@@ -21,6 +21,7 @@ pub mod card;
 pub mod client;
 mod clock;
 pub mod cluster;
+pub mod console;
 pub mod disk;
 pub mod gdb;
 pub mod json;

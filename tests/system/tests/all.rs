@@ -40,6 +40,7 @@ mod released;
 mod replicas;
 mod save;
 mod scale;
+mod services;
 mod sleep;
 mod stream;
 mod time;

@@ -41,12 +41,26 @@ const BUSY: [&str; 5] = [
     "release-upgrade-d9584c5",
 ];
 
+/// Only a long run has these, too; `services.rs` has the usual run's scenario.
+const SERVICES: [&str; 7] = [
+    "service-failover",
+    "service-announcer",
+    "service-backend",
+    "service-leader",
+    "service-partition",
+    "service-migrate",
+    "service-protect",
+];
+
 #[test]
 fn boards_that_are_lost_cost_a_pause_and_nothing_else() {
     const NAME: &str = "drills";
     let _slots = slots::take(2);
     let output = paths::results().join(NAME);
-    let drills: Vec<_> = some(&DRILLS, SAMPLE).chain(some(&BUSY, 0)).collect();
+    let drills: Vec<_> = some(&DRILLS, SAMPLE)
+        .chain(some(&BUSY, 0))
+        .chain(some(&SERVICES, 0))
+        .collect();
     let run = Command::new(paths::project().join("scripts/drill"))
         .args(&drills)
         .args(["--seed", &seed().to_string(), "--jobs", "2", "--output"])

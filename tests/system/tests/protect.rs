@@ -1,11 +1,7 @@
 //! Guests that go on, with all that they had in memory, when their board is killed.
 
-use std::fs::{self, File};
-use std::io::Write as _;
-use std::path::PathBuf;
-use std::process::{Child, Stdio};
-
 use system::campaign::some;
+use system::console::Console;
 use system::moves::moves_on;
 use system::protect::{kills_under_redis, redis, redis_round};
 use system::replicas::WHOLE;
@@ -15,45 +11,6 @@ use system::{Cluster, Guest, Package, campaign, saw};
 const KILLS: usize = 2;
 /// From a kill to the guest's first frame, at the worst, milliseconds.
 const WORST_PAUSE: u128 = 1_000;
-
-/// `hearth guest console` in a terminal of its own; dropping ends it.
-struct Console {
-    tool: Child,
-    shown: PathBuf,
-}
-
-impl Console {
-    fn of(cluster: &Cluster, guest: &str) -> Self {
-        let shown = cluster.folder().join("console.txt");
-        let mut command = cluster.command(&["guest", "console", guest]);
-        let screen = File::create(&shown).expect("a file");
-        let tool = command.stdin(Stdio::piped()).stdout(screen).spawn();
-        let tool = tool.expect("hearth started");
-        Self { tool, shown }
-    }
-
-    fn text(&self) -> String {
-        fs::read_to_string(&self.shown).expect("what it has shown")
-    }
-
-    #[track_caller]
-    fn shows(&self, cluster: &Cluster, text: &str) {
-        let is_shown = cluster.until(WHOLE, || self.text().contains(text));
-        assert!(is_shown, "no {text:?} in:\n{}", self.text());
-    }
-
-    fn types(&mut self, line: &str) {
-        let keys = self.tool.stdin.as_mut().expect("its keyboard");
-        writeln!(keys, "{line}").expect("keys taken");
-    }
-}
-
-impl Drop for Console {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.tool.kill().and_then(|()| self.tool.wait());
-    }
-}
 
 fn counter(test: &str, kind: &str, gic: &str) -> Cluster {
     let guest = Guest::bare_metal("count", 2).with("ticks=0 mib=8 kib=32");
