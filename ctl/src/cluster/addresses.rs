@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
-use cluster_proto::ids::{GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::service::Parcel;
 use cluster_proto::service::balancing::LearnedAddresses;
 use cluster_proto::wire::codec::whole;
@@ -13,6 +13,9 @@ use hearth_common::report::Failure;
 use serde::Serialize;
 
 use super::session::{Look, Session};
+
+/// How often a board is asked. A missing answer would let a clash of addresses pass unnoticed.
+const ATTEMPTS: usize = 5;
 
 /// How an address is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -73,23 +76,15 @@ impl Learned {
     /// # Errors
     /// The network is broken.
     pub fn ask(session: &mut Session, look: &Look) -> Result<Self, Failure> {
-        let mut learned = Vec::new();
+        let (mut learned, mut silent) = (Vec::new(), BoardSet(0));
         for (guest, _, state) in look.ledger.guests() {
             let has_nic = look.ledger.nics(guest).next().is_some();
-            if !has_nic || !look.is_owned(guest) || !look.speaks(state.owner, SERVICES_SINCE) {
+            let answers = look.speaks(state.owner, SERVICES_SINCE) && !silent.has(state.owner);
+            if !has_nic || !look.is_owned(guest) || !answers {
                 continue;
             }
-            let answer = session.told(
-                state.owner,
-                &Parcel::AskAddresses { guest },
-                |it| match it {
-                    Parcel::Addresses {
-                        guest: of,
-                        addresses,
-                    } if of == guest => whole(addresses).ok(),
-                    _ => None,
-                },
-            )?;
+            let answer = ask_owner(session, state.owner, guest)?;
+            silent.set(state.owner, answer.is_none());
             learned.extend(answer.map(|addresses| (guest, addresses)));
         }
         Ok(Self(learned))
@@ -164,4 +159,24 @@ impl Learned {
         }
         Ok(())
     }
+}
+
+fn ask_owner(
+    session: &mut Session,
+    owner: BoardId,
+    guest: GuestId,
+) -> Result<Option<LearnedAddresses>, Failure> {
+    for _ in 0..ATTEMPTS {
+        let answer = session.told(owner, &Parcel::AskAddresses { guest }, |it| match it {
+            Parcel::Addresses {
+                guest: of,
+                addresses,
+            } if of == guest => whole(addresses).ok(),
+            _ => None,
+        })?;
+        if answer.is_some() {
+            return Ok(answer);
+        }
+    }
+    Ok(None)
 }

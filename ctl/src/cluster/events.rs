@@ -2,6 +2,7 @@
 
 mod reported;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{Write as _, stdout};
 use std::time::Duration;
@@ -14,6 +15,8 @@ use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use lab_clock::{Instant, moment};
 use serde::Serialize;
 
+use super::apply::successor_name;
+use super::naming::template_name;
 use super::orders::Done;
 use super::reach::Reach;
 use super::session::{Look, Session};
@@ -254,8 +257,18 @@ impl fmt::Display for Events {
 
 fn told(look: &Look) -> Vec<Told> {
     let local = Local::now();
+    let templates = template_names(look);
     let events = look.ledger.events.iter();
+    let events = events.filter(|it| !templates.contains(it.name.as_str()));
     events.map(|event| Told::of(look, event, &local)).collect()
+}
+
+/// The names under which `apply` has prepared templates. The group's own event follows, and tells more.
+fn template_names(look: &Look) -> BTreeSet<String> {
+    let groups = look.ledger.events.iter().filter(|it| it.size.is_some());
+    groups
+        .map(|it| successor_name(&template_name(&it.name)))
+        .collect()
 }
 
 /// A part of the time, milliseconds since 1970.

@@ -266,7 +266,7 @@ fn remove(session: &mut Session, name: &str) -> Result<Answer, Failure> {
     let hint = shrink_hint(&look, guest);
     if let Some(hint) = hint.as_ref().filter(|_| look.is_owned(guest)) {
         return Err(Failure::Trouble(format!(
-            "{name} is a running member of a group: {hint}. To get a fresh copy instead, run `hearth guest restart {name}`"
+            "{name} is a running member of a group: {hint}. `hearth guest restart {name}` starts it afresh"
         )));
     }
     order(session, Operation::DeleteGuest { guest })?;

@@ -159,7 +159,7 @@ pub fn empty(session: &mut Session, board: BoardId, downtime: Option<u16>) -> Re
     order(session, drain).map(drop)
 }
 
-/// What keeps `board` from being switched off: guests, service addresses, and others that are about to get their votes back.
+/// What keeps `board` from being switched off: guests, service addresses, and voters that are about to return.
 pub fn occupied(look: &Look, board: BoardId) -> Vec<String> {
     let mut left = staying(look, board);
     // The drain itself revokes the board's addresses, unless no other board could take them.

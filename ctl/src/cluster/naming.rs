@@ -128,6 +128,11 @@ fn unknown(kind: &str, name: &str, names: &[&str]) -> Failure {
     Failure::Trouble(format!("there is no {kind} {name}; {known}"))
 }
 
+/// The name of the hidden guest that a group's members are copies of.
+pub fn template_name(group: &str) -> String {
+    format!("{group}-0")
+}
+
 /// Parses the name of a service or group.
 ///
 /// # Errors

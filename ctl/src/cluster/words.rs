@@ -332,7 +332,8 @@ pub fn denied(why: Denied) -> &'static str {
         }
         Denied::NotMoving => "it is not being moved",
         Denied::OldRelease => {
-            "a board runs an older release that does not know this order: start all boards from the present image first"
+            "a board runs an older release that does not know this order, or is down and its release is unknown: \
+             start all boards from the present image first"
         }
         Denied::Outdated => {
             "a newer edition of the description was carried out already: get that, and change it"

@@ -1,5 +1,7 @@
 //! `hearth group`, and what the other commands make of members and templates.
 
+use std::fs;
+
 use super::boards::Boards;
 use super::named;
 use super::services::{cluster, expect};
@@ -116,6 +118,18 @@ fn a_group_is_created_resized_and_deleted() {
         "copies of guest web",
     );
     expect(&boards, 0, "why web", "more than 60 % busy");
+
+    let file = boards.path("cluster.toml");
+    let table = "[[group]]\nname = 'job'\nsize = 1\nmemory = 16\nkernel = 'kernel'\n";
+    fs::write(&file, fs::read_to_string(&file).unwrap() + table).unwrap();
+    expect(&boards, 0, "apply --yes", "job");
+    assert!(!boards.says(0, &["events"]).contains("job-0"));
+    expect(
+        &boards,
+        0,
+        "group job --size 2",
+        "the next `hearth apply` undoes this",
+    );
 }
 
 #[test]

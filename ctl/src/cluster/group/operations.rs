@@ -13,6 +13,7 @@ use hearth_pack::{AddressMap, Claim, DEFAULT_BUSY_PERCENT, Outline};
 
 use super::view::services_of;
 use crate::cluster::addresses::Learned;
+use crate::cluster::naming::template_name;
 use crate::cluster::orders::{Plan, rehearse};
 use crate::cluster::release::require_services;
 use crate::cluster::session::Look;
@@ -231,9 +232,10 @@ impl Planner<'_> {
                 "a group's name has at most {GROUP_NAME_BYTES} characters"
             ));
         }
-        if self.look.guest_called(&format!("{name}-0")).is_ok() {
+        let template = template_name(name);
+        if self.look.guest_called(&template).is_ok() {
             return Err(format!(
-                "the group needs the name {name}-0 for itself, and a guest has it: choose another name"
+                "the group needs the name {template} for itself, and a guest has it: choose another name"
             ));
         }
         Ok(())

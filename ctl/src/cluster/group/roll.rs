@@ -1,7 +1,7 @@
 //! Judges whether a group's rolling restart is stuck. The cluster itself never gives up on one.
 
 use cluster_proto::ids::{GroupId, GuestId};
-use cluster_proto::ledger::types::{Happening, Wanted};
+use cluster_proto::ledger::types::Happening;
 
 use crate::cluster::events::happened_at;
 use crate::cluster::session::Look;
@@ -19,13 +19,17 @@ pub fn why_stuck(look: &Look, id: GroupId, obstacle: Option<&str>, now_ms: u64) 
         .ledger
         .group(id)
         .filter(|it| it.is_rolling() && it.retiring.is_empty())?;
+    if let Some(member) = look.ledger.member_halting_roll(id) {
+        return Some(format!(
+            "{} is stopped; start or delete it",
+            look.guest_name(member)
+        ));
+    }
     let awaited = group.active() - group.replacing - look.ledger.ready_members(id);
     let failing = awaited.iter().find_map(|member| {
         let guest = look.ledger.guest(member)?;
         let name = &guest.spec.name;
-        if guest.wanted == Wanted::Stopped {
-            Some(format!("{name} is stopped"))
-        } else if guest.failures >= STUCK_FAILURES {
+        if guest.failures >= STUCK_FAILURES {
             Some(format!("{name} has failed {} times", guest.failures))
         } else {
             let minutes = now_ms.saturating_sub(added_at(look, member)?) / 60_000;

@@ -238,6 +238,7 @@ impl MemberView {
         let mut backends = services.iter().flat_map(|it| &it.backends);
         let failing =
             backends.find(|it| it.guest == name && it.is_missing() && it.reason.is_some());
+        let failing = failing.filter(|_| known.phase == Phase::Running);
         let (state, reason) = match failing {
             _ if group.retiring.has(guest) => (MemberState::Draining, None),
             _ if known.wanted == Wanted::Stopped => (MemberState::Stopped, None),

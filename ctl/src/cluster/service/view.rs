@@ -290,7 +290,14 @@ impl BackendView {
             ledger.backend_nic(id, guest),
             reports.of_backend(look, id, guest),
         );
+        let is_cut_off = look
+            .owner(guest)
+            .is_some_and(|it| ledger.unreachable.has(it));
         let failure = match nic {
+            Some(_) if is_cut_off => Some((
+                "unreachable",
+                "its board is cut off from the network".into(),
+            )),
             Some(_) => report.and_then(|it| it.failure.as_ref()).map(explain),
             None => Some((
                 "no_nic",
@@ -304,7 +311,8 @@ impl BackendView {
             BackendState::Stopped
         } else if service.draining.has(guest) || is_retiring {
             BackendState::Draining
-        } else if nic.is_none() || report.is_some_and(|it| it.verdict == Some(false)) {
+        } else if nic.is_none() || is_cut_off || report.is_some_and(|it| it.verdict == Some(false))
+        {
             BackendState::Unhealthy
         } else {
             BackendState::Checking
@@ -357,10 +365,7 @@ pub fn recovering(before: &[ServiceView], look: &Look) -> Vec<String> {
 /// A failed check as an identifier and in words.
 fn explain(failure: &CheckFailure) -> (&'static str, String) {
     match failure {
-        CheckFailure::NoAddress {} => (
-            "no_address",
-            "its IP address is unknown; set `address` on its NIC".into(),
-        ),
+        CheckFailure::NoAddress {} => ("no_address", "its IP address is not known yet".into()),
         CheckFailure::Timeout {} => ("timeout", "the check timed out".into()),
         CheckFailure::Refused {} => ("refused", "nothing listens on the checked port".into()),
         CheckFailure::Status { code } => {

@@ -5,7 +5,7 @@
 //! volumes that a guest does not have yet.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{Happening, Volume, VolumeKind};
+use cluster_proto::ledger::types::{Happening, Manager, Volume, VolumeKind};
 use cluster_proto::limits::EVENTS;
 use cluster_proto::manifest::{self, Backing};
 use el2_hyp::volume::Label;
@@ -223,9 +223,12 @@ impl Survey<'_> {
 
     /// Whether the configuration takes a volume away from its guest.
     pub fn is_released(&self, volume: &Volume) -> bool {
-        let guest = Some(real_guest(&self.look.ledger, volume.guest));
-        let keeps = |it: &Configured| it.id == guest && it.name.as_str() == volume.name;
-        self.scope == Scope::Cluster && !self.configured.iter().any(keeps)
+        let guest = real_guest(&self.look.ledger, volume.guest);
+        let is_its = |it: &Configured| it.id == Some(guest);
+        let is_managed =
+            self.look.ledger.manager(guest) == Manager::File || self.configured.iter().any(is_its);
+        let keeps = |it: &Configured| is_its(it) && it.name.as_str() == volume.name;
+        self.scope == Scope::Cluster && is_managed && !self.configured.iter().any(keeps)
     }
 
     /// Checks a volume that its guest has already, and returns the boards where it must be.
