@@ -32,7 +32,7 @@ await() {
     local waited=0
     until "${@:2}" >await.log 2>&1; do
         ((++waited < await_seconds)) || { cat await.log >&2 && fail "timed out waiting until $1"; }
-        ((waited % 20)) || echo "still waiting until $1"
+        ((waited % 20)) || { echo "still waiting until $1" && head -n 1 await.log; }
         pause 1s
     done
     passed "$1"

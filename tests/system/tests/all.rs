@@ -8,6 +8,7 @@ mod console;
 mod dates;
 mod debian;
 mod debug;
+mod demos;
 mod drills;
 mod endurance;
 mod fault;
