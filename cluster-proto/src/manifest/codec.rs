@@ -138,7 +138,8 @@ impl fmt::Display for EncodeError {
         match self {
             Self::Count => write!(
                 f,
-                "a cluster has 1 to {MAX_BOARDS} boards, up to {MAX_GUESTS} guests, {MAX_IMAGES} images, {GROUPS} groups and {SERVICES} services"
+                "a cluster has 1 to {MAX_BOARDS} boards, up to {MAX_GUESTS} guests, {MAX_IMAGES} images, \
+                 {GROUPS} groups and {SERVICES} services"
             ),
             Self::Buffer => write!(f, "the buffer is too small for the manifest"),
         }

@@ -140,7 +140,7 @@ impl AddressMap {
         Self(boards.into_iter().filter_map(Claim::board).collect())
     }
 
-    /// The addresses of `boards` and of everything in the cluster state, also those that guests get at their next start.
+    /// The addresses of `boards` and of everything in the cluster state, also those that wait for a restart.
     pub fn of(boards: &[Board], state: &FullLedger) -> Self {
         let Self(mut claims) = Self::of_boards(boards);
         for (_, group) in state.groups() {

@@ -84,7 +84,8 @@ pub fn read_groups(
     }
     if least <= MAX_GUESTS && most > MAX_GUESTS {
         shared.images.note(&format!(
-            "the groups cannot all grow to their largest sizes: that takes {most} guests, and a cluster has {MAX_GUESTS}"
+            "the groups cannot all grow to their largest sizes: that takes {most} guests, and a \
+             cluster has {MAX_GUESTS}"
         ));
     }
     groups

@@ -4,7 +4,7 @@
 //! what its [`lock`] keeps, their [`images`] with the [`content`] of files, and whether there is [`room`] for them, in memory and in the cluster's [`ledger`]. The cluster's key is [`secret`]'s. [`archive`] writes it out, and reads it back the way a board does.
 //! What is then said of a guest's [`devices`] is what `hearth show` says, too. [`disk`] is a board's disk on this machine.
 //!
-//! Each [`group`] and [`service`] is read after the guests, with the values that [`parse`] shares with the command line.
+//! Each [`group`] and [`service`] is read after the guests; [`parse`] shares their values with the command line.
 //! The [`address_map`] finds clashes between them, boards and each [`nic_address`]; [`balancing`] lists them.
 
 mod address_map;

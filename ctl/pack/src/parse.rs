@@ -258,7 +258,8 @@ pub fn http_path(text: &str) -> Result<CheckPath, String> {
     let path = CheckPath::try_from(text).ok().filter(|_| is_path);
     path.ok_or_else(|| {
         format!(
-            "{text:?} is not a path: write it like /health, in at most {CHECK_PATH_BYTES} ASCII characters without spaces"
+            "{text:?} is not a path: write it like /health, in at most {CHECK_PATH_BYTES} ASCII characters \
+             without spaces"
         )
     })
 }

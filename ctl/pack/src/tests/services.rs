@@ -139,7 +139,8 @@ fn only_a_package_that_needs_it_has_the_new_version() {
     let manifest = |more: &str| {
         let folder = folder();
         let text = format!(
-            "cluster.name = 'home'\ncluster.dns = '10.7.0.9'\n[[guest]]\nname = 'web'\nmemory = 16\nkernel = 'flat.bin'\n{more}"
+            "cluster.name = 'home'\ncluster.dns = '10.7.0.9'\n\
+             [[guest]]\nname = 'web'\nmemory = 16\nkernel = 'flat.bin'\n{more}"
         );
         let archive = fs::read(pack(&folder, &text, None).unwrap().package).unwrap();
         Package::parse(&archive)

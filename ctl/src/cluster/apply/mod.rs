@@ -24,7 +24,6 @@ use std::time::Duration;
 use cluster_proto::from_manifest::gear_of;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::ledger::types::{Guest, Phase, Wanted};
-use cluster_proto::wire::frame::SERVICES_SINCE;
 use cluster_proto::wire::frame::VERSION_6;
 use cluster_proto::wire::message::Status;
 use hearth_common::interrupt::Interrupt;
@@ -33,9 +32,7 @@ use hearth_pack::{self as pack, FullLedger, Plan, Size};
 use serde::Serialize;
 
 use super::agreed::{Question, confirmed};
-use super::create::GUEST_KEYS;
 use super::reach::Reach;
-use super::release::require_services;
 use super::session::{Look, Session};
 use super::volumes::from_images;
 use super::volumes::provision::{Configured, Growth, Provision, Scope, survey};
@@ -43,7 +40,7 @@ use changes::{Change, Goal, Step, changes, find, is_standalone};
 use checks::{boards_can_go, data_for_all, protection_for_all, volumes_for_all};
 use fits::all_fit;
 use managers::{Unmanaged, unmanaged};
-use rehearsal::Rehearsal;
+use rehearsal::rehearsed;
 pub use steps::successor_name;
 
 const ABOUT: &str = "\
@@ -87,6 +84,7 @@ pub struct Arguments {
     restart: bool,
     /// Give up when a step makes no progress for so long, such as a new member that does not get healthy.
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TIMEOUT_S)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     timeout: u64,
     #[command(flatten)]
     reach: Reach,
@@ -300,35 +298,6 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         answer.next.extend(packed_before(session, &look, &wanted));
     }
     finish(answer)
-}
-
-/// The changes in an order that works. A cluster without addresses, groups or services has nothing that could clash.
-fn rehearsed(
-    look: &Look,
-    plan: &Plan,
-    wanted: &FullLedger,
-    found: Vec<Change>,
-    restart: bool,
-) -> Result<Vec<Change>, Failure> {
-    if look.ledger.terms.version < SERVICES_SINCE {
-        if wanted.terms.version < SERVICES_SINCE {
-            return Ok(found);
-        }
-        let what = match (&plan.services[..], &plan.groups[..]) {
-            ([_, ..], _) => "services",
-            (_, [_, ..]) => "groups",
-            _ => GUEST_KEYS,
-        };
-        require_services(look, what)?;
-    }
-    let state = look.ledger.clone();
-    Rehearsal {
-        state,
-        plan,
-        wanted,
-        restart,
-    }
-    .schedule(found)
 }
 
 /// The volumes of all guests of the configuration.

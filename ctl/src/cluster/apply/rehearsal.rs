@@ -5,24 +5,59 @@ use cluster_proto::ids::{GroupId, GuestId};
 use cluster_proto::ledger::types::{Backends, Operation, Phase, Protection, Wanted};
 use cluster_proto::limits::{GROUPS, SERVICE_MEMORY_MIB, SERVICES};
 use cluster_proto::placement::lacks_service_memory;
+use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_common::report::Failure;
 use hearth_pack::{AddressMap, Claim, FullLedger, GuestFiles, Plan, has_port};
 
 use super::changes::{Change, Step, find};
 use super::steps::not_described;
 use super::{groups, services};
-use crate::cluster::create::{Purpose, check_addresses, check_name, rehearse_guest};
+use crate::cluster::create::{GUEST_KEYS, Purpose, check_addresses, check_name, rehearse_guest};
 use crate::cluster::orders::rehearse;
+use crate::cluster::release::require_services;
+use crate::cluster::session::Look;
 use crate::cluster::volumes::provision::refusal;
+
+/// The changes in an order that works. A cluster without addresses, groups or services has nothing that could clash.
+///
+/// # Errors
+/// No order works, or a board's release lacks what the configuration uses.
+pub fn rehearsed(
+    look: &Look,
+    plan: &Plan,
+    wanted: &FullLedger,
+    found: Vec<Change>,
+    restart: bool,
+) -> Result<Vec<Change>, Failure> {
+    if look.ledger.terms.version < SERVICES_SINCE {
+        if wanted.terms.version < SERVICES_SINCE {
+            return Ok(found);
+        }
+        let what = match (&plan.services[..], &plan.groups[..]) {
+            ([_, ..], _) => "services",
+            (_, [_, ..]) => "groups",
+            _ => GUEST_KEYS,
+        };
+        require_services(look, what)?;
+    }
+    let state = look.ledger.clone();
+    Rehearsal {
+        state,
+        plan,
+        wanted,
+        restart,
+    }
+    .schedule(found)
+}
 
 /// The cluster as it would be after some steps.
 #[derive(Clone)]
-pub struct Rehearsal<'a> {
-    pub state: Box<FullLedger>,
-    pub plan: &'a Plan,
+struct Rehearsal<'a> {
+    state: Box<FullLedger>,
+    plan: &'a Plan,
     /// The state with which a cluster of that plan begins.
-    pub wanted: &'a FullLedger,
-    pub restart: bool,
+    wanted: &'a FullLedger,
+    restart: bool,
 }
 
 impl Rehearsal<'_> {
@@ -30,7 +65,7 @@ impl Rehearsal<'_> {
     ///
     /// # Errors
     /// What stands in the way of the first change that works in no order.
-    pub fn schedule(mut self, mut pending: Vec<Change>) -> Result<Vec<Change>, Failure> {
+    fn schedule(mut self, mut pending: Vec<Change>) -> Result<Vec<Change>, Failure> {
         let mut scheduled = Vec::new();
         while let Some(first) = pending.first() {
             let at = match self.attempt(first) {
@@ -205,7 +240,8 @@ impl Rehearsal<'_> {
             if let Some(port) = spec.ports.iter().find(|it| has_port(&other.ports, it)) {
                 let (other, port) = (&other.name, port.port);
                 return Err(Failure::Trouble(format!(
-                    "service {other} has port {port} of that address. Use another, or run `hearth service delete {other}` first"
+                    "service {other} has port {port} of that address. Use another, or run \
+                     `hearth service delete {other}` first"
                 )));
             }
         }
@@ -216,7 +252,8 @@ impl Rehearsal<'_> {
         }
         if let Some(board) = lacks_service_memory(&self.state).and_then(|it| self.state.board(it)) {
             return Err(Failure::Trouble(format!(
-                "services take {SERVICE_MEMORY_MIB} MiB on each board, and {} has less left. Migrate or stop one of its guests",
+                "services take {SERVICE_MEMORY_MIB} MiB on each board, and {} has less left. \
+                 Migrate or stop one of its guests",
                 board.name
             )));
         }

@@ -41,8 +41,9 @@ impl Carrying<'_> {
                 &left,
             )),
             Waited::TooLong(left) => Err(Failure::Trouble(format!(
-                "group {name} gets no healthy new member: {}. The old members that are left go on serving, and the cluster keeps \
-                 trying (`hearth why {name}`). Correct the configuration, and apply it again with --restart",
+                "group {name} gets no healthy new member: {}. The old members that are left go on serving, and the \
+                 cluster keeps trying (`hearth why {name}`). Correct the configuration, \
+                 and apply it again with --restart",
                 left.join("; ")
             ))),
         }
