@@ -10,6 +10,7 @@
 //! every virtio device, `dirty` rewrites its memory, `rings` counts what the device's side of a queue costs, `disks` that of a disk, `frames` what the
 //! network does, `aside` puts a Raspberry Pi's devices beside the board's image, `watchdog` shows no sign of life, `debug` sets breakpoints and steps, `sleep` wants to be woken. `web` serves a page, and is what `hearth up` starts where there is nothing yet. `build` makes the binaries; `baseline` runs them all
 //! without a hypervisor. Each program's own front page has its parameters and its output.
+//! `reflect` is the back end on which the frames of services are counted.
 //!
 //! How a guest tells what it found: lines on its console, the first word being the kind.
 //! `PASS name …`, `FAIL name why`, `SKIP name why`, `BENCH key value`, and each program's own progress lines.
