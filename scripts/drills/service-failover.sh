@@ -5,9 +5,24 @@
 # shellcheck source=scripts/drills/service.bash
 . "$(dirname "${BASH_SOURCE[0]}")/service.bash"
 
+# The first loss is the worst case: the announcer also leads, and runs a back end.
+leader=$(hearth drill leader)
+second=$(next_board "$leader")
+third=$(next_board "$second")
+for board in "$second" "$third"; do hearth drain "$board" --wait --timeout 60; done
+hearth drill until www --owner "$leader"
+for board in "$second" "$third"; do hearth undrain "$board"; done
+move web-2 "$second"
+move web-3 "$third"
+settle
+
 start_clients 1000 10ms
+lost=0
 for _ in 1 2 3; do
-    lose "$(hearth drill owner www)"
+    board=$(hearth drill owner www)
+    for guest in web-1 web-2 web-3; do
+        [ "$(hearth drill owner "$guest")" != "$board" ] || lost=$((lost + 1))
+    done
+    lose "$board"
 done
-# An announcer takes its own back ends with it: one at first, and two at most after that.
-hearth drill judge --stall 4s --failover 700ms --lost 5
+hearth drill judge --stall 4s --failover 700ms --lost "$lost"
