@@ -4,7 +4,8 @@
 //!
 //! - A group grows above its target, but shrinks only to a size at which it stays well below the target.
 //! - Every sample must call for the change, for [`GROW_DELAY`] or [`SHRINK_DELAY`].
-//! - A member that is missing, booting or silent counts as idle for growing, and prevents shrinking.
+//! - A member that is missing, booting or silent counts as idle for growing. Shrinking needs the load of every member
+//!   that has booted, and enough healthy ones for the smaller size.
 //! - A group that had to grow again soon after it shrank waits twice as long before it next shrinks.
 
 use core::cmp::Ordering;
@@ -34,7 +35,7 @@ const _: () = assert!(GROW_DELAY.0 > 2 * PERIOD.0);
 /// What the operator has set for a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupPolicy {
-    /// The smallest size. Load never shrinks a group to zero, from which it could not grow.
+    /// The smallest size. Zero counts as one unless `max` is zero, since an empty group has no load to grow by.
     pub min: u8,
     /// The largest size.
     pub max: u8,
@@ -49,7 +50,10 @@ impl GroupPolicy {
     fn size_for(self, demand: u32, percent: u32) -> u8 {
         let per_vcpu = u32::from(self.busy_percent.clamp(1, MAX_BUSY_PERCENT)) * percent / 10;
         let size = demand.div_ceil(per_vcpu * u32::from(self.vcpus.max(1)));
-        let size = u8::try_from(size).unwrap_or(u8::MAX);
+        self.limit(u8::try_from(size).unwrap_or(u8::MAX))
+    }
+
+    fn limit(self, size: u8) -> u8 {
         size.max(self.min).max(1).min(self.max)
     }
 }
@@ -108,6 +112,8 @@ struct Demand {
     total: u32,
     /// How many of them fail no check.
     serving: usize,
+    /// Whether the load of a booted member is missing from the sum.
+    is_partial: bool,
 }
 
 impl WarmUp {
@@ -122,7 +128,11 @@ impl WarmUp {
                 Some(false) => {}
                 None => unchecked |= bit,
             }
-            if let Some(load) = member.load.filter(|_| self.booted & bit != 0) {
+            if self.booted & bit == 0 {
+                continue;
+            }
+            demand.is_partial |= member.load.is_none();
+            if let Some(load) = member.load {
                 demand.total += u32::from(load.used) + u32::from(load.waited);
                 demand.serving += usize::from(member.healthy != Some(false));
             }
@@ -165,7 +175,7 @@ impl GroupScaler {
     ) -> Option<u8> {
         self.note_changes(now, policy, size);
         let demand = self.warm_up.measure(now, members);
-        let allowed = size.max(policy.min).min(policy.max);
+        let allowed = policy.limit(size);
         if allowed != size {
             return Some(allowed);
         }
@@ -175,7 +185,7 @@ impl GroupScaler {
         let smaller = policy.size_for(demand.total, SHRINK_PERCENT);
         let (wanted, delay) = if larger > size {
             (larger, GROW_DELAY)
-        } else if smaller < size && demand.serving >= size.into() {
+        } else if smaller < size && !demand.is_partial && demand.serving >= smaller.into() {
             (smaller, Span(SHRINK_DELAY.0 << self.backoff))
         } else {
             self.trend = None;
@@ -320,12 +330,19 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_or_failing_member_prevents_shrinking() {
+    fn shrinking_needs_every_load_and_enough_healthy_members() {
         let mut group = Group::new(4);
         group.distort = |it| it.load = it.load.take().filter(|it| it.guest.0 != 0);
         assert_eq!(group.run(600, 0), []);
-        group.distort = |it| it.healthy = Some(it.guest.0 != 0);
+        group.distort = |it| it.healthy = Some(it.guest.0 == 0);
         assert_eq!(group.run(600, 0), []);
+    }
+
+    #[test]
+    fn a_member_that_never_starts_does_not_prevent_shrinking() {
+        let mut group = Group::new(4);
+        group.members[3] = u64::MAX;
+        assert_eq!(group.run(63, 0), [2]);
     }
 
     #[test]
