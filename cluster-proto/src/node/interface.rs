@@ -133,6 +133,10 @@ pub enum Mutation {
     FollowerIgnored,
     /// A return goes ahead although a blank voter's package is newer than the cluster state.
     NewerPackageIgnored,
+    /// A board announces its service addresses although its lease has expired.
+    AnnounceWithoutLease,
+    /// The leader gives a revoked service address away before its announcer has confirmed that it stopped.
+    ReleaseUnconfirmed,
 }
 
 /// What a driver is to do, in this order.

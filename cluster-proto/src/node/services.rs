@@ -85,6 +85,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let is_stale =
             self.services.released_in == self.era && self.ledger.index < self.services.released;
         let is_announcer = self.ledger.announcer(service) == Some(self.board) && !is_stale;
+        #[cfg(feature = "mutations")]
+        if is_announcer && tenure.0 != 0 && self.mutated(super::Mutation::AnnounceWithoutLease) {
+            return self.now.after(self.pace.lease());
+        }
         if is_announcer && tenure.0 != 0 && tenure == self.lease.tenure() {
             self.lease.until()
         } else {
@@ -230,6 +234,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn watch_reachability(&mut self, away: BoardSet, out: &mut dyn Sink) {
         if !self.ledger.has_services() {
             return;
+        }
+        #[cfg(feature = "mutations")]
+        if self.mutated(super::Mutation::ReleaseUnconfirmed) {
+            let applied = self.ledger.index;
+            for board in self.ledger.board_set().iter() {
+                self.propose_service_change(ServiceChange::Released { board, applied }, out);
+            }
         }
         let boards = away | self.cut_off();
         if core::mem::replace(&mut self.services.unreachable, boards) != boards {

@@ -1,7 +1,7 @@
 //! Runs: first a phase of faults that looks for what is unsafe, then a healed world that must become whole.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Phase, Wanted};
+use cluster_proto::ledger::types::{Operation, Phase, Wanted};
 use cluster_proto::pace::Pace;
 use cluster_proto::placement::{Choice, choose, fits_elsewhere};
 use cluster_proto::wire::note::Note;
@@ -67,7 +67,8 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         world.run_to((*at).max(world.now))?;
         perform(world, act)?;
     }
-    heal(world)
+    heal(world)?;
+    crate::services::settle(world)
 }
 
 /// Ends all faults, and waits for the cluster to be whole, which it becomes without an operator.
@@ -119,13 +120,17 @@ fn whole(world: &mut World) -> Result<Option<String>, Violation> {
     };
     let node = &world.machines[at].node;
     let ledger = node.ledger();
-    if ledger.disarmed || ledger.boards().any(|(_, board)| board.disarmed) {
+    let all_disarmed = ledger.disarmed;
+    if all_disarmed || ledger.boards().any(|(_, board)| board.disarmed) {
         for board in 0..world.machines.len() {
-            let off = cluster_proto::ledger::types::Operation::Disarm {
+            let off = Operation::Disarm {
                 board: BoardId(board as u8),
                 on: false,
             };
             world.order(at, off)?;
+        }
+        if all_disarmed {
+            world.order(at, Operation::DisarmAll { on: false })?;
         }
         return Ok(Some("disarmed".into()));
     }
@@ -217,6 +222,12 @@ fn guests_whole(world: &World, at: usize) -> Option<String> {
 /// # Errors
 /// The failure.
 pub fn run_seed(seed: u64) -> (Stats, Option<Failure>) {
+    let (cast, plan) = full_design(seed);
+    run_and_shrink(seed, cast, plan)
+}
+
+/// A seed's [`design`] with other timeouts, new packages and protected guests.
+pub(crate) fn full_design(seed: u64) -> (Cast, Plan) {
     let (mut cast, mut plan) = design(seed);
     cast.pace = pace(&mut Dice::new(seed ^ 0x9ace));
     packages(&mut Dice::new(seed ^ 0x9ac4), &cast, &mut plan);
@@ -224,6 +235,10 @@ pub fn run_seed(seed: u64) -> (Stats, Option<Failure>) {
     if matches!(seed % 5, 1 | 2) {
         protections(&mut Dice::new(seed ^ 0xbac4), &cast, &mut plan);
     }
+    (cast, plan)
+}
+
+pub(crate) fn run_and_shrink(seed: u64, cast: Cast, plan: Plan) -> (Stats, Option<Failure>) {
     let (stats, result) = run(seed, &cast, &plan);
     let failure = result
         .err()

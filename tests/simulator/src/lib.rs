@@ -5,6 +5,7 @@
 //! [`steps`] (for tests that strike at each step).
 //! [`model`] puts the same nodes under a model checker: few boards, every combination of faults up to a depth.
 //! [`volumes`] has the same for guests' volumes on two boards: another world, around another part of the protocol.
+//! [`services`] adds service addresses and groups to the campaign.
 //! A seed and a commit replay any run.
 #![forbid(unsafe_code)]
 
@@ -19,6 +20,7 @@ pub mod model;
 pub mod oracle;
 pub mod plan;
 pub mod protection;
+pub mod services;
 pub mod stats;
 pub mod steps;
 pub mod volumes;

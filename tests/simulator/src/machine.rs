@@ -10,6 +10,7 @@ use cluster_proto::wire::auth::{Authenticator, LifeKey, TAG};
 use cluster_proto::wire::frame::Recipient;
 
 use crate::protection::{Gate, Standby};
+use crate::services::announcers::Address;
 
 /// Boards of a simulated cluster at most.
 pub const BOARDS: usize = 8;
@@ -96,6 +97,8 @@ pub enum Work {
     Resume(GuestId, Epoch),
     /// Destroy a copy.
     Destroy(GuestId, Epoch),
+    /// Stop announcing a service address.
+    Withdraw(Address),
     /// An answer to the operator.
     Answer(RequestId, Outcome),
 }
@@ -135,8 +138,9 @@ impl Sink for Tray {
             Effect::Resume { guest, epoch } => Work::Resume(guest, epoch),
             Effect::Destroy { guest, epoch } => Work::Destroy(guest, epoch),
             Effect::Answer { id, outcome } => Work::Answer(id, outcome),
+            Effect::Withdraw { address, vlan } => Work::Withdraw(Address { address, vlan }),
             // What goes beside the protocol decides nothing.
-            Effect::Parcel { .. } | Effect::Withdraw { .. } => return,
+            Effect::Parcel { .. } => return,
         });
     }
 }

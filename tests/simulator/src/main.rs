@@ -7,15 +7,16 @@ use cluster_proto::limits::BOARDS_MAX;
 use simulator::campaign::{Failure, post_mortem, run_seed, trace};
 use simulator::figures::{self, Decisions, percentile};
 use simulator::stats::{RARE, Stats};
-use simulator::volumes;
+use simulator::{services, volumes};
 
 const USAGE: &str =
-    "simulator [--steps N | --hours N] [--seed S] [--once] [--volumes] [--growth] [--json]
+    "simulator [--steps N | --hours N] [--seed S] [--once] [--volumes | --services] [--growth] [--json]
   --steps N   run seeds until N steps are done (default 2,000,000)
   --hours N   run seeds for so long
   --seed S    begin with this seed (default 1)
   --once      run that seed alone: what a failure tells you to do
   --volumes   run replicated volumes instead, and measure nothing
+  --services  add services and a group to every run, and measure nothing
   --growth    also measure what a board pays in clusters of 3 to 64 boards
   --json      print one object at the end, and nothing else";
 
@@ -32,6 +33,7 @@ struct Options {
     seed: u64,
     once: bool,
     volumes: bool,
+    services: bool,
     growth: bool,
     json: bool,
 }
@@ -43,6 +45,7 @@ fn options() -> Result<Options, String> {
         seed: 1,
         once: false,
         volumes: false,
+        services: false,
         growth: false,
         json: false,
     };
@@ -78,6 +81,7 @@ fn options() -> Result<Options, String> {
             }
             "--once" => options.once = true,
             "--volumes" => options.volumes = true,
+            "--services" => options.services = true,
             "--growth" => options.growth = true,
             "--json" => options.json = true,
             other => return Err(format!("there is no option {other}\n{USAGE}")),
@@ -98,7 +102,7 @@ fn commit() -> String {
     name.unwrap_or_else(|| "unknown".to_owned())
 }
 
-fn report(failure: &Failure) {
+fn report(failure: &Failure, options: &Options) {
     eprintln!(
         "commit {}, seed {}: {} does not hold: {}",
         commit(),
@@ -106,8 +110,9 @@ fn report(failure: &Failure) {
         failure.violation.property,
         failure.violation.detail
     );
+    let mode = if options.services { "--services " } else { "" };
     eprintln!(
-        "replay it with --seed {} --once; with {:?}, these acts are enough:",
+        "replay it with {mode}--seed {} --once; with {:?}, these acts are enough:",
         failure.seed, failure.cast
     );
     eprint!("{}", trace(&failure.plan));
@@ -141,8 +146,11 @@ fn run_one(options: &Options, seed: u64) -> (Stats, bool) {
         failure.iter().for_each(report_volumes);
         return (stats, failure.is_some());
     }
-    let (stats, failure) = run_seed(seed);
-    failure.iter().for_each(report);
+    let (stats, failure) = match options.services {
+        true => services::run_seed(seed),
+        false => run_seed(seed),
+    };
+    failure.iter().for_each(|it| report(it, options));
     (stats, failure.is_some())
 }
 
@@ -184,8 +192,12 @@ fn main() -> ExitCode {
         );
         return verdict(failures == 0);
     }
-    if options.volumes {
-        let never = stats.never_seen(volumes::RARE);
+    if options.volumes || options.services {
+        let never = stats.never_seen(if options.volumes {
+            volumes::RARE
+        } else {
+            services::RARE
+        });
         print_seen(&stats, failures, seconds, &never);
         return verdict(failures == 0 && never.is_empty());
     }

@@ -6,12 +6,15 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Index, Memory, Term};
 use cluster_proto::ledger::types::{Decree, Happening, Operation, Phase, Reason, Seats};
 use cluster_proto::node::Counters;
+use cluster_proto::wire::frame::SERVICES_SINCE;
 use cluster_proto::wire::message::Role;
 
 use crate::handover::HandOvers;
 use crate::known::Known;
 use crate::machine::{BOARDS, GUESTS, Machine, SimNode};
 use crate::protection::Outputs;
+use crate::services::announcers::Announcers;
+use crate::services::groups::Groups;
 use crate::stats::Stats;
 use crate::votes::Votes;
 
@@ -72,6 +75,10 @@ pub struct Oracle {
     pub moves: HandOvers,
     /// What it knows of guests with a backup.
     pub outputs: Outputs,
+    /// Who announces each service address.
+    pub announcers: Announcers,
+    /// What it knows of groups.
+    pub groups: Groups,
 }
 
 fn hash(value: &impl Hash) -> u64 {
@@ -278,6 +285,10 @@ impl Oracle {
                 "honest journals stay",
                 format!("board {board} dropped a journal that had all that it acknowledged"),
             );
+        }
+        self.announcers.check(board, now, machines, stats)?;
+        if moved && era == self.newest_era && node.ledger().terms.version >= SERVICES_SINCE {
+            self.groups.check(node, now, stats)?;
         }
         self.moves.look(board, machine, now)?;
         self.one_copy(board, now, machines)?;

@@ -7,7 +7,7 @@ use cluster_proto::pace::{PATIENCE_MS_MAX, Pace};
 use crate::dice::Dice;
 use crate::machine::{BOARDS, GUESTS};
 use crate::oracle::Violation;
-use crate::world::{Cast, FAIR, Weather, World};
+use crate::world::{Cast, FAIR, Weather, Workload, World};
 
 /// Something that goes wrong, or that an operator does.
 #[derive(Clone, Debug)]
@@ -62,6 +62,8 @@ pub enum Act {
     Reform(usize),
     /// A reform by somebody who does, if the cluster cannot agree any more.
     ReformWell,
+    /// Back ends and their clients change their behaviour.
+    Workload(Workload),
 }
 
 /// The acts of a run, with their times in microseconds.
@@ -409,6 +411,7 @@ pub fn perform(world: &mut World, act: &Act) -> Result<(), Violation> {
         }
         Act::Ask(operation) => world.ask(operation.clone()),
         Act::Reform(board) => world.reform(*board)?,
+        Act::Workload(workload) => world.set_workload(*workload),
         Act::ReformWell => reform_well(world)?,
     }
     Ok(())

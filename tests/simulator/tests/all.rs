@@ -28,4 +28,5 @@ mod restores;
 mod returns;
 mod seats;
 mod second_history;
+mod services;
 mod volumes;

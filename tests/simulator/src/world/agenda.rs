@@ -42,6 +42,8 @@ pub(super) enum Happening {
     Disk { board: usize, life: u64 },
     /// The operator's tool asked to be woken.
     Tool,
+    /// The boards poll their data planes.
+    DataPlanes,
 }
 
 /// All that is planned.

@@ -21,9 +21,11 @@ mod moves;
 mod network;
 mod operator;
 mod restores;
+mod services;
 
 use agenda::{Agenda, Happening};
 pub use checkpoints::Slip;
+pub use services::Workload;
 
 /// What a cluster is made of.
 #[derive(Clone, Debug)]
@@ -166,6 +168,7 @@ pub struct World {
     tray: Tray,
     request: u64,
     operator: operator::Operator,
+    data_planes: services::DataPlanes,
     /// Outcomes of orders, with the time at which they came.
     pub answers: u64,
     /// When each guest was last told to start, and where.
@@ -221,6 +224,7 @@ impl World {
             tray: Tray::default(),
             request: 0,
             operator,
+            data_planes: services::DataPlanes::default(),
             answers: 0,
             started: [(0, 0, Epoch(0)); GUESTS],
         }
@@ -302,6 +306,7 @@ impl World {
                 guest,
                 epoch,
             } => self.brought(board, life, (guest, epoch)),
+            Happening::DataPlanes => self.poll_data_planes(),
             Happening::Tool => {
                 self.wake_tool();
                 Ok(())
@@ -447,6 +452,10 @@ impl World {
                 let delay = self.dice.between(100, 5_000);
                 self.schedule(self.now + delay, Happening::Local { board, life, event });
             }
+            Work::Withdraw(address) => {
+                self.stats.see("address_withdrawn");
+                self.oracle.announcers.withdraw(board, address);
+            }
             Work::Answer(id, outcome) => {
                 self.answers += 1;
                 if id.operator == boards::REFORMER {
@@ -478,7 +487,10 @@ impl World {
                 Some(count) => count,
                 None => self.take_over(board, guest, (epoch, id))?,
             },
-            None => self.oracle.moves.begin(),
+            None => {
+                self.data_planes.started_at[guest.at()] = self.now;
+                self.oracle.moves.begin()
+            }
         };
         self.start_copy(board, guest, epoch, count);
         Ok(())
