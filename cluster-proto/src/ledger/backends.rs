@@ -4,7 +4,7 @@ use super::Ledger;
 use super::addresses::GuestNic;
 use super::events::Happening;
 use super::records::{Origin, Phase};
-use super::services::Backends;
+use super::services::{Backends, HealthCheck};
 use crate::ids::{GuestId, GuestSet, ServiceId};
 use crate::wire::codec::choice;
 
@@ -89,6 +89,12 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         service
             .draining
             .set(guest, change == BackendChange::Unhealthy);
+        // A roll must still know which members serve if the check is removed later.
+        let is_verdict =
+            service.spec.check != HealthCheck::None {} && change != BackendChange::Drained;
+        if is_verdict && let Some(group) = self.group_of(guest).and_then(|it| self.group_mut(it)) {
+            group.warm.set(guest, change == BackendChange::Healthy);
+        }
         match change {
             BackendChange::Healthy => self.note_health(Happening::Healthy, id, guest),
             BackendChange::Unhealthy => self.note_health(Happening::Unhealthy, id, guest),

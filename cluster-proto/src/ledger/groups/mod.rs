@@ -93,7 +93,7 @@ record! {
         replacing: GuestSet,
         /// Those that drain, and are then stopped and removed.
         retiring: GuestSet,
-        /// Those without a health check that have run long enough for a roll to rely on them.
+        /// Those on which a roll can rely: they passed their last health check, or have run long enough without one.
         warm: GuestSet,
         /// Whether the group is removed when its last member is gone.
         deleting: bool,
