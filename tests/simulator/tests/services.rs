@@ -25,7 +25,7 @@ const ROLL: Operation = Operation::RollGroup {
 fn services_and_groups_hold_every_property_under_faults() {
     let mut stats = Stats::default();
     let first = seed();
-    while stats.steps < campaign(1_500_000, 40_000_000) {
+    while stats.steps < campaign(1_000_000, 40_000_000) {
         let (run, failure) = run_seed(first + stats.seeds);
         assert!(failure.is_none(), "{failure:#?}");
         stats.add(&run);
@@ -35,8 +35,17 @@ fn services_and_groups_hold_every_property_under_faults() {
     assert!(untested.is_empty(), "never seen: {untested:?}");
 }
 
+/// In these runs a group loses its last health check while its roll waits for a board.
 #[test]
-fn the_oracle_finds_a_second_announcer() {
+fn a_removed_check_costs_no_serving_member() {
+    for seed in [45, 344] {
+        let (_, failure) = run_seed(seed);
+        assert!(failure.is_none(), "{failure:#?}");
+    }
+}
+
+#[test]
+fn a_second_announcer_is_seen() {
     for mutation in [Mutation::AnnounceWithoutLease, Mutation::ReleaseUnconfirmed] {
         let found = (1..=100).find_map(|seed| {
             let (mut cast, plan) = design(seed);

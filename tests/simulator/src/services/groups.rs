@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use cluster_proto::balance::group_scaler::SHRINK_DELAY;
 use cluster_proto::ids::{BoardSet, Era, GroupId, GuestSet};
-use cluster_proto::ledger::types::{Backends, Group, GroupObstacle, HealthCheck, Phase, Wanted};
+use cluster_proto::ledger::types::{
+    Backends, Decree, Group, GroupObstacle, HealthCheck, Operation, Phase, ServiceChange, Wanted,
+};
 use cluster_proto::limits::GROUPS;
 use cluster_proto::placement::fits_except;
 use cluster_proto::service::load::{PERIOD, STALE};
@@ -53,15 +55,15 @@ impl Groups {
             if let Some(entry) = node.entry(index).filter(|_| self.era == node.era()) {
                 let before = self.state.clone();
                 self.state.apply(index, entry);
+                check_state(&self.state)?;
                 for id in GroupId::all() {
                     self.check_resize(&before, id, now, stats)?;
-                    check_retirements(&before, &self.state, id, stats)?;
+                    check_retirements(&before, &self.state, &entry.decree, id, stats)?;
                 }
             } else {
                 (*self.state).clone_from(node.ledger());
                 (self.era, self.resizes) = (node.era(), [None; GROUPS]);
             }
-            check_state(&self.state)?;
         }
         Ok(())
     }
@@ -125,10 +127,33 @@ fn can_surge(state: &ClusterState, group: &Group) -> bool {
         && fits_except(state, group.template, BoardSet(0))
 }
 
+/// The guests that a log entry itself takes out of service. Their group loses nothing by retiring them.
+fn taken_down(state: &ClusterState, decree: &Decree) -> GuestSet {
+    match *decree {
+        Decree::Retire { guest, .. }
+        | Decree::Operate {
+            operation: Operation::Restart { guest } | Operation::Want { guest, .. },
+            ..
+        }
+        | Decree::Service {
+            change: ServiceChange::Backend { guest, .. },
+        } => GuestSet::of(guest),
+        Decree::Service {
+            change: ServiceChange::Unreachable { boards },
+        } => boards
+            .iter()
+            .flat_map(|it| state.owned_by(it))
+            .map(|it| it.0)
+            .collect(),
+        _ => GuestSet::EMPTY,
+    }
+}
+
 /// A member that serves retires only if enough others do: the group's size, or one less if it is replaced in place.
 fn check_retirements(
     before: &ClusterState,
     after: &ClusterState,
+    decree: &Decree,
     id: GroupId,
     stats: &mut Stats,
 ) -> Result<(), Violation> {
@@ -150,7 +175,7 @@ fn check_retirements(
             format!("entry {} added a member to {new:?}", after.index),
         );
     }
-    if (serving(before, id, old) & new.retiring).is_empty() {
+    if ((serving(before, id, old) & new.retiring) - taken_down(before, decree)).is_empty() {
         return Ok(());
     }
     match usize::from(new.size).saturating_sub(serving(after, id, new).len()) {

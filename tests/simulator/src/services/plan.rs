@@ -26,6 +26,8 @@ const SETUP_AT: u64 = 2_000_000;
 const SETUP_TIME: u64 = 6_000_000;
 /// How many times slower than in the main campaign faults may come.
 const LONGEST_STRETCH: u64 = 16;
+/// How often boards and links are repaired where load decides the size, in microseconds.
+const REPAIR_PERIOD: usize = 5_000_000;
 
 /// A service with a TCP check on 10.7.0.`host`. Its name and port follow from `number`.
 #[must_use]
@@ -179,6 +181,9 @@ fn leave_size_to_load(dice: &mut Dice, plan: &mut Plan, end: u64) {
         if let Act::Order(_, Operation::CreateGroup { spec, .. }) = act {
             *spec = group(1, 3);
         }
+    }
+    for at in (0..end).step_by(REPAIR_PERIOD) {
+        plan.extend([(at, Act::Mend), (at, Act::BootAll)]);
     }
     for (at, demand) in [(0, dice.between(700, 3_000)), (end / 3, dice.below(1_200))] {
         plan.push((
