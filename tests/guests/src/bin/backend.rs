@@ -111,7 +111,10 @@ fn shards() -> [SocketSet<'static>; SHARDS] {
 
 /// Answers a complete question, closes after the client has, and listens again.
 fn answer(socket: &mut Socket<'_>, counter: &mut Counter) {
-    if !socket.is_open() {
+    // After a health check's reset, smoltcp listens again with its round-trip measurement still running. The next
+    // connection would take those seconds for its own, and retransmit far too late. Closing clears that.
+    if !socket.is_active() {
+        socket.close();
         socket.listen(PORT).expect("a closed socket can listen");
     }
     if socket.can_recv() {

@@ -85,7 +85,9 @@ impl Clients {
 
 impl Client {
     fn serve(&mut self, socket: &mut Socket<'_>, now: Instant, facts: &mut Facts) {
-        if !socket.is_open() {
+        if !socket.is_active() {
+            // This clears the round-trip measurement that smoltcp leaves running after a health check's reset.
+            socket.close();
             // A socket that is closed listens to any port but 0.
             let _ = socket.listen(PORT);
         }
