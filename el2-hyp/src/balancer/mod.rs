@@ -203,6 +203,7 @@ impl Balancer {
         self.announcer.lock().as_mut()?.hear_arp(vlan, arp)
     }
 
+    #[inline(always)]
     pub(crate) fn inbound(&self, port: PortId, packet: &mut Packet) -> Inbound {
         match self.backends.lock().as_mut() {
             Some(backends) => backends.inbound(port, packet),

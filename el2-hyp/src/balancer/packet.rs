@@ -110,7 +110,14 @@ impl Packet {
     #[inline(always)]
     pub fn load(&mut self, frame: &Frame) {
         let head = frame.head();
-        self.bytes[..head.len()].copy_from_slice(head);
+        // Both arms write every byte, so the compiler drops the zeroing in `new`.
+        match head.first_chunk() {
+            Some(full) => self.bytes = *full,
+            None => {
+                self.bytes = [0; HEAD];
+                self.bytes[..head.len()].copy_from_slice(head);
+            }
+        }
         self.length = head.len() as u8;
         self.is_partial = match frame.offload() {
             Offload::None => false,
@@ -129,6 +136,12 @@ impl Packet {
     #[inline(always)]
     fn u16(&self, at: usize) -> u16 {
         u16::from_be_bytes([self.bytes[at], self.bytes[at + 1]])
+    }
+
+    /// Two bytes as a summand. The Internet checksum is the same in either byte order, so none are swapped.
+    #[inline(always)]
+    fn word(&self, at: usize) -> u16 {
+        self.u16(at).to_be()
     }
 
     #[inline(always)]
@@ -317,8 +330,8 @@ impl Packet {
         let address_change = self.replace_address(at::IP, end, to.address);
         let port_change = self.replace_u16(at::TRANSPORT + 2 * end as usize, to.port);
         if self.is_partial {
-            let sum = fold(u64::from(self.u16(checksum)) + address_change);
-            self.put(checksum, sum.to_be_bytes());
+            let sum = fold(u64::from(self.word(checksum)) + address_change);
+            self.put(checksum, sum.to_ne_bytes());
         } else if kind == Kind::Tcp || self.u16(checksum) != 0 {
             self.adjust_checksum(checksum, address_change + port_change);
         }
@@ -350,7 +363,7 @@ impl Packet {
     #[inline(always)]
     fn replace_address(&mut self, ip: usize, end: End, address: u32) -> u64 {
         let at = ip + IP_ADDRESSES + 4 * end as usize;
-        let change = u64::from(!self.u32(at)) + u64::from(address);
+        let change = u64::from(!self.u32(at).to_be()) + u64::from(address.to_be());
         self.put(at, address.to_be_bytes());
         self.adjust_checksum(ip + IP_CHECKSUM, change);
         change
@@ -359,7 +372,7 @@ impl Packet {
     /// Returns what the change adds to a sum over the field.
     #[inline(always)]
     fn replace_u16(&mut self, at: usize, value: u16) -> u64 {
-        let change = u64::from(!self.u16(at)) + u64::from(value);
+        let change = u64::from(!self.word(at)) + u64::from(value.to_be());
         self.put(at, value.to_be_bytes());
         change
     }
@@ -367,8 +380,8 @@ impl Packet {
     /// RFC 1624, equation 3. The result is never zero, which UDP would take for no checksum.
     #[inline(always)]
     fn adjust_checksum(&mut self, at: usize, change: u64) {
-        let checksum = !fold(u64::from(!self.u16(at)) + change);
-        self.put(at, checksum.to_be_bytes());
+        let checksum = !fold(u64::from(!self.word(at)) + change);
+        self.put(at, checksum.to_ne_bytes());
     }
 }
 

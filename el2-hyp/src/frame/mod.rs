@@ -106,10 +106,16 @@ impl<'a> Frame<'a> {
         }
     }
 
+    /// True if the frame got a tag that has pushed some of its copied bytes beyond [`HEAD`].
+    #[inline(always)]
+    pub(crate) fn has_grown_head(&self) -> bool {
+        !matches!(self.rest, Rest::None) && self.head.len() > HEAD
+    }
+
     /// The same frame with a changed copy of its [`head`](Self::head). The headers must be where they were.
     ///
     /// # Panics
-    /// If the frame got a tag that has pushed some of its first bytes beyond [`HEAD`].
+    /// If the frame [has a grown head](Self::has_grown_head).
     #[inline(always)]
     pub(crate) fn with_head<'r>(&self, head: &'r [u8]) -> Frame<'r>
     where
@@ -283,7 +289,7 @@ impl<'a> From<&'a [u8]> for Source<'a> {
 
 impl<'a> Source<'a> {
     /// The next contiguous piece, `limit` bytes at most; `None` at the end.
-    #[inline]
+    #[inline(always)]
     pub fn piece(&mut self, limit: usize) -> Option<Piece<'a>> {
         if self.head.is_empty() {
             match &mut self.rest {
@@ -298,7 +304,7 @@ impl<'a> Source<'a> {
     }
 
     /// Fills `to` with the next bytes, of which there are as many.
-    #[inline]
+    #[inline(always)]
     pub fn read(&mut self, to: &mut [u8]) {
         let (first, left) = self.head.split_at(self.head.len().min(to.len()));
         self.head = left;
@@ -319,7 +325,9 @@ impl<'a> Source<'a> {
         };
         debug_assert!(done == to.len(), "a chain is checked when it is taken");
         // Whatever happens, no bytes of another guest that were there before.
-        to[done..].fill(0);
+        if done < to.len() {
+            to[done..].fill(0);
+        }
     }
 
     /// Passes over bytes that lie in the head.

@@ -157,7 +157,7 @@ impl Frame<'_> {
     ///
     /// # Panics
     /// If `to` is shorter than the frame.
-    #[inline]
+    #[inline(always)]
     pub fn write_whole(&self, to: &mut [u8]) -> usize {
         let to = &mut to[..self.length];
         self.bytes().read(to);

@@ -265,7 +265,7 @@ impl Switch {
     }
 
     /// Forwards a guest's frame that came in by its port at `now`.
-    #[inline]
+    #[inline(always)]
     pub fn forward(
         &self,
         from: PortId,
@@ -328,7 +328,7 @@ impl Switch {
     }
 
     /// Whether a frame is untagged, and, if it is a guest's, from the own address of a card that is in no VLAN.
-    #[inline]
+    #[inline(always)]
     fn is_plain(&self, from: PortId, frame: &Frame) -> bool {
         if from == PortId::UPLINK {
             return !frame.is_tagged();

@@ -10,7 +10,6 @@ use crate::balancer::{
     Balancer, Directed, Inbound, MAX_BACKENDS, Outbound, Packet, is_service_mac, refusal,
 };
 use crate::frame::build::{Arp, Built};
-use crate::frame::layers::ETHERNET;
 use crate::frame::{Frame, Mac, Vlan};
 
 /// A search asks every back end, the first one twice, and may then assign the flow.
@@ -179,8 +178,8 @@ impl Switch {
     /// Delivers a frame to a back end's NIC, or returns it to the announcer on another board.
     #[inline(never)]
     pub(super) fn to_backend(&self, port: PortId, frame: &Frame, ports: &impl Ports) {
-        // A frame that was little more than its tag may have no EtherType left.
-        if frame.length() < ETHERNET || frame.is_tagged() {
+        // Such a frame has a tag, so there is nothing to translate.
+        if frame.has_grown_head() {
             return self.to_guest(port, frame, ports);
         }
         let mut packet = Packet::new();
@@ -254,7 +253,7 @@ impl Switch {
     }
 
     /// Hands a frame to a guest's NIC as it is.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn to_guest(&self, port: PortId, frame: &Frame, ports: &impl Ports) {
         self.deliver(port, frame, ports.guest(port, frame));
     }

@@ -99,7 +99,7 @@ impl<W: Wire> Uplink<W> {
 
     /// Hands a guest's frame to the card, cut and summed if need be, if `permit` covers `now`. It leaves with the next [`flush`](Self::flush) at the
     /// latest, which belongs to the same stretch with interrupts masked.
-    #[inline]
+    #[inline(always)]
     pub fn send(&mut self, permit: &Permit, now: Ticks, from: PortId, frame: &Frame) -> Sending {
         if !permit.covers(now) {
             return Sending::Shut;
@@ -218,7 +218,7 @@ impl<W: Wire> Uplink<W> {
         self.free >= parts + BOARD_SLOTS && usize::from(self.held[from.index()]) < self.free
     }
 
-    #[inline]
+    #[inline(always)]
     fn put(&mut self, owner: PortId, write: impl FnOnce(&mut [u8]) -> usize) -> bool {
         let put = self.wire.put(|slot| {
             let length = write(slot);

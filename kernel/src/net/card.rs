@@ -24,7 +24,7 @@ impl Wire for CardWire {
         self.0.room().ok()
     }
 
-    #[inline]
+    #[inline(always)]
     fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> bool {
         self.0.put(write).is_ok()
     }

@@ -193,7 +193,7 @@ impl<'a, H: Host> View<'a, H> {
 }
 
 impl<H: Host> host::Network for View<'_, H> {
-    #[inline]
+    #[inline(always)]
     fn forward(
         &self,
         guest: usize,

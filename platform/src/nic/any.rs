@@ -84,7 +84,7 @@ impl<A: Transmit, B: Transmit> Transmit for Either<A, B> {
         each!(self, it => it.room())
     }
 
-    #[inline]
+    #[inline(always)]
     fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> Result<(), NotTaken> {
         each!(self, it => it.put(write))
     }

@@ -8,13 +8,14 @@ use smoltcp::wire::{Icmpv4Packet, Ipv4Packet, TcpControl, TcpPacket, UdpPacket};
 
 use super::addresses::{discovery, lease};
 use super::host::GUEST_PORT;
-use super::lan::{ADDRESS, CLIENT, Lan, MAC, NETWORKS};
+use super::lan::{ADDRESS, CLIENT, Lan, Location, MAC, NETWORKS};
 use crate::balancer::Check;
 use crate::balancer::hash::Hasher;
 use crate::frame::build::{Built, Envelope};
 use crate::frame::checksum::Sum;
 use crate::frame::tests::{ALL, from_guest};
 use crate::frame::{VirtioNetHeader, Vlan};
+use crate::switch::{CardRules, Vlans};
 
 pub fn bytes(built: Built) -> Vec<u8> {
     built.frame().whole().unwrap().into()
@@ -294,4 +295,24 @@ fn damaged_frames_do_no_harm_to_a_connection() {
         lan.run(50);
         assert_eq!(lan.say(CLIENT, handle, "?"), "10.0.0.2 10.0.0.99:60001");
     }
+}
+
+#[test]
+fn a_back_end_on_a_trunk_gets_tagged_frames_as_they_are() {
+    let mut lan = Lan::new(Vlan::new(20));
+    let trunk = CardRules {
+        vlans: Vlans::All,
+        ..CardRules::USUAL
+    };
+    let port = lan.boards[0].switch.reserve(&trunk).unwrap();
+    lan.arrive(1, Location { board: 0, port });
+    lan.configure();
+    let direct = Envelope {
+        source_mac: lan.hosts[0].mac,
+        ..translated(&lan, request(&lan, 0, 80))
+    };
+    send_unfinished(&mut lan, 0, direct, &[7; 1000]);
+    let mut frames = lan.take(1);
+    assert!(frames[0].drain(12..16).eq([0x81, 0, 0, 20]));
+    assert_eq!(payload_of(&frames, direct), [7; 1000]);
 }

@@ -210,7 +210,7 @@ impl<'a> Place<'a> {
     }
 
     /// Calls `body(piece, bytes before)` for what lies ahead, `length` bytes or what there is; how much that was.
-    #[inline]
+    #[inline(always)]
     fn each(
         &mut self,
         length: usize,
@@ -241,7 +241,7 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Fills `to`, or as much of it as there are bytes; how many.
-    #[inline]
+    #[inline(always)]
     pub fn read(&mut self, to: &mut [u8]) -> Result<usize, OutOfRange> {
         let memory = self.memory;
         self.place.each(to.len(), |piece, done| {
