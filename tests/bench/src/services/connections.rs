@@ -6,10 +6,11 @@
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
+use super::add_details;
 use super::packets::{FULL_PAYLOAD, Kind, Segment, Target, mac_of};
 use super::rig::{BACKEND, BYSTANDER, GUEST_PORT, Rig, Route, Side};
-use super::{add_details, median};
 use crate::io;
+use crate::io_linux::median;
 use crate::measure::Measured;
 
 /// Frames that reach a board together while they are counted. Linux splits a longer write than 32 KiB to a socket.
@@ -17,7 +18,7 @@ const BURST: u32 = 20;
 /// The same while connections are opened or checked. An announcer drops what exceeds half of its NIC's 128 slots.
 const SETUP_BURST: usize = 48;
 /// A cost is the median of so many samples of so many bursts.
-const SAMPLES: u32 = 5;
+const SAMPLES: usize = 5;
 const BURSTS: u32 = 32;
 /// A prime, by which consecutive frames are spread over all connections.
 const STRIDE: u32 = 7_919;
@@ -238,8 +239,8 @@ fn burst_cost(rig: &mut Rig, route: Route, connections: Range<u32>, kind: Kind) 
             );
         }
     };
-    let samples: Vec<_> = (0..SAMPLES).map(|_| rig.count(&mut send)).collect();
-    [0, 1].map(|at| median(samples.iter().map(|it| it[at])) / f64::from(BURSTS))
+    let samples = [(); SAMPLES].map(|()| rig.count(&mut send));
+    [0, 1].map(|at| median(&samples.map(|it| it[at])) / f64::from(BURSTS))
 }
 
 fn worst_ratio(costs: &[(&str, f64)], references: &[(&str, f64)]) -> f64 {

@@ -28,13 +28,6 @@ pub fn all() -> Measured {
         .and(balancers::all())
 }
 
-/// The middle one of an odd number of values.
-fn median(values: impl IntoIterator<Item = f64>) -> f64 {
-    let mut values = Vec::from_iter(values);
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
-}
-
 /// Adds whole numbers that have no budget to the JSON, and prints them, since the table has no place for them.
 fn add_details(measured: &mut Measured, key: &'static str, details: &[(&str, f64)]) {
     let field = |(name, value): &(&str, f64)| format!("\"{name}\": {value:.0}");

@@ -10,10 +10,11 @@ use system::programs::hearth;
 use system::slots::{self, Slots};
 use system::{Board, Guest, Machine, Package, paths};
 
+use super::FAILOVER_TIMEOUT_MS;
 use super::cable::Plug;
 use super::packets::{self, Kind, Segment, Target, mac_of};
 use super::reading::Reading;
-use super::{FAILOVER_TIMEOUT_MS, median};
+use crate::io_linux::median;
 use crate::measure::number;
 
 /// The services' back end.
@@ -87,7 +88,7 @@ impl CountedBoard {
     }
 
     fn calibrate(&mut self) {
-        self.idle_rate = median([(); CALIBRATIONS].map(|()| self.rest(PAUSE).rate()));
+        self.idle_rate = median(&[(); CALIBRATIONS].map(|()| self.rest(PAUSE).rate()));
     }
 
     /// True if a thread of its QEMU runs or waits for a core (proc_pid_stat(5)).
