@@ -519,6 +519,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             },
         };
         self.pending[guest.at()] = None;
+        // A permit that was published while the start waited had no copy to go to.
+        self.permits[guest.at()] = (Epoch(0), Micros(0));
         if let Err(reason) = outcome {
             let gone = Local::Gone {
                 guest,
