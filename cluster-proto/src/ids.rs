@@ -297,11 +297,6 @@ quantity! {
 }
 
 impl ServiceId {
-    /// Every slot, used or not.
-    pub fn all() -> impl Iterator<Item = Self> {
-        (0..crate::limits::SERVICES as u8).map(Self)
-    }
-
     /// As an index of the table of services.
     #[must_use]
     pub fn at(self) -> usize {
@@ -310,11 +305,6 @@ impl ServiceId {
 }
 
 impl GroupId {
-    /// Every slot, used or not.
-    pub fn all() -> impl Iterator<Item = Self> {
-        (0..crate::limits::GROUPS as u8).map(Self)
-    }
-
     /// As an index of the table of groups.
     #[must_use]
     pub fn at(self) -> usize {

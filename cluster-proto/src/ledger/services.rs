@@ -183,6 +183,13 @@ impl Service {
     }
 }
 
+impl ServiceId {
+    /// Every slot, used or not.
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..crate::limits::SERVICES as u8).map(Self)
+    }
+}
+
 impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     /// All services, by slot.
     pub fn services(&self) -> impl Iterator<Item = (ServiceId, &Service)> {

@@ -13,11 +13,11 @@ use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;
 
 use super::content::Use;
-use super::guest::Role;
 use super::images::{Images, disk_length};
 use super::keys::{Keys, Placed};
 use super::planned::NewVolume;
 use super::replica_rules::Said;
+use super::role::Role;
 use super::values::{limit, read_memory};
 
 const EXAMPLE_IMAGE: &str = "image = \"root.ext4\"";

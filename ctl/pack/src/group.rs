@@ -10,9 +10,10 @@ use hearth_common::source::Problem;
 use toml::de::DeTable;
 
 use super::address_map::Claim;
-use super::guest::{PlannedGuest, ReadGuest, Role, Shared, read_machine};
+use super::guest::{PlannedGuest, ReadGuest, Shared, read_machine};
 use super::keys::{Keys, Placed};
 use super::parse::{self, GroupSize, Ipv4Range};
+use super::role::Role;
 use super::values::{note_twice, read_name};
 
 /// The load at which a group grows unless it says otherwise, in percent of its members' vCPUs.
@@ -46,11 +47,6 @@ impl ReadGroup {
             template: self.template.planned?,
         })
     }
-}
-
-/// What the cluster calls a group's template.
-pub fn template_name(group: &Name) -> Option<Name> {
-    Name::new(&format!("{group}-0")).ok()
 }
 
 /// Whether a member or the template of `group` could be called `name`.

@@ -17,15 +17,14 @@ use super::address_map::AddressMap;
 use super::boards::ReadBoard;
 use super::content::Use;
 use super::disks::{Owner, PlannedDisk, Volumes, disk_tables, read_disks};
-use super::group::template_name;
 use super::images::Images;
 use super::keys::{Keys, Placed};
 use super::lock::Lock;
 use super::network::{Macs, Seed, nic_tables, read_nics};
 use super::nic_address::DhcpOptions;
-use super::parse::Ipv4Range;
 use super::planned::NewVolume;
 use super::protect;
+use super::role::{Role, template_name};
 use super::values::{note_twice, read_memory, read_name};
 
 const EXAMPLE_KERNEL: &str = "kernel = \"Image\"";
@@ -61,35 +60,6 @@ impl PlannedGuest {
                 Some((path.display().to_string(), *images.image(image)))
             }
             Backing::Local { .. } | Backing::Replicated { .. } => None,
-        }
-    }
-}
-
-/// What a table with a guest's keys configures.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    /// A `[[guest]]`.
-    Guest,
-    /// The guest that a `[[group]]` copies.
-    Template {
-        /// Whether the group has `addresses`, valid or not.
-        has_range: bool,
-        range: Option<Ipv4Range>,
-    },
-}
-
-impl Role {
-    pub fn nic_heading(self) -> &'static str {
-        match self {
-            Self::Guest => "[[guest.nic]]",
-            Self::Template { .. } => "[[group.nic]]",
-        }
-    }
-
-    pub fn disk_heading(self) -> &'static str {
-        match self {
-            Self::Guest => "[[guest.disk]]",
-            Self::Template { .. } => "[[group.disk]]",
         }
     }
 }

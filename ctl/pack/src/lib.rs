@@ -31,6 +31,7 @@ mod planned;
 mod progress;
 pub mod protect;
 mod replica_rules;
+mod role;
 mod room;
 pub mod secret;
 mod service;

@@ -10,11 +10,12 @@ use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;
 
 use super::address_map::Claim;
-use super::guest::{Role, Shared};
+use super::guest::Shared;
 use super::keys::{Keys, Placed};
 use super::lock::Lock;
 use super::nic::{Listed, read_rules};
 use super::nic_address::read_settings;
+use super::role::Role;
 use super::values::limit;
 
 /// A line with a board's address.

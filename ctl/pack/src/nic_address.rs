@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use cluster_proto::limits::DNS_SERVERS;
 use cluster_proto::manifest::{Ipv4Place, NicAddress};
 
-use super::guest::Role;
 use super::keys::{Keys, Placed};
 use super::parse;
+use super::role::Role;
 
 const EXAMPLE_ADDRESS: &str = "address = \"10.7.0.21/24\"";
 const EXAMPLE_GATEWAY: &str = "gateway = \"10.7.0.254\"";

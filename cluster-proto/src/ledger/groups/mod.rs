@@ -132,6 +132,13 @@ impl Group {
     }
 }
 
+impl GroupId {
+    /// Every slot, used or not.
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..crate::limits::GROUPS as u8).map(Self)
+    }
+}
+
 impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
     /// All groups, by slot.
     pub fn groups(&self) -> impl Iterator<Item = (GroupId, &Group)> {

@@ -15,8 +15,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::cost::{Cost, Late};
-use super::judge::board_that;
-use super::trace::{Boots, Moment, Record, Seen, View};
+use super::trace::{Boots, Moment, Record, Seen, View, board_that};
 use super::view::Viewer;
 use crate::protocol::KILLED;
 

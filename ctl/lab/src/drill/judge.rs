@@ -17,7 +17,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::connections::verdict::{ConnectionLimits, ConnectionVerdict};
-use super::trace::{Moment, Record, Seen};
+use super::trace::{Moment, Record, Seen, board_that};
 use crate::protocol::{PAUSED, STARTS, STARVED};
 
 /// Violations of one kind that are told one by one.
@@ -347,12 +347,6 @@ fn places(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
             verdict.links.join(", then ")
         ));
     }
-}
-
-/// The board of which the lab says that it `does` this.
-pub(super) fn board_that<'a>(what: &'a str, does: &str) -> Option<&'a str> {
-    let board = what.strip_prefix("board ")?.strip_suffix(does)?;
-    Some(board.trim_end())
 }
 
 /// The board that the lab says had no core, and for how many milliseconds.

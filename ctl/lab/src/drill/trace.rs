@@ -13,6 +13,12 @@ use serde::{Deserialize, Serialize};
 /// A moment: microseconds after the Unix epoch, by the lab's clock.
 pub type Moment = u64;
 
+/// The board of which the lab says that it `does` this.
+pub(super) fn board_that<'a>(what: &'a str, does: &str) -> Option<&'a str> {
+    let board = what.strip_prefix("board ")?.strip_suffix(does)?;
+    Some(board.trim_end())
+}
+
 /// This moment.
 pub fn now() -> Moment {
     // 584,000 years fit.

@@ -7,8 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
-use crate::drill::judge::board_that;
-use crate::drill::trace::{ConnectionError, Moment, Record, Seen};
+use crate::drill::trace::{ConnectionError, Moment, Record, Seen, board_that};
 use crate::duration;
 use crate::protocol::KILLED;
 
