@@ -331,15 +331,27 @@ pub fn bring(
     files: &GuestFiles,
     purpose: Purpose,
 ) -> Result<GuestId, Failure> {
-    let spec = spec_of(files)?;
-    let images = files.all();
-    let board = receiver(look, &spec, &images)?;
+    upload_images(session, look, files, &files.all())?;
+    make(&mut |it| order(session, it), files, purpose)
+}
+
+/// Uploads images of a guest to a board that may run it, and waits until the cluster state records them.
+///
+/// # Errors
+/// No board takes them.
+pub fn upload_images(
+    session: &mut Session,
+    look: &Look,
+    files: &GuestFiles,
+    images: &[&FoundImage],
+) -> Result<(), Failure> {
+    let board = receiver(look, &spec_of(files)?, images)?;
     for found in images {
         // A board that has it says so, and keeps it from then on for the guest that is to come.
         upload(session, board, found)?;
         known(session, &found.image, board)?;
     }
-    make(&mut |it| order(session, it), files, purpose)
+    Ok(())
 }
 
 /// The board that is given the images: of those that may run the guest and answer, the one with the most memory left behind them.

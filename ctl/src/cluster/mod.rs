@@ -28,6 +28,7 @@ pub mod key;
 mod known;
 mod links;
 mod load;
+mod lost_images;
 pub mod maintain;
 pub mod metrics;
 pub mod migrate;

@@ -8,7 +8,7 @@ use super::clock::{ClusterTime, SPOKEN_SINCE, own_ms};
 use super::protect::lack;
 use super::session::Look;
 use super::view::{BoardView, Quorum, View};
-use super::{replicas, words};
+use super::{lost_images, replicas, words};
 
 mod leaderless;
 pub use leaderless::blocked_return;
@@ -206,6 +206,9 @@ pub fn guest_trouble(look: &Look, id: GuestId, guest: &Guest) -> Option<String> 
                 .or_else(|| lack::trouble(look, id))
         }
         (Wanted::Stopped, Phase::Unowned) => None,
+        (Wanted::Running, _) if let Some(lost) = lost_images::trouble(&look.ledger, id) => {
+            Some(lost)
+        }
         (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {
             Some(format!("comes from a file to {}", owner()))
         }

@@ -22,7 +22,9 @@ use super::service::view::Reports;
 use super::session::Look;
 use super::survey::quorum;
 use super::when::{self, Local};
-use super::{balance, cards, links, load, overlays, scale, silent, table, unstarted, words};
+use super::{
+    balance, cards, links, load, lost_images, overlays, scale, silent, table, unstarted, words,
+};
 use crate::row;
 
 /// Explain where a guest is, and what keeps it from each board; or how a service or group is doing.
@@ -276,7 +278,7 @@ fn move_notes(look: &Look, guest: &Guest) -> Vec<String> {
 
 /// What else there is to know.
 fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(lost_images::trouble(&look.ledger, id));
     let name = &explained.guest;
     if let Some(holder) = placement::held_by_volume(&look.ledger, id) {
         notes.push(format!(

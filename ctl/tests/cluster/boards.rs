@@ -94,6 +94,8 @@ struct Weather {
     idle: bool,
     /// The newest cluster state that any board has, if boards have disks.
     state: Option<Box<FullLedger>>,
+    /// Boards lose all images of this many bytes.
+    lost_length: Option<usize>,
     /// Why no board can start a guest, if none can.
     unstarted: Option<&'static str>,
     /// Boards' firmware tells how warm they are: thousandths of a degree Celsius.
@@ -581,6 +583,11 @@ impl Boards {
         self.weather.lock().unwrap().backups = backups;
     }
 
+    /// From now on boards lose all images of this many bytes, and keep the cluster state.
+    pub fn lose_images(&self, length: Option<usize>) {
+        self.weather.lock().unwrap().lost_length = length;
+    }
+
     /// What becomes of moves from now on.
     pub fn moves(&self, moves: Moves) {
         self.weather.lock().unwrap().moves = moves;
@@ -746,6 +753,9 @@ fn run(mut bodies: Vec<Body>, packages: &[Vec<u8>], weather: &Mutex<Weather>, en
                 lives += 1;
                 boot(&packages[at], body, lives, now())
             });
+            let lost = weather.lock().unwrap().lost_length;
+            body.images
+                .retain(|_, (bytes, whole)| !*whole || Some(bytes.len()) != lost);
             idle &= !turn(agent, body, &now);
         }
         if idle {

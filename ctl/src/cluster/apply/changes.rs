@@ -1,7 +1,9 @@
 //! What a description wants otherwise than the cluster is: worked out from two ledgers, the one that runs and the one with which a cluster of that description would begin.
 
 use cluster_proto::ids::{BoardId, GroupId, GuestId, ServiceId};
-use cluster_proto::ledger::types::{Gear, Guest, Manager, Protection, ReplicaRules, Wanted};
+use cluster_proto::ledger::types::{
+    Digest, Gear, Guest, Manager, Protection, ReplicaRules, Wanted,
+};
 use hearth_pack::{FullLedger, protect};
 
 use super::groups::GroupChanges;
@@ -18,6 +20,12 @@ pub enum Step {
     Admit { board: BoardId, witness: bool },
     /// A board or witness is not described any more.
     Dismiss { board: BoardId },
+    /// An image that the cluster state needs is on no board.
+    Upload {
+        /// The position in the configuration of a guest or template that has it.
+        machine: usize,
+        digest: Digest,
+    },
     /// A guest is new.
     Create,
     /// What can be otherwise while the guest runs.
@@ -67,6 +75,7 @@ impl Step {
             | Self::Delete { .. } => "guest",
             Self::SetGroup { .. } | Self::Roll { .. } | Self::DeleteGroup { .. } => "group",
             Self::SetService | Self::DeleteService { .. } => "service",
+            Self::Upload { .. } => "image",
             Self::Pack => "cluster",
         }
     }

@@ -2,12 +2,13 @@
 //! and [`fits`] refuse what would fail halfway, and [`steps`] does it. [`lock`] rebuilds a lost `cluster.lock`.
 //!
 //! [`machine`], [`groups`] and [`services`] compare one kind of thing each, and [`managers`] says which are the file's.
-//! A [`rehearsal`] finds clashes between them, and [`rollout`] has their steps.
+//! A [`rehearsal`] finds clashes between them, and [`rollout`] has their steps. [`images`] restores lost images.
 
 mod changes;
 mod checks;
 mod fits;
 mod groups;
+mod images;
 pub mod lock;
 mod machine;
 mod managers;
@@ -111,7 +112,7 @@ impl Arguments {
 /// A change, as it is told.
 #[derive(Debug, Serialize)]
 struct Told {
-    /// What is changed: "cluster", "board" (also a witness), "guest", "volume", "group" or "service".
+    /// What is changed: "cluster", "board" (also a witness), "guest", "volume", "image", "group" or "service".
     kind: &'static str,
     /// Its name.
     name: String,
@@ -228,6 +229,7 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
     }));
     if arguments.replaced.is_none() {
         found = rehearsed(&look, &plan, &wanted, found, arguments.restart)?;
+        found.splice(..0, images::lost(&look.ledger, &plan));
     }
     let mut answer = Applied {
         done: String::new(),
@@ -293,7 +295,11 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         format!("the cluster is as its description says (number {edition}){except}")
     };
     answer.next.extend(next(&found, reach, arguments.restart));
-    answer.next.extend(misplaced(&session.look()?));
+    let after = session.look()?;
+    answer.next.extend(misplaced(&after));
+    answer
+        .next
+        .extend(images::unpackaged(&look.ledger, &after.ledger));
     if found.iter().any(|it| it.step.concerns_packages()) {
         answer.next.extend(packed_before(session, &look, &wanted));
     }

@@ -133,6 +133,7 @@ impl Rehearsal<'_> {
             | Step::Dismiss { .. }
             | Step::Protect { .. }
             | Step::SetRules { .. }
+            | Step::Upload { .. }
             | Step::Pack => Ok(()),
         }
     }

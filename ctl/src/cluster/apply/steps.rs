@@ -12,7 +12,7 @@ use hearth_pack::{FullLedger, Plan};
 use lab_clock::Instant;
 
 use super::changes::{Change, Step, find};
-use super::starting;
+use super::{images, starting};
 use crate::cluster::create::{Purpose, bring};
 use crate::cluster::maintain::staying;
 use crate::cluster::orders::{Waited, order, wait_for};
@@ -69,6 +69,13 @@ impl Carrying<'_> {
                 order(self.session, admit).map(|_| ())
             }
             Step::Dismiss { board } => self.dismiss(board, name),
+            Step::Upload { machine, digest } => {
+                let files = self
+                    .plan
+                    .files(machine)
+                    .ok_or_else(|| not_described(name))?;
+                images::upload(self.session, files, &digest)
+            }
             Step::Create => {
                 let guest = self.create(self.place(name)?, Purpose::Stopped)?;
                 // So the ledger knows what its description wants.

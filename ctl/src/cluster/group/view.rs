@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::roll;
 use crate::cluster::clock::own_ms;
+use crate::cluster::lost_images;
 use crate::cluster::service::view::{BackendState, Reports, ServiceView};
 use crate::cluster::session::{Look, Session};
 use crate::cluster::troubles::{guest_trouble, nearest};
@@ -247,7 +248,10 @@ impl MemberView {
                 (MemberState::Starting, it.reason.clone())
             }
             Some(it) => (MemberState::Unhealthy, it.reason.clone()),
-            None if known.phase == Phase::Starting => (MemberState::Starting, None),
+            None if known.phase == Phase::Starting => (
+                MemberState::Starting,
+                lost_images::trouble(&look.ledger, guest),
+            ),
             None => (MemberState::Starting, guest_trouble(look, guest, known)),
         };
         Some(Self {

@@ -245,3 +245,37 @@ fn the_first_service_is_refused_while_a_boards_release_is_unknown() {
     configure(&boards, &[GROUP, SERVICE]);
     expect(&boards, "apply --dry-run", 3, "no answer from gamma");
 }
+
+#[test]
+fn lost_images_are_named_and_uploaded_again() {
+    const LENGTH: usize = 6_000;
+    const ADVICE: &str = "`hearth upgrade` makes them survive a power cut";
+    const CAUSE: &str = "an image that no board has";
+    let boards = start(&[]);
+    configure(&boards, &[&guest("one", 11)]);
+    assert!(!expect(&boards, "apply --yes", 0, "is new").contains(ADVICE));
+    for (name, byte) in [("first", 2), ("second", 3)] {
+        fs::write(boards.path(name), [byte; LENGTH]).unwrap();
+    }
+    let guests = (guest("two", 12) + &guest("three", 13)).replace("'kernel'", "'first'");
+    configure(&boards, &[&guests, &GROUP.replace("'kernel'", "'second'")]);
+    expect(&boards, "apply --yes", 0, ADVICE);
+    boards.well();
+
+    boards.lose_images(Some(LENGTH));
+    boards.eventually(&["apply", "--dry-run"], |it| {
+        it["changes"][1]["kind"] == "image"
+    });
+    for name in ["two", "app-1"] {
+        boards.says(0, &["guest", "stop", name, "--wait"]);
+        boards.says(0, &["guest", "start", name]);
+    }
+    for line in [&["status"][..], &["why", "two"], &["why", "app"]] {
+        boards.eventually(line, |it| it.to_string().contains(CAUSE));
+    }
+    boards.lose_images(None);
+    assert_eq!(dry_run(&boards)["changes"].as_array().unwrap().len(), 2);
+    expect(&boards, "apply --yes", 0, ADVICE);
+    boards.well();
+    expect(&boards, "apply", 0, SAME);
+}

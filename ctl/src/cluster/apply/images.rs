@@ -1,0 +1,59 @@
+//! Uploads lost images again, and warns of those that a power cut would lose.
+
+use cluster_proto::ledger::types::{Digest, Image};
+use hearth_common::report::Failure;
+use hearth_pack::{FullLedger, GuestFiles, Plan};
+
+use super::changes::{Change, Step};
+use crate::cluster::create::upload_images;
+use crate::cluster::lost_images::is_held;
+use crate::cluster::session::Session;
+
+/// An upload for each image of the configuration that the cluster state needs and no board holds.
+pub fn lost(now: &FullLedger, plan: &Plan) -> Vec<Change> {
+    let (mut changes, mut seen) = (Vec::new(), Vec::new());
+    for (machine, files) in (0..).map_while(|at| plan.files(at)).enumerate() {
+        for found in files.all() {
+            let digest = found.image.digest.0;
+            if now.names_image(&digest) && !is_held(now, &digest) && !seen.contains(&digest) {
+                seen.push(digest);
+                let name = found.path.display().to_string();
+                changes.push(Change {
+                    step: Step::Upload { machine, digest },
+                    text: format!("image {name} is on no board, and is uploaded again"),
+                    name,
+                });
+            }
+        }
+    }
+    changes
+}
+
+/// Uploads one of a guest's images.
+///
+/// # Errors
+/// No board takes it.
+pub fn upload(
+    session: &mut Session,
+    mut files: GuestFiles,
+    digest: &Digest,
+) -> Result<(), Failure> {
+    // Other guests may need it while this one's boards are down. Boards fetch it from each other.
+    files.guest.allowed = 0;
+    let mut images = files.all();
+    images.retain(|it| it.image.digest.0 == *digest);
+    let look = session.look()?;
+    upload_images(session, &look, &files, &images)
+}
+
+/// What to do about images that have been uploaded since `before` and are in no board's package, if there are any.
+pub fn unpackaged(before: &FullLedger, now: &FullLedger) -> Option<String> {
+    const ADVICE: &str = "the uploaded images are only in the boards' memory: \
+                          `hearth upgrade` makes them survive a power cut";
+    let is_packaged = |image: &Image| image.holders().iter().any(|board| image.takes(board) == 0);
+    let mut uploaded = now
+        .images
+        .iter()
+        .filter(|it| !it.holders().is_empty() && !is_held(before, &it.digest));
+    uploaded.any(|it| !is_packaged(it)).then(|| ADVICE.into())
+}
