@@ -19,6 +19,8 @@ pub struct Switches {
     pub names: BTreeMap<GuestId, String>,
     /// The guests that answer health checks with an error.
     pub failing: Vec<&'static str>,
+    /// Whether checks have no verdict yet, as after a change.
+    undecided: bool,
     /// The open connections of each healthy back end.
     connections: u32,
     /// Another station that claims every service's address.
@@ -29,7 +31,7 @@ impl Switches {
     pub fn backend(&self, guest: GuestId) -> BackendReport {
         let fails = self.failing.contains(&self.names[&guest].as_str());
         BackendReport {
-            verdict: Some(!fails),
+            verdict: (!self.undecided).then_some(!fails),
             failure: fails.then_some(CheckFailure::Status { code: 503 }),
             connections: if fails { 0 } else { self.connections },
             accepted: 40,
@@ -89,6 +91,28 @@ fn service(boards: &Boards, state: &str) -> Value {
         it["services"][0]["state"] == state
     })["services"][0]
         .take()
+}
+
+/// Runs a command line that makes the first service check `path`. Verdicts come only after the change, and `failing`
+/// fail. Returns what it prints.
+pub fn change_check(
+    boards: &Boards,
+    code: i32,
+    line: &str,
+    path: &str,
+    failing: &[&'static str],
+) -> String {
+    service(boards, "serving");
+    boards.switches(|it| it.undecided = true);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            boards.eventually(&["service", "list"], |it| {
+                it["services"][0]["check"]["path"] == path
+            });
+            boards.switches(|it| (it.undecided, it.failing) = (false, failing.to_vec()));
+        });
+        boards.says(code, &line.split(' ').collect::<Vec<_>>())
+    })
 }
 
 const CREATE: &str = "service create www 10.7.0.50:80 --to one,two --http /health --timeout 60";
@@ -252,4 +276,24 @@ fn a_service_is_checked_before_it_is_created() {
     ] {
         expect(&boards, 0, &format!("service create {options}"), "created");
     }
+}
+
+#[test]
+fn a_replaced_check_is_waited_for() {
+    let boards = cluster();
+    expect(&boards, 0, CREATE, "www is serving");
+    let line = |path| CREATE.replace("/health", path) + " --replace";
+    change_check(&boards, 0, &line("/ready"), "/ready", &[]);
+    boards.switches(|it| it.undecided = true);
+    expect(
+        &boards,
+        1,
+        &line("/slow").replace("60", "1"),
+        "has no result yet",
+    );
+    let said = change_check(&boards, 1, &line("/helth"), "/helth", &["one", "two"]);
+    assert!(
+        said.contains("two: the check got HTTP status 503. Clients"),
+        "{said}"
+    );
 }

@@ -282,6 +282,7 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         interrupt: &interrupt,
     };
     carrying.all(&volumes.small)?;
+    let checked = carrying.confirm_checks(&look.ledger);
     answer.applied = true;
     answer.done = if let Some(board) = arguments.replaced {
         format!("{} is replaced:", look.board_name(board))
@@ -303,6 +304,7 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
     if found.iter().any(|it| it.step.concerns_packages()) {
         answer.next.extend(packed_before(session, &look, &wanted));
     }
+    checked.inspect_err(|_| pack::tell(&answer.next))?;
     finish(answer)
 }
 

@@ -3,6 +3,7 @@
 use cluster_proto::ids::{GroupId, GuestId, ServiceId};
 use cluster_proto::ledger::types::{Group, Operation};
 use hearth_common::report::Failure;
+use hearth_pack::FullLedger;
 
 use super::changes::Step;
 use super::steps::{Carrying, not_described, unfinished};
@@ -10,6 +11,7 @@ use super::{groups, services};
 use crate::cluster::create::Purpose;
 use crate::cluster::group::follow_roll;
 use crate::cluster::orders::{Waited, order};
+use crate::cluster::service::recheck::Recheck;
 
 impl Carrying<'_> {
     pub(super) fn set_group(
@@ -101,6 +103,34 @@ impl Carrying<'_> {
                 None => Ok(vec![format!("service {name} waits for its back ends")]),
             },
         )
+    }
+
+    /// Waits until each service whose health check has changed since `before` has a back end that passes it. This comes
+    /// after all steps, since only restarted guests or new members may be able to.
+    pub(super) fn confirm_checks(&mut self, before: &FullLedger) -> Result<(), Failure> {
+        let changed = self.changes.iter().filter(|it| it.step == Step::SetService);
+        let specs = changed.filter_map(|it| services::named(self.wanted, &it.name));
+        let mut failures = Vec::new();
+        for mut recheck in specs.filter_map(|it| Recheck::of(before, &it.name, &it.check)) {
+            match recheck.wait(self.session, self.interrupt, Some(self.timeout))? {
+                Waited::Complete => {}
+                Waited::TooLong(why) => failures.extend(why),
+                Waited::Interrupted(_) => {
+                    failures.push(
+                        "the wait for health checks was interrupted: see `hearth service list`"
+                            .into(),
+                    );
+                    break;
+                }
+            }
+        }
+        if failures.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Trouble(format!(
+            "the configuration is applied, but {}",
+            failures.join("\n")
+        )))
     }
 
     /// The services in which a guest is healthy, and should be again after a restart because they do not change.

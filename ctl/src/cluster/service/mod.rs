@@ -1,8 +1,10 @@
 //! `hearth service`: one address that several guests serve.
 //!
 //! This file has the command line. [`operations`] plans changes, [`view`] works out the status, and [`text`] prints it.
+//! [`recheck`] waits for the result of a changed health check.
 
 pub mod operations;
+pub mod recheck;
 pub mod text;
 pub mod view;
 
@@ -12,14 +14,16 @@ use cluster_proto::manifest::VLAN_MAX;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::parse::{self, Endpoint};
+use lab_clock::Instant;
 
 use super::addresses::Learned;
 use super::naming::new_name;
-use super::orders::{Done, wait_asking};
+use super::orders::{Done, Waited, wait_asking};
 use super::reach::Reach;
 use super::session::{Look, Session};
 use super::waiting::{self, WaitOptions};
 use operations::{ServiceRequest, plan_create, plan_delete};
+use recheck::Recheck;
 use text::ServiceList;
 use view::{Reports, ServiceView};
 
@@ -146,12 +150,18 @@ fn create(session: &mut Session, options: &Create) -> Result<Answer, Failure> {
         return Ok(Done::new(done).into());
     }
     let name = &request.name;
-    let waited = wait_asking(
-        session,
-        &Interrupt::catch()?,
-        options.wait.timeout(),
-        &mut |session, look| missing(session, look, name),
-    )?;
+    let (interrupt, timeout, begun) = (Interrupt::catch()?, options.wait.timeout(), Instant::now());
+    let check = request.check()?;
+    let mut waited = match Recheck::of(&look.ledger, name, &check) {
+        Some(mut recheck) => recheck.wait(session, &interrupt, timeout)?,
+        None => Waited::Complete,
+    };
+    if waited == Waited::Complete {
+        let left = timeout.map(|it| it.saturating_sub(begun.elapsed()));
+        waited = wait_asking(session, &interrupt, left, &mut |session, look| {
+            missing(session, look, name)
+        })?;
+    }
     waiting::answer(&done, &format!("{name} is serving"), waited)
 }
 

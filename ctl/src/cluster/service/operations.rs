@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use cluster_proto::ids::{GuestId, GuestSet};
 use cluster_proto::ledger::types::{
-    Backends, CheckPath, Manager, Name, Operation, ServicePort, ServiceSpec,
+    Backends, CheckPath, HealthCheck, Manager, Name, Operation, ServicePort, ServiceSpec,
 };
 use cluster_proto::limits::{SERVICE_MEMORY_MIB, SERVICE_PORTS, SERVICES};
 use cluster_proto::placement::lacks_service_memory;
@@ -41,6 +41,16 @@ pub struct ServiceRequest {
     pub check_port: Option<u16>,
     /// Whether an existing service of that name may be changed.
     pub replace: bool,
+}
+
+impl ServiceRequest {
+    /// Its health check.
+    ///
+    /// # Errors
+    /// An HTTP check has no TCP port.
+    pub fn check(&self) -> Result<HealthCheck, Failure> {
+        parse::check(&self.ports, self.http.clone(), self.check_port).map_err(Failure::Trouble)
+    }
 }
 
 /// Plans to create a service. The plan is empty if the service already exists as requested.
@@ -135,8 +145,7 @@ fn spec_of(
         ports,
         backends: backends(look, request)?,
         sticky: request.sticky,
-        check: parse::check(&request.ports, request.http.clone(), request.check_port)
-            .map_err(Failure::Trouble)?,
+        check: request.check()?,
         manager: Manager::Command,
     })
 }

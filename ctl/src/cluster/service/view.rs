@@ -181,7 +181,8 @@ impl Reports {
         found.map(|it| &it.2)
     }
 
-    fn of_backend(
+    /// What a back end's board reports about it.
+    pub(super) fn of_backend(
         &self,
         look: &Look,
         service: ServiceId,
@@ -283,7 +284,13 @@ impl ServiceView {
 }
 
 impl BackendView {
-    fn of(look: &Look, reports: &Reports, id: ServiceId, guest: GuestId) -> Option<Self> {
+    /// A guest as a back end of service `id`.
+    pub(super) fn of(
+        look: &Look,
+        reports: &Reports,
+        id: ServiceId,
+        guest: GuestId,
+    ) -> Option<Self> {
         let ledger = &look.ledger;
         let (service, known) = (ledger.service(id)?, ledger.guest(guest)?);
         let (nic, report) = (

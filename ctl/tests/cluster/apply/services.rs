@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::boards::Boards;
+use crate::services::change_check;
 use crate::{NAMES, THREE, named};
 
 const GROUP: &str = "\
@@ -278,4 +279,18 @@ fn lost_images_are_named_and_uploaded_again() {
     expect(&boards, "apply --yes", 0, ADVICE);
     boards.well();
     expect(&boards, "apply", 0, SAME);
+}
+
+#[test]
+fn a_changed_check_must_be_passed_by_a_back_end() {
+    let boards = start(&[GROUP, SERVICE]);
+    configure(&boards, &[GROUP, SERVICE, "http = '/helth'\n"]);
+    let said = change_check(&boards, 3, "apply --yes", "/helth", &["app-1", "app-2"]);
+    assert!(
+        said.contains("HTTP status 503") && said.contains("Correct the check"),
+        "{said}"
+    );
+    boards.switches(|it| it.failing.clear());
+    configure(&boards, &[GROUP, SERVICE, "http = '/health'\n"]);
+    change_check(&boards, 0, "apply --yes", "/health", &["app-1"]);
 }
