@@ -1,5 +1,6 @@
 //! Who has which IPv4 address. Each VLAN is a network of its own, and boards are in the untagged one.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
@@ -174,6 +175,26 @@ impl AddressMap {
             claim,
             others.filter(|it| (it.kind, &it.name) != (claim.kind, &claim.name)),
         )
+    }
+
+    /// A note if subnets are known in a service's VLAN and its address is in none. That is legal, but often a typo.
+    pub fn subnet_note(&self, name: &str, address: Ipv4Addr, vlan: Option<u16>) -> Option<String> {
+        let mut subnets = BTreeSet::new();
+        for claim in self.0.iter().filter(|it| it.vlan == vlan) {
+            let Some(prefix) = claim.prefix else { continue };
+            let mask = !Ipv4Addr::from(u32::MAX.checked_shr(prefix.into()).unwrap_or(0));
+            let network = claim.addresses.start() & mask;
+            if address & mask == network {
+                return None;
+            }
+            subnets.insert(format!("{network}/{prefix}"));
+        }
+        (!subnets.is_empty()).then(|| {
+            format!(
+                "{address} of service {name} is outside the known subnets ({}): correct it, unless it is routed here",
+                Vec::from_iter(subnets).join(", ")
+            )
+        })
     }
 
     /// Adds a claim, which must not clash with its holder's other ones either.

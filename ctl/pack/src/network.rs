@@ -218,6 +218,9 @@ pub fn read_nics(
         if let (Role::Guest, Some(address), Some(rules)) = (role, &address, &rules) {
             let claim = Claim::guest(guest, &address.value, rules.vlan);
             keys.checked(address.span.clone(), shared.addresses.add(claim));
+            if let Some(note) = shared.dhcp.gateway_note(guest, &address.value) {
+                shared.images.note(&note);
+            }
         }
         keys.finish();
         let nic = mac.zip(rules);

@@ -33,6 +33,14 @@ impl DhcpOptions {
         Self { gateway, dns }
     }
 
+    /// A note if a guest has the gateway's address, which is right only for a router.
+    pub(crate) fn gateway_note(&self, guest: &str, nic: &NicAddress) -> Option<String> {
+        let gateway = self.gateway.as_ref()?.value;
+        (gateway.octets() == nic.address).then(|| {
+            format!("{gateway} of guest {guest} is the cluster's gateway: correct it, unless this guest is the router")
+        })
+    }
+
     /// The settings of a NIC with this address. It gets the gateway only if that is another host of its subnet.
     pub(crate) fn for_address(&self, address: Ipv4Addr, prefix: u8) -> NicAddress {
         let gateway = self.gateway.as_ref().map(|it| it.value);

@@ -115,6 +115,9 @@ impl ServiceReader<'_> {
             .addresses
             .add(Claim::service(name.as_str(), address, vlan));
         keys.checked(endpoint.span, claimed);
+        if let Some(note) = shared.addresses.subnet_note(name.as_str(), address, vlan) {
+            shared.images.note(&note);
+        }
         let others = self.services.iter();
         for other in others.filter(|it| it.is_at(address.octets(), vlan)) {
             for port in placed_ports

@@ -14,6 +14,7 @@ use cluster_proto::manifest::VLAN_MAX;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::parse::{self, Endpoint};
+use hearth_pack::{AddressMap, tell};
 use lab_clock::Instant;
 
 use super::addresses::Learned;
@@ -146,6 +147,8 @@ fn create(session: &mut Session, options: &Create) -> Result<Answer, Failure> {
     let look = session.look()?;
     let learned = Learned::ask(session, &look)?;
     let done = plan_create(&session.outline, &look, &learned, &request)?.execute(session)?;
+    let known = AddressMap::of(&session.outline.boards, &look.ledger);
+    tell(known.subnet_note(&request.name, request.address, request.vlan));
     if !options.wait.waits(false) {
         return Ok(Done::new(done).into());
     }

@@ -294,3 +294,24 @@ fn a_changed_check_must_be_passed_by_a_back_end() {
     configure(&boards, &[GROUP, SERVICE, "http = '/health'\n"]);
     change_check(&boards, 0, "apply --yes", "/health", &["app-1"]);
 }
+
+#[test]
+fn unlikely_addresses_get_a_note() {
+    const OUTSIDE: &str = "is outside the known subnets (10.7.0.0/24)";
+    let boards = start(&[GROUP, SERVICE]);
+    expect(
+        &boards,
+        "service create far 10.7.1.52:80 --to group:app",
+        0,
+        OUTSIDE,
+    );
+    for line in ["service create near 10.7.0.52:80 --to group:app", "apply"] {
+        assert!(!expect(&boards, line, 0, "near").contains("note:"));
+    }
+    let (router, far) = (guest("router", 254), SERVICE.replace("0.50", "1.50"));
+    let text = format!("cluster.gateway = '10.7.0.254'\n{THREE}{router}{GROUP}{far}");
+    fs::write(boards.path("cluster.toml"), text).unwrap();
+    for note in [OUTSIDE, "of guest router is the cluster's gateway"] {
+        expect(&boards, "apply --dry-run", 0, note);
+    }
+}
