@@ -49,11 +49,7 @@ fn place(text: &str) -> Result<(String, SocketAddrV4), String> {
 }
 
 impl Reach {
-    /// Reads description and key.
-    ///
-    /// # Errors
-    /// What is wrong with them.
-    pub fn known(&self) -> Result<Known, Failure> {
+    fn outline(&self) -> Result<Outline, Failure> {
         let path = &self.cluster;
         let text = hearth_common::source::read(path).map_err(|error| {
             Failure::Trouble(format!(
@@ -65,10 +61,29 @@ impl Reach {
             path: path.clone(),
             text,
         };
-        let outline = match pack::outline(&source) {
-            Ok(outline) => outline,
-            Err(problems) => return Err(Failure::Mistakes(source, problems)),
-        };
+        pack::outline(&source).map_err(|problems| Failure::Mistakes(source, problems))
+    }
+
+    /// Checks that the configuration is not that of a lone board, which has no cluster state to hold a `kind`.
+    ///
+    /// # Errors
+    /// It is, or it cannot be read.
+    pub fn require_several_boards(&self, kind: &str) -> Result<(), Failure> {
+        if self.outline()?.used().count() > 1 {
+            return Ok(());
+        }
+        Err(Failure::Trouble(format!(
+            "a {kind} needs a cluster of several boards: add a second [[board]] to {}",
+            self.cluster.display()
+        )))
+    }
+
+    /// Reads description and key.
+    ///
+    /// # Errors
+    /// What is wrong with them.
+    pub fn known(&self) -> Result<Known, Failure> {
+        let (path, outline) = (&self.cluster, self.outline()?);
         let key_file = pack::key_path(path, self.key.as_deref(), outline.key.as_deref());
         let secret = secret::read(&key_file)?.ok_or_else(|| {
             Failure::Trouble(format!(

@@ -9,7 +9,7 @@ use cluster_proto::service::balancing::{
 };
 use serde_json::{Value, json};
 
-use super::boards::Boards;
+use super::boards::{Boards, hearth};
 use super::{NAMES, THREE, named};
 
 /// What the switches of the fake boards report.
@@ -296,4 +296,28 @@ fn a_replaced_check_is_waited_for() {
         said.contains("two: the check got HTTP status 503. Clients"),
         "{said}"
     );
+}
+
+#[test]
+fn a_lone_board_has_no_services_or_groups() {
+    let folder = tempfile::tempdir().unwrap();
+    for board in ["", "[[board]]\nname = 'alpha'\n"] {
+        let text = format!("cluster.name = 'home'\n{board}");
+        std::fs::write(folder.path().join("cluster.toml"), text).unwrap();
+        for line in [
+            CREATE,
+            "service list",
+            "service delete www",
+            "group",
+            "group web --size 2",
+        ] {
+            let output = hearth(folder.path(), &line.split(' ').collect::<Vec<_>>());
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(
+                said.contains("needs a cluster of several boards"),
+                "{line}: {said}"
+            );
+            assert_eq!(output.status.code(), Some(3));
+        }
+    }
 }

@@ -95,6 +95,7 @@ impl Arguments {
 /// # Errors
 /// A check fails, the cluster refuses, nobody answers, or what was waited for has not happened.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
+    arguments.reach.require_several_boards("group")?;
     match &arguments.name {
         Some(name) if !arguments.only_lists() => arguments
             .reach

@@ -106,10 +106,15 @@ struct Create {
 /// # Errors
 /// A check fails, the cluster refuses, or nobody answers.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
+    let reach = match &arguments.command {
+        Command::Create(options) => &options.reach,
+        Command::List { reach, .. } | Command::Delete { reach, .. } => reach,
+    };
+    reach.require_several_boards("service")?;
     match &arguments.command {
-        Command::Create(options) => options.reach.order(|session| create(session, options)),
-        Command::List { name, reach } => list(&mut reach.open()?, name.as_deref()),
-        Command::Delete { name, reach } => reach.order(|session| {
+        Command::Create(options) => reach.order(|session| create(session, options)),
+        Command::List { name, .. } => list(&mut reach.open()?, name.as_deref()),
+        Command::Delete { name, .. } => reach.order(|session| {
             let done = plan_delete(&session.look()?, name)?.execute(session)?;
             Ok(Done::new(done).into())
         }),
