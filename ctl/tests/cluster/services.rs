@@ -228,6 +228,11 @@ fn status_complains_when_clients_cannot_use_a_service() {
                 .to_string()
                 .contains("(02:00:00:00:00:09) also uses 10.7.0.50")
     });
+    let line = CREATE.replace("60", "0");
+    let waited = boards.eventually(&line.split(' ').collect::<Vec<_>>(), |it| {
+        it["complete"] == false
+    });
+    assert!(!waited.to_string().contains("is healthy"), "{waited}");
 }
 
 #[test]

@@ -26,7 +26,7 @@ use super::waiting::{self, WaitOptions};
 use operations::{ServiceRequest, plan_create, plan_delete};
 use recheck::Recheck;
 use text::ServiceList;
-use view::{Reports, ServiceView};
+use view::{BackendState, Reports, ServiceView};
 
 const CREATE: &str = "\
 Examples:
@@ -184,6 +184,7 @@ fn missing(session: &mut Session, look: &Look, name: &str) -> Result<Vec<String>
     let backends = service
         .backends
         .iter()
+        .filter(|it| it.state != BackendState::Healthy)
         .map(|it| format!("{} is {}", it.guest, text::health(it)));
     Ok([trouble].into_iter().chain(backends).collect())
 }
