@@ -3,6 +3,8 @@
 //! Packets with IPv4 options are never parsed, so every field has a fixed offset. The copy is laid out so that these
 //! offsets are aligned: EL2 is built without unaligned loads.
 
+use core::mem::MaybeUninit;
+
 use super::config::{Frontend, Protocol};
 use crate::frame::{Frame, HEAD, Mac, Offload};
 
@@ -96,35 +98,34 @@ pub(crate) struct Packet {
 }
 
 impl Packet {
-    /// Space for [`load`](Self::load). The two are apart so that the headers are not moved after they were copied.
-    #[inline(always)]
-    pub const fn new() -> Self {
-        Self {
-            length: 0,
-            is_partial: false,
-            bytes: [0; HEAD],
-        }
-    }
+    const EMPTY: Self = Self {
+        length: 0,
+        is_partial: false,
+        bytes: [0; HEAD],
+    };
 
-    /// Copies the headers of an untagged frame.
+    /// Copies the headers of an untagged frame. The caller provides the space, so that they are not moved again.
     #[inline(always)]
-    pub fn load(&mut self, frame: &Frame) {
-        let head = frame.head();
-        // Both arms write every byte, so the compiler drops the zeroing in `new`.
-        match head.first_chunk() {
-            Some(full) => self.bytes = *full,
-            None => {
-                self.bytes = [0; HEAD];
-                self.bytes[..head.len()].copy_from_slice(head);
-            }
-        }
-        self.length = head.len() as u8;
-        self.is_partial = match frame.offload() {
+    pub fn load<'a>(space: &'a mut MaybeUninit<Self>, frame: &Frame) -> &'a mut Self {
+        // Long frames cost the most, and a constant length makes their path shorter.
+        let packet = match frame.head().first_chunk::<HEAD>() {
+            Some(full) => space.write(Self::EMPTY).fill(full),
+            None => space.write(Self::EMPTY).fill(frame.head()),
+        };
+        packet.is_partial = match frame.offload() {
             Offload::None => false,
             // A checksum that starts further in belongs to a tunnelled packet.
             Offload::Checksum { start, .. } => usize::from(start) == at::TRANSPORT,
             Offload::Segments { .. } => true,
         };
+        packet
+    }
+
+    #[inline(always)]
+    fn fill(&mut self, head: &[u8]) -> &mut Self {
+        self.bytes[..head.len()].copy_from_slice(head);
+        self.length = head.len() as u8;
+        self
     }
 
     /// The headers as they are now, for [`Frame::with_head`].

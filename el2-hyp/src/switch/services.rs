@@ -1,6 +1,7 @@
 //! The switch's paths through the [balancer](crate::balancer) and its DHCP server. Other frames do not come here.
 
 use alloc::boxed::Box;
+use core::mem::MaybeUninit;
 use core::sync::atomic::Ordering;
 
 use super::dhcp::{DhcpLease, Request};
@@ -89,19 +90,19 @@ impl Switch {
         frame: &Frame,
         ports: &impl Ports,
     ) -> Option<Result<(), Stay>> {
-        let mut packet = Packet::new();
-        packet.load(frame);
+        let mut space = MaybeUninit::uninit();
+        let packet = Packet::load(&mut space, frame);
         // Each turn but the last asks a back end of this board, which returns the frame.
         for _ in 0..MAX_SEARCH_STEPS {
-            match self.balancer.direct(vlan, &mut packet) {
+            match self.balancer.direct(vlan, packet) {
                 Directed::NotHere => return None,
                 Directed::Ignore => self.answer_arp(vlan, frame, ports),
-                Directed::Refuse => self.send_refusal(vlan, &packet, ports),
+                Directed::Refuse => self.send_refusal(vlan, packet, ports),
                 Directed::Send => {
                     let directed = frame.with_head(packet.head());
                     match self.access_port(vlan, directed.destination()) {
                         None => return Some(self.send_from_service(from, vlan, &directed, ports)),
-                        Some(port) if self.offer(port, frame, &mut packet, ports) => {}
+                        Some(port) if self.offer(port, frame, packet, ports) => {}
                         Some(_) => continue,
                     }
                 }
@@ -182,9 +183,9 @@ impl Switch {
         if frame.has_grown_head() {
             return self.to_guest(port, frame, ports);
         }
-        let mut packet = Packet::new();
-        packet.load(frame);
-        if !self.offer(port, frame, &mut packet, ports) {
+        let mut space = MaybeUninit::uninit();
+        let packet = Packet::load(&mut space, frame);
+        if !self.offer(port, frame, packet, ports) {
             self.return_frame(port, &frame.with_head(packet.head()), ports);
         }
     }
@@ -224,9 +225,9 @@ impl Switch {
         now: Ticks,
         ports: &impl Ports,
     ) -> Result<(), Stay> {
-        let mut packet = Packet::new();
-        packet.load(frame);
-        let verdict = self.balancer.outbound(from, &mut packet);
+        let mut space = MaybeUninit::uninit();
+        let packet = Packet::load(&mut space, frame);
+        let verdict = self.balancer.outbound(from, packet);
         let answer = frame.with_head(packet.head());
         match verdict {
             Outbound::Pass => {}
@@ -238,7 +239,7 @@ impl Switch {
                 return Ok(());
             }
             Outbound::Check => {
-                self.continue_check(from, &packet, ports);
+                self.continue_check(from, packet, ports);
                 return Ok(());
             }
         }

@@ -19,6 +19,11 @@ fn moves_stay_within_their_budgets() {
     holds("moves_stay_within_their_budgets", "moves");
 }
 
+#[test]
+fn service_frames_stay_within_their_budgets() {
+    holds("service_frames_stay_within_their_budgets", "connections");
+}
+
 /// Counts a subject of `scripts/bench` for a test, and fails if a budget is missed.
 fn holds(test: &str, subject: &str) {
     let output = Command::new(paths::project().join("scripts/bench"))
