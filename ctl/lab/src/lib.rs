@@ -13,7 +13,9 @@
 //! All of them live by a clock that waits for boards that get no core ([`lab_clock`]).
 //!
 //! Read [`switch`] first, which is pure logic; then [`ports`], [`forward`] and [`station`], what lies behind its ports; [`background`], [`plan`], [`spawn`], [`scrollback`], [`starved`] and
-//! [`board`]; [`supervisor`], which has them all; [`protocol`], [`client`], [`datagrams`] and [`frames`]; [`describe`], [`emulator`], [`mod@up`], [`misbehave`], [`attach`] and [`verbs`], the operator's side. [`carried`] is what boards run unless told otherwise, and
+//! [`board`]; [`supervisor`], which has them all; [`protocol`], [`client`], [`datagrams`] and [`frames`]; [`describe`],
+//! [`emulator`], [`mod@up`], [`misbehave`], [`attach`] and [`verbs`], the operator's side. [`carried`] is what boards
+//! run unless told otherwise, and
 //! [`drill`] judges what a client of theirs saw.
 
 pub mod address;

@@ -8,7 +8,8 @@
 //! is looked at by core 0, which has the card's interrupt: it takes a batch, and if there is more, it lets its guest run on for a
 //! moment before the next ([`POLL_EVERY_US`]), so that a flood from outside leaves the guests on that core their time.
 //!
-//! **Locks.** A guest card's transmit half, or a board card's receive side, or the station; then the balancer; then one of: a guest card's receive half, an
+//! **Locks.** A guest card's transmit half, or a board card's receive side, or the station; then the balancer; then one
+//! of: a guest card's receive half, an
 //! uplink, the link's boards, the station's inbox, the neighbours.
 
 pub mod addresses;
