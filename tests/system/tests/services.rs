@@ -16,7 +16,11 @@ fn a_service_outlives_the_board_that_announces_it() {
     const NAME: &str = "service";
     let cluster = Cluster::described(NAME, "scripts/drills/service.toml", "www", &SMALL_BOARDS);
     let hearth = |line: &str| hearth(&cluster, line);
-    hearth("drill until www --healthy 3");
+    hearth("drill until www --members 3 --led --running --healthy 3");
+    // All guests may have started on the board that joined first, and one has to survive the kill.
+    if cluster.owner("web-1") == cluster.owner("www") {
+        hearth("migrate web-1 --follow --patience 60");
+    }
     assert!(hearth("lab ping www").contains("10.7.0.50"));
     hearth("drill watch www --service 10.7.0.50:80 --connections 60 --every 50ms");
     let list = hearth("service list --json");
