@@ -50,7 +50,7 @@ impl Area {
 }
 
 /// Whose a journal is: a description's, on one board. A copied card, or a board that was packed anew, does not go on with what another one promised.
-/// `manifest` is the first ledger's checksum, `station` the board's Ethernet address.
+/// `manifest` is the first cluster state's checksum, `station` the board's Ethernet address.
 pub fn owner(cluster: u32, board: BoardId, manifest: u64, station: [u8; 6]) -> u64 {
     let cluster = cluster.to_le_bytes();
     let known: [&[u8]; 4] = [&cluster, &[board.0], &manifest.to_le_bytes(), &station];

@@ -5,10 +5,10 @@
 //! tool and the board prove to each other that they live now, each by returning the other's challenge, before either believes the other.
 
 use crate::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
-use crate::ledger::Ledger;
-use crate::ledger::page::Cursor;
-use crate::ledger::types::{Denied, Operation, Outcome, RequestId};
 use crate::limits::{BOARDS_MAX, MAX_FRAME};
+use crate::state::ClusterState;
+use crate::state::page::Cursor;
+use crate::state::types::{Denied, Operation, Outcome, RequestId};
 use crate::wire::auth::{Authenticator, LifeKey, TAG};
 use crate::wire::codec::Writer;
 use crate::wire::frame::{self, Envelope, FIRST_OPERATOR, HEADER, Party, Recipient, View};
@@ -41,7 +41,7 @@ pub enum Question {
         /// Voters that are off and of whose memory nothing is left: the operator vouches for it.
         lost: BoardSet,
     },
-    /// A page of the ledger; see [`gather`].
+    /// A page of the cluster state; see [`gather`].
     Show {
         /// From here.
         from: Cursor,
@@ -70,7 +70,7 @@ pub enum Question {
 pub enum Reply<'a> {
     /// What became of an order.
     Outcome(RequestId, Outcome),
-    /// A page of the ledger: head and bytes.
+    /// A page of the cluster state: head and bytes.
     Page(PageHead, &'a [u8]),
     /// A board's status, and the echoes' bytes ([`crate::wire::message::read_echoes`]).
     Peers(Status, &'a [u8]),
@@ -493,19 +493,19 @@ impl<A: Authenticator> Client<A> {
     }
 }
 
-/// Puts a page that was shown into `ledger`. Returns what to ask for next, or nothing when the ledger is whole. It begins
-/// anew when the board's ledger has moved on between two pages, or the board has changed.
+/// Puts a page that was shown into `state`. Returns what to ask for next, or nothing when the cluster state is whole. It begins
+/// anew when the board's cluster state has moved on between two pages, or the board has changed.
 pub fn gather<const B: usize, const G: usize, const D: usize>(
-    ledger: &mut Ledger<B, G, D>,
+    state: &mut ClusterState<B, G, D>,
     head: &PageHead,
     page: &[u8],
 ) -> Option<Cursor> {
     let begins = head.from == Cursor::START;
     if begins {
-        ledger.clear();
+        state.clear();
     }
     // The first item says at which index the pages were written.
-    let read = ledger.read_page(page).is_ok() && ledger.index == head.index;
+    let read = state.read_page(page).is_ok() && state.index == head.index;
     if !read || head.next <= head.from {
         return Some(Cursor::START);
     }

@@ -1,21 +1,23 @@
-//! A cluster's first ledger, made from its manifest: the same on every board, whichever board the package is for.
+//! A cluster's first cluster state, made from its manifest: the same on every board, whichever board the package is for.
 
 use core::fmt;
 
-use crate::from_manifest::{gear_of, guest_spec, guest_volume, replica_rules, usual_gear};
+use crate::guest_from_manifest::{
+    default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
+};
 use crate::ids::{BoardId, BoardSet, GuestId};
-use crate::ledger::images::Image;
-use crate::ledger::records::{Board, Denied, Name, VolumeKind};
-use crate::ledger::types::Template;
-use crate::ledger::{Images, Ledger};
 use crate::limits::SEATS;
 use crate::manifest::{self, ImageNumber, ManifestView, Protection};
+use crate::state::images::Image;
+use crate::state::records::{Board, Denied, Name, VolumeKind};
+use crate::state::types::Template;
+use crate::state::{ClusterState, Images};
 use crate::wire::frame::VERSION_6;
 
-/// Why a manifest makes no ledger. Whoever packs it asks too, so that a board never has to say so.
+/// Why a manifest makes no cluster state. Whoever packs it asks too, so that a board never has to say so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FirstError {
-    /// The ledger has no room for so many boards.
+pub enum InitialStateError {
+    /// The cluster state has no room for so many boards.
     Boards,
     /// The guest with this number does not fit.
     Guest(u8, Denied),
@@ -31,7 +33,7 @@ pub enum FirstError {
     Service(u8, Denied),
 }
 
-impl fmt::Display for FirstError {
+impl fmt::Display for InitialStateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = |denied: &Denied| match denied {
             Denied::Capacity => "there is no room for more",
@@ -52,17 +54,17 @@ impl fmt::Display for FirstError {
     }
 }
 
-impl core::error::Error for FirstError {}
+impl core::error::Error for InitialStateError {}
 
-/// Fills the empty `ledger` with what `manifest` describes: no seat is taken, no board is in, and no guest runs. Its checksum is the digest by which
+/// Fills the empty `state` with what `manifest` describes: no seat is taken, no board is in, and no guest runs. Its checksum is the digest by which
 /// boards see that they were packed alike.
 ///
 /// # Errors
-/// [`FirstError`] when it does not fit; the ledger is of no use then.
-pub fn first_ledger<const B: usize, const G: usize, const D: usize>(
+/// [`InitialStateError`] when it does not fit; the cluster state is of no use then.
+pub fn initial_state<const B: usize, const G: usize, const D: usize>(
     manifest: &ManifestView<'_>,
-    ledger: &mut Ledger<B, G, D>,
-) -> Result<u64, FirstError> {
+    state: &mut ClusterState<B, G, D>,
+) -> Result<u64, InitialStateError> {
     let hosts = manifest.hosts();
     let used = || manifest.boards().enumerate().filter(|it| !it.1.is_unused());
     let boards = hosts.count_ones() as usize;
@@ -71,11 +73,11 @@ pub fn first_ledger<const B: usize, const G: usize, const D: usize>(
         // A manifest has at most 16 boards.
         let id = BoardId(at as u8);
         let votes = voters.next(board.witness);
-        let slot = ledger.boards.get_mut(at).ok_or(FirstError::Boards)?;
+        let slot = state.boards.get_mut(at).ok_or(InitialStateError::Boards)?;
         let name = Name::try_from(board.name.as_str()).unwrap_or_default();
         *slot = Some(Board::new(name, votes, board.witness));
-        if votes && !ledger.seats.add(id) {
-            return Err(FirstError::Boards);
+        if votes && !state.seats.add(id) {
+            return Err(InitialStateError::Boards);
         }
     }
     let everywhere = BoardSet(hosts.into());
@@ -86,31 +88,31 @@ pub fn first_ledger<const B: usize, const G: usize, const D: usize>(
             held: everywhere,
         };
         // A manifest has at most 384 images.
-        let room = ledger.images.push(held);
-        room.map_err(|_| FirstError::Image(at as u16))?;
+        let room = state.images.push(held);
+        room.map_err(|_| InitialStateError::Image(at as u16))?;
     }
     for (at, guest) in manifest.guests().enumerate() {
         // A manifest has at most 64 guests.
-        first_guest(at as u8, &guest, ledger)?;
+        add_guest(at as u8, &guest, state)?;
     }
-    first_services(manifest, ledger)?;
-    Ok(ledger.package_digest())
+    add_services(manifest, state)?;
+    Ok(state.package_digest())
 }
 
 /// Adds groups and services. Slots were taken in order, so the manifest's positions are the cluster state's ids.
 #[inline(never)] // Keeps their records off the stack while guests are added.
-fn first_services<const B: usize, const G: usize, const D: usize>(
+fn add_services<const B: usize, const G: usize, const D: usize>(
     manifest: &ManifestView<'_>,
-    ledger: &mut Ledger<B, G, D>,
-) -> Result<(), FirstError> {
+    state: &mut ClusterState<B, G, D>,
+) -> Result<(), InitialStateError> {
     for (at, group) in (0..).zip(manifest.groups()) {
         let guest = group.template;
-        let made = ledger.create_group(&group.spec, Template::Adopt { guest });
-        made.map_err(|denied| FirstError::Group(at, denied))?;
+        let made = state.create_group(&group.spec, Template::Adopt { guest });
+        made.map_err(|denied| InitialStateError::Group(at, denied))?;
     }
     for (at, spec) in (0..).zip(manifest.services()) {
-        let made = ledger.create_service(&spec);
-        made.map_err(|denied| FirstError::Service(at, denied))?;
+        let made = state.create_service(&spec);
+        made.map_err(|denied| InitialStateError::Service(at, denied))?;
     }
     Ok(())
 }
@@ -147,61 +149,59 @@ impl Voters {
 }
 
 /// Adds a guest with its disks.
-fn first_guest<const B: usize, const G: usize, const D: usize>(
+fn add_guest<const B: usize, const G: usize, const D: usize>(
     at: u8,
     guest: &manifest::Guest,
-    ledger: &mut Ledger<B, G, D>,
-) -> Result<(), FirstError> {
+    state: &mut ClusterState<B, G, D>,
+) -> Result<(), InitialStateError> {
     let digest = |images: &Images<G>, number: ImageNumber| {
         let image = images.get(usize::from(number.0));
         image.map(|image| image.digest)
     };
-    let spec = guest_spec(guest, &|number| digest(&ledger.images, number));
-    let made = ledger.create_guest(&spec.ok_or(FirstError::NoImage(at))?);
-    let id = GuestId(made.map_err(|denied| FirstError::Guest(at, denied))?);
+    let spec = guest_spec(guest, &|number| digest(&state.images, number));
+    let made = state.create_guest(&spec.ok_or(InitialStateError::NoImage(at))?);
+    let id = GuestId(made.map_err(|denied| InitialStateError::Guest(at, denied))?);
     for disk in &guest.disks {
-        let volume = guest_volume(guest, disk, id, &|number| digest(&ledger.images, number));
-        let volume = volume.ok_or(FirstError::NoImage(at))?;
+        let volume = guest_volume(guest, disk, id, &|number| digest(&state.images, number));
+        let volume = volume.ok_or(InitialStateError::NoImage(at))?;
         if volume.kind == VolumeKind::Replicated {
             // Boards that do not know it would run the guest without its data.
-            ledger.terms.version = ledger.terms.version.max(VERSION_6);
+            state.terms.version = state.terms.version.max(VERSION_6);
         }
-        match ledger.create_volume(&volume) {
+        match state.create_volume(&volume) {
             Ok(_) => {}
             // Two disks over one volume that is only read.
             Err(Denied::Taken) if volume.kind == VolumeKind::Local => {}
-            Err(denied) => return Err(FirstError::Disk(at, denied)),
+            Err(denied) => return Err(InitialStateError::Disk(at, denied)),
         }
     }
     if let Some(rules) = replica_rules(guest) {
-        let set = ledger.set_rules(id, rules);
-        set.map_err(|denied| FirstError::Disk(at, denied))?;
+        let set = state.set_rules(id, rules);
+        set.map_err(|denied| InitialStateError::Disk(at, denied))?;
     }
-    // Whoever has another package learns it from the ledger.
-    let gear = gear_of(guest);
-    let volumes = ledger.volumes.iter().flatten();
-    if gear != usual_gear(volumes.filter(|volume| volume.guest == id)) {
-        if !gear.rules.is_empty() {
+    // Whoever has another package learns it from the cluster state.
+    let device_spec = device_spec_of(guest);
+    let volumes = state.volumes.iter().flatten();
+    if device_spec != default_device_spec(volumes.filter(|volume| volume.guest == id)) {
+        if !device_spec.rules.is_empty() {
             // Boards that do not know them would run the guest without.
-            ledger.terms.version = ledger.terms.version.max(VERSION_6);
+            state.terms.version = state.terms.version.max(VERSION_6);
         }
-        ledger.outfits[id.at()].gear = Some(gear);
+        state.outfits[id.at()].gear = Some(device_spec);
     }
     if guest.stay || guest.protect != Protection::None {
-        // Boards that do not know it would pass on a ledger without.
-        ledger.terms.version = ledger.terms.version.max(VERSION_6);
-        ledger.outfits[id.at()].stay = guest.stay;
-        ledger.outfits[id.at()].shelter.wanted = guest.protect;
+        // Boards that do not know it would pass on a cluster state without.
+        state.terms.version = state.terms.version.max(VERSION_6);
+        state.outfits[id.at()].stay = guest.stay;
+        state.outfits[id.at()].shelter.wanted = guest.protect;
     }
-    let refused = |denied| FirstError::Guest(at, denied);
+    let refused = |denied| InitialStateError::Guest(at, denied);
     let addresses = manifest::addresses_of(&guest.nics);
     if !addresses.is_empty() {
-        ledger
-            .set_addresses(id, &addresses, None)
-            .map_err(refused)?;
+        state.set_addresses(id, &addresses, None).map_err(refused)?;
     }
     if guest.prefer_apart != 0 {
-        ledger
+        state
             .set_prefer_apart(id, guest.prefer_apart)
             .map_err(refused)?;
     }

@@ -21,11 +21,11 @@ quantity! {
     BoardId(u8)
 }
 quantity! {
-    /// A guest's place in the ledger. A place that is used again goes on counting ownership epochs.
+    /// A guest's place in the cluster state. A place that is used again goes on counting ownership epochs.
     GuestId(u16)
 }
 quantity! {
-    /// A volume's place in the ledger.
+    /// A volume's place in the cluster state.
     VolumeId(u16)
 }
 quantity! {
@@ -59,16 +59,16 @@ impl fmt::Display for Epoch {
 }
 
 quantity! {
-    /// The log index of the decree that let a board in. Zero: it is not in.
+    /// The log index of the log entry that let a board in. Zero: it is not in.
     Tenure(u64)
 }
 quantity! {
-    /// Which move of a guest: the log index of the decree that ordered it. Zero is no move. One with its highest bit set is none between boards, but a
-    /// guest's way to or from a file ([`MoveId::of_file`]), one with the next bit set the stream of writes to its volumes ([`MoveId::of_volumes`]).
-    MoveId(u64)
+    /// Which move of a guest: the log index of the log entry that ordered it. Zero is no move. One with its highest bit set is none between boards, but a
+    /// guest's way to or from a file ([`MigrationId::of_file`]), one with the next bit set the stream of writes to its volumes ([`MigrationId::of_volumes`]).
+    MigrationId(u64)
 }
 
-impl MoveId {
+impl MigrationId {
     const FILE: u64 = 1 << 63;
     const VOLUMES: u64 = 1 << 62;
 
@@ -86,7 +86,7 @@ impl MoveId {
 
     /// Whether a stream of writes to volumes is meant for that board. Its key depends on its name, so nobody can turn it to another one.
     #[must_use]
-    pub const fn goes_to(self, board: BoardId) -> bool {
+    pub const fn is_addressed_to(self, board: BoardId) -> bool {
         self.0 as u8 == board.0
     }
 

@@ -3,8 +3,8 @@
 //! The inequality on which everything rests is [`promise_span`]: a promise on any clock outlasts a lease on any other.
 
 use crate::ids::{BoardId, Epoch, Memory, Micros, Span, Tenure};
-use crate::ledger::types::Seats;
 use crate::limits::SEATS;
+use crate::state::types::Seats;
 
 /// How long a promise lasts on its voter's clock, so that it outlasts a lease of `lease` on a clock that is slow by the bound while the voter's is fast.
 #[must_use]

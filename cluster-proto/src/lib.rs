@@ -7,9 +7,9 @@
 //! It knows nothing of virtual machines or devices: a guest is a number with an ownership epoch, an image is a digest.
 //!
 //! A newcomer reads: [`ids`], [`limits`] and [`pace`] (quantities, capacities and intervals), [`wire`] (frames and messages), [`detector`],
-//! [`lease`] and [`log`] (the three small machines), [`ledger`], [`placement`], [`shares`] and [`contention`] (what is agreed, and what follows from it), [`node`] (all of it together), and [`client`] (an operator's side of it). Apart from these stand
-//! [`manifest`] and [`package`], what a board is told when it boots, and [`first_ledger`], which makes the first ledger of it. [`agent`] is a node with what every driver of one needs,
-//! [`service`] what boards and tools tell one another beside the protocol, [`bulk`] the stream of a guest that moves, [`replication`] its volumes on two boards, [`from_ledger`] a guest as the ledger alone has it, [`from_manifest`] one of a manifest as the ledger has it, [`area`] a voter's journal on a raw disk,
+//! [`lease`] and [`log`] (the three small machines), [`state`], [`placement`], [`shares`] and [`contention`] (what is agreed, and what follows from it), [`node`] (all of it together), and [`client`] (an operator's side of it). Apart from these stand
+//! [`manifest`] and [`package`], what a board is told when it boots, and [`first_ledger`], which makes the first cluster state of it. [`agent`] is a node with what every driver of one needs,
+//! [`service`] what boards and tools tell one another beside the protocol, [`bulk`] the stream of a guest that moves, [`replication`] its volumes on two boards, [`guest_from_state`] a guest as the cluster state alone has it, [`guest_from_manifest`] one of a manifest as the cluster state has it, [`area`] a voter's journal on a raw disk,
 //! [`ntp`] how a board asks a server for the time of day, [`igmp`] how it tells switches of its multicast group.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
@@ -22,12 +22,11 @@ pub mod client;
 pub mod contention;
 pub mod detector;
 pub mod first_ledger;
-pub mod from_ledger;
-pub mod from_manifest;
+pub mod guest_from_manifest;
+pub mod guest_from_state;
 pub mod ids;
 pub mod igmp;
 pub mod lease;
-pub mod ledger;
 pub mod limits;
 pub mod log;
 pub mod manifest;
@@ -39,4 +38,5 @@ pub mod placement;
 pub mod replication;
 pub mod service;
 pub mod shares;
+pub mod state;
 pub mod wire;

@@ -52,24 +52,24 @@ pub const LOG: usize = 128;
 pub const APPEND_ENTRIES: usize = 16;
 /// Operators that may have a session with one board at once.
 pub const OPERATORS: usize = 4;
-/// Outcomes of operator commands that the ledger remembers, so that a repeated one is not carried out twice.
+/// Outcomes of operator commands that the cluster state remembers, so that a repeated one is not carried out twice.
 pub const ANSWERS: usize = 64;
-/// Events that the ledger remembers.
+/// Events that the cluster state remembers.
 pub const EVENTS: usize = 128;
-/// So often the cluster moves a guest in a day by itself, at most, and so many of a guest's moves the ledger remembers.
+/// So often the cluster moves a guest in a day by itself, at most, and so many of a guest's moves the cluster state remembers.
 pub const MOVES_A_DAY: usize = 4;
 /// The largest frame in bytes, so that it fits an Ethernet frame with its UDP and IP headers.
 pub const MAX_FRAME: usize = 1_400;
 /// The largest frame that is sent, in bytes, so that it passes a tunnel whose packets hold 1,400: without the headers of IPv4 and UDP.
 pub const PATH_FRAME: usize = 1_400 - 28;
-/// The largest frame of what can be cut anywhere, such as pages of the ledger: packets of 1,280 bytes pass nearly everywhere (RFC 8200, section 5).
+/// The largest frame of what can be cut anywhere, such as pages of the cluster state: packets of 1,280 bytes pass nearly everywhere (RFC 8200, section 5).
 pub const NARROW_FRAME: usize = 1_280 - 28;
 /// Bytes of a frame beside what follows the longest head of a message: that one, the frame's header and its tag.
 pub const FRAME_HEADS: usize = 45 + 28 + 16;
-/// The largest encoded decree in bytes: a guest's description with its command line.
+/// The largest encoded log entry in bytes: a guest's description with its command line.
 pub const MAX_DECREE: usize = 1_264;
 /// The most that what a guest has beyond its description can take, in bytes.
-pub const MAX_GEAR: usize = 4
+pub const MAX_DEVICE_SPEC: usize = 4
     + 2
     + 6 * crate::manifest::MAX_NICS
     + 2

@@ -1,9 +1,9 @@
-//! The part of the log that is kept: entries behind the ledger's snapshot point, up to `L` of them.
+//! The part of the log that is kept: entries behind the cluster state's snapshot point, up to `L` of them.
 
 use heapless::Deque;
 
 use crate::ids::{Index, Term};
-use crate::ledger::types::{Decree, Entry, Seats};
+use crate::state::types::{Command, Entry, Seats};
 
 /// The log.
 #[derive(Clone, Debug)]
@@ -123,7 +123,7 @@ impl<const L: usize> Log<L> {
     }
 
     /// Forgets everything up to `to`, which must have been applied.
-    pub fn forget(&mut self, to: Index) {
+    pub fn compact(&mut self, to: Index) {
         while self.base < to {
             let Some(entry) = self.entries.pop_front() else {
                 return;
@@ -143,11 +143,11 @@ impl<const L: usize> Log<L> {
 
     /// The newest configuration behind `after`.
     #[must_use]
-    pub fn newest_seats(&self, after: Index) -> Option<(Index, Seats)> {
+    pub fn newest_membership(&self, after: Index) -> Option<(Index, Seats)> {
         self.iter()
             .filter(|(index, _)| *index > after)
             .filter_map(|(index, entry)| match &entry.decree {
-                Decree::Configure { seats, .. } => Some((index, *seats)),
+                Command::Configure { seats, .. } => Some((index, *seats)),
                 _ => None,
             })
             .last()

@@ -4,8 +4,8 @@
 //! that it can use. That says what each is sure of, whatever the others do, and whether a cap can be kept: it is the most that a guest has, and what it is promised.
 
 use crate::ids::{BoardId, GuestId};
-use crate::ledger::Ledger;
-use crate::ledger::records::{Guest, Share};
+use crate::state::ClusterState;
+use crate::state::records::{Guest, Share};
 
 /// What a guest may want of its board's cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct Claim {
 
 impl Claim {
     /// Percent of one core that it can use, all its vCPUs together.
-    fn most(self) -> u64 {
+    fn max_percent(self) -> u64 {
         let all = u64::from(self.vcpus) * 100;
         match self.share.cap {
             0 => all,
@@ -34,15 +34,16 @@ impl Claim {
     /// Whether it has so many percent of one core on a board of so many `cores`; `all` are the claims there, its own among them.
     fn has(self, percent: u64, cores: u16, all: impl Iterator<Item = Self>) -> bool {
         // All of it times its own weight, so that nothing is lost by a division.
-        let taken = all.map(|other| (other.most() * self.weight()).min(percent * other.weight()));
+        let taken =
+            all.map(|other| (other.max_percent() * self.weight()).min(percent * other.weight()));
         taken.sum::<u64>() <= u64::from(cores) * 100 * self.weight()
     }
 
     /// How many percent of one core it is sure of on a board of so many `cores`; `all` are the claims there, its own among them.
     #[must_use]
-    pub fn sure(self, cores: u16, all: &[Self]) -> u64 {
+    pub fn guaranteed_percent(self, cores: u16, all: &[Self]) -> u64 {
         let has = |percent: &u64| self.has(*percent, cores, all.iter().copied());
-        (1..=self.most()).rev().find(has).unwrap_or(0)
+        (1..=self.max_percent()).rev().find(has).unwrap_or(0)
     }
 }
 
@@ -58,34 +59,34 @@ impl From<&Guest> for Claim {
 /// Whether each guest on `board` that has a cap would be sure of as much with guest `id` among them.
 #[must_use]
 pub fn keeps_caps<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
     id: GuestId,
     board: BoardId,
 ) -> bool {
-    let share = share_of(ledger, id);
-    let there = || claims(ledger, (id, share), board).map(|it| it.1);
-    let cores = cores(ledger, board);
+    let share = share_of(state, id);
+    let there = || claims(state, (id, share), board).map(|it| it.1);
+    let cores = cores(state, board);
     let mut capped = there().filter(|claim| claim.share.cap != 0);
-    capped.all(|claim| claim.has(claim.most(), cores, there()))
+    capped.all(|claim| claim.has(claim.max_percent(), cores, there()))
 }
 
 /// Whether each guest on `board` would be sure of what it was promised with guest `id` there, if that had this share: of the cap that an operator gave it, or of the least between which
 /// its cap follows its need. Where it is already, it can only gain itself.
 #[must_use]
 pub fn keeps_promises<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
     id: GuestId,
     share: Share,
     board: BoardId,
 ) -> bool {
-    let there = || claims(ledger, (id, share), board);
-    let is_there = ledger.guest(id).is_some_and(|it| it.owner == board);
-    let cores = cores(ledger, board);
+    let there = || claims(state, (id, share), board);
+    let is_there = state.guest(id).is_some_and(|it| it.owner == board);
+    let cores = cores(state, board);
     there().all(|(guest, claim)| {
-        let least = ledger.limits(guest).map(|it| it.least.into());
+        let least = state.limits(guest).map(|it| it.least.into());
         let promised = match claim.share.cap {
             0 => 0,
-            _ => least.unwrap_or(u64::MAX).min(claim.most()),
+            _ => least.unwrap_or(u64::MAX).min(claim.max_percent()),
         };
         guest == id && is_there || claim.has(promised, cores, there().map(|it| it.1))
     })
@@ -93,48 +94,48 @@ pub fn keeps_promises<const B: usize, const G: usize, const D: usize>(
 
 /// Whether guest `id` would be sure of all that it may have on `board`, if it had that share.
 #[must_use]
-pub fn is_sure<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+pub fn is_guaranteed<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
     id: GuestId,
     share: Share,
     board: BoardId,
 ) -> bool {
-    let there = || claims(ledger, (id, share), board);
+    let there = || claims(state, (id, share), board);
     let own = there().find(|it| it.0 == id);
     own.is_some_and(|(_, own)| {
         let all = there().map(|it| it.1);
-        own.has(own.most(), cores(ledger, board), all)
+        own.has(own.max_percent(), cores(state, board), all)
     })
 }
 
 /// What a guest may have of its board now.
 #[must_use]
 pub fn share_of<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
     id: GuestId,
 ) -> Share {
-    let share = ledger.guest(id).map(|guest| guest.share);
+    let share = state.guest(id).map(|guest| guest.share);
     share.unwrap_or(Share::DEFAULT)
 }
 
 fn cores<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
     board: BoardId,
 ) -> u16 {
-    ledger.board(board).map_or(0, |it| it.capacity.cores)
+    state.board(board).map_or(0, |it| it.capacity.cores)
 }
 
 /// The claims on `board` with guest `id` among them, if that had this share.
 fn claims<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
     (id, share): (GuestId, Share),
     board: BoardId,
 ) -> impl Iterator<Item = (GuestId, Claim)> {
-    let own = ledger.guest(id).map(|guest| Claim {
+    let own = state.guest(id).map(|guest| Claim {
         share,
         ..Claim::from(guest)
     });
-    let others = ledger.bound_to(board).filter(move |other| other.0 != id);
+    let others = state.bound_to(board).filter(move |other| other.0 != id);
     let others = others.map(|other| (other.0, Claim::from(other.2)));
     others.chain(own.map(|own| (id, own)))
 }

@@ -1,24 +1,24 @@
 //! What an operator changes while the cluster runs: boards that come and go for good, and guests that are described anew.
 
-use cluster_proto::from_ledger::describe;
-use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation, MoveId, Tenure, Term};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::{
-    Board, Capacity, Class, Decree, Denied, DiskGear, Entry, Gear, GuestSpec, Happening,
+use cluster_proto::guest_from_state::guest_definition;
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation, MigrationId, Tenure, Term};
+use cluster_proto::manifest::NicRules;
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::{
+    Board, Capacity, Class, Command, Denied, DeviceSpec, DiskSpec, Entry, EventKind, GuestSpec,
     Observation, Operation, Outcome, Phase, Reason, RequestId, Volume, VolumeKind, Wanted,
 };
-use cluster_proto::manifest::NicRules;
 use cluster_proto::wire::codec::Writer;
 
 const WEB: GuestId = GuestId(0);
 
-struct Scene(Box<Ledger<8, 4, 4>>);
+struct Scene(Box<ClusterState<8, 4, 4>>);
 
 impl Scene {
     /// So many boards that are in, and a guest that runs on the first.
     fn new(boards: u8) -> Self {
-        let mut scene = Self(Box::new(Ledger::new()));
+        let mut scene = Self(Box::new(ClusterState::new()));
         for at in 0..boards {
             let name = format!("board{at}");
             assert_eq!(scene.admit(at, &name, false, 0), Ok(()));
@@ -29,9 +29,15 @@ impl Scene {
         scene
     }
 
-    fn apply(&mut self, decree: Decree) -> Option<Outcome> {
+    fn apply(&mut self, command: Command) -> Option<Outcome> {
         let (index, term) = (self.0.index.next(), Term(1));
-        let outcome = self.0.apply(index, &Entry { term, decree });
+        let outcome = self.0.apply(
+            index,
+            &Entry {
+                term,
+                decree: command,
+            },
+        );
         outcome.map(|outcome| outcome.1)
     }
 
@@ -40,7 +46,7 @@ impl Scene {
             operator: 1,
             request: self.0.index.0,
         };
-        match self.apply(Decree::Operate { id, operation }) {
+        match self.apply(Command::Operate { id, operation }) {
             Some(Outcome::Done { number }) => Ok(number),
             Some(Outcome::Refused { why }) => Err(why),
             None => panic!("an order has an outcome"),
@@ -58,7 +64,7 @@ impl Scene {
     }
 
     fn join(&mut self, board: BoardId) {
-        self.apply(Decree::Join {
+        self.apply(Command::Join {
             board,
             incarnation: Incarnation(1),
             after: self.0.index,
@@ -78,7 +84,7 @@ impl Scene {
 
     fn run(&mut self, guest: GuestId, board: BoardId) {
         let (epoch, tenure) = (self.0.epoch(guest), self.0.tenure(board));
-        self.apply(Decree::Place {
+        self.apply(Command::Place {
             guest,
             epoch,
             board,
@@ -90,7 +96,7 @@ impl Scene {
 
     fn observe(&mut self, guest: GuestId, seen: Observation) {
         let epoch = self.0.epoch(guest);
-        self.apply(Decree::Observe { guest, epoch, seen });
+        self.apply(Command::Observe { guest, epoch, seen });
     }
 
     fn gone(&mut self, guest: GuestId) {
@@ -227,7 +233,7 @@ fn whatever_ends_a_guest_puts_its_successor_in_its_place_and_removing_it_removes
     assert!(scene.order(replace(second)).is_ok());
     assert!(scene.0.guest(first).is_none(), "it is not wanted any more");
     let tenure = scene.0.tenure(BoardId(0));
-    scene.apply(Decree::Fence {
+    scene.apply(Command::Fence {
         board: BoardId(0),
         tenure,
         reason: Reason::Silent,
@@ -246,7 +252,7 @@ fn whatever_ends_a_guest_puts_its_successor_in_its_place_and_removing_it_removes
     assert_eq!(scene.order(both), Err(Denied::Invalid), "it is web's");
     let restore = Operation::Restore {
         guest: third,
-        id: MoveId::of_file(1),
+        id: MigrationId::of_file(1),
         class: Class::NONE,
         to: None,
     };
@@ -272,11 +278,11 @@ fn what_a_guest_has_besides_is_described_and_travels() {
         multicast: Some(5000),
         ..NicRules::default()
     };
-    let gear = Gear {
+    let device_spec = DeviceSpec {
         virtio_console: true,
         entropy: false,
         cards: [[2, 0, 0, 0, 0, 9]].into_iter().collect(),
-        disks: [DiskGear {
+        disks: [DiskSpec {
             read_only: true,
             overlay_mib: None,
             serial: "db-root".try_into().unwrap(),
@@ -287,21 +293,21 @@ fn what_a_guest_has_besides_is_described_and_travels() {
     };
     let equip = |guest| Operation::Equip {
         guest,
-        gear: gear.clone(),
+        gear: device_spec.clone(),
     };
     assert_eq!(scene.order(equip(WEB)), Err(Denied::Running));
     assert!(scene.order(equip(db)).is_ok());
-    let guest = describe(&scene.0, db).unwrap().guest;
+    let guest = guest_definition(&scene.0, db).unwrap().guest;
     assert_eq!((guest.memory.get(), guest.nics.len()), (120, 2));
     assert_eq!((guest.virtio_console, guest.entropy), (true, false));
     assert!(guest.disks[0].read_only);
-    assert!(guest.nics[0].rules.is_usual() && guest.nics[1].rules == rules);
+    assert!(guest.nics[0].rules.is_default() && guest.nics[1].rules == rules);
     assert_eq!(guest.disks[0].serial.as_str(), "db-root");
 
-    scene.apply(Decree::Clock {
+    scene.apply(Command::Clock {
         at: 1_800_000_000_000,
     });
-    let (mut copy, mut at) = (Box::new(Ledger::<8, 4, 4>::new()), Cursor::START);
+    let (mut copy, mut at) = (Box::new(ClusterState::<8, 4, 4>::new()), Cursor::START);
     let (mut old, mut old_at) = (copy.clone(), at);
     let mut scratch = [0; 600];
     while at != Cursor::END {
@@ -315,7 +321,7 @@ fn what_a_guest_has_besides_is_described_and_travels() {
         old_at = scene.0.write_page_for(5, old_at, &mut page);
         old.read_page(page.bytes()).unwrap();
     }
-    let known = |what: Happening| (what as u8) <= Happening::Armed as u8;
+    let known = |what: EventKind| (what as u8) <= EventKind::Armed as u8;
     assert!(old.events.iter().all(|event| known(event.what)) && old.marks.is_empty());
 }
 

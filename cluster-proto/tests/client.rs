@@ -2,12 +2,12 @@
 
 use cluster_proto::client::{Client, Question, Reply, Unanswered, gather};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::{
-    Board, Capacity, Denied, GuestSpec, Happening, Operation, Outcome, RequestId, Seats, Wanted,
-};
 use cluster_proto::node::{Effect, FrameKey, Node, Setup};
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::{
+    Board, Capacity, Denied, EventKind, GuestSpec, Operation, Outcome, RequestId, Seats, Wanted,
+};
 use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::frame::{Party, Recipient, VERSION};
 use cluster_proto::wire::message::{Role, read_echoes};
@@ -31,7 +31,7 @@ struct World {
     /// Every frame that a board sent to the tool.
     answers: Vec<Vec<u8>>,
     outcome: Option<Result<(RequestId, Outcome), Unanswered>>,
-    copy: Box<Ledger<4, 8, 8>>,
+    copy: Box<ClusterState<4, 8, 8>>,
     next_page: Option<Option<Cursor>>,
     hears: Option<usize>,
 }
@@ -50,17 +50,17 @@ fn setup(board: usize) -> Setup {
     }
 }
 
-fn first(ledger: &mut Ledger<4, 8, 8>) {
+fn first(state: &mut ClusterState<4, 8, 8>) {
     let mut seats = Seats::NONE;
     for at in 0..BOARDS {
         let capacity = Capacity::NONE;
-        ledger.boards[at] = Some(Board {
+        state.boards[at] = Some(Board {
             capacity,
             ..Board::new(Default::default(), true, false)
         });
         seats.add(BoardId(at as u8));
     }
-    ledger.seats = seats;
+    state.seats = seats;
 }
 
 fn guest(name: &str) -> Operation {
@@ -92,7 +92,7 @@ impl World {
             mail: Vec::new(),
             answers: Vec::new(),
             outcome: None,
-            copy: Box::new(Ledger::new()),
+            copy: Box::new(ClusterState::new()),
             next_page: None,
             hears: None,
         };
@@ -224,7 +224,7 @@ fn any_board_passes_an_order_to_the_leader_and_answers_it() {
     let taken = Some(Outcome::Refused { why: Denied::Taken });
     assert_eq!(world.order(guest("web")), taken);
     for node in &world.nodes {
-        assert!(node.ledger().guest(GuestId(0)).is_some());
+        assert!(node.cluster_state().guest(GuestId(0)).is_some());
     }
 }
 
@@ -241,8 +241,8 @@ fn a_board_that_dies_before_it_answers_is_given_up_and_the_order_is_carried_out_
     );
     let leader = world.leader();
     assert!(leader.is_some_and(|leader| leader != asked));
-    let ledger = world.nodes[leader.unwrap_or(0)].ledger();
-    assert_eq!(ledger.guests().count(), 1);
+    let state = world.nodes[leader.unwrap_or(0)].cluster_state();
+    assert_eq!(state.guests().count(), 1);
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn an_order_that_a_leader_has_in_its_log_is_not_said_to_be_refused() {
     // It told nobody else.
     world.apart = true;
     world.run(40_000);
-    assert_eq!(world.nodes[leader].ledger().guests().count(), 0);
+    assert_eq!(world.nodes[leader].cluster_state().guests().count(), 0);
     assert_eq!(world.outcome, Some(Err(Unanswered)));
 }
 
@@ -302,12 +302,12 @@ fn the_ledger_is_shown_whole_and_a_board_says_whom_it_hears() {
     }
     let at = world.leader().unwrap_or(0);
     // What came with version 6 stands behind the first page, and is asked for by itself.
-    let shown = |ledger: &Ledger<4, 8, 8>| ledger.checksum_for(VERSION);
-    assert_eq!(shown(&world.copy), shown(world.nodes[at].ledger()));
-    let joined = |ledger: &Ledger<4, 8, 8>| {
-        let joins = ledger.events.iter();
+    let shown = |state: &ClusterState<4, 8, 8>| state.checksum_for(VERSION);
+    assert_eq!(shown(&world.copy), shown(world.nodes[at].cluster_state()));
+    let joined = |state: &ClusterState<4, 8, 8>| {
+        let joins = state.events.iter();
         joins
-            .filter(|event| event.what == Happening::Joined)
+            .filter(|event| event.what == EventKind::Joined)
             .count()
     };
     assert_eq!(joined(&world.copy), BOARDS);

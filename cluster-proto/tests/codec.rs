@@ -1,10 +1,10 @@
 //! Whatever can be written can be read back the same, and whatever comes from outside is read or refused, without a panic.
 
 use cluster_proto::ids::*;
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::*;
 use cluster_proto::limits::MAX_FRAME;
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::*;
 use cluster_proto::wire::auth::{Authenticator, ClusterKey};
 use cluster_proto::wire::codec::{Reader, Wire, Writer};
 use cluster_proto::wire::frame::{self, Envelope, HEADER, Party, Recipient};
@@ -104,7 +104,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         any::<bool>().prop_map(|on| Operation::Balance { on }),
         any::<(u16, Option<(u16, u16)>)>().prop_map(|(guest, limits)| Operation::Limit {
             guest: GuestId(guest),
-            limits: limits.map(|(least, most)| Limits { least, most }),
+            limits: limits.map(|(least, most)| CapLimits { least, most }),
         }),
         (
             any::<u16>(),
@@ -125,7 +125,7 @@ fn operation() -> impl Strategy<Value = Operation> {
             |(it, class, to)| {
                 Operation::Restore {
                     guest: GuestId(it.0),
-                    id: MoveId::of_file(it.1),
+                    id: MigrationId::of_file(it.1),
                     class,
                     to,
                 }
@@ -169,19 +169,19 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-fn decree() -> impl Strategy<Value = Decree> {
+fn log_command() -> impl Strategy<Value = Command> {
     let id = (any::<u64>(), any::<u64>())
         .prop_map(|(operator, request)| RequestId { operator, request });
     prop_oneof![
-        Just(Decree::Begin {}),
-        (seats(), any::<u64>(), board()).prop_map(|(seats, previous, board)| Decree::Configure {
+        Just(Command::Begin {}),
+        (seats(), any::<u64>(), board()).prop_map(|(seats, previous, board)| Command::Configure {
             seats,
             previous: Index(previous),
             board
         }),
         (board(), any::<u64>(), any::<u64>(), capacity()).prop_map(
             |(board, incarnation, after, capacity)| {
-                Decree::Join {
+                Command::Join {
                     board,
                     incarnation: Incarnation(incarnation),
                     after: Index(after),
@@ -189,13 +189,13 @@ fn decree() -> impl Strategy<Value = Decree> {
                 }
             }
         ),
-        (board(), any::<u64>()).prop_map(|(board, tenure)| Decree::Fence {
+        (board(), any::<u64>()).prop_map(|(board, tenure)| Command::Fence {
             board,
             tenure: Tenure(tenure),
             reason: Reason::Silent
         }),
         (any::<u16>(), any::<u64>(), board(), any::<u64>()).prop_map(
-            |(guest, epoch, board, tenure)| Decree::Place {
+            |(guest, epoch, board, tenure)| Command::Place {
                 guest: GuestId(guest),
                 epoch: Epoch(epoch),
                 board,
@@ -203,7 +203,7 @@ fn decree() -> impl Strategy<Value = Decree> {
                 reason: Reason::Placed,
             }
         ),
-        (any::<u16>(), any::<u64>()).prop_map(|(guest, epoch)| Decree::Observe {
+        (any::<u16>(), any::<u64>()).prop_map(|(guest, epoch)| Command::Observe {
             guest: GuestId(guest),
             epoch: Epoch(epoch),
             seen: Observation::Gone {
@@ -211,17 +211,17 @@ fn decree() -> impl Strategy<Value = Decree> {
             },
         }),
         (any::<u16>(), any::<u64>(), any::<u64>()).prop_map(|(guest, epoch, id)| {
-            Decree::Observe {
+            Command::Observe {
                 guest: GuestId(guest),
                 epoch: Epoch(epoch),
                 seen: Observation::Stays {
-                    id: MoveId(id),
+                    id: MigrationId(id),
                     reason: Reason::NotConverged,
                 },
             }
         }),
         (any::<u16>(), any::<u64>(), board(), any::<u64>()).prop_map(
-            |(guest, epoch, to, tenure)| Decree::Send {
+            |(guest, epoch, to, tenure)| Command::Send {
                 guest: GuestId(guest),
                 epoch: Epoch(epoch),
                 to,
@@ -234,29 +234,29 @@ fn decree() -> impl Strategy<Value = Decree> {
             any::<u64>(),
             proptest::option::of(any::<u64>())
         )
-            .prop_map(|(guest, epoch, complete)| Decree::Hand {
+            .prop_map(|(guest, epoch, complete)| Command::Hand {
                 guest: GuestId(guest),
                 epoch: Epoch(epoch),
-                complete: complete.map(MoveId),
+                complete: complete.map(MigrationId),
                 reason: Reason::CannotMove,
             }),
-        (id, operation()).prop_map(|(id, operation)| Decree::Operate { id, operation }),
-        Just(Decree::Balance {}),
+        (id, operation()).prop_map(|(id, operation)| Command::Operate { id, operation }),
+        Just(Command::Balance {}),
         (any::<(u16, u64, u64, u16, u16)>(), board(), board()).prop_map(
-            |((guest, epoch, tenure, busy, waited), to, board)| Decree::Relieve {
+            |((guest, epoch, tenure, busy, waited), to, board)| Command::Relieve {
                 guest: GuestId(guest),
                 epoch: Epoch(epoch),
                 to,
                 tenure: Tenure(tenure),
                 reason: Reason::Balanced,
-                strain: Strain {
+                strain: Overload {
                     board,
                     busy,
                     waited
                 },
             }
         ),
-        any::<(u16, u64, u16)>().prop_map(|(guest, epoch, cap)| Decree::Cap {
+        any::<(u16, u64, u16)>().prop_map(|(guest, epoch, cap)| Command::Cap {
             guest: GuestId(guest),
             epoch: Epoch(epoch),
             cap,
@@ -314,10 +314,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn a_decree_is_read_as_it_was_written(decree in decree()) {
-        same(&decree)?;
+    fn a_decree_is_read_as_it_was_written(command in log_command()) {
+        same(&command)?;
         let mut buffer = [0; cluster_proto::limits::MAX_DECREE];
-        prop_assert!(decree.put(&mut Writer::new(&mut buffer)).is_ok(), "a decree outgrew its limit");
+        prop_assert!(command.put(&mut Writer::new(&mut buffer)).is_ok(), "a decree outgrew its limit");
     }
 
     #[test]
@@ -366,32 +366,32 @@ proptest! {
     }
 
     #[test]
-    fn a_ledger_survives_its_pages(decrees in proptest::collection::vec(decree(), 0..40), page in cluster_proto::limits::MAX_DECREE..1_300) {
-        let mut ledger = Ledger::<16, 8, 8>::new();
+    fn a_ledger_survives_its_pages(log_commands in proptest::collection::vec(log_command(), 0..40), page in cluster_proto::limits::MAX_DECREE..1_300) {
+        let mut state = ClusterState::<16, 8, 8>::new();
         let mut index = Index(0);
-        for decree in decrees {
+        for command in log_commands {
             index = index.next();
-            ledger.apply(index, &Entry { term: Term(1), decree });
+            state.apply(index, &Entry { term: Term(1), decree: command });
         }
-        let mut copy = Ledger::<16, 8, 8>::new();
+        let mut copy = ClusterState::<16, 8, 8>::new();
         let mut at = Cursor::START;
         while at != Cursor::END {
             let mut buffer = [0; 1_300];
             let mut to = Writer::new(&mut buffer[..page]);
-            let next = ledger.write_page(at, &mut to);
+            let next = state.write_page(at, &mut to);
             prop_assert!(next > at, "a page takes at least one item");
             prop_assert_eq!(copy.read_page(to.bytes()), Ok(()));
             at = next;
         }
-        prop_assert_eq!(ledger.checksum(), copy.checksum());
+        prop_assert_eq!(state.checksum(), copy.checksum());
         // The rings may begin elsewhere; what they hold is the same.
-        prop_assert!(ledger.events.iter().eq(copy.events.iter()));
-        prop_assert_eq!(&ledger.guests, &copy.guests);
+        prop_assert!(state.events.iter().eq(copy.events.iter()));
+        prop_assert_eq!(&state.guests, &copy.guests);
     }
 
     #[test]
     fn any_bytes_are_a_page_or_none(page in proptest::collection::vec(any::<u8>(), 0..300)) {
-        let mut ledger = Ledger::<16, 8, 8>::new();
-        let _ = ledger.read_page(&page);
+        let mut state = ClusterState::<16, 8, 8>::new();
+        let _ = state.read_page(&page);
     }
 }

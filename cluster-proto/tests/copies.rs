@@ -1,8 +1,8 @@
-//! Copies of a guest's volumes in the ledger: a second one comes and goes while the guest runs, and a lost one is taken over.
+//! Copies of a guest's volumes in the cluster state: a second one comes and goes while the guest runs, and a lost one is taken over.
 
 use cluster_proto::ids::*;
-use cluster_proto::ledger::types::*;
-use cluster_proto::placement::{Choice, choose, held_by_volume};
+use cluster_proto::placement::{Choice, choose, pinned_by_volume};
+use cluster_proto::state::types::*;
 
 use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
 
@@ -44,7 +44,7 @@ fn moved() -> Scene {
 #[test]
 fn a_local_volume_moves_with_its_guest_and_holds_it_there() {
     let mut scene = moved();
-    assert_eq!(held_by_volume(&scene.0, GUEST), Some(DESTINATION));
+    assert_eq!(pinned_by_volume(&scene.0, GUEST), Some(DESTINATION));
     assert_eq!(scene.0.replicas(GUEST), None);
     scene.fence(DESTINATION);
     assert_eq!(choose(&scene.0, GUEST), Choice::Nowhere);
@@ -88,8 +88,8 @@ fn a_guest_that_is_described_anew_finds_its_volume_where_that_has_moved() {
                 reason: Reason::Operator,
             },
         );
-        assert_eq!(held_by_volume(&scene.0, GUEST), Some(home));
-        assert_eq!(scene.0.present_home(GUEST, SOURCE), home);
+        assert_eq!(pinned_by_volume(&scene.0, GUEST), Some(home));
+        assert_eq!(scene.0.current_home(GUEST, SOURCE), home);
     }
 }
 
@@ -147,7 +147,7 @@ fn a_third_copy_is_chosen_by_the_ledger_only_before_the_first_use() {
         rules: ReplicaRules {
             copies,
             min_copies,
-            ..ReplicaRules::USUAL
+            ..ReplicaRules::DEFAULT
         },
     };
     let keep_on = |boards: &[BoardId]| Operation::Relocate {
@@ -172,7 +172,7 @@ fn a_third_copy_is_chosen_by_the_ledger_only_before_the_first_use() {
     assert_eq!(scene.order(keep_on(&all[..1])), refused(Denied::NoBoard));
     assert_eq!(scene.order(keep_on(&all[..2])), DONE);
     let (what, _, board) = scene.last();
-    assert_eq!((what, board), (Happening::OutOfStep, THIRD));
+    assert_eq!((what, board), (EventKind::OutOfStep, THIRD));
     let set = scene.0.replicas(GUEST).expect("it has some");
     assert_eq!((set.rules.copies, set.rules.min_copies), (2, 2));
     assert_eq!(scene.order(keep_on(&all)), DONE);
@@ -196,13 +196,13 @@ fn a_copy_is_taken_over_once_and_only_while_it_is_lost() {
     let decline = |board| Operation::Decline {
         guest: GUEST,
         board,
-        why: Some(Hindrance::NoRoom),
+        why: Some(ReplicaObstacle::NoRoom),
     };
     assert_eq!(scene.order(decline(SOURCE)), refused(Denied::NoBoard));
     assert_eq!(scene.order(decline(DESTINATION)), DONE);
     assert_eq!(scene.order(volunteer(0)), refused(Denied::Outdated));
     assert_eq!(scene.order(volunteer(1)), DONE);
-    assert_eq!(scene.last(), (Happening::Rebuilding, Reason::None, THIRD));
+    assert_eq!(scene.last(), (EventKind::Rebuilding, Reason::None, THIRD));
     assert_eq!(scene.order(volunteer(1)), refused(Denied::Outdated));
     let set = scene.0.replicas(GUEST).expect("it has some");
     assert_eq!(set.boards, [SOURCE, THIRD].into_iter().collect());

@@ -1,22 +1,22 @@
-//! What a manifest says is in the cluster's first ledger.
+//! What a manifest says is in the cluster's first cluster state.
 
 use std::slice::from_ref;
 
 use cluster_proto::area::AREA_SECTORS;
-use cluster_proto::first_ledger::{FirstError, first_ledger};
-use cluster_proto::from_ledger::{describe, without_unagreed};
+use cluster_proto::first_ledger::{InitialStateError, initial_state};
+use cluster_proto::guest_from_state::{guest_definition, strip_uncommitted_rules};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::{Answered, Event};
-use cluster_proto::ledger::types::{Denied, VolumeKind, Wanted};
 use cluster_proto::limits::{
     ANSWERS, BOARDS, EVENTS, GUESTS, JOURNAL_GROWTH, LOG, MAX_RECORD, PAYLOAD, SECTOR_BODY, VOLUMES,
 };
 use cluster_proto::manifest::*;
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::{CompletedRequest, Event};
+use cluster_proto::state::types::{Denied, VolumeKind, Wanted};
 use cluster_proto::wire::codec::Writer;
 
-type FullLedger = Ledger<BOARDS, GUESTS, VOLUMES>;
+type FullClusterState = ClusterState<BOARDS, GUESTS, VOLUMES>;
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -112,11 +112,11 @@ fn packed_boards(own: u8, boards: &[Board], images: u16, guests: &[Guest]) -> Ve
     bytes.unwrap().to_vec()
 }
 
-fn made(bytes: &[u8]) -> Result<(u64, Box<FullLedger>), FirstError> {
-    let mut ledger = Box::new(FullLedger::new());
+fn made(bytes: &[u8]) -> Result<(u64, Box<FullClusterState>), InitialStateError> {
+    let mut state = Box::new(FullClusterState::new());
     let view = ManifestView::parse(bytes).unwrap();
-    let digest = first_ledger(&view, &mut ledger)?;
-    Ok((digest, ledger))
+    let digest = initial_state(&view, &mut state)?;
+    Ok((digest, state))
 }
 
 #[test]
@@ -127,8 +127,8 @@ fn a_guest_comes_with_all_that_places_it() {
         local("web-again", "data"),
     ];
     let bytes = packed(0, 4, 2, &[guest("web", &disks)]);
-    let (_, ledger) = made(&bytes).unwrap();
-    let spec = &ledger.guest(GuestId(0)).unwrap().spec;
+    let (_, state) = made(&bytes).unwrap();
+    let spec = &state.guest(GuestId(0)).unwrap().spec;
     assert_eq!(spec.name, "web");
     assert_eq!(
         (spec.memory_mib, spec.vcpus, spec.priority),
@@ -142,7 +142,7 @@ fn a_guest_comes_with_all_that_places_it() {
     assert_eq!(spec.mac, [2, 0, 0, 0, 0, 9]);
     assert_eq!((spec.apart, spec.allowed), (3, BoardSet(0b110)));
     assert_eq!(spec.wanted, Wanted::Stopped);
-    let volumes: Vec<_> = ledger.volumes.iter().flatten().collect();
+    let volumes: Vec<_> = state.volumes.iter().flatten().collect();
     assert_eq!(volumes.len(), 2, "two disks over one volume are one volume");
     assert_eq!(
         (volumes[0].kind, volumes[0].size_mib),
@@ -153,9 +153,9 @@ fn a_guest_comes_with_all_that_places_it() {
         (VolumeKind::Local, BoardId(2))
     );
     assert_eq!(volumes[1].name, "data");
-    assert_eq!(ledger.images.len(), 2);
+    assert_eq!(state.images.len(), 2);
     assert!(
-        ledger.images.iter().all(|image| image.held.len() == 4),
+        state.images.iter().all(|image| image.held.len() == 4),
         "every package has every image"
     );
 }
@@ -163,12 +163,12 @@ fn a_guest_comes_with_all_that_places_it() {
 #[test]
 fn an_odd_number_votes_and_no_seat_is_taken() {
     for (boards, voters) in [(1, 1), (2, 1), (3, 3), (4, 3), (7, 7), (8, 7), (16, 7)] {
-        let (_, ledger) = made(&packed(0, boards, 0, &[])).unwrap();
-        assert_eq!(ledger.seats.iter().count(), voters);
-        assert_eq!(ledger.seats.taken(), 0);
-        assert_eq!(ledger.boards().count(), boards);
+        let (_, state) = made(&packed(0, boards, 0, &[])).unwrap();
+        assert_eq!(state.seats.iter().count(), voters);
+        assert_eq!(state.seats.taken(), 0);
+        assert_eq!(state.boards().count(), boards);
         assert_eq!(
-            ledger.boards().filter(|(_, board)| board.votes).count(),
+            state.boards().filter(|(_, board)| board.votes).count(),
             voters
         );
     }
@@ -197,16 +197,16 @@ fn a_witness_votes_and_holds_nothing() {
             if backwards {
                 list.reverse();
             }
-            let (_, ledger) = made(&packed_boards(0, &list, 2, &[])).unwrap();
+            let (_, state) = made(&packed_boards(0, &list, 2, &[])).unwrap();
             let voting_as = |witness| {
-                let those = ledger.boards().filter(|(_, board)| board.votes);
+                let those = state.boards().filter(|(_, board)| board.votes);
                 those.filter(|(_, board)| board.witness == witness).count()
             };
             assert_eq!((voting_as(false), voting_as(true)), voting);
-            assert_eq!(ledger.seats.iter().count(), voting.0 + voting.1);
-            let hosts = ledger.boards().filter(|(_, board)| !board.witness);
+            assert_eq!(state.seats.iter().count(), voting.0 + voting.1);
+            let hosts = state.boards().filter(|(_, board)| !board.witness);
             let holding: u64 = hosts.map(|(id, _)| id.bit()).sum();
-            assert!(ledger.images.iter().all(|image| image.held.0 == holding));
+            assert!(state.images.iter().all(|image| image.held.0 == holding));
         }
     }
 }
@@ -223,13 +223,13 @@ fn it_is_the_same_on_every_board_and_no_other_clusters() {
     assert_ne!(made(&packed(0, 3, 3, &guests)).unwrap().0, digests[0]);
 }
 
-/// How long a ledger is in a journal.
-fn bytes_of(ledger: &FullLedger) -> usize {
+/// How long a cluster state is in a journal.
+fn bytes_of(state: &FullClusterState) -> usize {
     let (mut at, mut bytes) = (Cursor::START, 0);
     while at != Cursor::END {
         let mut page = [0; PAYLOAD];
         let mut to = Writer::new(&mut page);
-        at = ledger.write_page(at, &mut to);
+        at = state.write_page(at, &mut to);
         bytes += MAX_RECORD - PAYLOAD + to.used();
     }
     bytes
@@ -241,54 +241,60 @@ fn the_largest_cluster_fits_but_for_its_volumes() {
         .map(|at| guest(&format!("guest{at}"), &[ephemeral("a"), ephemeral("b")]))
         .collect();
     let images = MAX_IMAGES as u16;
-    let (_, ledger) = made(&packed(0, MAX_BOARDS, images, &guests)).unwrap();
-    assert_eq!(ledger.guests().count(), GUESTS);
-    assert_eq!(ledger.images.len(), MAX_IMAGES);
-    assert_eq!(ledger.volumes.iter().flatten().count(), VOLUMES);
+    let (_, state) = made(&packed(0, MAX_BOARDS, images, &guests)).unwrap();
+    assert_eq!(state.guests().count(), GUESTS);
+    assert_eq!(state.images.len(), MAX_IMAGES);
+    assert_eq!(state.volumes.iter().flatten().count(), VOLUMES);
     // With all that can happen to it, it has room on a board's disk.
-    let happened = EVENTS * size_of::<Event>() + ANSWERS * size_of::<Answered>();
+    let happened = EVENTS * size_of::<Event>() + ANSWERS * size_of::<CompletedRequest>();
     let version_7 =
-        size_of_val(&ledger.options) + size_of_val(&ledger.services) + size_of_val(&ledger.groups);
-    let journal = bytes_of(&ledger) + version_7 + happened + LOG * MAX_RECORD;
+        size_of_val(&state.options) + size_of_val(&state.services) + size_of_val(&state.groups);
+    let journal = bytes_of(&state) + version_7 + happened + LOG * MAX_RECORD;
     let room = (AREA_SECTORS - 2 - JOURNAL_GROWTH as usize) * SECTOR_BODY;
     assert!(journal < room, "{journal} bytes in {room}");
 
     let mut many = guests.clone();
     many[63] = guest("guest63", &[ephemeral("a"), ephemeral("b"), ephemeral("c")]);
     let refused = made(&packed(0, MAX_BOARDS, images, &many)).map(|_| ());
-    assert_eq!(refused, Err(FirstError::Disk(63, Denied::Capacity)));
+    assert_eq!(refused, Err(InitialStateError::Disk(63, Denied::Capacity)));
 }
 
 #[test]
 fn an_image_that_is_not_there_is_noticed() {
     let refused = made(&packed(0, 3, 1, &[guest("web", &[])])).map(|_| ());
-    assert_eq!(refused, Err(FirstError::NoImage(0)));
-    let small = Ledger::<2, 8, 8>::new();
+    assert_eq!(refused, Err(InitialStateError::NoImage(0)));
+    let small = ClusterState::<2, 8, 8>::new();
     let mut small = Box::new(small);
     let bytes = packed(0, 3, 0, &[]);
     let view = ManifestView::parse(&bytes).unwrap();
-    assert_eq!(first_ledger(&view, &mut small), Err(FirstError::Boards));
+    assert_eq!(
+        initial_state(&view, &mut small),
+        Err(InitialStateError::Boards)
+    );
 }
 
-/// A board of an older release reads neither the package nor the ledger: it stays outside rather than run the guest without.
+/// A board of an older release reads neither the package nor the cluster state: it stays outside rather than run the guest without.
 #[test]
 fn what_a_card_may_do_is_agreed_and_keeps_older_boards_out() {
     let plain = guest("web", &[]);
     let mut ruled = plain.clone();
     ruled.nics[0].rules.any = true;
-    let (plain_digest, plain_ledger) = made(&packed(0, 4, 2, from_ref(&plain))).unwrap();
-    let (digest, ledger) = made(&packed(0, 4, 2, from_ref(&ruled))).unwrap();
+    let (plain_digest, plain_cluster_state) = made(&packed(0, 4, 2, from_ref(&plain))).unwrap();
+    let (digest, state) = made(&packed(0, 4, 2, from_ref(&ruled))).unwrap();
     assert_ne!(digest, plain_digest);
-    assert_eq!((plain_ledger.terms.version, ledger.terms.version), (5, 6));
-    let described = describe(&ledger, GuestId(0)).unwrap().guest;
+    assert_eq!(
+        (plain_cluster_state.terms.version, state.terms.version),
+        (5, 6)
+    );
+    let described = guest_definition(&state, GuestId(0)).unwrap().guest;
     assert_eq!(described.nics, ruled.nics);
 
     // A package that is newer than what is agreed changes nothing yet.
     let mut early = ruled.clone();
-    without_unagreed(&mut early, &plain_ledger, GuestId(0));
+    strip_uncommitted_rules(&mut early, &plain_cluster_state, GuestId(0));
     assert_eq!(early, plain);
     let mut agreed = ruled.clone();
-    without_unagreed(&mut agreed, &ledger, GuestId(0));
+    strip_uncommitted_rules(&mut agreed, &state, GuestId(0));
     assert_eq!(agreed, ruled);
 }
 
@@ -298,12 +304,15 @@ fn a_guest_that_is_to_stay_is_so_in_the_ledger() {
     let mut stays = guest("web", &[]);
     stays.stay = true;
     let others = guest("db", &[]);
-    let (digest, ledger) = made(&packed(0, 4, 2, &[others.clone(), stays.clone()])).unwrap();
-    let is_to_stay = |at| ledger.is_to_stay(GuestId(at));
+    let (digest, state) = made(&packed(0, 4, 2, &[others.clone(), stays.clone()])).unwrap();
+    let is_to_stay = |at| state.is_to_stay(GuestId(at));
     assert_eq!([0, 1, 2].map(is_to_stay), [false, true, false]);
-    assert!(describe(&ledger, GuestId(1)).unwrap().guest.stay);
+    assert!(guest_definition(&state, GuestId(1)).unwrap().guest.stay);
     stays.stay = false;
-    let (plain, plain_ledger) = made(&packed(0, 4, 2, &[others, stays])).unwrap();
+    let (plain, plain_cluster_state) = made(&packed(0, 4, 2, &[others, stays])).unwrap();
     assert_ne!(digest, plain);
-    assert_eq!((plain_ledger.terms.version, ledger.terms.version), (5, 6));
+    assert_eq!(
+        (plain_cluster_state.terms.version, state.terms.version),
+        (5, 6)
+    );
 }

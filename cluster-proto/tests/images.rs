@@ -1,14 +1,14 @@
-//! What the ledger notes of images, and of sizes that nobody could make.
+//! What the cluster state notes of images, and of sizes that nobody could make.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Index, Term, VolumeId};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::{
-    Decree, Denied, Digest, Entry, GuestSpec, Operation, Outcome, RequestId, Volume, VolumeKind,
+use cluster_proto::limits::{GUESTS, IMAGES_PER_GUEST};
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::{
+    Command, Denied, Digest, Entry, GuestSpec, Operation, Outcome, RequestId, Volume, VolumeKind,
     Wanted,
 };
-use cluster_proto::limits::{GUESTS, IMAGES_PER_GUEST};
 
-type Small = Ledger<4, GUESTS, 2>;
+type Small = ClusterState<4, GUESTS, 2>;
 
 fn digest(number: usize) -> Digest {
     let mut digest = [1; 32];
@@ -24,57 +24,57 @@ fn spec(name: &str, kernel: Digest) -> GuestSpec {
     }
 }
 
-fn order(ledger: &mut Small, operation: Operation) -> Outcome {
-    let index: Index = ledger.index.next();
+fn order(state: &mut Small, operation: Operation) -> Outcome {
+    let index: Index = state.index.next();
     let id = RequestId {
         operator: 1,
         request: index.0,
     };
     let entry = Entry {
         term: Term(1),
-        decree: Decree::Operate { id, operation },
+        decree: Command::Operate { id, operation },
     };
-    ledger.apply(index, &entry).expect("an outcome").1
+    state.apply(index, &entry).expect("an outcome").1
 }
 
-fn hold(ledger: &mut Small, digest: Digest, board: u8, holds: bool) -> Outcome {
+fn hold(state: &mut Small, digest: Digest, board: u8, holds: bool) -> Outcome {
     let operation = Operation::HoldImage {
         digest,
         size: 1,
         board: BoardId(board),
         holds,
     };
-    order(ledger, operation)
+    order(state, operation)
 }
 
 const DONE: Outcome = Outcome::Done { number: u16::MAX };
 
 #[test]
 fn guests_come_and_go_with_images_of_their_own() {
-    let mut ledger = Box::new(Small::new());
-    assert_eq!(hold(&mut ledger, digest(9_999), 0, true), DONE);
+    let mut state = Box::new(Small::new());
+    assert_eq!(hold(&mut state, digest(9_999), 0, true), DONE);
     let kept = spec("kept", digest(9_999));
     assert_eq!(
-        order(&mut ledger, Operation::CreateGuest { spec: kept }),
+        order(&mut state, Operation::CreateGuest { spec: kept }),
         Outcome::Done { number: 0 }
     );
     for number in 0..2 * GUESTS * IMAGES_PER_GUEST {
         // Each has two; the second comes before anybody names the first.
         let (kernel, initrd) = (digest(2 * number), digest(2 * number + 1));
-        assert_eq!(hold(&mut ledger, kernel, 0, true), DONE);
-        assert_eq!(hold(&mut ledger, initrd, 0, true), DONE);
-        let known = |digest: Digest| ledger.images.iter().any(|image| image.digest == digest);
+        assert_eq!(hold(&mut state, kernel, 0, true), DONE);
+        assert_eq!(hold(&mut state, initrd, 0, true), DONE);
+        let known = |digest: Digest| state.images.iter().any(|image| image.digest == digest);
         assert!(known(kernel) && known(initrd), "guest {number}");
         let mut spec = spec("late", kernel);
         spec.initrd = initrd;
         let guest = GuestId(1);
         assert_eq!(
-            order(&mut ledger, Operation::CreateGuest { spec }),
+            order(&mut state, Operation::CreateGuest { spec }),
             Outcome::Done { number: 1 }
         );
-        order(&mut ledger, Operation::DeleteGuest { guest });
+        order(&mut state, Operation::DeleteGuest { guest });
     }
-    let mut images = ledger.images.iter();
+    let mut images = state.images.iter();
     assert!(
         images.any(|image| image.digest == digest(9_999)),
         "what a guest names is not forgotten"
@@ -83,26 +83,26 @@ fn guests_come_and_go_with_images_of_their_own() {
 
 #[test]
 fn boards_that_speak_at_once_are_both_noted() {
-    let mut ledger = Box::new(Small::new());
-    let held = |ledger: &Small| ledger.images.get(0).map(|image| image.held);
-    hold(&mut ledger, digest(1), 0, true);
-    hold(&mut ledger, digest(1), 2, true);
-    assert_eq!(held(&ledger), Some(BoardSet(0b101)));
-    hold(&mut ledger, digest(1), 0, false);
-    assert_eq!(held(&ledger), Some(BoardSet(0b100)));
-    hold(&mut ledger, digest(1), 2, false);
-    assert_eq!(held(&ledger), None);
+    let mut state = Box::new(Small::new());
+    let held = |state: &Small| state.images.get(0).map(|image| image.held);
+    hold(&mut state, digest(1), 0, true);
+    hold(&mut state, digest(1), 2, true);
+    assert_eq!(held(&state), Some(BoardSet(0b101)));
+    hold(&mut state, digest(1), 0, false);
+    assert_eq!(held(&state), Some(BoardSet(0b100)));
+    hold(&mut state, digest(1), 2, false);
+    assert_eq!(held(&state), None);
     assert!(
-        ledger.answers.is_empty(),
+        state.answers.is_empty(),
         "boards displace no operator's answers"
     );
 }
 
 #[test]
 fn a_volume_larger_than_any_disk_is_refused() {
-    let mut ledger = Box::new(Small::new());
+    let mut state = Box::new(Small::new());
     let spec = spec("web", digest(1));
-    order(&mut ledger, Operation::CreateGuest { spec });
+    order(&mut state, Operation::CreateGuest { spec });
     let volume = |size_mib| Volume {
         name: "root".try_into().expect("short"),
         guest: GuestId(0),
@@ -113,7 +113,7 @@ fn a_volume_larger_than_any_disk_is_refused() {
     };
     let mut create = |size_mib| {
         let volume = volume(size_mib);
-        order(&mut ledger, Operation::CreateVolume { volume })
+        order(&mut state, Operation::CreateVolume { volume })
     };
     let invalid = Outcome::Refused {
         why: Denied::Invalid,
@@ -127,6 +127,6 @@ fn a_volume_larger_than_any_disk_is_refused() {
             number: VolumeId(0).0
         }
     );
-    let described = cluster_proto::from_ledger::describe(&ledger, GuestId(0));
+    let described = cluster_proto::guest_from_state::guest_definition(&state, GuestId(0));
     assert!(described.is_err(), "it leaves the guest no memory");
 }

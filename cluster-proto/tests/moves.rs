@@ -1,27 +1,31 @@
-//! Moves in the ledger: what may be ordered, what ends one, and which copy is the guest.
+//! Moves in the cluster state: what may be ordered, what ends one, and which copy is the guest.
 
-use cluster_proto::ids::{BoardId, GuestId, Incarnation, MoveId};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::{
-    Decree, Denied, Difference, Happening, Observation, Operation, Origin, Outcome, Phase, Reason,
-    Replica, SetChange, VolumeKind,
-};
+use cluster_proto::ids::{BoardId, GuestId, Incarnation, MigrationId};
 use cluster_proto::limits::{DOWNTIME_MS_MAX, DOWNTIME_MS_MIN, PAYLOAD};
 use cluster_proto::placement::{Choice, Verdict, choose, choose_live, verdict, verdict_live, why};
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::{
+    Command, Denied, EventKind, Incompatibility, Observation, Operation, Origin, Outcome, Phase,
+    Reason, Replica, SetChange, VolumeKind,
+};
 use cluster_proto::wire::codec::Writer;
 
 use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
 
 /// A scene in which the guest is on its way to [`DESTINATION`].
-fn moving() -> (Scene, MoveId) {
+fn moving() -> (Scene, MigrationId) {
     let mut scene = Scene::new();
     assert_eq!(
         scene.migrate(Some(DESTINATION)),
         Outcome::Done { number: 0 }
     );
     let id = scene.moving().expect("just ordered");
-    assert_eq!(id, MoveId(scene.0.index.0), "a move has its decree's index");
+    assert_eq!(
+        id,
+        MigrationId(scene.0.index.0),
+        "a move has its decree's index"
+    );
     (scene, id)
 }
 
@@ -89,7 +93,7 @@ fn the_destination_that_has_all_has_the_guest() {
     assert_eq!((scene.moving(), guest.stays), (None, 0));
     assert_eq!(
         scene.last(),
-        (Happening::Handed, Reason::Operator, DESTINATION)
+        (EventKind::Handed, Reason::Operator, DESTINATION)
     );
     // Whoever asks again, or asks to keep it, is too late.
     let after = scene.0.guests.clone();
@@ -120,7 +124,7 @@ fn of_two_questions_the_first_decides() {
         assert_eq!((scene.moving(), guest.stays), (None, 1));
     };
     kept(&scene);
-    assert_eq!(scene.last().0, Happening::Stayed);
+    assert_eq!(scene.last().0, EventKind::Stayed);
     scene.hand(before, Some(id));
     kept(&scene);
 }
@@ -138,7 +142,7 @@ fn whoever_takes_a_drain_back_keeps_the_guest_that_was_leaving() {
     assert!(scene.moving().is_some());
     scene.order(drain(false));
     assert_eq!(scene.moving(), None);
-    assert_eq!(scene.last(), (Happening::Stayed, Reason::Operator, SOURCE));
+    assert_eq!(scene.last(), (EventKind::Stayed, Reason::Operator, SOURCE));
     // An operator's own order to move it stands.
     scene.migrate(Some(DESTINATION));
     scene.order(drain(false));
@@ -152,7 +156,7 @@ fn a_question_about_another_move_keeps_the_guest() {
         scene.order(Operation::CancelMove { guest: GUEST }),
         Outcome::Done { number: 0 }
     );
-    assert_eq!(scene.last(), (Happening::Stayed, Reason::Operator, SOURCE));
+    assert_eq!(scene.last(), (EventKind::Stayed, Reason::Operator, SOURCE));
     assert_eq!(
         scene.migrate(Some(DESTINATION)),
         Outcome::Done { number: 0 }
@@ -224,10 +228,10 @@ fn an_owner_gives_up_the_move_that_it_names_and_no_other() {
     let (mut scene, id) = moving();
     let reason = Reason::NotConverged;
     let stays = |id| Observation::Stays { id, reason };
-    scene.observe(GUEST, stays(MoveId(id.0 + 1)));
+    scene.observe(GUEST, stays(MigrationId(id.0 + 1)));
     assert_eq!(scene.moving(), Some(id));
     scene.observe(GUEST, stays(id));
-    assert_eq!(scene.last(), (Happening::Stayed, reason, SOURCE));
+    assert_eq!(scene.last(), (EventKind::Stayed, reason, SOURCE));
     let explained = why(&scene.0, GUEST).expect("known");
     assert_eq!((explained.moving, explained.stays), (None, 1));
     assert_eq!(explained.stay, reason);
@@ -281,7 +285,7 @@ fn a_guest_goes_on_within_its_class_only() {
     assert_eq!(choose_live(&scene.0, GUEST), Some(BoardId(2)));
     assert_eq!(
         verdict_live(&scene.0, GUEST, DESTINATION),
-        Verdict::Class(Difference::Frequency { need: 0, has: 2 })
+        Verdict::Class(Incompatibility::Frequency { need: 0, has: 2 })
     );
     assert_eq!(scene.migrate(Some(DESTINATION)), refused(Denied::NoBoard));
     assert!(matches!(
@@ -300,7 +304,7 @@ fn the_largest_guest_on_its_way_fits_a_page() {
         guest.spec.command_line = line.as_str().try_into().expect("full");
         guest.origin = Origin::Arrived { id };
     }
-    let mut copy = Ledger::<4, 4, 2>::new();
+    let mut copy = ClusterState::<4, 4, 2>::new();
     let mut at = Cursor::START;
     while at != Cursor::END {
         let mut room = [0; PAYLOAD];
@@ -380,7 +384,7 @@ fn replicated_volumes_say_where_a_guest_may_go() {
     let hand = |scene: &mut Scene| {
         let order = scene.0.guest(GUEST).and_then(|it| it.moving.clone());
         let epoch = scene.0.epoch(GUEST);
-        scene.apply(Decree::Hand {
+        scene.apply(Command::Hand {
             guest: GUEST,
             epoch,
             complete: order.map(|it| it.id),

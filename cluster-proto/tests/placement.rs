@@ -1,20 +1,20 @@
 //! Where guests go, and why not elsewhere.
 
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Incarnation, Tenure, Term};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::{
-    Board, Capacity, Decree, Denied, Entry, GuestSpec, Observation, Operation, Outcome, Phase,
-    Reason, RequestId, Volume, VolumeKind,
-};
 use cluster_proto::limits::BOARD_GUESTS;
 use cluster_proto::placement::{
-    Avoid, Choice, Verdict, choose, choose_except, choose_live, fits_elsewhere, missing_spare,
-    shares_cores, verdict, why,
+    Choice, PlacementHints, Verdict, choose, choose_except, choose_live, fits_elsewhere,
+    missing_spare, shares_cores, verdict, why,
 };
 use cluster_proto::shares::keeps_caps;
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::{
+    Board, Capacity, Command, Denied, Entry, GuestSpec, Observation, Operation, Outcome, Phase,
+    Reason, RequestId, Volume, VolumeKind,
+};
 use proptest::prelude::*;
 
-type TestLedger = Ledger<8, 16, 8>;
+type TestClusterState = ClusterState<8, 16, 8>;
 
 /// A board that is in, with so much memory and four cores.
 fn board(memory_mib: u32) -> Board {
@@ -26,12 +26,12 @@ fn board(memory_mib: u32) -> Board {
     }
 }
 
-fn boards(memories: &[u32]) -> TestLedger {
-    let mut ledger = TestLedger::new();
+fn boards(memories: &[u32]) -> TestClusterState {
+    let mut state = TestClusterState::new();
     for (at, memory) in memories.iter().enumerate() {
-        ledger.boards[at] = Some(board(*memory));
+        state.boards[at] = Some(board(*memory));
     }
-    ledger
+    state
 }
 
 fn spec(memory_mib: u32, priority: u8) -> GuestSpec {
@@ -41,74 +41,80 @@ fn spec(memory_mib: u32, priority: u8) -> GuestSpec {
     }
 }
 
-fn add(ledger: &mut TestLedger, mut spec: GuestSpec) -> GuestId {
-    let name = format!("guest{}", ledger.guests().count());
+fn add(state: &mut TestClusterState, mut spec: GuestSpec) -> GuestId {
+    let name = format!("guest{}", state.guests().count());
     spec.name = name.as_str().try_into().unwrap();
-    GuestId(ledger.create_guest(&spec).unwrap())
+    GuestId(state.create_guest(&spec).unwrap())
 }
 
-/// Gives `guest` to `to`, by the decree that does it.
-fn own(ledger: &mut TestLedger, guest: GuestId, to: u8) {
-    let decree = Decree::Place {
+/// Gives `guest` to `to`, by the log entry that does it.
+fn own(state: &mut TestClusterState, guest: GuestId, to: u8) {
+    let command = Command::Place {
         guest,
-        epoch: ledger.epoch(guest),
+        epoch: state.epoch(guest),
         board: BoardId(to),
         tenure: Tenure(1),
         reason: Reason::Placed,
     };
     let term = Term(1);
-    let index = ledger.index.next();
-    ledger.apply(index, &Entry { term, decree });
-    assert_eq!(ledger.guest(guest).unwrap().phase, Phase::Starting);
+    let index = state.index.next();
+    state.apply(
+        index,
+        &Entry {
+            term,
+            decree: command,
+        },
+    );
+    assert_eq!(state.guest(guest).unwrap().phase, Phase::Starting);
 }
 
-fn owned(ledger: &mut TestLedger, spec: GuestSpec, to: u8) -> GuestId {
-    let guest = add(ledger, spec);
-    own(ledger, guest, to);
+fn owned(state: &mut TestClusterState, spec: GuestSpec, to: u8) -> GuestId {
+    let guest = add(state, spec);
+    own(state, guest, to);
     guest
 }
 
 #[test]
 fn the_board_with_the_most_memory_left_is_best_and_the_lowest_number_among_equals() {
-    let mut ledger = boards(&[512, 1_024, 1_024]);
-    let guest = add(&mut ledger, spec(256, 1));
-    assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(1)));
-    owned(&mut ledger, spec(300, 1), 1);
-    assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(2)));
-    owned(&mut ledger, spec(800, 1), 2);
+    let mut state = boards(&[512, 1_024, 1_024]);
+    let guest = add(&mut state, spec(256, 1));
+    assert_eq!(choose(&state, guest), Choice::Board(BoardId(1)));
+    owned(&mut state, spec(300, 1), 1);
+    assert_eq!(choose(&state, guest), Choice::Board(BoardId(2)));
+    owned(&mut state, spec(800, 1), 2);
     assert_eq!(
-        verdict(&ledger, guest, BoardId(0)),
+        verdict(&state, guest, BoardId(0)),
         Verdict::Fits { left: 256 }
     );
     assert_eq!(
-        verdict(&ledger, guest, BoardId(1)),
+        verdict(&state, guest, BoardId(1)),
         Verdict::Fits { left: 468 }
     );
     let short = Verdict::Memory {
         need: 256,
         left: 224,
     };
-    assert_eq!(verdict(&ledger, guest, BoardId(2)), short);
+    assert_eq!(verdict(&state, guest, BoardId(2)), short);
 }
 
 #[test]
 fn a_guest_goes_where_it_will_wait_the_least_and_anywhere_if_need_be() {
-    let mut ledger = boards(&[2_048, 1_024, 512]);
-    let guest = add(&mut ledger, spec(600, 1));
+    let mut state = boards(&[2_048, 1_024, 512]);
+    let guest = add(&mut state, spec(600, 1));
     for board in [0, 0, 0, 0, 1] {
         let vcpus = if board == 0 { 1 } else { 4 };
         let spec = GuestSpec {
             vcpus,
             ..spec(10, 1)
         };
-        owned(&mut ledger, spec, board);
+        owned(&mut state, spec, board);
     }
     // What the guest wants, what each of the four on the first board does, and the one on the second.
     let chosen = |wants: [Option<u16>; 3]| {
         let [own, first, second] = wants;
         let wants = [own, first, first, first, first, second];
         let (away, wants) = (BoardSet(0), &wants);
-        choose_except(&ledger, guest, Avoid { away, wants })
+        choose_except(&state, guest, PlacementHints { away, wants })
     };
     let [first, second] = [0, 1].map(|it| Choice::Board(BoardId(it)));
     assert_eq!(chosen([Some(1_000), None, None]), first);
@@ -124,132 +130,144 @@ fn a_guest_goes_where_it_will_wait_the_least_and_anywhere_if_need_be() {
 
 #[test]
 fn after_a_board_that_could_not_start_it_each_other_has_its_turn() {
-    let mut ledger = boards(&[1_024, 256, 2_048, 1_024]);
-    let guest = add(&mut ledger, spec(512, 1));
+    let mut state = boards(&[1_024, 256, 2_048, 1_024]);
+    let guest = add(&mut state, spec(512, 1));
     for best in [2, 3, 0, 2] {
-        assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(best)));
-        own(&mut ledger, guest, best);
-        let decree = Decree::Observe {
+        assert_eq!(choose(&state, guest), Choice::Board(BoardId(best)));
+        own(&mut state, guest, best);
+        let command = Command::Observe {
             guest,
-            epoch: ledger.epoch(guest),
+            epoch: state.epoch(guest),
             seen: Observation::Gone {
                 reason: Reason::StartFailed,
             },
         };
         let term = Term(1);
-        ledger.apply(ledger.index.next(), &Entry { term, decree });
+        state.apply(
+            state.index.next(),
+            &Entry {
+                term,
+                decree: command,
+            },
+        );
     }
 }
 
 #[test]
 fn a_board_runs_so_many_guests_and_no_more() {
     const MANY: usize = BOARD_GUESTS + 2;
-    let mut ledger = Ledger::<2, MANY, 1>::new();
-    ledger.boards[0] = Some(board(60_000));
-    ledger.boards[1] = Some(board(1_024));
+    let mut state = ClusterState::<2, MANY, 1>::new();
+    state.boards[0] = Some(board(60_000));
+    state.boards[1] = Some(board(1_024));
     let mut create = |name: usize, priority| {
         let mut spec = spec(128, priority);
         spec.name = format!("guest{name}").as_str().try_into().unwrap();
-        GuestId(ledger.create_guest(&spec).unwrap())
+        GuestId(state.create_guest(&spec).unwrap())
     };
     let guests: Vec<_> = (0..MANY)
         .map(|at| create(at, 1 + u8::from(at == MANY - 1)))
         .collect();
     for &guest in &guests[..BOARD_GUESTS] {
-        let entry = ledger.guests[guest.at()].guest.as_mut().unwrap();
+        let entry = state.guests[guest.at()].guest.as_mut().unwrap();
         (entry.phase, entry.owner, entry.tenure) = (Phase::Running, BoardId(0), Tenure(1));
     }
     let (next, urgent) = (guests[BOARD_GUESTS], guests[MANY - 1]);
-    assert_eq!(verdict(&ledger, next, BoardId(0)), Verdict::Full);
-    assert_eq!(choose(&ledger, next), Choice::Board(BoardId(1)));
+    assert_eq!(verdict(&state, next, BoardId(0)), Verdict::Full);
+    assert_eq!(choose(&state, next), Choice::Board(BoardId(1)));
     let own = Verdict::Fits {
         left: 60_000 - 16 * 128,
     };
     assert_eq!(
-        verdict(&ledger, guests[0], BoardId(0)),
+        verdict(&state, guests[0], BoardId(0)),
         own,
         "it has its place"
     );
     // One has to go for it, though there is memory.
-    ledger.boards[1] = None;
-    assert_eq!(choose(&ledger, next), Choice::Nowhere);
+    state.boards[1] = None;
+    assert_eq!(choose(&state, next), Choice::Nowhere);
     assert_eq!(
-        choose(&ledger, urgent),
+        choose(&state, urgent),
         Choice::Displace(BoardId(0), guests[0])
     );
 }
 
 #[test]
 fn a_board_that_can_keep_its_caps_is_better_and_any_is_better_than_none() {
-    let mut ledger = boards(&[1_000, 2_000]);
-    for entry in ledger.boards.iter_mut().flatten() {
+    let mut state = boards(&[1_000, 2_000]);
+    for entry in state.boards.iter_mut().flatten() {
         entry.capacity.cores = 1;
     }
-    let capped = owned(&mut ledger, spec(100, 1), 1);
-    let guest = add(&mut ledger, spec(100, 1));
-    assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(1)));
-    let place = &mut ledger.guests[capped.at()];
+    let capped = owned(&mut state, spec(100, 1), 1);
+    let guest = add(&mut state, spec(100, 1));
+    assert_eq!(choose(&state, guest), Choice::Board(BoardId(1)));
+    let place = &mut state.guests[capped.at()];
     place.guest.as_mut().unwrap().share.cap = 60;
     // Beside another that is busy it would have 50 %.
-    assert!(!keeps_caps(&ledger, guest, BoardId(1)));
-    assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(0)));
-    ledger.boards[0] = None;
-    assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(1)));
+    assert!(!keeps_caps(&state, guest, BoardId(1)));
+    assert_eq!(choose(&state, guest), Choice::Board(BoardId(0)));
+    state.boards[0] = None;
+    assert_eq!(choose(&state, guest), Choice::Board(BoardId(1)));
 }
 
 #[test]
 fn a_board_with_cores_enough_is_better_and_any_is_better_than_none() {
-    let mut ledger = boards(&[1_000, 2_000, 3_000]);
-    for (entry, cores) in ledger.boards.iter_mut().flatten().zip([4, 2, 1]) {
+    let mut state = boards(&[1_000, 2_000, 3_000]);
+    for (entry, cores) in state.boards.iter_mut().flatten().zip([4, 2, 1]) {
         entry.capacity.cores = cores;
     }
     let vcpus = 4;
     let guest = add(
-        &mut ledger,
+        &mut state,
         GuestSpec {
             vcpus,
             ..spec(100, 2)
         },
     );
-    assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(0)));
-    assert_eq!(shares_cores(&ledger, guest, BoardId(0)), None);
+    assert_eq!(choose(&state, guest), Choice::Board(BoardId(0)));
+    assert_eq!(shares_cores(&state, guest, BoardId(0)), None);
     // Nobody has to go for the sake of more cores.
-    owned(&mut ledger, spec(950, 1), 0);
-    assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(2)));
-    assert_eq!(shares_cores(&ledger, guest, BoardId(2)), Some((4, 1)));
+    owned(&mut state, spec(950, 1), 0);
+    assert_eq!(choose(&state, guest), Choice::Board(BoardId(2)));
+    assert_eq!(shares_cores(&state, guest, BoardId(2)), Some((4, 1)));
     // Of two that are to go, the one that makes room on the better board.
-    let least = owned(&mut ledger, spec(1_950, 1), 1);
-    owned(&mut ledger, spec(2_950, 1), 2);
-    ledger.boards[1].as_mut().unwrap().capacity.cores = 4;
-    ledger.boards[0] = None;
-    assert_eq!(choose(&ledger, guest), Choice::Displace(BoardId(1), least));
+    let least = owned(&mut state, spec(1_950, 1), 1);
+    owned(&mut state, spec(2_950, 1), 2);
+    state.boards[1].as_mut().unwrap().capacity.cores = 4;
+    state.boards[0] = None;
+    assert_eq!(choose(&state, guest), Choice::Displace(BoardId(1), least));
 }
 
 /// Every board decides about a move when it applies the order: while boards of the last release may be in, all decide as those do.
 #[test]
 fn a_guest_that_runs_shares_cores_once_no_older_board_is_in() {
-    let mut ledger = boards(&[1_000, 1_000]);
-    ledger.boards[1].as_mut().unwrap().capacity.cores = 1;
+    let mut state = boards(&[1_000, 1_000]);
+    state.boards[1].as_mut().unwrap().capacity.cores = 1;
     let vcpus = 2;
     let guest = owned(
-        &mut ledger,
+        &mut state,
         GuestSpec {
             vcpus,
             ..spec(100, 1)
         },
         0,
     );
-    let mut apply = |decree| {
+    let mut apply = |command| {
         let term = Term(1);
-        let outcome = ledger.apply(ledger.index.next(), &Entry { term, decree });
-        (outcome.map(|it| it.1), choose_live(&ledger, guest))
+        let outcome = state.apply(
+            state.index.next(),
+            &Entry {
+                term,
+                decree: command,
+            },
+        );
+        (outcome.map(|it| it.1), choose_live(&state, guest))
     };
     let order = |request, operation| {
         let id = RequestId {
             operator: 1,
             request,
         };
-        Decree::Operate { id, operation }
+        Command::Operate { id, operation }
     };
     let migrate = Operation::Migrate {
         guest,
@@ -258,7 +276,7 @@ fn a_guest_that_runs_shares_cores_once_no_older_board_is_in() {
     };
     let seen = Observation::Running {};
     let epoch = Epoch(1);
-    apply(Decree::Observe { guest, epoch, seen });
+    apply(Command::Observe { guest, epoch, seen });
     let refused = Outcome::Refused {
         why: Denied::NoBoard,
     };
@@ -273,10 +291,10 @@ fn a_guest_that_runs_shares_cores_once_no_older_board_is_in() {
 
 #[test]
 fn each_obstacle_has_its_name() {
-    let mut ledger = boards(&[1_024; 8]);
-    ledger.boards[0] = None;
+    let mut state = boards(&[1_024; 8]);
+    state.boards[0] = None;
     let mut change = |at: usize, change: fn(&mut Board)| {
-        ledger.boards[at].iter_mut().for_each(change);
+        state.boards[at].iter_mut().for_each(change);
     };
     change(1, |board| board.witness = true);
     change(2, |board| board.tenure = Tenure(0));
@@ -288,11 +306,11 @@ fn each_obstacle_has_its_name() {
         apart: 3,
         ..spec(100, 1)
     };
-    let neighbour = owned(&mut ledger, apart.clone(), 7);
+    let neighbour = owned(&mut state, apart.clone(), 7);
     let mut wanted = GuestSpec { vcpus: 2, ..apart };
     wanted.allowed = BoardSet(0b1110_1111);
-    let guest = add(&mut ledger, wanted);
-    let explanation = why(&ledger, guest).unwrap();
+    let guest = add(&mut state, wanted);
+    let explanation = why(&state, guest).unwrap();
     let expected = [
         Verdict::Absent,
         Verdict::Witness,
@@ -312,13 +330,13 @@ fn each_obstacle_has_its_name() {
         (explanation.owner, explanation.reason),
         (None, Reason::None)
     );
-    assert_eq!(why(&ledger, GuestId(9)), None);
+    assert_eq!(why(&state, GuestId(9)), None);
 }
 
 #[test]
 fn a_local_volume_pins_and_an_ephemeral_one_does_not() {
-    let mut ledger = boards(&[512, 1_024]);
-    let guest = add(&mut ledger, spec(128, 1));
+    let mut state = boards(&[512, 1_024]);
+    let guest = add(&mut state, spec(128, 1));
     let mut volume = Volume {
         name: "data".try_into().unwrap(),
         guest,
@@ -327,20 +345,20 @@ fn a_local_volume_pins_and_an_ephemeral_one_does_not() {
         size_mib: 1,
         image: [0; 32],
     };
-    assert!(ledger.create_volume(&volume).is_ok());
-    assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(1)));
+    assert!(state.create_volume(&volume).is_ok());
+    assert_eq!(choose(&state, guest), Choice::Board(BoardId(1)));
     (volume.kind, volume.name) = (VolumeKind::Local, "kept".try_into().unwrap());
-    assert!(ledger.create_volume(&volume).is_ok());
-    assert_eq!(choose(&ledger, guest), Choice::Board(BoardId(0)));
+    assert!(state.create_volume(&volume).is_ok());
+    assert_eq!(choose(&state, guest), Choice::Board(BoardId(0)));
     assert_eq!(
-        verdict(&ledger, guest, BoardId(1)),
+        verdict(&state, guest, BoardId(1)),
         Verdict::VolumeOn(BoardId(0))
     );
-    ledger.boards[0]
+    state.boards[0]
         .iter_mut()
         .for_each(|board| board.tenure = Tenure(0));
     assert_eq!(
-        choose(&ledger, guest),
+        choose(&state, guest),
         Choice::Nowhere,
         "silent loss is not a failover"
     );
@@ -348,26 +366,26 @@ fn a_local_volume_pins_and_an_ephemeral_one_does_not() {
 
 #[test]
 fn a_higher_priority_takes_the_place_of_the_fewest_of_the_lowest() {
-    let mut ledger = boards(&[1_000, 1_000]);
-    owned(&mut ledger, spec(400, 2), 0);
-    owned(&mut ledger, spec(400, 1), 0);
-    let lowest = owned(&mut ledger, spec(400, 1), 1);
-    owned(&mut ledger, spec(300, 5), 1);
-    let guest = add(&mut ledger, spec(650, 3));
+    let mut state = boards(&[1_000, 1_000]);
+    owned(&mut state, spec(400, 2), 0);
+    owned(&mut state, spec(400, 1), 0);
+    let lowest = owned(&mut state, spec(400, 1), 1);
+    owned(&mut state, spec(300, 5), 1);
+    let guest = add(&mut state, spec(650, 3));
     assert_eq!(
-        choose(&ledger, guest),
+        choose(&state, guest),
         Choice::Displace(BoardId(1), lowest),
         "one instead of two"
     );
-    let equal = add(&mut ledger, spec(500, 1));
+    let equal = add(&mut state, spec(500, 1));
     assert_eq!(
-        choose(&ledger, equal),
+        choose(&state, equal),
         Choice::Nowhere,
         "nobody displaces an equal"
     );
-    let huge = add(&mut ledger, spec(1_001, 9));
+    let huge = add(&mut state, spec(1_001, 9));
     assert_eq!(
-        choose(&ledger, huge),
+        choose(&state, huge),
         Choice::Nowhere,
         "nor for what would not fit at all"
     );
@@ -375,36 +393,36 @@ fn a_higher_priority_takes_the_place_of_the_fewest_of_the_lowest() {
 
 #[test]
 fn who_is_kept_apart_is_displaced_too() {
-    let mut ledger = boards(&[1_000]);
+    let mut state = boards(&[1_000]);
     let group = |priority| GuestSpec {
         apart: 1,
         ..spec(100, priority)
     };
-    let lower = owned(&mut ledger, group(1), 0);
-    let guest = add(&mut ledger, group(2));
-    assert_eq!(verdict(&ledger, guest, BoardId(0)), Verdict::Apart(lower));
-    assert_eq!(choose(&ledger, guest), Choice::Displace(BoardId(0), lower));
-    let least = add(&mut ledger, group(1));
-    assert_eq!(choose(&ledger, least), Choice::Nowhere);
+    let lower = owned(&mut state, group(1), 0);
+    let guest = add(&mut state, group(2));
+    assert_eq!(verdict(&state, guest, BoardId(0)), Verdict::Apart(lower));
+    assert_eq!(choose(&state, guest), Choice::Displace(BoardId(0), lower));
+    let least = add(&mut state, group(1));
+    assert_eq!(choose(&state, least), Choice::Nowhere);
 }
 
 #[test]
 fn a_guests_own_place_is_not_counted_against_it() {
-    let mut ledger = boards(&[600, 100]);
-    let guest = owned(&mut ledger, spec(500, 1), 0);
+    let mut state = boards(&[600, 100]);
+    let guest = owned(&mut state, spec(500, 1), 0);
     assert_eq!(
-        verdict(&ledger, guest, BoardId(0)),
+        verdict(&state, guest, BoardId(0)),
         Verdict::Fits { left: 100 }
     );
-    assert!(!fits_elsewhere(&ledger, guest, BoardId(0)));
-    ledger.boards[1] = Some(board(500));
-    assert!(fits_elsewhere(&ledger, guest, BoardId(0)));
+    assert!(!fits_elsewhere(&state, guest, BoardId(0)));
+    state.boards[1] = Some(board(500));
+    assert!(fits_elsewhere(&state, guest, BoardId(0)));
 }
 
 #[test]
 fn a_guest_that_has_not_used_its_replicated_volumes_fits_nowhere_else() {
-    let mut ledger = boards(&[600, 600]);
-    let guest = add(&mut ledger, spec(100, 1));
+    let mut state = boards(&[600, 600]);
+    let guest = add(&mut state, spec(100, 1));
     let volume = Volume {
         name: "data".try_into().unwrap(),
         guest,
@@ -413,33 +431,33 @@ fn a_guest_that_has_not_used_its_replicated_volumes_fits_nowhere_else() {
         size_mib: 0,
         image: [0; 32],
     };
-    assert!(ledger.create_volume(&volume).is_ok());
-    own(&mut ledger, guest, 0);
-    assert!(!fits_elsewhere(&ledger, guest, BoardId(0)));
-    let replica = |board| cluster_proto::ledger::types::Replica {
+    assert!(state.create_volume(&volume).is_ok());
+    own(&mut state, guest, 0);
+    assert!(!fits_elsewhere(&state, guest, BoardId(0)));
+    let replica = |board| cluster_proto::state::types::Replica {
         board,
-        incarnation: ledger.board(board).unwrap().incarnation,
+        incarnation: state.board(board).unwrap().incarnation,
         name: 1,
     };
     let in_sync = [BoardId(0), BoardId(1)].map(replica).into_iter().collect();
-    ledger.outfits[guest.at()].replicas.in_sync = in_sync;
-    assert!(fits_elsewhere(&ledger, guest, BoardId(0)));
+    state.outfits[guest.at()].replicas.in_sync = in_sync;
+    assert!(fits_elsewhere(&state, guest, BoardId(0)));
 }
 
 #[test]
 fn a_spare_board_is_missed_when_the_others_cannot_take_its_guests() {
-    let mut ledger = boards(&[1_000, 1_000, 1_000]);
+    let mut state = boards(&[1_000, 1_000, 1_000]);
     for at in 0..3 {
-        owned(&mut ledger, spec(300, 1), at);
-        owned(&mut ledger, spec(200, 1), at);
+        owned(&mut state, spec(300, 1), at);
+        owned(&mut state, spec(200, 1), at);
     }
-    assert_eq!(missing_spare(&ledger), None);
-    let heavy = owned(&mut ledger, spec(400, 1), 1);
+    assert_eq!(missing_spare(&state), None);
+    let heavy = owned(&mut state, spec(400, 1), 1);
     // Without board 0 there are 100 and 500 left for its 300 and 200; without board 1, twice 500 for 900 in pieces of 400, 300 and 200.
-    assert_eq!(missing_spare(&ledger), None);
-    owned(&mut ledger, spec(250, 1), 2);
-    assert_eq!(missing_spare(&ledger), Some(BoardId(0)));
-    assert_eq!(why(&ledger, heavy).unwrap().no_spare_for, Some(BoardId(0)));
+    assert_eq!(missing_spare(&state), None);
+    owned(&mut state, spec(250, 1), 2);
+    assert_eq!(missing_spare(&state), Some(BoardId(0)));
+    assert_eq!(why(&state, heavy).unwrap().no_spare_for, Some(BoardId(0)));
 }
 
 proptest! {
@@ -448,30 +466,30 @@ proptest! {
         memories in proptest::collection::vec(1u32..2_000, 1..8),
         guests in proptest::collection::vec((1u32..1_500, 0u8..4, 0u8..3, 0u8..8), 1..16),
     ) {
-        let mut ledger = boards(&memories);
+        let mut state = boards(&memories);
         let mut ids = Vec::new();
         for (memory, priority, apart, to) in guests {
-            let guest = add(&mut ledger, GuestSpec { apart, ..spec(memory, priority) });
-            if matches!(verdict(&ledger, guest, BoardId(to)), Verdict::Fits { .. }) {
-                own(&mut ledger, guest, to);
+            let guest = add(&mut state, GuestSpec { apart, ..spec(memory, priority) });
+            if matches!(verdict(&state, guest, BoardId(to)), Verdict::Fits { .. }) {
+                own(&mut state, guest, to);
             }
             ids.push(guest);
         }
         for guest in ids {
-            let fits = |at: usize| match verdict(&ledger, guest, BoardId(at as u8)) {
+            let fits = |at: usize| match verdict(&state, guest, BoardId(at as u8)) {
                 Verdict::Fits { left } => Some(left),
                 _ => None,
             };
-            match choose(&ledger, guest) {
+            match choose(&state, guest) {
                 Choice::Board(board) => prop_assert_eq!(fits(board.at()), (0..8).filter_map(fits).max()),
                 Choice::Displace(board, victim) => {
                     prop_assert_eq!((0..8).find_map(fits), None, "nobody goes while there is room");
-                    let (own, other) = (ledger.guest(guest).unwrap(), ledger.guest(victim).unwrap());
+                    let (own, other) = (state.guest(guest).unwrap(), state.guest(victim).unwrap());
                     prop_assert!(other.spec.priority < own.spec.priority && other.owner == board);
                 }
                 Choice::Nowhere => prop_assert_eq!((0..8).find_map(fits), None),
             }
-            prop_assert_eq!(ledger.epoch(guest) > Epoch(0), ledger.guest(guest).unwrap().phase != Phase::Unowned);
+            prop_assert_eq!(state.epoch(guest) > Epoch(0), state.guest(guest).unwrap().phase != Phase::Unowned);
         }
     }
 }

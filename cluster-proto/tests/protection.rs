@@ -1,11 +1,11 @@
-//! Backups in the ledger: who may have one, what takes it away, and where a guest goes on.
+//! Backups in the cluster state: who may have one, what takes it away, and where a guest goes on.
 
 use cluster_proto::ids::*;
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::*;
 use cluster_proto::limits::PAYLOAD;
 use cluster_proto::placement::{Choice, choose, choose_backup};
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::*;
 use cluster_proto::wire::codec::{Reader, Wire, Writer};
 
 use crate::scene::{DESTINATION as BACKUP, GUEST, SOURCE as OWNER, Scene};
@@ -20,16 +20,16 @@ impl Scene {
         self.order(Operation::Protect { guest, wanted })
     }
 
-    fn back(&mut self, guest: GuestId, to: BoardId) -> Option<MoveId> {
+    fn back(&mut self, guest: GuestId, to: BoardId) -> Option<MigrationId> {
         self.protect(guest, Protection::Memory);
         let (epoch, tenure) = (self.0.epoch(guest), self.0.tenure(to));
-        self.apply(Decree::Back {
+        self.apply(Command::Back {
             guest,
             epoch,
             to,
             tenure,
         });
-        self.0.shelter(guest).backup.map(|it| it.id)
+        self.0.protection_state(guest).backup.map(|it| it.id)
     }
 
     fn backed(mut self) -> Self {
@@ -39,7 +39,7 @@ impl Scene {
     }
 
     fn shelter(&self) -> &Shelter {
-        self.0.shelter(GUEST)
+        self.0.protection_state(GUEST)
     }
 
     fn spec(&mut self, guest: GuestId) -> &mut GuestSpec {
@@ -55,7 +55,7 @@ impl Scene {
     fn assert_lost(&self, reason: Reason, board: BoardId) {
         let its = self.0.events.iter().filter(|it| it.guest == Some(GUEST));
         let told: Vec<_> = its.map(|it| (it.what, it.reason, it.board)).collect();
-        let last = [Happening::Unbacked, Happening::Left].map(|it| (it, reason, Some(board)));
+        let last = [EventKind::Unbacked, EventKind::Left].map(|it| (it, reason, Some(board)));
         assert!(told.ends_with(&last), "{told:?}");
         assert_eq!(
             (self.guest().phase, self.shelter().backup),
@@ -134,7 +134,7 @@ fn the_backup_is_the_other_replica_in_step_and_the_guest_goes_on_there() {
     let mut scene = scene.backed();
     let id = scene.shelter().backup.expect("named").id;
     scene.fence(OWNER);
-    assert_eq!(scene.last(), (Happening::Continued, Reason::Silent, BACKUP));
+    assert_eq!(scene.last(), (EventKind::Continued, Reason::Silent, BACKUP));
     assert_eq!(scene.guest().origin, Origin::Arrived { id });
 }
 
@@ -201,7 +201,7 @@ fn boards_that_refuse_take_turns_and_count_until_one_is_ready_or_fenced() {
         let next = |scene: &mut Scene| {
             let to = choose_backup(&scene.0, GUEST, BoardSet(0)).expect("room");
             let (epoch, tenure) = (scene.epoch(), scene.0.tenure(to));
-            scene.apply(Decree::Back {
+            scene.apply(Command::Back {
                 guest: GUEST,
                 epoch,
                 to,
@@ -235,7 +235,7 @@ fn a_backup_ends_with_whatever_it_rests_on() {
         |it| _ = it.order(Operation::Dismiss { board: BACKUP }),
         |it| {
             it.spec(GUEST).allowed = [OWNER, THIRD].into_iter().collect();
-            it.apply(Decree::Begin {});
+            it.apply(Command::Begin {});
         },
         |it| {
             let other = it.add("twin");
@@ -264,7 +264,7 @@ fn a_guest_avoids_the_room_of_backups_and_else_takes_that_of_the_least() {
     scene.back(least, BACKUP).expect("room");
     assert_eq!(choose(&scene.0, new), Choice::Board(THIRD));
     scene.run(new, BACKUP);
-    assert_eq!(scene.0.backed_by(BACKUP).collect::<Vec<_>>(), [GUEST]);
+    assert_eq!(scene.0.standbys_on(BACKUP).collect::<Vec<_>>(), [GUEST]);
 }
 
 #[test]
@@ -287,16 +287,16 @@ fn a_backup_needs_room_for_the_images_too() {
 
 #[test]
 fn a_backup_survives_the_ledgers_pages() {
-    let ledger = Scene::new().backed().0;
-    let (mut read, mut at) = (Ledger::new(), Cursor::START);
+    let state = Scene::new().backed().0;
+    let (mut read, mut at) = (ClusterState::new(), Cursor::START);
     while at != Cursor::END {
         let mut room = [0; PAYLOAD];
         let mut page = Writer::new(&mut room);
-        at = ledger.write_page(at, &mut page);
+        at = state.write_page(at, &mut page);
         read.read_page(page.bytes()).expect("a page");
     }
-    assert_eq!(read, ledger);
-    assert_eq!(ledger.terms.version, 6, "older boards stay outside");
+    assert_eq!(read, state);
+    assert_eq!(state.terms.version, 6, "older boards stay outside");
 }
 
 #[test]
@@ -309,10 +309,11 @@ fn what_is_said_of_backups_has_these_bytes() {
         assert_eq!(bytes, hex.replace(' ', ""));
         assert_eq!(T::get(&mut Reader::new(to.bytes())), Ok(value));
     }
-    let (guest, epoch, to, tenure, id) = (GuestId(1), Epoch(2), BoardId(3), Tenure(4), MoveId(5));
+    let (guest, epoch, to, tenure, id) =
+        (GuestId(1), Epoch(2), BoardId(3), Tenure(4), MigrationId(5));
     let (reason, wanted) = (Reason::Drained, Protection::Memory);
     same(
-        Decree::Back {
+        Command::Back {
             guest,
             epoch,
             to,
@@ -321,7 +322,7 @@ fn what_is_said_of_backups_has_these_bytes() {
         "0f 0100 0200000000000000 03 0400000000000000",
     );
     same(
-        Decree::Unback { guest, id, reason },
+        Command::Unback { guest, id, reason },
         "10 0100 0500000000000000 07",
     );
     same(Observation::Backed { id }, "05 0500000000000000");

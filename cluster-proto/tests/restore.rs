@@ -1,15 +1,15 @@
-//! Guests of the ledger that go on from a file: who may, where, and what is left when it comes to nothing.
+//! Guests of the cluster state that go on from a file: who may, where, and what is left when it comes to nothing.
 
-use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, MoveId, Tenure, Term};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::{
-    Board, Capacity, Class, Decree, Denied, Difference, Entry, Guest, GuestSpec, Observation,
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, MigrationId, Tenure, Term};
+use cluster_proto::placement::choose_in_class;
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::{
+    Board, Capacity, Class, Command, Denied, Entry, Guest, GuestSpec, Incompatibility, Observation,
     Operation, Origin, Outcome, Phase, Reason, RequestId, Volume, VolumeKind, Wanted,
 };
-use cluster_proto::placement::choose_in_class;
 
 const GUEST: GuestId = GuestId(0);
-const ID: MoveId = MoveId::of_file(5);
+const ID: MigrationId = MigrationId::of_file(5);
 const CLASS: Class = of_processor(9);
 const OTHER: Class = of_processor(10);
 /// Boards: two of the class, the second with more memory, and one of another.
@@ -22,14 +22,14 @@ const fn of_processor(processor: u32) -> Class {
     }
 }
 
-struct Scene(Ledger<4, 4, 2>);
+struct Scene(ClusterState<4, 4, 2>);
 
 impl Scene {
     /// A guest of 400 MiB that was never started.
     fn new() -> Self {
-        let mut ledger = Ledger::new();
+        let mut state = ClusterState::new();
         for (at, (memory_mib, class)) in BOARDS.into_iter().enumerate() {
-            ledger.boards[at] = Some(Board {
+            state.boards[at] = Some(Board {
                 incarnation: Incarnation(1),
                 tenure: Tenure(at as u64 + 1),
                 capacity: Capacity {
@@ -44,14 +44,14 @@ impl Scene {
             wanted: Wanted::Stopped,
             ..GuestSpec::new("web".try_into().expect("short"), 400)
         };
-        assert_eq!(ledger.create_guest(&spec), Ok(0));
-        Self(ledger)
+        assert_eq!(state.create_guest(&spec), Ok(0));
+        Self(state)
     }
 
-    fn apply(&mut self, decree: Decree) -> Option<Outcome> {
+    fn apply(&mut self, command: Command) -> Option<Outcome> {
         let entry = Entry {
             term: Term(1),
-            decree,
+            decree: command,
         };
         let outcome = self.0.apply(self.0.index.next(), &entry);
         outcome.map(|outcome| outcome.1)
@@ -62,7 +62,7 @@ impl Scene {
             operator: 1,
             request: self.0.index.0,
         };
-        match self.apply(Decree::Operate { id, operation }) {
+        match self.apply(Command::Operate { id, operation }) {
             Some(Outcome::Done { number }) => Ok(number),
             Some(Outcome::Refused { why }) => Err(why),
             None => panic!("an order has an outcome"),
@@ -80,7 +80,7 @@ impl Scene {
     }
 
     fn observe(&mut self, epoch: u64, seen: Observation) {
-        self.apply(Decree::Observe {
+        self.apply(Command::Observe {
             guest: GUEST,
             epoch: Epoch(epoch),
             seen,
@@ -130,7 +130,7 @@ fn who_cannot_take_it_is_not_asked() {
         Some(BoardId(2))
     );
     assert_eq!(scene.0.epoch(GUEST), Epoch(0), "nothing has changed");
-    let id = MoveId(5);
+    let id = MigrationId(5);
     let (guest, class, to) = (GUEST, CLASS, None);
     let indexed = Operation::Restore {
         guest,
@@ -178,7 +178,7 @@ fn whatever_goes_wrong_leaves_it_stopped() {
             scene.observe(1, Observation::Gone { reason });
         },
         |scene| {
-            scene.apply(Decree::Fence {
+            scene.apply(Command::Fence {
                 board: BoardId(1),
                 tenure: Tenure(2),
                 reason: Reason::Silent,
@@ -223,18 +223,24 @@ fn a_class_tells_what_a_guest_would_miss() {
     let missed = |change: fn(&mut Class)| {
         let mut there = class;
         change(&mut there);
-        (class.misses(&there), there.misses(&class))
+        (class.incompatibility(&there), there.incompatibility(&class))
     };
     let both = |difference| (Some(difference), Some(difference));
     assert_eq!(missed(|_| ()), (None, None));
-    assert_eq!(missed(|it| it.processor += 1), both(Difference::Processor));
-    assert_eq!(missed(|it| it.features += 1), both(Difference::Features));
-    assert_eq!(missed(|it| it.format += 1), both(Difference::Format));
-    let interrupts = Difference::InterruptController;
+    assert_eq!(
+        missed(|it| it.processor += 1),
+        both(Incompatibility::Processor)
+    );
+    assert_eq!(
+        missed(|it| it.features += 1),
+        both(Incompatibility::Features)
+    );
+    assert_eq!(missed(|it| it.format += 1), both(Incompatibility::Format));
+    let interrupts = Incompatibility::InterruptController;
     assert_eq!(missed(|it| it.gic = 2), both(interrupts));
     // More levels of priority than the guest uses do no harm.
     assert_eq!(missed(|it| it.priorities = 2), (None, Some(interrupts)));
     let (need, has) = (62_500_000, 54_000_000);
-    let slower = Difference::Frequency { need, has };
+    let slower = Incompatibility::Frequency { need, has };
     assert_eq!(missed(|it| it.frequency = 54_000_000).0, Some(slower));
 }

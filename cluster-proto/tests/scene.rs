@@ -1,15 +1,15 @@
-//! A ledger with a running guest, and short ways to apply decrees to it.
+//! A cluster state with a running guest, and short ways to apply log entries to it.
 
 use cluster_proto::ids::*;
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::*;
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::*;
 
 pub const GUEST: GuestId = GuestId(0);
 pub const SOURCE: BoardId = BoardId(0);
 pub const DESTINATION: BoardId = BoardId(1);
 
-/// A ledger of boards of 1,024 MiB, each in the tenure of its number plus one.
-pub struct Scene<const G: usize = 4, const D: usize = 2>(pub Ledger<4, G, D>);
+/// A cluster state of boards of 1,024 MiB, each in the tenure of its number plus one.
+pub struct Scene<const G: usize = 4, const D: usize = 2>(pub ClusterState<4, G, D>);
 
 impl Scene {
     /// Three boards, and a guest of 400 MiB that runs on the first.
@@ -23,16 +23,16 @@ impl Scene {
 
 impl<const G: usize, const D: usize> Scene<G, D> {
     pub fn without_guests() -> Self {
-        let mut ledger = Ledger::new();
+        let mut state = ClusterState::new();
         for at in 0..3 {
-            ledger.boards[at] = Some(Board {
+            state.boards[at] = Some(Board {
                 incarnation: Incarnation(1),
                 tenure: Tenure(at as u64 + 1),
                 capacity: Capacity::new(1_024, 4),
                 ..Board::new(Default::default(), true, false)
             });
         }
-        Self(ledger)
+        Self(state)
     }
 
     pub fn add(&mut self, name: &str) -> GuestId {
@@ -74,10 +74,16 @@ impl<const G: usize, const D: usize> Scene<G, D> {
         self.observe(GUEST, Observation::Replicated { change });
     }
 
-    pub fn apply(&mut self, decree: Decree) -> Option<Outcome> {
+    pub fn apply(&mut self, command: Command) -> Option<Outcome> {
         let index = self.0.index.next();
         let term = Term(1);
-        let outcome = self.0.apply(index, &Entry { term, decree });
+        let outcome = self.0.apply(
+            index,
+            &Entry {
+                term,
+                decree: command,
+            },
+        );
         outcome.map(|outcome| outcome.1)
     }
 
@@ -86,7 +92,7 @@ impl<const G: usize, const D: usize> Scene<G, D> {
             operator: 1,
             request: self.0.index.0,
         };
-        self.apply(Decree::Operate { id, operation })
+        self.apply(Command::Operate { id, operation })
             .expect("an order has an outcome")
     }
 
@@ -101,7 +107,7 @@ impl<const G: usize, const D: usize> Scene<G, D> {
     pub fn run(&mut self, guest: GuestId, board: BoardId) {
         let (epoch, tenure) = (self.0.epoch(guest), self.0.tenure(board));
         let reason = Reason::Placed;
-        self.apply(Decree::Place {
+        self.apply(Command::Place {
             guest,
             epoch,
             board,
@@ -113,13 +119,13 @@ impl<const G: usize, const D: usize> Scene<G, D> {
 
     pub fn observe(&mut self, guest: GuestId, seen: Observation) {
         let epoch = self.0.epoch(guest);
-        self.apply(Decree::Observe { guest, epoch, seen });
+        self.apply(Command::Observe { guest, epoch, seen });
     }
 
     pub fn fence(&mut self, board: BoardId) {
         let tenure = self.0.tenure(board);
         let reason = Reason::Silent;
-        self.apply(Decree::Fence {
+        self.apply(Command::Fence {
             board,
             tenure,
             reason,
@@ -129,7 +135,7 @@ impl<const G: usize, const D: usize> Scene<G, D> {
     pub fn send(&mut self, to: BoardId) {
         let (epoch, tenure) = (self.0.epoch(GUEST), self.0.tenure(to));
         let reason = Reason::Drained;
-        self.apply(Decree::Send {
+        self.apply(Command::Send {
             guest: GUEST,
             epoch,
             to,
@@ -138,9 +144,9 @@ impl<const G: usize, const D: usize> Scene<G, D> {
         });
     }
 
-    pub fn hand(&mut self, epoch: Epoch, complete: Option<MoveId>) {
+    pub fn hand(&mut self, epoch: Epoch, complete: Option<MigrationId>) {
         let reason = Reason::None;
-        self.apply(Decree::Hand {
+        self.apply(Command::Hand {
             guest: GUEST,
             epoch,
             complete,
@@ -156,11 +162,11 @@ impl<const G: usize, const D: usize> Scene<G, D> {
         self.0.epoch(GUEST)
     }
 
-    pub fn moving(&self) -> Option<MoveId> {
+    pub fn moving(&self) -> Option<MigrationId> {
         self.guest().moving.as_ref().map(|order| order.id)
     }
 
-    pub fn last(&self) -> (Happening, Reason, BoardId) {
+    pub fn last(&self) -> (EventKind, Reason, BoardId) {
         let event = self.0.events.iter().last().expect("something happened");
         let board = event.board.expect("moves have a board");
         (event.what, event.reason, board)

@@ -1,7 +1,7 @@
 //! What guests are sure of beside others on their board.
 
-use cluster_proto::ledger::types::Share;
 use cluster_proto::shares::Claim;
+use cluster_proto::state::types::Share;
 use proptest::prelude::*;
 
 const fn claim(vcpus: u16, weight: u16, cap: u16) -> Claim {
@@ -11,7 +11,9 @@ const fn claim(vcpus: u16, weight: u16, cap: u16) -> Claim {
 
 /// What each is sure of.
 fn sure(cores: u16, all: &[Claim]) -> Vec<u64> {
-    all.iter().map(|claim| claim.sure(cores, all)).collect()
+    all.iter()
+        .map(|claim| claim.guaranteed_percent(cores, all))
+        .collect()
 }
 
 #[test]

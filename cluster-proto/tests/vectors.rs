@@ -1,9 +1,9 @@
 //! The golden vectors of `docs/protocol-vectors.txt`: frames as they must be on the wire, byte for byte.
 
 use cluster_proto::ids::*;
-use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::*;
 use cluster_proto::limits::MAX_FRAME;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::*;
 use cluster_proto::wire::auth::{Authenticator, ClusterKey};
 use cluster_proto::wire::codec::{Wire, Writer};
 use cluster_proto::wire::frame::{self, Envelope, HEADER, Party, Recipient};
@@ -113,19 +113,19 @@ fn echo() -> Vec<u8> {
 }
 
 fn entries() -> Vec<u8> {
-    let fence = Decree::Fence {
+    let fence = Command::Fence {
         board: BoardId(2),
         tenure: Tenure(9),
         reason: Reason::Silent,
     };
-    let place = Decree::Place {
+    let place = Command::Place {
         guest: GuestId(3),
         epoch: Epoch((2 << 32) + 1),
         board: BoardId(0),
         tenure: Tenure(12),
         reason: Reason::Placed,
     };
-    let hand = Decree::Hand {
+    let hand = Command::Hand {
         guest: GuestId(4),
         epoch: Epoch((2 << 32) + 5),
         complete: None,
@@ -325,7 +325,7 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
                 era: ERA,
                 guest: GuestId(3),
                 epoch: Epoch((2 << 32) + 2),
-                complete: Some(MoveId(44)),
+                complete: Some(MigrationId(44)),
                 reason: Reason::None,
             }),
         ),

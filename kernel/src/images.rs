@@ -6,9 +6,9 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use cluster_proto::ledger::types::Digest;
 use cluster_proto::manifest::{self, Guest, Image, MAX_DISKS};
 use cluster_proto::package::{EntryName, Fault, GuestView, ImageView, Package};
+use cluster_proto::state::types::Digest;
 use el2_hyp::addr::{BLOCK_2M, Pa};
 use el2_hyp::record::checksum;
 use el2_hyp::volume::pieces::{Pieces, Room};

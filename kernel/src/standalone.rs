@@ -8,12 +8,12 @@ use core::fmt;
 use core::sync::atomic::{AtomicU16, Ordering};
 
 use cluster_proto::bulk::frame::{Key, Name};
-use cluster_proto::ids::{BoardId, Epoch, GuestId, MoveId};
-use cluster_proto::ledger::types::Protection;
+use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
 use cluster_proto::limits::BOARD_BACKUPS;
 use cluster_proto::node::Local;
 use cluster_proto::pace::Pace;
 use cluster_proto::package::Package;
+use cluster_proto::state::types::Protection;
 use el2_hyp::arch::timer;
 use el2_hyp::gate::{Authority, Ticks};
 use el2_hyp::host::Host;
@@ -213,7 +213,7 @@ fn second_place(slot: &Slot) -> Result<(&'static Slot, [Way; 2]), Unmoved> {
     let name = Name {
         guest: GuestId(from as u16),
         epoch: Epoch(0),
-        id: MoveId(u64::from(u32::from_le_bytes(random::draw()))),
+        id: MigrationId(u64::from(u32::from_le_bytes(random::draw()))),
     };
     let copy = guests::find(to).expect("it was just made");
     let itself = net::network().expect("a board has a switch").itself();

@@ -5,10 +5,10 @@
 //!
 //! **Locks.** The agent's, this one, the disk's.
 
-use cluster_proto::ledger::types::Digest;
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::card::{CardState, CardStep, Trouble};
 use cluster_proto::service::seal::Seal;
+use cluster_proto::state::types::Digest;
 use el2_hyp::arch::timer;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::pieces::PIECE_BYTES;

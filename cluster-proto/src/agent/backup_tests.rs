@@ -2,7 +2,7 @@
 
 use super::lab::Lab;
 use super::*;
-use crate::ledger::types::Protection;
+use crate::state::types::Protection;
 
 #[test]
 fn a_busy_board_is_asked_again_soon_and_the_guest_has_not_failed() {
@@ -22,7 +22,11 @@ fn a_busy_board_is_asked_again_soon_and_the_guest_has_not_failed() {
     let agent = &lab.agents[board];
     assert_eq!(agent.retry_at, None);
     assert_eq!(
-        agent.node.ledger().guest(GuestId(0)).map(|it| it.failures),
+        agent
+            .node
+            .cluster_state()
+            .guest(GuestId(0))
+            .map(|it| it.failures),
         Some(0)
     );
 }
@@ -48,7 +52,7 @@ fn a_backup_without_an_address_is_given_up() {
     let mut lab = Lab::new(&[0, 1, 2]);
     let agent = &mut lab.agents[0];
     agent.book.forget();
-    let (guest, epoch, id) = (GuestId(0), Epoch(1), MoveId(9));
+    let (guest, epoch, id) = (GuestId(0), Epoch(1), MigrationId(9));
     let (to, wanted) = (BoardId(1), Protection::Memory);
     let (_, out) = node_and_out!(agent, &mut lab.bodies[0]);
     out.emit(Effect::Protect {
@@ -59,5 +63,11 @@ fn a_backup_without_an_address_is_given_up() {
         wanted,
     });
     let told = agent.later.pop_front();
-    assert!(matches!(told, Some(Local::Unbacked { id: MoveId(9), .. })));
+    assert!(matches!(
+        told,
+        Some(Local::Unbacked {
+            id: MigrationId(9),
+            ..
+        })
+    ));
 }

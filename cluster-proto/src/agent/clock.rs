@@ -269,8 +269,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 mod tests {
     use super::super::lab::{Lab, home};
     use super::*;
-    use crate::ledger::types::Operation;
     use crate::service::time::{END_MS, FIRST_MS};
+    use crate::state::types::Operation;
 
     /// Some day of 2026, milliseconds since 1970.
     const DAY: u64 = 1_797_818_400_000;
@@ -343,15 +343,20 @@ mod tests {
         assert!(!clock.take(at(2), old));
     }
 
-    /// The dates of events, hours behind [`DAY`], as the leader's ledger has them.
+    /// The dates of events, hours behind [`DAY`], as the leader's cluster state has them.
     fn dates(lab: &Lab) -> std::vec::Vec<Option<u64>> {
         let mut agents = lab.agents.iter().enumerate();
         let leads = |(at, agent): &(usize, &std::boxed::Box<super::super::lab::Small>)| {
             !lab.off.contains(at) && agent.node().leads()
         };
-        let ledger = agents.find(leads).expect("a leader").1.node().ledger();
-        let events = ledger.events.iter();
-        let date = |index| ledger.happened_at(index).filter(|&at| is_time(at));
+        let state = agents
+            .find(leads)
+            .expect("a leader")
+            .1
+            .node()
+            .cluster_state();
+        let events = state.events.iter();
+        let date = |index| state.happened_at(index).filter(|&at| is_time(at));
         events
             .map(|event| Some((date(event.index)? - DAY) / HOUR))
             .collect()

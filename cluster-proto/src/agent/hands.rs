@@ -2,10 +2,7 @@
 
 use super::Provision;
 use super::book::Destination;
-use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId, ServiceId};
-use crate::ledger::Ledger;
-use crate::ledger::readiness::Readiness;
-use crate::ledger::types::{Digest, Gear, Hindrance, Protection, Reason};
+use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use crate::node::Journal;
 use crate::replication::comparison::Comparison;
 use crate::service::alerts::Alert;
@@ -25,6 +22,9 @@ use crate::service::seal::Seal;
 use crate::service::silent::SilentGuests;
 use crate::service::volumes::{DiskVolumes, Renewals, VolumeOrder, VolumeState, VolumeTrouble};
 use crate::service::{Unsaved, Unstarted};
+use crate::state::ClusterState;
+use crate::state::readiness::Readiness;
+use crate::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacle};
 #[cfg(doc)]
 use crate::{agent::Agent, node::Local};
 
@@ -70,7 +70,7 @@ pub trait Hands<const B: usize, const G: usize, const D: usize>: Guests<B, G, D>
 
 /// What an agent has its board do with guests, and with the images from which they start. Who runs none is a [`NoGuests`].
 pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
-    /// Begins to start a guest, as `ledger` describes it: from its images, which are all here, or from the copy that move `arrived` brought in the epoch before.
+    /// Begins to start a guest, as `state` describes it: from its images, which are all here, or from the copy that move `arrived` brought in the epoch before.
     /// [`Agent::local`] tells how that ends. If it is refused, there is no copy, and what arrived is dropped.
     ///
     /// # Errors
@@ -79,8 +79,8 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        arrived: Option<MoveId>,
-        ledger: &Ledger<B, G, D>,
+        arrived: Option<MigrationId>,
+        state: &ClusterState<B, G, D>,
     ) -> Result<(), Reason>;
 
     /// Begins to copy a running guest to board `to`, which is reached at `at`; it is to be still for `downtime` milliseconds at most, if that is given. [`Agent::local`] tells how that ends: [`Local::Ready`] or [`Local::Stays`]. A copy
@@ -89,7 +89,7 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        id: MoveId,
+        id: MigrationId,
         to: BoardId,
         at: Destination,
         downtime: Option<u16>,
@@ -100,8 +100,8 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
         None
     }
 
-    /// What a guest of `ledger` has beyond its description there, as this board would start it; none if it could not.
-    fn gear(&self, _: GuestId, _: &Ledger<B, G, D>) -> Option<Gear> {
+    /// What a guest of `state` has beyond its description there, as this board would start it; none if it could not.
+    fn gear(&self, _: GuestId, _: &ClusterState<B, G, D>) -> Option<DeviceSpec> {
         None
     }
 
@@ -168,22 +168,22 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
         None
     }
 
-    /// Has the board's disk make what it lacks of a guest's replicated volumes, as large as the ledger has them, or looks whether it could.
+    /// Has the board's disk make what it lacks of a guest's replicated volumes, as large as the cluster state has them, or looks whether it could.
     ///
     /// # Errors
     /// Why it cannot have them.
     fn provide_replica(
         &mut self,
-        _: &Ledger<B, G, D>,
+        _: &ClusterState<B, G, D>,
         _: (BoardId, GuestId),
         _: Provision,
-    ) -> Result<(), Hindrance> {
-        Err(Hindrance::NoDisk)
+    ) -> Result<(), ReplicaObstacle> {
+        Err(ReplicaObstacle::NoDisk)
     }
 
     /// What this board's disk has of a guest's volumes. It is asked for every heartbeat, and must not wait for the
     /// disk.
-    fn volume_readiness(&self, _: &Ledger<B, G, D>, _: GuestId) -> Readiness {
+    fn volume_readiness(&self, _: &ClusterState<B, G, D>, _: GuestId) -> Readiness {
         Readiness::Ready
     }
 
@@ -226,10 +226,16 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
     }
 
     /// Begins to keep a copy of a running guest up to date on a board, by an order that is named like a move. [`Agent::local`] tells how that goes: [`Local::Backed`], [`Local::Unbacked`].
-    fn protect(&mut self, _: (GuestId, Epoch, MoveId), _: (BoardId, Destination), _: Protection) {}
+    fn protect(
+        &mut self,
+        _: (GuestId, Epoch, MigrationId),
+        _: (BoardId, Destination),
+        _: Protection,
+    ) {
+    }
 
     /// Ends that: nothing of the guest waits for the copy any more.
-    fn unprotect(&mut self, _: GuestId, _: Epoch, _: MoveId) {}
+    fn unprotect(&mut self, _: GuestId, _: Epoch, _: MigrationId) {}
 
     /// How the backups of this board's guests are kept up to date.
     fn checkpoints(&self) -> BoardCheckpoints {
@@ -237,21 +243,21 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
     }
 
     /// Ends a move, if it has not ended; a copy that was stopped for it goes on, unless it is frozen.
-    fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MoveId);
+    fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId);
 
     /// A copy that was stopped for its hand-over is in epoch `to` from here on, and is frozen. Its move is over. If it has ended meanwhile,
     /// [`Agent::local`] says so in the new epoch.
     fn renew(&mut self, guest: GuestId, from: Epoch, to: Epoch);
 
     /// How much of a guest is here that is to go on from a file, and is brought under the name `id`.
-    fn brought(&self, guest: GuestId, epoch: Epoch, id: MoveId) -> Brought;
+    fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> Brought;
 
     /// Begins to save a running guest to the file of a tool that is reached at `at`, if it can; or says again how that ended. What is to be said to the tool, if anything.
     fn save(
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        id: MoveId,
+        id: MigrationId,
         at: Destination,
     ) -> Option<Unsaved>;
 
@@ -345,8 +351,8 @@ impl<T: NoGuests, const B: usize, const G: usize, const D: usize> Guests<B, G, D
         &mut self,
         _: GuestId,
         _: Epoch,
-        _: Option<MoveId>,
-        _: &Ledger<B, G, D>,
+        _: Option<MigrationId>,
+        _: &ClusterState<B, G, D>,
     ) -> Result<(), Reason> {
         Err(Reason::StartFailed)
     }
@@ -355,20 +361,20 @@ impl<T: NoGuests, const B: usize, const G: usize, const D: usize> Guests<B, G, D
         &mut self,
         _: GuestId,
         _: Epoch,
-        _: MoveId,
+        _: MigrationId,
         _: BoardId,
         _: Destination,
         _: Option<u16>,
     ) {
     }
 
-    fn abandon_move(&mut self, _: GuestId, _: Epoch, _: MoveId) {}
+    fn abandon_move(&mut self, _: GuestId, _: Epoch, _: MigrationId) {}
 
-    fn brought(&self, _: GuestId, _: Epoch, _: MoveId) -> Brought {
+    fn brought(&self, _: GuestId, _: Epoch, _: MigrationId) -> Brought {
         Brought::Nothing
     }
 
-    fn save(&mut self, _: GuestId, _: Epoch, _: MoveId, _: Destination) -> Option<Unsaved> {
+    fn save(&mut self, _: GuestId, _: Epoch, _: MigrationId, _: Destination) -> Option<Unsaved> {
         Some(Unsaved::NotHere)
     }
 

@@ -1,9 +1,9 @@
-//! Images that are lost with boards, are not where the ledger says, or are too many.
+//! Images that are lost with boards, are not where the cluster state says, or are too many.
 
 use super::lab::*;
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
-use crate::ledger::types::{Digest, Operation, Outcome, Phase, Reason, Wanted};
 use crate::service::Unwanted;
+use crate::state::types::{Digest, Operation, Outcome, Phase, Reason, Wanted};
 
 /// How many boards that are there have an image whole.
 fn copies(lab: &Lab, digest: &Digest) -> usize {
@@ -87,8 +87,8 @@ fn a_board_that_has_forgotten_an_image_is_not_asked_for_ever() {
     lab.run(Span::millis(1_000));
     let frames = accepted(&lab) - before;
     assert!(frames < 200, "{frames} frames in a second");
-    let ledger = lab.agents[0].node().ledger();
-    assert!(ledger.images.is_empty(), "nobody has it, and all know");
+    let state = lab.agents[0].node().cluster_state();
+    assert!(state.images.is_empty(), "nobody has it, and all know");
 }
 
 #[test]
@@ -108,8 +108,8 @@ fn starts_that_wait_for_different_images_fail_each_in_its_time() {
     lab.order(Operation::CreateGuest { spec: other });
     lab.run(Span::millis(7_000));
     for guest in [GuestId(0), GuestId(1)] {
-        let ledger = lab.agents[0].node().ledger();
-        let guest = ledger.guest(guest).expect("known");
+        let state = lab.agents[0].node().cluster_state();
+        let guest = state.guest(guest).expect("known");
         assert!(guest.failures > 0, "{} has failed", guest.spec.name);
         let why = (guest.phase == Phase::Unowned).then_some(guest.reason);
         assert!(why.is_none_or(|why| why == Reason::NoImage), "{why:?}");
@@ -169,8 +169,8 @@ fn what_a_tool_brings_waits_for_its_guest_and_not_for_ever() {
     });
     assert_eq!(lab.upload(1, second, &bytes), Ok(()));
     lab.run(Span::millis(500));
-    let ledger = lab.agents[0].node().ledger();
-    let known = |digest| ledger.images.iter().any(|image| image.digest == digest);
+    let state = lab.agents[0].node().cluster_state();
+    let known = |digest| state.images.iter().any(|image| image.digest == digest);
     assert!(known(second) && !known(first));
     let (kernel, _) = image_of(3, 50_000);
     assert_eq!(copies(&lab, &kernel), 3, "a guest needs it");
@@ -183,10 +183,10 @@ fn images_go_with_the_last_guest_that_needs_them_but_those_of_a_package_stay() {
         home(lab).is_some() && copies(lab, &digest) == 2
     });
     lab.run(Span::millis(1_000));
-    let ledger = lab.agents[0].node().ledger();
+    let state = lab.agents[0].node().cluster_state();
     let (kernel, _) = image_of(3, 50_000);
-    for image in ledger.images.iter() {
-        let takes = (0..3).map(|at| image.takes(BoardId(at)));
+    for image in state.images.iter() {
+        let takes = (0..3).map(|at| image.memory_mib(BoardId(at)));
         let fetched = image.digest == digest;
         assert!(fetched || image.digest == kernel);
         assert!(takes.into_iter().all(|mib| (mib == 2) == fetched));
@@ -202,8 +202,8 @@ fn images_go_with_the_last_guest_that_needs_them_but_those_of_a_package_stay() {
     });
     lab.run(Span::millis(1_000));
     assert_eq!(copies(&lab, &kernel), 3, "they are no memory for guests");
-    let ledger = lab.agents[0].node().ledger();
-    assert_eq!(ledger.images.len(), 1, "nobody has the other one");
+    let state = lab.agents[0].node().cluster_state();
+    assert_eq!(state.images.len(), 1, "nobody has the other one");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Images that are not here: fetched for a guest that is to start, or taken from a tool that offers one; and given to others.
 //!
-//! One image is fetched for guests and one is taken from a tool at a time. What came is announced in the ledger, which is a hint: a board that is said to hold an
+//! One image is fetched for guests and one is taken from a tool at a time. What came is announced in the cluster state, which is a hint: a board that is said to hold an
 //! image and does not is passed over, and corrects that. Of what guests need, a second board fetches a copy before it is needed there, so that no image is lost with one board.
 //! [`keeping`] has what is kept.
 
@@ -10,15 +10,15 @@ use heapless::Vec;
 
 use super::{Agent, Hands};
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
-use crate::ledger::Ledger;
-use crate::ledger::types::{Digest, Image};
 use crate::service::fetch::{Fetch, PATIENCE, State};
 use crate::service::{PIECE, Parcel, Unwanted, WINDOW, piece_range};
+use crate::state::ClusterState;
+use crate::state::types::{Digest, Image};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
 use keeping::Given;
 
-/// How long a board that has not what the ledger says is not asked for it again.
+/// How long a board that has not what the cluster state says is not asked for it again.
 const DENIED: Span = Span::millis(1_000);
 /// How many such answers are remembered.
 const DENIALS: usize = 16;
@@ -27,7 +27,7 @@ const DENIALS: usize = 16;
 struct Incoming {
     fetch: Fetch,
     source: Party,
-    /// Boards that have it as the ledger says, and were not tried in vain.
+    /// Boards that have it as the cluster state says, and were not tried in vain.
     untried: BoardSet,
     /// Whether no guest waits for it here: then it makes way for one that a guest waits for.
     spare: bool,
@@ -44,7 +44,7 @@ pub(super) struct Images {
     /// Who does not have what, and until when that is believed; the oldest first.
     denials: Vec<(BoardId, Digest, Micros), DENIALS>,
     given: Given,
-    /// When to look at the ledger's images next, and at which.
+    /// When to look at the cluster state's images next, and at which.
     look: (Micros, usize),
 }
 
@@ -91,11 +91,11 @@ impl Images {
 
 /// The first image that a guest needs and that is not here.
 pub(super) fn first_missing<H: Hands<B, G, D>, const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
     guest: GuestId,
     hands: &H,
 ) -> Option<Digest> {
-    let missing = ledger
+    let missing = state
         .images_of(guest)
         .find(|digest| !hands.has_image(digest));
     missing.copied()
@@ -104,9 +104,9 @@ pub(super) fn first_missing<H: Hands<B, G, D>, const B: usize, const G: usize, c
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    /// An image of the ledger.
+    /// An image of the cluster state.
     fn known(&self, digest: &Digest) -> Option<&Image> {
-        let mut all = self.node.ledger().images.iter();
+        let mut all = self.node.cluster_state().images.iter();
         all.find(|image| image.digest == *digest)
     }
 

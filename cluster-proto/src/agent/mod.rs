@@ -42,12 +42,12 @@ mod twin;
 
 use heapless::Deque;
 
-use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MoveId, Span};
-use crate::ledger::Ledger;
-use crate::ledger::types::{Operation, Reason, RequestId, SetChange};
+use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MigrationId, Span};
 use crate::manifest::ManifestView;
 use crate::node::{Arrival, CopyState, Effect, Local, Node, Path, Setup, Sink};
 use crate::service::input::InputStreams;
+use crate::state::ClusterState;
+use crate::state::types::{Operation, Reason, RequestId, SetChange};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{MAX_BODY, Party, Recipient};
 use book::{Book, Destination, Endpoint, Linked};
@@ -71,7 +71,7 @@ const BUSY_GAP: Span = Span::millis(1);
 struct Pending {
     epoch: Epoch,
     frozen: bool,
-    arrived: Option<MoveId>,
+    arrived: Option<MigrationId>,
     /// Since when it waits, or when it was last seen to be on its way.
     since: Micros,
 }
@@ -99,7 +99,7 @@ pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usi
     retry_at: Option<Micros>,
     poll_backends_at: Micros,
     /// The newest move to here of each guest that lacked an image, and since when it waits for that.
-    lacking: [(MoveId, Micros); G],
+    lacking: [(MigrationId, Micros); G],
     permits: [(Epoch, Micros); G],
     inbox: Inbox,
     later: Deque<Local, G>,
@@ -262,7 +262,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             pending: [const { None }; G],
             retry_at: None,
             poll_backends_at: Micros(0),
-            lacking: [(MoveId(0), Micros(0)); G],
+            lacking: [(MigrationId(0), Micros(0)); G],
             permits: [(Epoch(0), Micros(0)); G],
             inbox: Inbox {
                 from: None,
@@ -278,7 +278,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Begins a life, as [`Node::boot`] does.
-    pub fn boot(&mut self, setup: &Setup, now: Micros, first: impl FnOnce(&mut Ledger<B, G, D>)) {
+    pub fn boot(
+        &mut self,
+        setup: &Setup,
+        now: Micros,
+        first: impl FnOnce(&mut ClusterState<B, G, D>),
+    ) {
         self.book.forget();
         self.images.forget();
         self.clock = Clock::new();
@@ -288,7 +293,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.pending.fill(None);
         self.poll_backends_at = now;
         self.retry_at = None;
-        self.lacking.fill((MoveId(0), Micros(0)));
+        self.lacking.fill((MigrationId(0), Micros(0)));
         self.permits.fill((Epoch(0), Micros(0)));
         self.later.clear();
         (self.now, self.twin, self.upgrades) = (now, TwinDetector::NEW, Claim::NONE);
@@ -428,7 +433,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.settle(hands);
     }
 
-    /// Has something agreed that this board orders itself. What comes of it shows in the ledger.
+    /// Has something agreed that this board orders itself. What comes of it shows in the cluster state.
     fn order<H: Hands<B, G, D>>(&mut self, operation: Operation, hands: &mut H) {
         self.orders += 1;
         let id = RequestId {
@@ -490,19 +495,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let file = arrived.filter(|id| id.is_of_file());
         let brought = file.map_or(Brought::All, |id| hands.brought(guest, epoch, id));
         let is_late = self.now.since(pending.since) >= PATIENCE;
-        let ledger = self.node.ledger();
-        let stands = ledger.guest(guest).is_some() && ledger.epoch(guest) == epoch;
-        let missing = || images::first_missing(ledger, guest, hands);
+        let state = self.node.cluster_state();
+        let stands = state.guest(guest).is_some() && state.epoch(guest) == epoch;
+        let missing = || images::first_missing(state, guest, hands);
         let missing = if arrived.is_none() { missing() } else { None };
         let outcome = match missing {
-            // The ledger has gone on; what it says now comes as an effect.
+            // The cluster state has gone on; what it says now comes as an effect.
             _ if !stands => Err(Reason::StartFailed),
             _ if brought == Brought::Refused => Err(Reason::NotRestored),
             _ if brought != Brought::All => match self.wait_for_tool(guest, brought) {
                 true => return,
                 false => Err(Reason::NotRestored),
             },
-            None => match hands.start(guest, epoch, arrived, ledger) {
+            None => match hands.start(guest, epoch, arrived, state) {
                 // The board is still making room for it, or its copy ready.
                 Err(Reason::Busy) if !is_late => {
                     self.retry_at = Some(self.now.after(BUSY_GAP));
@@ -548,23 +553,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub fn await_guest<H: Hands<B, G, D>>(
         &mut self,
         now: Micros,
-        (guest, epoch, id): (GuestId, Epoch, MoveId),
+        (guest, epoch, id): (GuestId, Epoch, MigrationId),
         hands: &mut H,
     ) -> Awaiting {
         self.now = self.now.max(now);
         match self.node.arrival(guest, epoch, id) {
             Arrival::NotYet => Awaiting::NotYet,
             Arrival::Over => Awaiting::Over,
-            Arrival::Awaited => match images::first_missing(self.node.ledger(), guest, hands) {
-                None => Awaiting::Here,
-                Some(digest) => {
-                    let (known, since) = self.lacking[guest.at()];
-                    let since = if known == id { since } else { now };
-                    let since = self.await_image(&digest, since, hands);
-                    self.lacking[guest.at()] = (id, since.unwrap_or(Micros(0)));
-                    since.map_or(Awaiting::Over, |_| Awaiting::NotYet)
+            Arrival::Awaited => {
+                match images::first_missing(self.node.cluster_state(), guest, hands) {
+                    None => Awaiting::Here,
+                    Some(digest) => {
+                        let (known, since) = self.lacking[guest.at()];
+                        let since = if known == id { since } else { now };
+                        let since = self.await_image(&digest, since, hands);
+                        self.lacking[guest.at()] = (id, since.unwrap_or(Micros(0)));
+                        since.map_or(Awaiting::Over, |_| Awaiting::NotYet)
+                    }
                 }
-            },
+            }
         }
     }
 

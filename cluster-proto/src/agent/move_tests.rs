@@ -2,14 +2,14 @@
 
 use super::Awaiting;
 use super::lab::Lab;
-use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId, Span};
-use crate::ledger::types::{Happening, Operation, Outcome, Reason};
+use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, Span};
 use crate::node::Local;
+use crate::state::types::{EventKind, Operation, Outcome, Reason};
 
 const GUEST: GuestId = GuestId(0);
 
 /// A lab in which a guest is being moved: from where, where to, in which epoch, and which move it is.
-fn moving() -> (Lab, usize, usize, Epoch, MoveId) {
+fn moving() -> (Lab, usize, usize, Epoch, MigrationId) {
     let mut lab = Lab::new(&[0, 1, 2]);
     lab.until("a running guest", Span::millis(3_000), |lab| {
         lab.owner().is_some()
@@ -31,13 +31,13 @@ fn moving() -> (Lab, usize, usize, Epoch, MoveId) {
     (lab, source, destination, epoch, id)
 }
 
-fn ready(lab: &mut Lab, source: usize, epoch: Epoch, id: MoveId) {
+fn ready(lab: &mut Lab, source: usize, epoch: Epoch, id: MigrationId) {
     let guest = GUEST;
     let event = Local::Ready { guest, epoch, id };
     lab.bodies[source].events.push_back(event);
 }
 
-fn stays(lab: &mut Lab, source: usize, epoch: Epoch, id: MoveId, reason: Reason) {
+fn stays(lab: &mut Lab, source: usize, epoch: Epoch, id: MigrationId, reason: Reason) {
     let guest = GUEST;
     let event = Local::Stays {
         guest,
@@ -48,8 +48,8 @@ fn stays(lab: &mut Lab, source: usize, epoch: Epoch, id: MoveId, reason: Reason)
     lab.bodies[source].events.push_back(event);
 }
 
-fn seen(lab: &Lab, what: Happening) -> bool {
-    let mut events = lab.agents[0].node().ledger().events.iter();
+fn seen(lab: &Lab, what: EventKind) -> bool {
+    let mut events = lab.agents[0].node().cluster_state().events.iter();
     events.any(|event| event.what == what && event.guest == Some(GUEST))
 }
 
@@ -80,7 +80,7 @@ fn what_did_not_arrive_is_not_started_and_the_guest_fails_over() {
     let (mut lab, source, destination, epoch, id) = moving();
     ready(&mut lab, source, epoch, id);
     lab.until("the guest anywhere", Span::millis(3_000), |lab| {
-        lab.owner().is_some() && lab.agents[0].node().ledger().epoch(GUEST).0 > epoch.0 + 1
+        lab.owner().is_some() && lab.agents[0].node().cluster_state().epoch(GUEST).0 > epoch.0 + 1
     });
     assert!(
         !lab.bodies[destination]
@@ -96,7 +96,7 @@ fn a_source_that_changes_its_mind_waits_for_the_ledger() {
     ready(&mut lab, source, epoch, id);
     stays(&mut lab, source, epoch, id, Reason::DestinationLost);
     lab.until("an answer", Span::millis(1_000), |lab| {
-        lab.agents[source].node().ledger().epoch(GUEST).0 == epoch.0 + 1
+        lab.agents[source].node().cluster_state().epoch(GUEST).0 == epoch.0 + 1
     });
     lab.run(Span::millis(300));
     // The question that came first decided; either way there is one copy, and it runs.
@@ -105,7 +105,7 @@ fn a_source_that_changes_its_mind_waits_for_the_ledger() {
     assert!(!copy.frozen && copy.until > Micros(0));
     assert!(copy.epoch.0 > epoch.0);
     assert!(owner == source || owner == destination);
-    assert_eq!(owner == source, seen(&lab, Happening::Stayed));
+    assert_eq!(owner == source, seen(&lab, EventKind::Stayed));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_board_that_cannot_move_guests_is_drained_all_the_same() {
     };
     refuse(&mut lab, id);
     lab.until("the refusal", Span::millis(1_000), |lab| {
-        seen(lab, Happening::Stayed)
+        seen(lab, EventKind::Stayed)
     });
     let board = BoardId(source as u8);
     lab.order(Operation::Drain {
@@ -160,9 +160,9 @@ fn the_destination_waits_for_this_guest_and_no_other() {
     };
     lab.run(Span::millis(300));
     assert_eq!(asks(&mut lab, GUEST, epoch, id), Awaiting::Here);
-    let other = MoveId(id.0 - 1);
+    let other = MigrationId(id.0 - 1);
     assert_eq!(asks(&mut lab, GUEST, epoch, other), Awaiting::Over);
-    let later = MoveId(id.0 + 1_000);
+    let later = MigrationId(id.0 + 1_000);
     assert_eq!(asks(&mut lab, GUEST, epoch, later), Awaiting::NotYet);
     assert_eq!(asks(&mut lab, GuestId(1), epoch, id), Awaiting::Over);
     lab.order(Operation::CancelMove { guest: GUEST });

@@ -3,7 +3,7 @@
 use super::hands::Hands;
 use super::{Agent, Out, node_and_out};
 use crate::ids::GuestId;
-use crate::limits::MAX_GEAR;
+use crate::limits::MAX_DEVICE_SPEC;
 use crate::service::cards::MAX_CARDS;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::load::{MAX_COUNTS, MAX_COURSES, MAX_LOAD};
@@ -59,9 +59,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.post(from, &Parcel::Goes { guest, progress }, hands);
             }
             Ok(Parcel::AskGear { guest }) => {
-                let mut room = [0; MAX_GEAR];
-                let gear = written(hands.gear(guest, self.node.ledger()).as_ref(), &mut room);
-                self.post(from, &Parcel::Geared { guest, gear }, hands);
+                let mut room = [0; MAX_DEVICE_SPEC];
+                let device_spec = written(
+                    hands.gear(guest, self.node.cluster_state()).as_ref(),
+                    &mut room,
+                );
+                self.post(
+                    from,
+                    &Parcel::Geared {
+                        guest,
+                        gear: device_spec,
+                    },
+                    hands,
+                );
             }
             Ok(Parcel::AskCards { guest }) => {
                 let mut room = [0; MAX_CARDS];
@@ -71,7 +81,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(Parcel::AskService { service }) => self.send_service_report(from, service, hands),
             Ok(Parcel::AskAddresses { guest }) => self.send_learned_addresses(from, guest, hands),
             Ok(Parcel::AskAsleep {}) => {
-                // The ledger has no more guests than there are bits.
+                // The cluster state has no more guests than there are bits.
                 let asleep = (0..G as u16).filter(|&guest| hands.is_asleep(GuestId(guest)));
                 let guests = asleep.fold(0, |all, guest| all | 1 << guest);
                 self.post(from, &Parcel::Asleep { guests }, hands);

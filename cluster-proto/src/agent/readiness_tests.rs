@@ -4,8 +4,8 @@ use std::vec::Vec;
 
 use super::lab::Lab;
 use crate::ids::{BoardId, GuestId, Span};
-use crate::ledger::readiness::Readiness;
-use crate::ledger::types::*;
+use crate::state::readiness::Readiness;
+use crate::state::types::*;
 
 const GUEST: GuestId = GuestId(0);
 /// Long enough for many failed starts, and for a fence.
@@ -45,7 +45,11 @@ fn assert_waits(lab: &mut Lab) {
     lab.run(LONG);
     let started: Vec<_> = lab.bodies.iter().flat_map(|it| &it.started).collect();
     assert!(started.is_empty(), "{started:?}");
-    let guest = lab.agents[0].node().ledger().guest(GUEST).expect("a guest");
+    let guest = lab.agents[0]
+        .node()
+        .cluster_state()
+        .guest(GUEST)
+        .expect("a guest");
     assert_eq!((guest.phase, guest.failures), (Phase::Unowned, 0));
 }
 

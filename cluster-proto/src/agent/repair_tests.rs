@@ -3,7 +3,7 @@
 use super::Provision;
 use super::lab::Lab;
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
-use crate::ledger::types::*;
+use crate::state::types::*;
 
 const GUEST: GuestId = GuestId(0);
 const AFTER: Span = Span::millis(20_000);
@@ -30,7 +30,7 @@ fn lacking(replace_after_s: u32) -> (Lab, [usize; 3]) {
     lab.order(Operation::CreateVolume { volume });
     let rules = ReplicaRules {
         replace_after_s,
-        ..ReplicaRules::USUAL
+        ..ReplicaRules::DEFAULT
     };
     assert_eq!(
         lab.order(Operation::SetRules { guest, rules }),
@@ -54,15 +54,15 @@ fn lacking(replace_after_s: u32) -> (Lab, [usize; 3]) {
         in_sync: [own].into_iter().collect(),
         sizes: [8].into_iter().collect(),
     };
-    let copy = (guest, node.ledger().epoch(guest));
+    let copy = (guest, node.cluster_state().epoch(guest));
     lab.agents[owner].ask_for_set(Micros(lab.now), copy, change, &mut lab.bodies[owner]);
     lab.until("a set", SOON, |lab| set(lab, owner).generation == 1);
     (lab, [owner, 1 - owner, 2])
 }
 
 fn set(lab: &Lab, board: usize) -> &Replicas {
-    let ledger = lab.agents[board].node().ledger();
-    ledger.replicas(GUEST).expect("it has a volume")
+    let state = lab.agents[board].node().cluster_state();
+    state.replicas(GUEST).expect("it has a volume")
 }
 
 fn boards(all: [usize; 2]) -> BoardSet {
@@ -88,7 +88,7 @@ fn the_copy_of_a_board_that_stays_out_is_made_elsewhere_and_may_come_back() {
         set(lab, owner).boards == boards([owner, third])
     });
     lab.boot(other, &[0, 1, 2]);
-    lab.bodies[third].hindrance = Some(Hindrance::DiskFailed);
+    lab.bodies[third].obstacle = Some(ReplicaObstacle::DiskFailed);
     lab.until("the former copy", Span(2 * SOON.0), |lab| {
         set(lab, owner).boards == boards([owner, other])
     });
@@ -98,18 +98,18 @@ fn the_copy_of_a_board_that_stays_out_is_made_elsewhere_and_may_come_back() {
 #[test]
 fn a_board_says_why_it_cannot_and_nobody_without_room_takes_its_place() {
     let (mut lab, [owner, other, third]) = lacking(20);
-    lab.bodies[other].hindrance = Some(Hindrance::NoDisk);
-    lab.bodies[third].hindrance = Some(Hindrance::NoRoom);
+    lab.bodies[other].obstacle = Some(ReplicaObstacle::NoDisk);
+    lab.bodies[third].obstacle = Some(ReplicaObstacle::NoRoom);
     let said = |lab: &Lab| {
         lab.agents[owner]
             .node()
-            .ledger()
-            .hindrance(GUEST, BoardId(other as u8))
+            .cluster_state()
+            .obstacle(GUEST, BoardId(other as u8))
     };
     lab.run(AFTER);
-    assert_eq!(said(&lab), Some(Hindrance::NoDisk));
+    assert_eq!(said(&lab), Some(ReplicaObstacle::NoDisk));
     assert_eq!(set(&lab, owner).boards, boards([owner, other]));
-    lab.bodies[other].hindrance = None;
+    lab.bodies[other].obstacle = None;
     lab.until("its word", SOON, |lab| said(lab).is_none());
 }
 

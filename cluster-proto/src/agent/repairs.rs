@@ -4,8 +4,8 @@
 
 use super::{Agent, Hands};
 use crate::ids::{BoardId, GuestId, Micros, Span};
-use crate::ledger::readiness::{VolumeReport, keeps_volumes};
-use crate::ledger::types::{Operation, Phase};
+use crate::state::readiness::{VolumeReport, keeps_volumes};
+use crate::state::types::{Operation, Phase};
 use crate::wire::auth::Authenticator;
 
 /// Between two looks. An order that is given at each one is answered, or given up, long before orders pile up.
@@ -41,11 +41,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// Tells the node for which guests without an owner this board's disk is not ready.
     pub(super) fn report_volumes<H: Hands<B, G, D>>(&mut self, hands: &H) {
-        let (ledger, board) = (self.node.ledger(), self.node.board());
+        let (state, board) = (self.node.cluster_state(), self.node.board());
         let mut report = VolumeReport::READY;
-        for (id, _, guest) in ledger.guests() {
-            if guest.phase == Phase::Unowned && keeps_volumes(ledger, id, board) {
-                report.add(id, hands.volume_readiness(ledger, id));
+        for (id, _, guest) in state.guests() {
+            if guest.phase == Phase::Unowned && keeps_volumes(state, id, board) {
+                report.add(id, hands.volume_readiness(state, id));
             }
         }
         self.node.report_volumes(report);
@@ -70,29 +70,29 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// What this board has to say of a guest's copies.
     fn repair<H: Hands<B, G, D>>(&mut self, guest: GuestId, hands: &mut H) -> Option<Operation> {
-        let (ledger, board) = (self.node.ledger(), self.node.board());
-        let (vacancy, since) = (ledger.vacancy(guest), &mut self.repairs.vacant[guest.at()]);
+        let (state, board) = (self.node.cluster_state(), self.node.board());
+        let (vacancy, since) = (state.vacancy(guest), &mut self.repairs.vacant[guest.at()]);
         *since = vacancy.map(|it| {
             let known = since.filter(|known| known.1 == it.board);
             known.unwrap_or((self.now, it.board))
         });
-        let set = ledger.replicas(guest)?;
-        // The ledger of a board that is out may be old.
-        if ledger.lagging(guest).has(board) && ledger.tenure(board).0 != 0 {
+        let set = state.replicas(guest)?;
+        // The cluster state of a board that is out may be old.
+        if state.lagging(guest).has(board) && state.tenure(board).0 != 0 {
             let why = hands
-                .provide_replica(ledger, (board, guest), Provision::Make)
+                .provide_replica(state, (board, guest), Provision::Make)
                 .err();
-            let is_news = why != ledger.hindrance(guest, board);
+            let is_news = why != state.obstacle(guest, board);
             return is_news.then_some(Operation::Decline { guest, board, why });
         }
-        if self.now.since((*since)?.0) < vacancy?.after || !ledger.may_volunteer(guest, board) {
+        if self.now.since((*since)?.0) < vacancy?.after || !state.may_volunteer(guest, board) {
             return None;
         }
         let offer = match set.former.has(board) {
             true => Provision::OfferAgain,
             false => Provision::Offer,
         };
-        hands.provide_replica(ledger, (board, guest), offer).ok()?;
+        hands.provide_replica(state, (board, guest), offer).ok()?;
         Some(Operation::Volunteer {
             guest,
             generation: set.generation,

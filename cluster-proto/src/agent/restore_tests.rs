@@ -2,23 +2,23 @@
 
 use super::lab::Lab;
 use super::{Brought, PATIENCE};
-use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId, Span};
-use crate::ledger::types::{Class, Denied, Operation, Outcome, Phase, Reason, Wanted};
+use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, Span};
+use crate::state::types::{Class, Denied, Operation, Outcome, Phase, Reason, Wanted};
 
 const GUEST: GuestId = GuestId(0);
-const ID: MoveId = MoveId::of_file(7);
+const ID: MigrationId = MigrationId::of_file(7);
 const DONE: Outcome = Outcome::Done { number: 0 };
 
 fn runs(lab: &Lab) -> bool {
     lab.agents[0]
         .node()
-        .ledger()
+        .cluster_state()
         .guest(GUEST)
         .is_some_and(|guest| guest.phase == Phase::Running)
 }
 
 fn is_stopped(lab: &Lab) -> bool {
-    let guest = lab.agents[0].node().ledger().guest(GUEST);
+    let guest = lab.agents[0].node().cluster_state().guest(GUEST);
     guest.is_some_and(|it| (it.phase, it.wanted) == (Phase::Unowned, Wanted::Stopped))
 }
 
@@ -37,7 +37,7 @@ fn coming() -> (Lab, Epoch) {
     assert_eq!(lab.order(restore.clone()), Outcome::Refused { why });
     lab.order(Operation::Want { guest, wanted });
     lab.until("a stopped guest", Span::millis(2_000), is_stopped);
-    let epoch = lab.agents[0].node().ledger().epoch(GUEST);
+    let epoch = lab.agents[0].node().cluster_state().epoch(GUEST);
     assert_eq!(lab.order(restore), DONE);
     lab.until("an owner", Span::millis(1_000), |lab| {
         lab.agents[1]
@@ -56,7 +56,11 @@ fn a_guest_starts_when_all_of_it_has_come_and_is_wanted_from_then_on() {
     lab.bodies[1].brought.insert(GUEST, (ID, Brought::Some));
     lab.run(Span(2 * PATIENCE.0));
     assert_eq!(lab.bodies[1].started.len(), starts, "not before it is here");
-    let guest = lab.agents[0].node().ledger().guest(GUEST).expect("a guest");
+    let guest = lab.agents[0]
+        .node()
+        .cluster_state()
+        .guest(GUEST)
+        .expect("a guest");
     assert_eq!(
         (guest.phase, guest.wanted),
         (Phase::Starting, Wanted::Stopped)
@@ -67,7 +71,11 @@ fn a_guest_starts_when_all_of_it_has_come_and_is_wanted_from_then_on() {
     lab.run(Span::millis(200));
     assert_eq!(lab.bodies[1].started[starts..], [(GUEST, epoch)]);
     assert!(lab.bodies[1].copies[&GUEST].until > Micros(0));
-    let guest = lab.agents[0].node().ledger().guest(GUEST).expect("a guest");
+    let guest = lab.agents[0]
+        .node()
+        .cluster_state()
+        .guest(GUEST)
+        .expect("a guest");
     assert_eq!((guest.wanted, guest.owner), (Wanted::Running, BoardId(1)));
 }
 
@@ -80,7 +88,11 @@ fn comes_to_nothing(brought: Brought) {
     lab.until("a stopped guest", long, is_stopped);
     lab.run(Span::millis(3_000));
     assert!(is_stopped(&lab));
-    let guest = lab.agents[0].node().ledger().guest(GUEST).expect("a guest");
+    let guest = lab.agents[0]
+        .node()
+        .cluster_state()
+        .guest(GUEST)
+        .expect("a guest");
     assert_eq!(guest.reason, Reason::NotRestored);
     let now: usize = lab.bodies.iter().map(|body| body.started.len()).sum();
     assert_eq!(now, started, "nothing was started in its place");
@@ -88,7 +100,7 @@ fn comes_to_nothing(brought: Brought) {
     // It can be tried again, under another name.
     let again = Operation::Restore {
         guest: GUEST,
-        id: MoveId::of_file(8),
+        id: MigrationId::of_file(8),
         class: Class::NONE,
         to: None,
     };
@@ -127,5 +139,5 @@ fn a_board_that_is_lost_leaves_the_guest_stopped() {
     lab.until("a stopped guest", Span::millis(3_000), is_stopped);
     lab.run(Span::millis(2_000));
     assert!(is_stopped(&lab));
-    assert_eq!(lab.agents[0].node().ledger().epoch(GUEST), epoch);
+    assert_eq!(lab.agents[0].node().cluster_state().epoch(GUEST), epoch);
 }

@@ -4,13 +4,13 @@ use std::vec::Vec;
 
 use super::lab::{B, D, G, Lab};
 use crate::ids::{BoardId, GroupId, GuestId, GuestSet, Micros, ServiceId, Span};
-use crate::ledger::Ledger;
-use crate::ledger::types::{
+use crate::service::Parcel;
+use crate::service::balancing::{BackendReport, GuestReport, ServiceReport};
+use crate::state::ClusterState;
+use crate::state::types::{
     Backends, Denied, GroupSpec, GuestSpec, HealthCheck, Manager, Operation, Outcome, Protocol,
     Service, ServicePort, ServiceSpec, Template, Wanted,
 };
-use crate::service::Parcel;
-use crate::service::balancing::{BackendReport, GuestReport, ServiceReport};
 use crate::wire::codec::whole;
 
 const WWW: ServiceId = ServiceId(0);
@@ -23,8 +23,8 @@ fn alive(lab: &Lab) -> impl Iterator<Item = usize> {
     (0..3).filter(|board| !lab.off.contains(board))
 }
 
-fn state(lab: &Lab) -> &Ledger<B, G, D> {
-    let all = alive(lab).map(|board| lab.agents[board].node().ledger());
+fn state(lab: &Lab) -> &ClusterState<B, G, D> {
+    let all = alive(lab).map(|board| lab.agents[board].node().cluster_state());
     all.max_by_key(|it| it.index).unwrap()
 }
 

@@ -17,7 +17,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Agent<A, B, G, D, L>
 {
     pub(super) fn poll_backends<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
-        if self.now < self.poll_backends_at || !self.node.ledger().has_services() {
+        if self.now < self.poll_backends_at || !self.node.cluster_state().has_services() {
             return;
         }
         self.poll_backends_at = self.now.after(POLL_PERIOD);
@@ -32,16 +32,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     fn own_backends(&self, id: ServiceId) -> GuestSet {
-        let ledger = self.node.ledger();
-        let all = ledger
+        let state = self.node.cluster_state();
+        let all = state
             .service(id)
-            .map_or(GuestSet::EMPTY, |it| it.draining | ledger.backends(id));
+            .map_or(GuestSet::EMPTY, |it| it.draining | state.backends(id));
         let is_here = |guest| {
-            ledger
+            state
                 .guest(guest)
                 .is_some_and(|it| it.owner == self.node.board())
         };
-        all.filter(|guest| is_here(guest) && ledger.is_live(guest))
+        all.filter(|guest| is_here(guest) && state.is_live(guest))
     }
 
     // Not inlined, so that its buffers are not on the stack for every service message.
@@ -75,7 +75,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         guest: GuestId,
         hands: &mut H,
     ) {
-        let known = self.node.ledger().guest(guest);
+        let known = self.node.cluster_state().guest(guest);
         let learned = known
             .map(|_| hands.learned_addresses(guest))
             .unwrap_or_default();

@@ -1,9 +1,9 @@
 //! The cluster steers itself: all boards hear how busy the others are, and a leader has guests leave boards that are short of cores, and their caps follow their needs.
 //!
-//! What is to be done is [`balance`](crate::balance)'s to decide, and the ledger's to agree.
+//! What is to be done is [`balance`](crate::balance)'s to decide, and the cluster state's to agree.
 
 use super::{Agent, Hands, Out, node_and_out};
-use crate::balance::{GroupScaling, Steering};
+use crate::balance::{Controller, GroupScaling};
 use crate::ids::{GuestId, Term};
 use crate::wire::auth::Authenticator;
 
@@ -12,7 +12,7 @@ use crate::wire::auth::Authenticator;
 pub(super) struct Helm<const B: usize, const G: usize> {
     /// In which term it led last.
     term: Term,
-    steering: Steering<B, G>,
+    steering: Controller<B, G>,
     groups: GroupScaling,
 }
 
@@ -20,7 +20,7 @@ impl<const B: usize, const G: usize> Helm<B, G> {
     /// That of one that has heard nothing.
     pub(super) const NEW: Self = Self {
         term: Term(0),
-        steering: Steering::NEW,
+        steering: Controller::NEW,
         groups: GroupScaling::NEW,
     };
 }
@@ -36,9 +36,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let steering = &mut self.helm.steering;
         if may_steer && self.helm.term != term {
             self.helm.term = term;
-            steering.begin(now, unix_ms, self.node.ledger());
+            steering.begin(now, unix_ms, self.node.cluster_state());
         }
-        steering.hear(now, self.node.ledger(), self.loads.told());
+        steering.observe(now, self.node.cluster_state(), self.loads.told());
         // G is a small capacity, far below 65,536.
         for guest in (0..G).map(|at| GuestId(at as u16)) {
             // Whoever leads next places guests at once, and by this.
@@ -46,11 +46,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.node.note_wants(guest, wants);
         }
         let load = |board| self.loads.recent(board, now);
-        let resize = self.helm.groups.observe(now, self.node.ledger(), load);
+        let resize = self
+            .helm
+            .groups
+            .observe(now, self.node.cluster_state(), load);
         if !may_steer {
             return;
         }
-        let step = resize.or_else(|| steering.next(now, self.node.ledger(), self.node.is_sound()));
+        let step =
+            resize.or_else(|| steering.next(now, self.node.cluster_state(), self.node.is_sound()));
         if let Some(step) = step {
             let (node, out) = node_and_out!(self, hands);
             node.steer(step, out);

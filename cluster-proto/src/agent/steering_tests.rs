@@ -2,9 +2,9 @@
 
 use super::lab::{Lab, spec};
 use crate::ids::{BoardId, BoardSet, GuestId, Span};
-use crate::ledger::Ledger;
-use crate::ledger::types::{Happening, Limits, Operation, Outcome, Phase, Reason, Strain};
 use crate::service::load::{GuestTotals, Totals};
+use crate::state::ClusterState;
+use crate::state::types::{CapLimits, EventKind, Operation, Outcome, Overload, Phase, Reason};
 
 const WEB: GuestId = GuestId(0);
 const JOB: GuestId = GuestId(1);
@@ -23,22 +23,22 @@ fn scene() -> Scene {
     let mut lab = Lab::new(&[0, 1, 2]);
     lab.until("a guest", Span::millis(3_000), |lab| lab.owner().is_some());
     let board = lab.owner().expect("just seen");
-    let kernel = ledger(&lab).guest(WEB).expect("there").spec.kernel;
+    let kernel = cluster_state(&lab).guest(WEB).expect("there").spec.kernel;
     let mut job = spec("job", kernel);
     (job.vcpus, job.allowed) = (2, BoardSet(1 << board));
     let made = lab.order(Operation::CreateGuest { spec: job });
     assert_eq!(made, Outcome::Done { number: JOB.0 });
     lab.until("both guests", Span::millis(3_000), |lab| {
-        let job = ledger(lab).guest(JOB);
+        let job = cluster_state(lab).guest(JOB);
         job.is_some_and(|job| job.phase == Phase::Running)
     });
     Scene { lab, board }
 }
 
-fn ledger(lab: &Lab) -> &Ledger<4, 4, 4> {
+fn cluster_state(lab: &Lab) -> &ClusterState<4, 4, 4> {
     let leads = |at: &usize| !lab.off.contains(at) && lab.agents[*at].node().leads();
     let leader = (0..3).find(leads);
-    lab.agents[leader.unwrap_or(0)].node().ledger()
+    lab.agents[leader.unwrap_or(0)].node().cluster_state()
 }
 
 impl Scene {
@@ -78,7 +78,11 @@ impl Scene {
     }
 
     fn cap(&self) -> u16 {
-        ledger(&self.lab).guest(WEB).expect("there").share.cap
+        cluster_state(&self.lab)
+            .guest(WEB)
+            .expect("there")
+            .share
+            .cap
     }
 }
 
@@ -86,16 +90,19 @@ impl Scene {
 fn a_new_cluster_has_a_guest_leave_a_busy_board_and_says_why() {
     let mut scene = scene();
     scene.run(50, BUSY);
-    assert!(ledger(&scene.lab).terms.balances);
-    assert_eq!(ledger(&scene.lab).guest(WEB).expect("there").moving, None);
+    assert!(cluster_state(&scene.lab).terms.balances);
+    assert_eq!(
+        cluster_state(&scene.lab).guest(WEB).expect("there").moving,
+        None
+    );
     scene.run(30, BUSY);
-    let ledger = ledger(&scene.lab);
-    let order = ledger.guest(WEB).expect("there").moving.clone();
+    let state = cluster_state(&scene.lab);
+    let order = state.guest(WEB).expect("there").moving.clone();
     let order = order.expect("it has been busy for more than a minute");
     assert_eq!(order.reason, Reason::Balanced);
     assert_ne!(order.to.at(), scene.board);
-    let strain = ledger.outfits[WEB.at()].strain.clone();
-    let Some(Strain {
+    let strain = state.outfits[WEB.at()].strain.clone();
+    let Some(Overload {
         board,
         busy,
         waited,
@@ -123,7 +130,7 @@ fn a_new_cluster_balances_itself_whoever_leads_it() {
         });
         lab.run(Span::millis(1_000));
         let next = leader(&lab).expect("just seen");
-        let balances = lab.agents[next].node().ledger().terms.balances;
+        let balances = lab.agents[next].node().cluster_state().terms.balances;
         assert!(balances, "its first leader led for {said_for} us");
     }
 }
@@ -136,7 +143,13 @@ fn nobody_moves_while_a_board_does_not_hear_another() {
     let others: Vec<_> = (0..3).filter(|at| !leads(at)).collect();
     scene.lab.unheard = Some((others[0], others[1]));
     scene.run(120, BUSY);
-    let moving = |scene: &Scene| ledger(&scene.lab).guest(WEB).expect("there").moving.clone();
+    let moving = |scene: &Scene| {
+        cluster_state(&scene.lab)
+            .guest(WEB)
+            .expect("there")
+            .moving
+            .clone()
+    };
     assert_eq!(moving(&scene), None);
     scene.lab.unheard = None;
     scene.run(10, BUSY);
@@ -149,7 +162,11 @@ fn a_guest_whose_board_is_lost_goes_where_cores_are_free() {
     let mut scene = scene();
     let lost = scene.board;
     let [busy, idle] = [1, 2].map(|step| (lost + step) % 3);
-    let kernel = ledger(&scene.lab).guest(WEB).expect("there").spec.kernel;
+    let kernel = cluster_state(&scene.lab)
+        .guest(WEB)
+        .expect("there")
+        .spec
+        .kernel;
     // By its memory the busy board is the better one.
     for (name, board, memory_mib) in [("busy", busy, 32), ("idle", idle, 128)] {
         let mut spec = spec(name, kernel);
@@ -189,10 +206,10 @@ fn who_does_not_want_it_has_it_off() {
     scene.run(10, BUSY);
     scene.order(Operation::Balance { on: false });
     scene.run(150, BUSY);
-    let ledger = ledger(&scene.lab);
-    assert_eq!(ledger.guest(WEB).expect("there").moving, None);
-    let off = |it: &crate::ledger::types::Event| it.what == Happening::Unbalancing;
-    assert!(ledger.events.iter().any(off));
+    let state = cluster_state(&scene.lab);
+    assert_eq!(state.guest(WEB).expect("there").moving, None);
+    let off = |it: &crate::state::types::Event| it.what == EventKind::Unbalancing;
+    assert!(state.events.iter().any(off));
 }
 
 #[test]
@@ -201,7 +218,7 @@ fn a_cap_follows_its_guests_need() {
     scene.order(Operation::Balance { on: false });
     let (guest, limits) = (
         WEB,
-        Some(Limits {
+        Some(CapLimits {
             least: 20,
             most: 80,
         }),
@@ -215,33 +232,50 @@ fn a_cap_follows_its_guests_need() {
     assert_eq!(scene.cap(), 45);
     scene.run(315, [(WEB, 50), (JOB, 100)]);
     assert_eq!(scene.cap(), 20);
-    let by_itself = |it: &&crate::ledger::types::Event| {
-        (it.what, it.reason) == (Happening::Scaled, Reason::Needed)
+    let by_itself = |it: &&crate::state::types::Event| {
+        (it.what, it.reason) == (EventKind::Scaled, Reason::Needed)
     };
     assert_eq!(
-        ledger(&scene.lab).events.iter().filter(by_itself).count(),
+        cluster_state(&scene.lab)
+            .events
+            .iter()
+            .filter(by_itself)
+            .count(),
         3
     );
     // What an operator says then counts.
     let (weight, cap) = (None, Some(50));
     scene.order(Operation::Scale { guest, weight, cap });
     scene.run(10, [(WEB, 500), (JOB, 100)]);
-    assert_eq!((scene.cap(), ledger(&scene.lab).limits(WEB)), (50, None));
+    assert_eq!(
+        (scene.cap(), cluster_state(&scene.lab).limits(WEB)),
+        (50, None)
+    );
 }
 
 #[test]
 fn who_is_to_stay_goes_when_an_operator_wants_it() {
     let mut scene = scene();
-    let spec = ledger(&scene.lab).guest(WEB).expect("there").spec.clone();
+    let spec = cluster_state(&scene.lab)
+        .guest(WEB)
+        .expect("there")
+        .spec
+        .clone();
     scene.order(Operation::revise(WEB, spec, true));
     // Neither a busy board nor a need that this one cannot meet has it moved.
-    let limits = Some(Limits {
+    let limits = Some(CapLimits {
         least: 20,
         most: 100,
     });
     scene.order(Operation::Limit { guest: WEB, limits });
     scene.run(150, BUSY);
-    let moving = |scene: &Scene| ledger(&scene.lab).guest(WEB).expect("there").moving.clone();
+    let moving = |scene: &Scene| {
+        cluster_state(&scene.lab)
+            .guest(WEB)
+            .expect("there")
+            .moving
+            .clone()
+    };
     assert_eq!(moving(&scene), None);
     scene.order(Operation::Migrate {
         guest: WEB,

@@ -3,10 +3,10 @@
 use super::book::Endpoint;
 use super::lab::*;
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
-use crate::ledger::types::{Operation, Outcome, Phase, Wanted};
 use crate::limits::HEARTBEAT;
 use crate::node::{LinkState, Path};
 use crate::service::{Parcel, Unwanted};
+use crate::state::types::{Operation, Outcome, Phase, Wanted};
 
 #[test]
 fn a_guest_starts_once_and_again_elsewhere_when_its_board_dies() {
@@ -57,8 +57,8 @@ fn an_image_is_fetched_where_it_is_not() {
     assert_eq!(lab.bodies[owner].images[&kernel], (bytes, true));
     lab.loses = 0;
     lab.run(Span::millis(500));
-    let ledger = lab.agents[0].node().ledger();
-    let image = ledger
+    let state = lab.agents[0].node().cluster_state();
+    let image = state
         .images
         .iter()
         .find(|image| image.digest == kernel)
@@ -89,7 +89,7 @@ fn a_guest_whose_image_nobody_has_fails_and_is_tried_again() {
     assert_eq!(lab.owner(), None);
     let failures = lab.agents[0]
         .node()
-        .ledger()
+        .cluster_state()
         .guest(GuestId(0))
         .expect("known")
         .failures;
@@ -141,7 +141,7 @@ fn a_start_that_is_refused_is_reported() {
     lab.run(Span::millis(2_000));
     let guest = lab.agents[0]
         .node()
-        .ledger()
+        .cluster_state()
         .guest(GuestId(0))
         .expect("known")
         .clone();
@@ -169,7 +169,7 @@ fn a_guest_waiting_for_its_image_can_be_called_off() {
     lab.run(Span::millis(1_000));
     let guest = lab.agents[0]
         .node()
-        .ledger()
+        .cluster_state()
         .guest(GuestId(0))
         .expect("known")
         .clone();

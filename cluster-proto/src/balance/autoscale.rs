@@ -1,21 +1,21 @@
 //! Which cap a guest has that is to have as much of its board as it needs, within the limits that its owner gave.
 
 use crate::ids::{Micros, Span};
-use crate::ledger::types::Limits;
 use crate::service::load::GuestLoad;
+use crate::state::types::CapLimits;
 
 /// A guest that uses more than this part of its cap is held back by it, percent.
-const HELD: u32 = 90;
+const THROTTLED_PERCENT: u32 = 90;
 /// A guest has been quiet if it never used more than this part of its cap, percent.
-const QUIET: u32 = 50;
+const IDLE_PERCENT: u32 = 50;
 /// For so long a guest has to be quiet before its cap is lowered.
 pub const QUIET_FOR: Span = Span::millis(5 * 60_000);
 /// What a guest has beyond what it needs, percent of that.
-const ROOM: u32 = 150;
+const HEADROOM_PERCENT: u32 = 150;
 
 /// What a leader remembers of a guest's need.
 #[derive(Clone, Copy, Debug)]
-pub struct Need {
+pub struct CapScaler {
     /// The cap under which it was looked at.
     cap: u16,
     /// Since when it has been quiet.
@@ -24,7 +24,7 @@ pub struct Need {
     peak: u32,
 }
 
-impl Need {
+impl CapScaler {
     /// That of a guest of which nothing is known.
     pub const NONE: Self = Self {
         cap: 0,
@@ -34,11 +34,11 @@ impl Need {
 
     /// Its board has said what the guest did lately under that cap. Which one it should have, if that is another: a higher one at once, a lower one when it was quiet for so long
     /// ([`QUIET_FOR`]). That is said again until it has it.
-    pub fn hear(
+    pub fn observe(
         &mut self,
         now: Micros,
         cap: u16,
-        (limits, quiet_for): (Limits, Span),
+        (limits, quiet_for): (CapLimits, Span),
         load: &GuestLoad,
     ) -> Option<u16> {
         if self.cap != cap {
@@ -50,10 +50,10 @@ impl Need {
         );
         // Thousandths of a core that are so many percent of the cap.
         let of_cap = |percent: u32| u32::from(cap) * percent / 10;
-        let next = if used > of_cap(HELD) {
+        let next = if used > of_cap(THROTTLED_PERCENT) {
             self.since = None;
-            with_room(u32::from(cap) * 10)
-        } else if wants > of_cap(QUIET) {
+            with_headroom(u32::from(cap) * 10)
+        } else if wants > of_cap(IDLE_PERCENT) {
             self.since = None;
             cap
         } else {
@@ -65,7 +65,7 @@ impl Need {
             if now.since(since) < quiet_for {
                 cap
             } else {
-                with_room(self.peak).min(cap)
+                with_headroom(self.peak).min(cap)
             }
         };
         let next = next.clamp(limits.least, limits.most.max(limits.least));
@@ -74,8 +74,8 @@ impl Need {
 }
 
 /// The cap, in percent, of a guest that needs so many thousandths of a core.
-fn with_room(need: u32) -> u16 {
-    u16::try_from(need.saturating_mul(ROOM).div_ceil(1_000)).unwrap_or(u16::MAX)
+fn with_headroom(need: u32) -> u16 {
+    u16::try_from(need.saturating_mul(HEADROOM_PERCENT).div_ceil(1_000)).unwrap_or(u16::MAX)
 }
 
 #[cfg(test)]
@@ -83,14 +83,14 @@ mod tests {
     use super::*;
     use crate::ids::GuestId;
 
-    const LIMITS: Limits = Limits {
+    const LIMITS: CapLimits = CapLimits {
         least: 50,
         most: 200,
     };
 
     /// What becomes of the cap of a guest that wants so much every five seconds, thousandths of a core.
     fn caps(mut cap: u16, wants: impl IntoIterator<Item = u32>) -> Vec<u16> {
-        let mut need = Need::NONE;
+        let mut need = CapScaler::NONE;
         let mut caps = Vec::new();
         for (at, wants) in wants.into_iter().enumerate() {
             let load = GuestLoad {
@@ -99,7 +99,7 @@ mod tests {
                 waited: 0,
             };
             let now = Micros(at as u64 * 5_000_000);
-            if let Some(next) = need.hear(now, cap, (LIMITS, QUIET_FOR), &load) {
+            if let Some(next) = need.observe(now, cap, (LIMITS, QUIET_FOR), &load) {
                 caps.push(next);
                 cap = next;
             }

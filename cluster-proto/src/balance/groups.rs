@@ -2,11 +2,11 @@
 
 use super::group_scaler::{GroupPolicy, GroupScaler, MemberSample};
 use crate::ids::{BoardId, GroupId, Micros};
-use crate::ledger::Ledger;
-use crate::ledger::types::{Decree, ServiceChange};
 use crate::limits::GROUPS;
 use crate::node::sum;
 use crate::service::load::BoardLoad;
+use crate::state::ClusterState;
+use crate::state::types::{Command, ServiceChange};
 
 /// The load history of all groups.
 #[derive(Clone, Debug)]
@@ -29,30 +29,30 @@ impl GroupScaling {
     pub fn observe<'l, const B: usize, const G: usize, const D: usize>(
         &mut self,
         now: Micros,
-        ledger: &Ledger<B, G, D>,
+        state: &ClusterState<B, G, D>,
         load: impl Fn(BoardId) -> Option<&'l BoardLoad>,
-    ) -> Option<Decree> {
+    ) -> Option<Command> {
         let mut resize = None;
         for id in GroupId::all() {
-            let group = ledger.group(id).filter(|it| !it.deleting);
+            let group = state.group(id).filter(|it| !it.deleting);
             let name = group.map(|it| sum(it.spec.name.as_bytes()));
             if core::mem::replace(&mut self.names[id.at()], name) != name {
                 self.scalers[id.at()] = GroupScaler::NEW;
             }
             let Some(group) = group else { continue };
-            let vcpus = ledger.guest(group.template).map_or(1, |it| it.spec.vcpus);
+            let vcpus = state.guest(group.template).map_or(1, |it| it.spec.vcpus);
             let policy = GroupPolicy {
                 min: group.spec.min,
                 max: group.spec.max,
                 busy_percent: group.spec.busy_percent,
                 vcpus: u8::try_from(vcpus).unwrap_or(u8::MAX),
             };
-            let (ready, checked) = (ledger.ready_members(id), ledger.checked_guests());
-            let live = group.active().filter(|guest| ledger.is_live(guest));
+            let (ready, checked) = (state.ready_members(id), state.checked_guests());
+            let live = group.active().filter(|guest| state.is_live(guest));
             let samples = live.iter().map(|guest| MemberSample {
                 guest,
                 healthy: checked.has(guest).then_some(ready.has(guest)),
-                load: ledger
+                load: state
                     .guest(guest)
                     .and_then(|it| load(it.owner)?.guest(guest).cloned()),
             });
@@ -66,6 +66,6 @@ impl GroupScaling {
                 to,
             }));
         }
-        resize.map(|change| Decree::Service { change })
+        resize.map(|change| Command::Service { change })
     }
 }

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::contention::CORE;
-use crate::ids::{BoardSet, Incarnation, MoveId, Tenure};
-use crate::ledger::types::{Backup, Capacity, Decree, GuestSpec, Limits, Protection, Reason};
+use crate::ids::{BoardSet, Incarnation, MigrationId, Tenure};
 use crate::service::time::FIRST_MS;
+use crate::state::types::{Backup, CapLimits, Capacity, Command, GuestSpec, Protection, Reason};
 use crate::wire::frame::VERSION_6;
 
 const ALPHA: BoardId = BoardId(0);
@@ -15,7 +15,7 @@ const GAP: Span = crate::service::load::PERIOD;
 
 struct Scene {
     now: Micros,
-    ledger: Ledger<4, 8, 1>,
+    cluster_state: ClusterState<4, 8, 1>,
     balancer: Balancer<4, 8>,
     /// What each guest wants, thousandths of a core.
     wants: [u32; 8],
@@ -26,16 +26,16 @@ impl Scene {
     fn new(wants: &[u32]) -> Self {
         let mut scene = Self {
             now: Micros(0),
-            ledger: Ledger::new(),
+            cluster_state: ClusterState::new(),
             balancer: Balancer::default(),
             wants: [0; 8],
         };
         for board in BOARDS {
-            scene.ledger.boards[board.at()] = Some(board_of(2));
+            scene.cluster_state.boards[board.at()] = Some(board_of(2));
         }
         for (at, wants) in wants.iter().enumerate() {
             let spec = spec(["web", "db", "log", "mail"][at]);
-            let guest = GuestId(scene.ledger.create_guest(&spec).unwrap());
+            let guest = GuestId(scene.cluster_state.create_guest(&spec).unwrap());
             scene.put(guest, ALPHA);
             scene.wants[at] = *wants;
         }
@@ -43,7 +43,7 @@ impl Scene {
     }
 
     fn guest(&mut self, id: GuestId) -> &mut Guest {
-        self.ledger.guests[id.at()].guest.as_mut().unwrap()
+        self.cluster_state.guests[id.at()].guest.as_mut().unwrap()
     }
 
     fn put(&mut self, id: GuestId, board: BoardId) {
@@ -52,14 +52,14 @@ impl Scene {
     }
 
     /// Boards tell of their load for so many seconds. The first move that is wanted, and after how many; it is carried out.
-    fn run(&mut self, seconds: u64) -> Option<(u64, Relief)> {
+    fn run(&mut self, seconds: u64) -> Option<(u64, Rebalancing)> {
         let begun = self.now;
         while self.now.since(begun) < Span::millis(seconds * 1_000) {
             self.now = self.now.after(GAP);
             for board in BOARDS {
                 self.tell(board);
             }
-            if let Some(relief) = self.balancer.relief(self.now, &self.ledger) {
+            if let Some(relief) = self.balancer.best_migration(self.now, &self.cluster_state) {
                 let from = self.guest(relief.guest).owner;
                 self.balancer
                     .moved(self.now, relief.guest, [from, relief.to]);
@@ -72,7 +72,7 @@ impl Scene {
 
     /// All get the same part of what they want.
     fn tell(&mut self, board: BoardId) {
-        let there: Vec<_> = self.ledger.owned_by(board).map(|it| it.0).collect();
+        let there: Vec<_> = self.cluster_state.owned_by(board).map(|it| it.0).collect();
         let all: u32 = there.iter().map(|id| self.wants[id.at()]).sum();
         let served = all.min(2 * CORE);
         let guests = there.iter().map(|&guest| {
@@ -90,7 +90,7 @@ impl Scene {
             memory_free_mib: 0,
             guests: guests.collect(),
         };
-        self.balancer.hear(self.now, board, &load);
+        self.balancer.observe(self.now, board, &load);
     }
 }
 
@@ -152,7 +152,11 @@ fn who_was_moved_rests_and_is_moved_four_times_a_day_at_most() {
         // Wherever it goes, it is soon where it has to wait.
         scene.put(GuestId(0), ALPHA);
     }
-    assert!(times.windows(2).all(|pair| pair[1].since(pair[0]) >= REST));
+    assert!(
+        times
+            .windows(2)
+            .all(|pair| pair[1].since(pair[0]) >= COOLDOWN)
+    );
     let today = times.iter().filter(|time| time.0 < DAY.0).count();
     assert!((2..=MOVES_A_DAY).contains(&today), "{today}");
 }
@@ -160,12 +164,12 @@ fn who_was_moved_rests_and_is_moved_four_times_a_day_at_most() {
 #[test]
 fn who_is_to_stay_is_left_alone_and_others_go() {
     let mut scene = Scene::new(&[1_500, 1_500]);
-    scene.ledger.outfits[0].stay = true;
+    scene.cluster_state.outfits[0].stay = true;
     let (_, relief) = scene.run(600).unwrap();
     assert_eq!(relief.guest, GuestId(1));
     let mut scene = Scene::new(&[1_500, 1_500]);
     scene
-        .ledger
+        .cluster_state
         .outfits
         .iter_mut()
         .for_each(|it| it.stay = true);
@@ -175,16 +179,16 @@ fn who_is_to_stay_is_left_alone_and_others_go() {
 #[test]
 fn a_protected_guest_is_left_alone_and_keeps_its_backup() {
     let mut scene = Scene::new(&[1_500, 1_500]);
-    let shelter = &mut scene.ledger.outfits[0].shelter;
+    let shelter = &mut scene.cluster_state.outfits[0].shelter;
     shelter.wanted = Protection::Memory;
     shelter.backup = Some(Backup {
-        id: MoveId(1),
+        id: MigrationId(1),
         board: BETA,
         tenure: Tenure(1),
         ready: true,
     });
     let one = scene.guest(GuestId(0)).spec.memory_mib;
-    scene.ledger.boards[BETA.at()]
+    scene.cluster_state.boards[BETA.at()]
         .as_mut()
         .unwrap()
         .capacity
@@ -194,34 +198,39 @@ fn a_protected_guest_is_left_alone_and_keeps_its_backup() {
 }
 
 /// What boards have said, of guests that want so much; `web` has a cap of 50 %, and may have 100.
-fn scaling(wants: &[u32], placed: &[usize]) -> (Scene, Steering<4, 8>) {
+fn scaling(wants: &[u32], placed: &[usize]) -> (Scene, Controller<4, 8>) {
     let mut scene = Scene::new(wants);
     for (at, board) in placed.iter().enumerate() {
         scene.put(GuestId(at as u16), BOARDS[*board]);
     }
     for board in BOARDS {
-        scene.ledger.boards[board.at()] = Some(board_of(1));
+        scene.cluster_state.boards[board.at()] = Some(board_of(1));
     }
-    for guest in scene.ledger.guests.iter_mut().flat_map(|it| &mut it.guest) {
+    for guest in scene
+        .cluster_state
+        .guests
+        .iter_mut()
+        .flat_map(|it| &mut it.guest)
+    {
         guest.spec.vcpus = 1;
     }
-    scene.ledger.terms.balances = true;
-    scene.ledger.outfits[0].limits = Some(Limits {
+    scene.cluster_state.terms.balances = true;
+    scene.cluster_state.outfits[0].limits = Some(CapLimits {
         least: 50,
         most: 100,
     });
     scene.guest(GuestId(0)).share.cap = 50;
-    let steering = Steering::NEW;
+    let steering = Controller::NEW;
     (scene, steering)
 }
 
 impl Scene {
     /// What a leader does when boards have said for so many seconds that each guest uses so much.
-    fn steer(&mut self, steering: &mut Steering<4, 8>, seconds: u64) -> Option<Decree> {
+    fn steer(&mut self, steering: &mut Controller<4, 8>, seconds: u64) -> Option<Command> {
         for _ in 0..seconds / 3 {
             self.now = self.now.after(GAP);
             let loads = BOARDS.map(|board| {
-                let guests = self.ledger.owned_by(board).map(|it| GuestLoad {
+                let guests = self.cluster_state.owned_by(board).map(|it| GuestLoad {
                     guest: it.0,
                     used: self.wants[it.0.at()] as u16,
                     waited: 0,
@@ -236,9 +245,9 @@ impl Scene {
             });
             let told = BOARDS.into_iter().zip(&loads);
             let told = told.map(|(board, load)| (board, self.now, load));
-            steering.hear(self.now, &self.ledger, told);
+            steering.observe(self.now, &self.cluster_state, told);
         }
-        steering.next(self.now, &self.ledger, true)
+        steering.next(self.now, &self.cluster_state, true)
     }
 }
 
@@ -248,21 +257,21 @@ fn a_guest_beside_an_idle_one_gets_what_it_needs_where_it_is() {
     let (mut scene, mut steering) = scaling(&[500, 10], &[0, 0]);
     let step = scene.steer(&mut steering, 6);
     assert!(
-        matches!(step, Some(Decree::Cap { cap: 75, .. })),
+        matches!(step, Some(Command::Cap { cap: 75, .. })),
         "{step:?}"
     );
     // What an operator promised the other is not to be had. After a minute the guest goes where there is more.
     scene.guest(GuestId(1)).share.cap = 60;
     assert_eq!(scene.steer(&mut steering, 30), None);
     let step = scene.steer(&mut steering, 40);
-    assert!(matches!(step, Some(Decree::Relieve { .. })), "{step:?}");
+    assert!(matches!(step, Some(Command::Relieve { .. })), "{step:?}");
 }
 
 #[test]
 fn a_guest_goes_for_its_share_where_most_is_left_afterwards() {
     let (mut scene, mut steering) = scaling(&[500, 500, 60], &[0, 0, 1]);
     let step = scene.steer(&mut steering, 70);
-    let Some(Decree::Relieve { to, reason, .. }) = step else {
+    let Some(Command::Relieve { to, reason, .. }) = step else {
         panic!("{step:?}");
     };
     assert_eq!((to, reason), (BOARDS[2], Reason::Needed));
@@ -271,8 +280,8 @@ fn a_guest_goes_for_its_share_where_most_is_left_afterwards() {
 #[test]
 fn nothing_moves_while_there_is_trouble() {
     let troubles: [fn(&mut Scene); 4] = [
-        |scene| scene.ledger.boards[2].as_mut().unwrap().drained = true,
-        |scene| scene.ledger.boards[2].as_mut().unwrap().tenure = Tenure(0),
+        |scene| scene.cluster_state.boards[2].as_mut().unwrap().drained = true,
+        |scene| scene.cluster_state.boards[2].as_mut().unwrap().tenure = Tenure(0),
         |scene| scene.guest(GuestId(2)).phase = Phase::Unowned,
         |scene| scene.guest(GuestId(2)).phase = Phase::Starting,
     ];
@@ -289,37 +298,46 @@ fn a_board_that_says_nothing_is_no_place_to_go() {
     for _ in 0..30 {
         scene.now = scene.now.after(GAP);
         scene.tell(ALPHA);
-        assert_eq!(scene.balancer.relief(scene.now, &scene.ledger), None);
+        assert_eq!(
+            scene
+                .balancer
+                .best_migration(scene.now, &scene.cluster_state),
+            None
+        );
     }
     scene.tell(BETA);
-    let relief = scene.balancer.relief(scene.now, &scene.ledger);
+    let relief = scene
+        .balancer
+        .best_migration(scene.now, &scene.cluster_state);
     assert_eq!(relief.map(|it| it.to), Some(BETA));
 }
 
-/// Who leads next reads in the ledger how often a guest was moved today.
+/// Who leads next reads in the cluster state how often a guest was moved today.
 #[test]
 fn a_new_leader_knows_who_was_moved_today() {
     const HOUR_MS: u64 = 3_600_000;
     let moved_at = |hours: &[u64]| {
         let mut scene = Scene::new(&[1_000]);
         scene.guest(GuestId(0)).reason = Reason::Balanced;
-        scene.ledger.terms.version = VERSION_6;
+        scene.cluster_state.terms.version = VERSION_6;
         for at in hours {
-            scene.ledger.index = scene.ledger.index.next();
-            scene.ledger.remember_move(GuestId(0));
-            scene.ledger.mark(FIRST_MS + at * HOUR_MS);
+            scene.cluster_state.index = scene.cluster_state.index.next();
+            scene.cluster_state.remember_migration(GuestId(0));
+            scene
+                .cluster_state
+                .record_timestamp(FIRST_MS + at * HOUR_MS);
         }
-        let mut steering = Steering::<4, 8>::NEW;
+        let mut steering = Controller::<4, 8>::NEW;
         // The new leader's board has been up for less than a day.
         let now = Micros(5 * HOUR_MS * 1_000);
-        steering.begin(now, Some(FIRST_MS + 40 * HOUR_MS), &scene.ledger);
+        steering.begin(now, Some(FIRST_MS + 40 * HOUR_MS), &scene.cluster_state);
         let may_go = |later: Span| {
             steering
                 .balancer
-                .may_go(now.after(later), &scene.ledger, GuestId(0))
+                .may_migrate(now.after(later), &scene.cluster_state, GuestId(0))
         };
         assert!(!may_go(Span(0)), "it rests");
-        may_go(REST)
+        may_go(COOLDOWN)
     };
     assert!(moved_at(&[36, 37, 38]));
     assert!(moved_at(&[12, 13, 14, 38]));

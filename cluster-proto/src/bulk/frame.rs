@@ -12,7 +12,7 @@
 
 use super::digest::Digest;
 use super::{CHUNK, Seen, Verdict};
-use crate::ids::{Epoch, Era, GuestId, MoveId};
+use crate::ids::{Epoch, Era, GuestId, MigrationId};
 use crate::wire::auth::{LifeKey, TAG, is_tag, move_key, tag};
 
 /// The format's number.
@@ -37,7 +37,7 @@ pub struct Name {
     /// The ownership epoch in which the guest moves.
     pub epoch: Epoch,
     /// The move.
-    pub id: MoveId,
+    pub id: MigrationId,
 }
 
 /// Which part of a chunk: each but the last has [`SHORT`](super::SHORT) bytes.
@@ -132,7 +132,7 @@ pub fn claim(frame: &[u8]) -> Option<(Name, Option<u32>)> {
     let name = Name {
         guest: GuestId(u16::from_le_bytes([a, b])),
         epoch: Epoch(number(header, 8)),
-        id: MoveId(number(header, 16)),
+        id: MigrationId(number(header, 16)),
     };
     let chunk = || u32::from_le_bytes([header[24], header[25], header[26], header[27]]);
     Some((name, (kind % 2 == 0).then(chunk)))

@@ -10,13 +10,13 @@ use proptest::prelude::*;
 use super::digest::Digest;
 use super::frame::{Body, Key, MAX_FRAME, Name, Secret, claim};
 use super::*;
-use crate::ids::{Epoch, Era, GuestId, MoveId};
+use crate::ids::{Epoch, Era, GuestId, MigrationId};
 use crate::wire::auth::digest_words;
 
 const NAME: Name = Name {
     guest: GuestId(7),
     epoch: Epoch(3),
-    id: MoveId(1 << 40),
+    id: MigrationId(1 << 40),
 };
 
 /// Once its turn has come, a chunk is here.
@@ -237,7 +237,7 @@ fn a_frame_says_whose_it_is() {
     assert_eq!(claim(&room), Some((NAME, Some(0))));
     assert_eq!(key.read(&room), Some(first));
     // Of another move, cluster, key or era.
-    let id = MoveId(NAME.id.0 + 1);
+    let id = MigrationId(NAME.id.0 + 1);
     for other in [
         stream(9, 5, Name { id, ..NAME }),
         stream(9, 6, NAME),
@@ -259,7 +259,7 @@ fn what_stays_within_a_board_has_no_tag_and_is_no_frame_elsewhere() {
     within.write(&chunk, &mut room);
     assert_eq!(within.read(&room), Some(chunk));
     assert!(room.ends_with(&[0; 16]));
-    let id = MoveId(NAME.id.0 + 1);
+    let id = MigrationId(NAME.id.0 + 1);
     assert_eq!(Key::within(Name { id, ..NAME }).read(&room), None);
     let between = stream(9, 0, NAME);
     assert_eq!(between.read(&room), None);

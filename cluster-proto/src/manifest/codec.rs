@@ -6,14 +6,14 @@ use core::marker::PhantomData;
 use serde::de::DeserializeOwned;
 
 use super::extension::{self, EXTENSION_BYTES, Extension, Group, Workload};
-use super::nic::Ruled;
+use super::nic::NicRulesRecord;
 use super::{
     Board, CommandLine, Guest, Image, MAX_BOARDS, MAX_DISKS, MAX_GUESTS, MAX_IMAGES, MAX_NIC_RULES,
     MAX_NICS, Name, Protection, Serial, Summary,
 };
-use crate::ledger::types::ServiceSpec;
 use crate::limits::{GROUPS, SERVICES};
 use crate::package::crc32c;
+use crate::state::types::ServiceSpec;
 use crate::wire::codec::{Reader, Writer};
 
 /// The first bytes of a manifest.
@@ -227,9 +227,9 @@ pub fn encode_workload<'b>(
     }
     let plain = end;
     for (guest, of) in (0..).zip(guests) {
-        for (nic, it) in (0..).zip(&of.nics).filter(|it| !it.1.rules.is_usual()) {
+        for (nic, it) in (0..).zip(&of.nics).filter(|it| !it.1.rules.is_default()) {
             let rules = it.rules.clone();
-            put(&Ruled { guest, nic, rules }, buffer, &mut end)?;
+            put(&NicRulesRecord { guest, nic, rules }, buffer, &mut end)?;
         }
     }
 
@@ -404,7 +404,7 @@ impl<'a> ManifestView<'a> {
     }
 
     /// What cards may do, in the order of guests and cards.
-    fn rules(&self) -> Records<'a, Ruled> {
+    fn rules(&self) -> Records<'a, NicRulesRecord> {
         // As many as there are.
         Records::new(self.rules, u16::MAX)
     }
@@ -418,8 +418,8 @@ impl<'a> ManifestView<'a> {
         let mut last: Option<(u8, usize)> = None;
         let (mut cards, mut rest) = (0, self.rules);
         while !rest.is_empty() {
-            let (it, behind) =
-                postcard::take_from_bytes::<Ruled>(rest).map_err(|_| ManifestError::Trailing)?;
+            let (it, behind) = postcard::take_from_bytes::<NicRulesRecord>(rest)
+                .map_err(|_| ManifestError::Trailing)?;
             rest = behind;
             let wrong = ManifestError::Record {
                 index: first + u16::from(it.guest),
@@ -430,7 +430,7 @@ impl<'a> ManifestView<'a> {
                 cards = guest.1.nics.len();
             }
             let follows = last.is_none_or(|last| last < place);
-            if !follows || place.1 >= cards || it.rules.is_usual() || !it.rules.is_sound() {
+            if !follows || place.1 >= cards || it.rules.is_default() || !it.rules.is_valid() {
                 return Err(wrong);
             }
             last = Some(place);

@@ -72,7 +72,7 @@ pub fn octets_of(text: &str) -> Option<[u8; 6]> {
 
 /// Whether a station can have that address: it is no group's, and not all zeros.
 #[must_use]
-pub fn is_stations(octets: [u8; 6]) -> bool {
+pub fn is_station_address(octets: [u8; 6]) -> bool {
     octets[0] & 1 == 0 && octets != [0; 6]
 }
 
@@ -85,17 +85,17 @@ impl fmt::Display for Mac {
 
 /// A board's own place on an IPv4 network: its address, how many bits of it are the network's, and the way out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "RawIpv4Place", into = "RawIpv4Place")]
-pub struct Ipv4Place {
+#[serde(try_from = "RawIpv4Cidr", into = "RawIpv4Cidr")]
+pub struct Ipv4Cidr {
     address: Ipv4Addr,
     prefix: u8,
     gateway: Option<Ipv4Addr>,
 }
 
-/// What stands for an [`Ipv4Place`] in a manifest: address, prefix, gateway.
-type RawIpv4Place = ([u8; 4], u8, Option<[u8; 4]>);
+/// What stands for an [`Ipv4Cidr`] in a manifest: address, prefix, gateway.
+type RawIpv4Cidr = ([u8; 4], u8, Option<[u8; 4]>);
 
-impl Ipv4Place {
+impl Ipv4Cidr {
     /// The longest prefix: of a network of two there is one other.
     pub const MAX_PREFIX: u8 = 30;
 
@@ -153,22 +153,22 @@ impl Ipv4Place {
     }
 }
 
-impl TryFrom<RawIpv4Place> for Ipv4Place {
+impl TryFrom<RawIpv4Cidr> for Ipv4Cidr {
     type Error = OutOfRange;
 
-    fn try_from((address, prefix, gateway): RawIpv4Place) -> Result<Self, OutOfRange> {
+    fn try_from((address, prefix, gateway): RawIpv4Cidr) -> Result<Self, OutOfRange> {
         Self::new(address.into(), prefix, gateway.map(Ipv4Addr::from))
     }
 }
 
-impl From<Ipv4Place> for RawIpv4Place {
-    fn from(place: Ipv4Place) -> Self {
+impl From<Ipv4Cidr> for RawIpv4Cidr {
+    fn from(place: Ipv4Cidr) -> Self {
         let gateway = place.gateway.map(|gateway| gateway.octets());
         (place.address.octets(), place.prefix, gateway)
     }
 }
 
-impl fmt::Display for Ipv4Place {
+impl fmt::Display for Ipv4Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.address, self.prefix)
     }

@@ -5,8 +5,8 @@
 
 use super::{Guest, NicAddress, addresses_of};
 use crate::ids::GuestId;
-use crate::ledger::types::{Backends, GroupSpec, NicAddresses, ServiceSpec};
 use crate::limits::{GROUPS, SERVICES};
+use crate::state::types::{Backends, GroupSpec, NicAddresses, ServiceSpec};
 use crate::wire::codec::{Full, Reader, Wire, Writer, record};
 
 /// An upper bound on the encoding, in bytes. No record's encoding is twice as long as its value.

@@ -2,7 +2,7 @@
 //!
 //! The operator writes it in `cluster.toml`; `hearth pack` checks it and puts it, as the entry
 //! `manifest`, into every board's boot package ([`crate::package`]). It is the first state of the
-//! ledger, so its types stand here. They cannot hold what would be wrong: a [`Name`] is a DNS label, a
+//! cluster state, so its types stand here. They cannot hold what would be wrong: a [`Name`] is a DNS label, a
 //! [`VcpuCount`] is one to eight, and decoding goes through the same checks as the operator's text.
 //!
 //! Its bytes ([`encode`], [`ManifestView`]): a head of [`HEAD_BYTES`] with magic, version, length and
@@ -21,13 +21,14 @@ mod values;
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
-pub use crate::ledger::types::{NicAddress, Protection, ReplicaRules};
+pub use crate::state::types::{NicAddress, Protection, ReplicaRules};
 pub use codec::{
     EncodeError, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, encode,
     encode_workload,
 };
 pub use devices::{
-    Backing, Disk, DiskSize, Ipv4Place, MAX_DISKS, MAX_NICS, Mac, Serial, is_stations, octets_of,
+    Backing, Disk, DiskSize, Ipv4Cidr, MAX_DISKS, MAX_NICS, Mac, Serial, is_station_address,
+    octets_of,
 };
 pub use extension::{Group, Workload};
 pub use nic::{
@@ -94,7 +95,7 @@ pub struct Board {
     /// How much memory it has, where the operator says so.
     pub memory: Option<MemoryMib>,
     /// Its own place on the network, where the operator gives it one.
-    pub address: Option<Ipv4Place>,
+    pub address: Option<Ipv4Cidr>,
     /// Its own Ethernet address, where it is not to be its network card's.
     pub mac: Option<Mac>,
     /// Whether it is a witness: a program on any machine that votes and runs no guest.

@@ -3,8 +3,8 @@
 use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_NICS, Mac, is_stations};
-use crate::ledger::types::{NicAddress, NicAddresses};
+use super::{MAX_NICS, Mac, is_station_address};
+use crate::state::types::{NicAddress, NicAddresses};
 use crate::wire::codec::record;
 
 /// Most addresses that a card's description lists besides its own.
@@ -40,16 +40,16 @@ record! {
 impl NicRules {
     /// Whether it is as with cards of which nothing is said.
     #[must_use]
-    pub fn is_usual(&self) -> bool {
+    pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
     /// Whether a description can say so.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let multicast = self.multicast.unwrap_or(MULTICAST_MIN);
         (!self.any || self.macs.is_empty())
-            && self.macs.iter().copied().all(is_stations)
+            && self.macs.iter().copied().all(is_station_address)
             && (MULTICAST_MIN..=MULTICAST_MAX).contains(&multicast)
             && self
                 .vlan
@@ -83,7 +83,7 @@ impl From<Mac> for Nic {
 
 /// The rules of one card, as a manifest has them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Ruled {
+pub(super) struct NicRulesRecord {
     /// The guest's place in the list.
     pub guest: u8,
     /// The card's place among the guest's.
@@ -95,7 +95,7 @@ pub(super) struct Ruled {
 #[must_use]
 pub fn rules_of(nics: &[Nic]) -> Vec<NicRules, MAX_NICS> {
     let rules = nics.iter().map(|nic| nic.rules.clone());
-    match nics.iter().all(|nic| nic.rules.is_usual()) {
+    match nics.iter().all(|nic| nic.rules.is_default()) {
         true => Vec::new(),
         false => rules.take(MAX_NICS).collect(),
     }
@@ -260,7 +260,7 @@ mod tests {
             (vlan(None, true), true),
             (vlan(Some(20), true), false),
         ] {
-            assert_eq!(rules.is_sound(), sound, "{rules:?}");
+            assert_eq!(rules.is_valid(), sound, "{rules:?}");
         }
     }
 }

@@ -90,7 +90,7 @@ prop_compose! {
     fn any_board()(address: u32, prefix in 1u8..=30, step: Option<u32>, mac in prop::option::of(any_mac()), witness: bool) -> Board {
         let gateway = step.map(|step| address ^ step & u32::MAX >> prefix);
         // Most draws are a host of some network; the others have no place.
-        let place = Ipv4Place::new(address.into(), prefix, gateway.map(Into::into)).ok();
+        let place = Ipv4Cidr::new(address.into(), prefix, gateway.map(Into::into)).ok();
         Board { address: place, mac, witness, ..board("x") }
     }
 }
@@ -265,7 +265,7 @@ fn the_largest_cluster_fits() {
         Board {
             name: longest,
             memory: Some(guest.memory),
-            address: Ipv4Place::new([223; 4].into(), 30, Some([223, 223, 223, 222].into())).ok(),
+            address: Ipv4Cidr::new([223; 4].into(), 30, Some([223, 223, 223, 222].into())).ok(),
             mac: Some(mac),
             witness: false,
         };
@@ -439,7 +439,7 @@ fn addresses_keep_their_rules() {
     }
 
     let place = |address: [u8; 4], prefix, gateway: Option<[u8; 4]>| {
-        Ipv4Place::new(address.into(), prefix, gateway.map(Into::into))
+        Ipv4Cidr::new(address.into(), prefix, gateway.map(Into::into))
     };
     let sound = place([10, 7, 0, 1], 24, Some([10, 7, 0, 254])).unwrap();
     assert_eq!(std::format!("{sound}"), "10.7.0.1/24");

@@ -5,7 +5,7 @@ use core::fmt;
 use heapless::String;
 use serde::{Deserialize, Serialize};
 
-use super::{Ipv4Place, Serial};
+use super::{Ipv4Cidr, Serial};
 
 /// A value that breaks its type's rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,9 +20,9 @@ pub enum OutOfRange {
     CommandLine,
     /// Not six bytes that an operator may give; see [`super::Mac`].
     Mac,
-    /// Not a host's address with its network's length; see [`super::Ipv4Place`].
+    /// Not a host's address with its network's length; see [`super::Ipv4Cidr`].
     Address,
-    /// Not another host of the same network; see [`super::Ipv4Place`].
+    /// Not another host of the same network; see [`super::Ipv4Cidr`].
     Gateway,
     /// Nothing, or too much; see [`super::DiskSize`].
     DiskSize,
@@ -50,7 +50,7 @@ impl fmt::Display for OutOfRange {
             Self::Address => write!(
                 f,
                 "an address is a host's, with the length of its network's part, 1 to {}: 10.7.0.1/24",
-                Ipv4Place::MAX_PREFIX
+                Ipv4Cidr::MAX_PREFIX
             ),
             Self::Gateway => write!(f, "a gateway is another host of the board's own network"),
             Self::DiskSize => write!(f, "a disk has at least a sector, and less than 2 TiB"),

@@ -1,10 +1,10 @@
-//! This board's copies of guests: brought in line with the ledger, frozen by the clock alone, and only then let go on when the ledger confirms.
+//! This board's copies of guests: brought in line with the cluster state, frozen by the clock alone, and only then let go on when the cluster state confirms.
 
 use super::copy::{GuestCopy, Seen};
 use super::{CopyState, Effect, Node, Sink};
-use crate::ids::{BoardId, Epoch, GuestId, MoveId, Tenure};
-use crate::ledger::types::{Guest, Move, Observation, Origin, Phase, Reason, Shelter};
+use crate::ids::{BoardId, Epoch, GuestId, MigrationId, Tenure};
 use crate::limits::{REPORT_GAP, STEADY};
+use crate::state::types::{Guest, Migration, Observation, Origin, Phase, Reason, Shelter};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{JoinMe, Message, Report, Role};
 
@@ -40,14 +40,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.stirred = true;
     }
 
-    /// Brings the copies in line with the ledger.
+    /// Brings the copies in line with the cluster state.
     pub(super) fn tend_copies(&mut self, out: &mut dyn Sink) {
         let holds = self.lease.holds(self.now);
         let confirmed = holds && self.confirmed > self.froze_at;
         let tenure = self.own_tenure();
         let is_due = self.backups_at.take_if(|at| *at <= self.now).is_some();
         for at in 0..G {
-            let place = &self.ledger.guests[at];
+            let place = &self.cluster_state.guests[at];
             if place.guest.is_none() && self.copies[at].state == CopyState::None {
                 continue;
             }
@@ -61,7 +61,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 phase: guest.map(|guest| guest.phase),
                 origin: guest.map_or(Origin::Fresh {}, |guest| guest.origin.clone()),
                 order: guest.and_then(|guest| guest.moving.clone()),
-                shelter: self.ledger.shelter(id).clone(),
+                shelter: self.cluster_state.protection_state(id).clone(),
                 holds,
                 confirmed,
             };
@@ -135,12 +135,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// There is no copy of a guest that the ledger gives to this board.
+    /// There is no copy of a guest that the cluster state gives to this board.
     fn begin_copy(&mut self, id: GuestId, charge: &Charge, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
         let gone = match (charge.phase, &charge.origin) {
             (Some(Phase::Leaving), _) => Some(Reason::Operator),
-            // The copy that it was to keep ended before the ledger said so.
+            // The copy that it was to keep ended before the cluster state said so.
             (_, Origin::Kept {}) => Some(Reason::Crashed),
             // Its copy ended when this board dropped its journal. An epoch has one run, so it needs a new one.
             (Some(Phase::Running), _) => Some(Reason::Crashed),
@@ -162,7 +162,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// A guest that failed before and has run for long since is steady: so it is said once for each time that it was started, at the most.
     fn note_steady(&mut self, id: GuestId) {
         let failed = self
-            .ledger
+            .cluster_state
             .guest(id)
             .is_some_and(|guest| guest.failures > 0);
         let copy = &mut self.copies[id.at()];
@@ -173,15 +173,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Tells the leader what it does not know yet, until the ledger shows it.
+    /// Tells the leader what it does not know yet, until the cluster state shows it.
     fn report_copy(&mut self, id: GuestId, out: &mut dyn Sink) {
         let copy = &self.copies[id.at()];
         let Some(seen) = copy.seen else {
             return;
         };
         let (epoch, due) = (copy.epoch, copy.report_at <= self.now);
-        let known = self.ledger.guest(id).is_none_or(|guest| {
-            self.ledger.epoch(id) != epoch
+        let known = self.cluster_state.guest(id).is_none_or(|guest| {
+            self.cluster_state.epoch(id) != epoch
                 || guest.phase == Phase::Unowned
                 || match &seen {
                     Seen::Running => guest.phase != Phase::Starting,
@@ -249,7 +249,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (copy.backup, copy.backup_seen) = (None, None);
         let reason = match reason {
             // Boards of the last release, which may be in, could not read it.
-            Reason::NoVolume if self.ledger.terms.version < 6 => Reason::StartFailed,
+            Reason::NoVolume if self.cluster_state.terms.version < 6 => Reason::StartFailed,
             known => known,
         };
         if copy.tenure.0 == 0 {
@@ -279,7 +279,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Asks to be let in, when this board is out and has nothing left of a former tenure.
     pub(super) fn ask_to_join(&mut self, out: &mut dyn Sink) {
-        let Some(entry) = self.ledger.board(self.board) else {
+        let Some(entry) = self.cluster_state.board(self.board) else {
             return;
         };
         let out_of_it = entry.tenure.0 == 0 || entry.incarnation != self.incarnation;
@@ -291,7 +291,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let join = JoinMe {
             era: self.era,
-            after: self.ledger.index,
+            after: self.cluster_state.index,
             capacity: self.capacity.clone(),
         };
         match self.report_to() {
@@ -305,7 +305,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 }
 
-/// What the ledger says of a guest, and this board's lease of itself.
+/// What the cluster state says of a guest, and this board's lease of itself.
 pub(super) struct Charge {
     pub epoch: Epoch,
     /// This board's.
@@ -314,14 +314,14 @@ pub(super) struct Charge {
     pub phase: Option<Phase>,
     pub origin: Origin,
     /// The move that was ordered.
-    pub order: Option<Move>,
+    pub order: Option<Migration>,
     pub shelter: Shelter,
     pub holds: bool,
     pub confirmed: bool,
 }
 
 impl Charge {
-    fn arrived(&self) -> Option<MoveId> {
+    fn arrived(&self) -> Option<MigrationId> {
         match self.origin {
             Origin::Arrived { id } | Origin::Restored { id } => Some(id),
             Origin::Fresh {} | Origin::Kept {} => None,

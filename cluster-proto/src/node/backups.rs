@@ -1,10 +1,10 @@
 //! Copies that other boards keep up to date with guests here: the driver is told, what it reports is passed on, and the leader names who keeps them.
 
 use super::{CopyState, Effect, Node, Sink};
-use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MoveId};
-use crate::ledger::types::{Backup, Decree, Observation, Reason, Shelter};
+use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MigrationId};
 use crate::limits::REPORT_GAP;
 use crate::placement::{choose_backup, displaces_backup};
+use crate::state::types::{Backup, Command, Observation, Reason, Shelter};
 use crate::wire::auth::Authenticator;
 
 /// The version of the protocol from which on boards know of backups.
@@ -13,7 +13,7 @@ const KNOWN_SINCE: u8 = 6;
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Tells the driver that a copy's backup is over, once the ledger says so.
+    /// Tells the driver that a copy's backup is over, once the cluster state says so.
     pub(super) fn end_backup(&mut self, id: GuestId, shelter: &Shelter, out: &mut dyn Sink) {
         let agreed = shelter.backup.map(|it| it.id);
         let copy = &mut self.copies[id.at()];
@@ -51,7 +51,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// The driver has news of a copy's backup. One that it has given up stays so.
     pub(super) fn note_backup(
         &mut self,
-        (guest, epoch, id): (GuestId, Epoch, MoveId),
+        (guest, epoch, id): (GuestId, Epoch, MigrationId),
         seen: Result<(), Reason>,
     ) {
         if let Some(copy) = self.copies.get_mut(guest.at())
@@ -65,10 +65,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Tells the leader what it does not know yet of a copy's backup, until the ledger shows it.
+    /// Tells the leader what it does not know yet of a copy's backup, until the cluster state shows it.
     pub(super) fn report_backup(&mut self, guest: GuestId, is_due: bool, out: &mut dyn Sink) {
         let copy = &self.copies[guest.at()];
-        let backup = self.ledger.shelter(guest).backup;
+        let backup = self.cluster_state.protection_state(guest).backup;
         let Some(Backup { id, ready, .. }) = backup.filter(|it| Some(it.id) == copy.backup) else {
             return;
         };
@@ -86,38 +86,47 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Whether a guest is about to go on at its backup, since this leader wants its board fenced. Nothing is to take that backup away.
     pub(super) fn needs_backup(&self, id: GuestId) -> bool {
-        let is_ready = self.ledger.shelter(id).backup.is_some_and(|it| it.ready);
-        let guest = self.ledger.guest(id);
+        let is_ready = self
+            .cluster_state
+            .protection_state(id)
+            .backup
+            .is_some_and(|it| it.ready);
+        let guest = self.cluster_state.guest(id);
         is_ready && guest.is_some_and(|it| self.unwanted.has(it.owner))
     }
 
     /// Whether guest `id` would take the room of such a backup on `board`.
     pub(super) fn endangers_backup(&self, id: GuestId, board: BoardId) -> bool {
-        self.ledger.backed_by(board).any(|it| self.needs_backup(it))
-            && displaces_backup(&self.ledger, id, board)
+        self.cluster_state
+            .standbys_on(board)
+            .any(|it| self.needs_backup(it))
+            && displaces_backup(&self.cluster_state, id, board)
     }
 
     /// The next backup that is to be named, or given up because its board is drained and another can take its place.
-    pub(super) fn next_backup(&mut self, away: BoardSet) -> Option<Decree> {
+    pub(super) fn next_backup(&mut self, away: BoardSet) -> Option<Command> {
         let away = away | self.unwanted;
         // G is a small capacity, far below 65,536.
         (0..G).find_map(|at| self.backup(GuestId(at as u16), away))
     }
 
-    fn backup(&mut self, id: GuestId, away: BoardSet) -> Option<Decree> {
-        if !self.ledger.is_protected(id) {
+    fn backup(&mut self, id: GuestId, away: BoardSet) -> Option<Command> {
+        if !self.cluster_state.is_protected(id) {
             return None;
         }
-        let (guest, shelter) = (self.ledger.guest(id)?, self.ledger.shelter(id));
-        let is_drained = |board| self.ledger.board(board).is_some_and(|it| it.drained);
+        let (guest, shelter) = (
+            self.cluster_state.guest(id)?,
+            self.cluster_state.protection_state(id),
+        );
+        let is_drained = |board| self.cluster_state.board(board).is_some_and(|it| it.drained);
         let wants_one = shelter.backup.is_none_or(|it| is_drained(it.board));
         let runs = guest.is_settled() && !self.unwanted.has(guest.owner);
         if !wants_one || !runs || self.level() < KNOWN_SINCE {
             return None;
         }
-        let to = choose_backup(&self.ledger, id, away)?;
+        let to = choose_backup(&self.cluster_state, id, away)?;
         if let Some(backup) = shelter.backup {
-            return Some(Decree::Unback {
+            return Some(Command::Unback {
                 guest: id,
                 id: backup.id,
                 reason: Reason::Drained,
@@ -129,11 +138,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             _ => shelter.lapses,
         };
         let until = self.backup_backoff[id.at()].until(lapses, self.now);
-        self.is_time(until).then(|| Decree::Back {
+        self.is_time(until).then(|| Command::Back {
             guest: id,
-            epoch: self.ledger.epoch(id),
+            epoch: self.cluster_state.epoch(id),
             to,
-            tenure: self.ledger.tenure(to),
+            tenure: self.cluster_state.tenure(to),
         })
     }
 }

@@ -4,9 +4,9 @@ use super::paths::by_link;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Micros};
 use crate::lease::{Promise, Under};
-use crate::ledger::readiness::VolumeReport;
-use crate::ledger::types::Board;
 use crate::limits::BOARDS_MAX;
+use crate::state::readiness::VolumeReport;
+use crate::state::types::Board;
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::{Wire, Writer};
 use crate::wire::frame::Recipient;
@@ -119,7 +119,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The tenure of this life of this board.
     pub(super) fn own_tenure(&self) -> crate::ids::Tenure {
-        match self.ledger.board(self.board) {
+        match self.cluster_state.board(self.board) {
             Some(Board {
                 incarnation,
                 tenure,
@@ -143,7 +143,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && status.tenure.0 != 0
             && !self.pending_fences.has(board)
             && !self.unwanted.has(board)
-            && self.ledger.board(board).is_some_and(|entry| {
+            && self.cluster_state.board(board).is_some_and(|entry| {
                 entry.tenure == status.tenure && entry.incarnation == incarnation
             })
     }
@@ -168,7 +168,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         // One leader writes all entries of a term: of two logs that have one in common, or both end in its term, the shorter is the longer one's beginning.
         let same = self.log.term_at(status.last) == Some(status.last_term)
             || (self.log.last() < status.last && self.log.last_term() == status.last_term);
-        let under = if status.config_at <= self.ledger.seats_at {
+        let under = if status.config_at <= self.cluster_state.seats_at {
             Under::Applied
         } else if status.config_at == self.config_at && same {
             Under::Logged
@@ -180,7 +180,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             stamp,
             under,
         };
-        let seats = (&self.ledger.seats, &self.config);
+        let seats = (&self.cluster_state.seats, &self.config);
         self.lease
             .promised(&promise, seats, self.now, self.pace.lease())
     }
@@ -290,7 +290,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 own = Some(echo).filter(|echo| echo.incarnation == self.incarnation);
                 hears.set(echo.board, own.is_some() && echo.heard);
             } else if echo.heard {
-                let tenant = self.ledger.board(echo.board).map(|entry| {
+                let tenant = self.cluster_state.board(echo.board).map(|entry| {
                     // A witness is never let in.
                     let met = self.peers.get(echo.board.at()).filter(|_| entry.witness);
                     met.map_or(entry.incarnation, |peer| peer.incarnation)
@@ -307,7 +307,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         if echo.promised && status.era == self.era {
             #[cfg(feature = "mutations")]
-            let memory = self.counted_memory(&self.ledger.seats, board, status.memory);
+            let memory = self.counted_memory(&self.cluster_state.seats, board, status.memory);
             #[cfg(not(feature = "mutations"))]
             let memory = status.memory;
             let longer = self.count_promise((board, memory), status, echo.stamp);
@@ -322,7 +322,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     #[cfg(feature = "mutations")]
     pub(super) fn counted_memory(
         &self,
-        seats: &crate::ledger::types::Seats,
+        seats: &crate::state::types::Seats,
         board: BoardId,
         memory: crate::ids::Memory,
     ) -> crate::ids::Memory {
@@ -351,7 +351,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// A leader has told what is agreed: if this board has applied all of it, its copies may go on.
     pub(super) fn confirm(&mut self, commit: crate::ids::Index) {
-        if commit <= self.ledger.index {
+        if commit <= self.cluster_state.index {
             if self.confirmed <= self.froze_at {
                 self.stirred = true;
             }

@@ -1,8 +1,8 @@
 //! What a node remembers of its copies of guests.
 
-use crate::ids::{Epoch, Micros, MoveId, Span, Tenure};
-use crate::ledger::types::{Observation, Reason};
+use crate::ids::{Epoch, Micros, MigrationId, Span, Tenure};
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN};
+use crate::state::types::{Observation, Reason};
 
 /// What this board's copy of a guest is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -17,11 +17,11 @@ pub enum CopyState {
     Going,
 }
 
-/// What this board asks the ledger about a copy that it has stopped for good, unless the ledger gives it back.
+/// What this board asks the cluster state about a copy that it has stopped for good, unless the cluster state gives it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Asked {
     /// The move of which the destination has all; none: the guest is to stay.
-    pub complete: Option<MoveId>,
+    pub complete: Option<MigrationId>,
     /// Why it is to stay.
     pub reason: Reason,
 }
@@ -31,7 +31,7 @@ pub(super) struct Asked {
 pub(super) enum Seen {
     Running,
     Gone { reason: Reason },
-    Stays { id: MoveId, reason: Reason },
+    Stays { id: MigrationId, reason: Reason },
     Steady,
 }
 
@@ -59,11 +59,11 @@ pub(super) struct GuestCopy {
     pub seen: Option<Seen>,
     pub report_at: Micros,
     /// The move that the driver was told of last, until it is told that it is over.
-    pub moving: Option<MoveId>,
-    /// Once it was asked, no word but the ledger's lets the copy go on.
+    pub moving: Option<MigrationId>,
+    /// Once it was asked, no word but the cluster state's lets the copy go on.
     pub asked: Option<Asked>,
     /// The backup that the driver was told of last, until it is told that it is over.
-    pub backup: Option<MoveId>,
+    pub backup: Option<MigrationId>,
     /// What the leader is to be told of that backup: that it is ready, or why it is given up.
     pub backup_seen: Option<Result<(), Reason>>,
 }
@@ -91,7 +91,7 @@ impl GuestCopy {
     }
 
     /// Whether the driver still has something to do for the move that it was told of.
-    pub fn is_moved(&self, id: MoveId) -> bool {
+    pub fn is_moved(&self, id: MigrationId) -> bool {
         let given_up = matches!(&self.seen, Some(Seen::Stays { id: over, .. }) if *over == id);
         self.state == CopyState::Running && self.moving == Some(id) && !given_up
     }

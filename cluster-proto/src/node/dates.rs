@@ -2,8 +2,8 @@
 
 use super::{Node, Sink};
 use crate::ids::Micros;
-use crate::ledger::types::Decree;
 use crate::limits::DATE_PAUSE;
+use crate::state::types::Command;
 use crate::wire::auth::Authenticator;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -23,7 +23,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Has it agreed how late it is, once nothing more has happened for a moment: what has to be decided waits for no clock.
     pub(super) fn date_events(&mut self, out: &mut dyn Sink) {
-        let Some(newest) = self.ledger.undated().filter(|_| self.level() >= 6) else {
+        let Some(newest) = self
+            .cluster_state
+            .newest_undated_event()
+            .filter(|_| self.level() >= 6)
+        else {
             return;
         };
         if self.undated.0 != newest {
@@ -32,10 +36,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (_, since) = self.undated;
         let due = since.after(DATE_PAUSE);
         if self.is_time(due)
-            && self.ledger.index == self.log.last()
+            && self.cluster_state.index == self.log.last()
             && let Some(at) = self.unix_ms(since)
         {
-            self.propose(Decree::Clock { at }, out);
+            self.propose(Command::Clock { at }, out);
         }
     }
 }

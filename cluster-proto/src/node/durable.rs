@@ -80,7 +80,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn behind_notes(&self) -> impl Iterator<Item = Note> {
         let announced = self.announced.indexes.iter().zip(&self.peers);
         // A board that was removed gives its own state up when the voters have none, so then nothing would be left.
-        let is_member = || self.ledger.board(self.board).is_some();
+        let is_member = || self.cluster_state.board(self.board).is_some();
         announced.filter_map(move |(&(memory, index), peer)| {
             let status = peer.status.as_ref()?;
             let is_behind =

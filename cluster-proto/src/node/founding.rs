@@ -6,7 +6,7 @@ use super::durable::Announced;
 use super::state::{Founding, Peer};
 use super::{Effect, Node, Sink};
 use crate::ids::{BoardId, BoardSet, Era, Index, Memory, Term};
-use crate::ledger::types::{Happening, Origin, Outcome, Phase, Reason, RequestId, Seats};
+use crate::state::types::{EventKind, Origin, Outcome, Phase, Reason, RequestId, Seats};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::VERSION;
 use crate::wire::message::{Found, Message, Noted, PROPOSE_SINCE, Propose, Role, Status};
@@ -25,12 +25,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && self.virgin
             && self.memory != Memory(0)
             && self.now >= self.free_at
-            && self.ledger.seats.memory(self.board).is_some()
+            && self.cluster_state.seats.memory(self.board).is_some()
     }
 
     /// Whether this voter has no entry of any history, and every promise that it may have given has run out.
     fn remembers_nothing(&self) -> bool {
-        (self.log.last(), self.ledger.index) == (Index(0), Index(0))
+        (self.log.last(), self.cluster_state.index) == (Index(0), Index(0))
             && self.now >= self.free_at
             && self.now >= self.promises.all_free_at()
     }
@@ -51,14 +51,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if yielded_at.is_some_and(|at| self.now.since(at) < patience) {
             return;
         }
-        // Boards of version 5 do not yield: of those that have their package's ledger the first one founds.
+        // Boards of version 5 do not yield: of those that have their package's cluster state the first one founds.
         let comes_first = |board: BoardId| {
             let peer = self.peers.get(board.at()).filter(|_| board < self.board);
             let peer = peer.filter(|peer| peer.version() < PROPOSE_SINCE);
             let status = peer.and_then(|peer| peer.status.as_ref());
             status.is_some_and(|status| status.era.is_blank() && status.memory != Memory(0))
         };
-        if self.ledger.seats.iter().any(|seat| comes_first(seat.1)) {
+        if self
+            .cluster_state
+            .seats
+            .iter()
+            .any(|seat| comes_first(seat.1))
+        {
             return;
         }
         let Some(seats) = self.everybody() else {
@@ -111,8 +116,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.hears_a_memory() {
             return None;
         }
-        let mut seats = self.ledger.seats;
-        for (_, board, _) in self.ledger.seats.iter() {
+        let mut seats = self.cluster_state.seats;
+        for (_, board, _) in self.cluster_state.seats.iter() {
             if board == self.board {
                 seats = seats.with(board, self.memory);
                 continue;
@@ -163,7 +168,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let noted = self.founding.noted.is_some();
         self.founding = Founding::NONE;
         // One that was given a history since needs its memory there.
-        if noted && (self.log.last(), self.ledger.index) == (Index(0), Index(0)) {
+        if noted && (self.log.last(), self.cluster_state.index) == (Index(0), Index(0)) {
             let memory = self.new_memory();
             self.leave_history(memory);
             self.persist_anew(out);
@@ -182,17 +187,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let Propose {
             found,
             edition,
-            ledger,
+            ledger: state,
         } = propose;
-        let is_own_ledger = *ledger == self.first_sum;
-        // One that was told of a history, and forgot it, has its own package's ledger no more.
+        let is_own_cluster_state = *state == self.first_sum;
+        // One that was told of a history, and forgot it, has its own package's cluster state no more.
         let follows = *edition > self.edition || !self.virgin;
         let comes_first =
             (*edition, Reverse(board)) > (self.edition, Reverse(self.board)) || !self.virgin;
         if found.manifest == self.manifest
             || follows && found.seats.boards() == self.described.boards()
         {
-            self.note_founding(board, found, (is_own_ledger, comes_first), out);
+            self.note_founding(board, found, (is_own_cluster_state, comes_first), out);
         }
     }
 
@@ -201,7 +206,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         &mut self,
         board: BoardId,
         found: &Found,
-        (is_own_ledger, comes_first): (bool, bool),
+        (is_own_cluster_state, comes_first): (bool, bool),
         out: &mut dyn Sink,
     ) {
         let names_us = found.seats.memory(self.board) == Some(self.memory);
@@ -226,7 +231,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 ..Founding::NONE
             };
         }
-        self.founding.is_own_ledger = is_own_ledger;
+        self.founding.is_own_cluster_state = is_own_cluster_state;
         if comes_first {
             self.founding.yielded_at = Some(self.now);
         }
@@ -270,7 +275,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Begins the history `era` with the ledger as it stands and these seats.
+    /// Begins the history `era` with the cluster state as it stands and these seats.
     pub(super) fn enter_first(
         &mut self,
         era: Era,
@@ -283,12 +288,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.founding = Founding::NONE;
         (self.recovery, self.announced) = (None, Announced::NONE);
         self.virgin = false;
-        self.ledger.index = self.ledger.index.next();
-        self.ledger.term = Term(1);
-        self.ledger.seats = seats;
-        self.ledger.seats_at = self.ledger.index;
+        self.cluster_state.index = self.cluster_state.index.next();
+        self.cluster_state.term = Term(1);
+        self.cluster_state.seats = seats;
+        self.cluster_state.seats_at = self.cluster_state.index;
         // Epochs grow from one history to the next, so that nobody obeys what an older one left behind.
-        for place in &mut self.ledger.guests {
+        for place in &mut self.cluster_state.guests {
             place.epoch = place.epoch.max(crate::ids::Epoch(
                 u64::from(era.generation) << GENERATION_SHIFT,
             ));
@@ -304,9 +309,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         // All voters found it together, and the first proposed it; in a reform there is no other.
         let founder = seats.members().map(|(_, board, _)| board).min();
         let founder = founder.unwrap_or(self.board);
-        self.ledger.note(Happening::Founded, reason, founder, None);
-        self.log.restart(self.ledger.index, Term(1));
-        self.commit = self.ledger.index;
+        self.cluster_state
+            .record_event(EventKind::Founded, reason, founder, None);
+        self.log.restart(self.cluster_state.index, Term(1));
+        self.commit = self.cluster_state.index;
         (self.term, self.voted) = (Term(1), None);
         self.find_config();
         self.find_fences();
@@ -373,7 +379,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn join_era(&mut self, era: Era, out: &mut dyn Sink) -> bool {
         if let Some((noted, seats)) = self.founding.noted
             && noted == era
-            && self.founding.is_own_ledger
+            && self.founding.is_own_cluster_state
             && self.virgin
         {
             self.enter_first(era, seats, Reason::None, out);
@@ -383,7 +389,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.founding = Founding::NONE;
         self.era = era;
         if !self.virgin {
-            self.ledger.clear();
+            self.cluster_state.clear();
         }
         (self.config, self.config_at, self.newcomer) = (Seats::NONE, Index(0), None);
         self.log.restart(Index(0), Term(0));

@@ -1,14 +1,14 @@
 //! What goes into a node and what comes out of it.
 
 use super::FrameKey;
-use crate::ids::{BoardId, Epoch, GuestId, Incarnation, MoveId, Span};
+use crate::ids::{BoardId, Epoch, GuestId, Incarnation, MigrationId, Span};
 #[cfg(doc)]
 use crate::lease::Grant;
-use crate::ledger::types::{Capacity, Outcome, Protection, Reason, RequestId};
 use crate::limits::{DRIFT_PPM, HEARTBEAT};
 #[cfg(doc)]
 use crate::node::Node;
 use crate::pace::Pace;
+use crate::state::types::{Capacity, Outcome, Protection, Reason, RequestId};
 use crate::wire::frame::{Party, Recipient};
 
 /// What a node needs to know of itself.
@@ -91,9 +91,9 @@ pub enum Mutation {
     NoQuietTime,
     /// A reform is carried out whatever others may remember.
     ReformUnasked,
-    /// A copy for which a hand-over was asked may have effects until the ledger answers.
+    /// A copy for which a hand-over was asked may have effects until the cluster state answers.
     AskedRuns,
-    /// Who asked for a hand-over and changes its mind goes on at once, and not when the ledger says so.
+    /// Who asked for a hand-over and changes its mind goes on at once, and not when the cluster state says so.
     RegretAtOnce,
     /// A hand-over is agreed whichever move it was asked for.
     HandUnnamed,
@@ -109,7 +109,7 @@ pub enum Mutation {
     DamageForgiven,
     /// A backup is said to be ready before it has a checkpoint.
     BackedAtOnce,
-    /// An owner that gives a backup up lets output go at once, and not when the ledger says so.
+    /// An owner that gives a backup up lets output go at once, and not when the cluster state says so.
     UnbackedAtOnce,
     /// A voter keeps its journal when it is told that the journal is behind.
     OldJournalKept,
@@ -163,8 +163,8 @@ pub enum Effect<'a> {
         /// In which ownership epoch.
         epoch: Epoch,
         /// The move, in the epoch before, that brought the copy from which it goes on; none: it starts from its images. Without that copy it is
-        /// not started, and reported by [`Local::Gone`]. What a [file](MoveId::of_file) is to bring has yet to come, and is waited for.
-        arrived: Option<MoveId>,
+        /// not started, and reported by [`Local::Gone`]. What a [file](MigrationId::of_file) is to bring has yet to come, and is waited for.
+        arrived: Option<MigrationId>,
     },
     /// Copy a running guest to another board, and report by [`Local::Ready`] or [`Local::Stays`] how that ends.
     Move {
@@ -173,7 +173,7 @@ pub enum Effect<'a> {
         /// In which ownership epoch.
         epoch: Epoch,
         /// Which move.
-        id: MoveId,
+        id: MigrationId,
         /// The destination.
         to: BoardId,
         /// How long the copy may be still for it, milliseconds; none: as the driver sees fit.
@@ -186,7 +186,7 @@ pub enum Effect<'a> {
         /// In which ownership epoch.
         epoch: Epoch,
         /// Which move.
-        id: MoveId,
+        id: MigrationId,
     },
     /// Keep a copy of a running guest up to date on another board, its backup, and report by [`Local::Backed`] and [`Local::Unbacked`] how that goes.
     Protect {
@@ -195,7 +195,7 @@ pub enum Effect<'a> {
         /// In which ownership epoch.
         epoch: Epoch,
         /// By which order.
-        id: MoveId,
+        id: MigrationId,
         /// The backup.
         to: BoardId,
         /// How much of the guest is to be left if this board is lost.
@@ -208,7 +208,7 @@ pub enum Effect<'a> {
         /// In which ownership epoch.
         epoch: Epoch,
         /// By which order it was one.
-        id: MoveId,
+        id: MigrationId,
     },
     /// A copy that was stopped for its hand-over stays the guest, in another epoch. It stays stopped until [`Effect::Resume`]. If it
     /// has ended meanwhile, [`Local::Gone`] says so in the new epoch.
@@ -306,7 +306,7 @@ pub enum Local {
         /// Why.
         reason: Reason,
     },
-    /// A copy is stopped, and the destination of its move has all of it: the ledger is to say which of the two is the guest. Until it has, this
+    /// A copy is stopped, and the destination of its move has all of it: the cluster state is to say which of the two is the guest. Until it has, this
     /// one must not go on, whatever its driver learns.
     Ready {
         /// Which.
@@ -314,16 +314,16 @@ pub enum Local {
         /// In which epoch.
         epoch: Epoch,
         /// Which move.
-        id: MoveId,
+        id: MigrationId,
     },
-    /// A move is given up. Before [`Local::Ready`], the copy runs on; after it, the ledger is asked to leave the guest here, and decides.
+    /// A move is given up. Before [`Local::Ready`], the copy runs on; after it, the cluster state is asked to leave the guest here, and decides.
     Stays {
         /// Which.
         guest: GuestId,
         /// In which epoch.
         epoch: Epoch,
         /// Which move.
-        id: MoveId,
+        id: MigrationId,
         /// Why.
         reason: Reason,
     },
@@ -334,7 +334,7 @@ pub enum Local {
         /// In which epoch.
         epoch: Epoch,
         /// By which order.
-        id: MoveId,
+        id: MigrationId,
     },
     /// A backup is given up. What waits for it goes on waiting until [`Effect::Unprotect`].
     Unbacked {
@@ -343,7 +343,7 @@ pub enum Local {
         /// In which epoch.
         epoch: Epoch,
         /// By which order.
-        id: MoveId,
+        id: MigrationId,
         /// Why.
         reason: Reason,
     },

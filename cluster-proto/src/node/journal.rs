@@ -1,14 +1,14 @@
 //! Memory that survives: what a voter with a disk writes before it answers, and how it is read back.
 //!
-//! A journal begins with an identity, pages of a ledger, and the entries and vote of that moment; votes, entries and cuts follow as they come. Each record ends
+//! A journal begins with an identity, pages of a cluster state, and the entries and vote of that moment; votes, entries and cuts follow as they come. Each record ends
 //! with a checksum. What promises were given is not in it: a voter waits them out after every boot.
 
 use super::recovery::Recovery;
 use super::{Effect, Journal, Node, Sink};
 use crate::ids::{BoardId, BoardSet, Era, Index, Memory, Term};
-use crate::ledger::page::Cursor;
-use crate::ledger::types::Entry;
 use crate::limits::{MAX_RECORD, PAYLOAD, SECTOR_BODY};
+use crate::state::page::Cursor;
+use crate::state::types::Entry;
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::{Malformed, Reader, Wire, Writer, tagged};
 
@@ -32,7 +32,7 @@ tagged! {
             /// Of which board.
             board: BoardId,
         },
-        /// A piece of the ledger.
+        /// A piece of the cluster state.
         2 => Page {},
         /// An entry; what stood there and behind it is dropped.
         3 => Kept {
@@ -184,8 +184,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         // Seven bits are left.
         let board = BoardId(((packed & !ANNOUNCED) >> ANNOUNCED_INDEX_BITS) as u8);
         let index = Index(packed & ((1 << ANNOUNCED_INDEX_BITS) - 1));
-        let newest = self.log.newest_seats(self.ledger.seats_at);
-        let seats = newest.map_or(self.ledger.seats, |(_, seats)| seats);
+        let newest = self.log.newest_membership(self.cluster_state.seats_at);
+        let seats = newest.map_or(self.cluster_state.seats, |(_, seats)| seats);
         if let Some(memory) = seats.memory(board) {
             self.announced.raise(board, memory, index);
         }
@@ -202,7 +202,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !self.journaled {
             return;
         }
-        self.journaled_commit = self.ledger.index;
+        self.journaled_commit = self.cluster_state.index;
         let identity = Record::Identity {
             era: self.era,
             memory: self.memory,
@@ -210,12 +210,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         self.record(Journal::Begin, &identity, &[], out);
         // Of a history that it has joined and that has told it nothing there is only the name.
-        let is_empty = self.ledger.index.0 == 0;
+        let is_empty = self.cluster_state.index.0 == 0;
         let mut at = if is_empty { Cursor::END } else { Cursor::START };
         while at != Cursor::END {
             let mut scratch = [0; PAYLOAD];
             let mut to = Writer::new(&mut scratch);
-            let next = self.ledger.write_page(at, &mut to);
+            let next = self.cluster_state.write_page(at, &mut to);
             self.record(Journal::Append, &Record::Page {}, to.bytes(), out);
             if next == at {
                 debug_assert!(false, "an item outgrew a page");
@@ -223,7 +223,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             at = next;
         }
-        let mut index = self.ledger.index.next();
+        let mut index = self.cluster_state.index.next();
         while index <= self.log.last() {
             self.persist_entry(index, out);
             index = index.next();
@@ -243,12 +243,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Writes what is agreed and applied, so that a log that goes on because of it can be read back.
     pub(super) fn note_agreed(&mut self, out: &mut dyn Sink) {
-        if self.journaled && self.journaled_commit < self.ledger.index {
-            self.journaled_commit = self.ledger.index;
+        if self.journaled && self.journaled_commit < self.cluster_state.index {
+            self.journaled_commit = self.cluster_state.index;
             self.record(
                 Journal::Append,
                 &Record::Agreed {
-                    commit: self.ledger.index,
+                    commit: self.cluster_state.index,
                 },
                 &[],
                 out,
@@ -292,7 +292,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !known || self.era.is_blank() {
             return Ok(Recall::Nothing);
         }
-        self.commit = self.ledger.index;
+        self.commit = self.cluster_state.index;
         self.stable.recalled(self.log.last());
         self.find_config();
         self.find_fences();
@@ -324,12 +324,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Record::Page {} => {
                 if self.virgin {
                     self.virgin = false;
-                    self.ledger.clear();
+                    self.cluster_state.clear();
                 }
-                self.ledger
+                self.cluster_state
                     .read_page(rest)
                     .map_err(|_| JournalError::Damaged)?;
-                self.log.restart(self.ledger.index, self.ledger.term);
+                self.log
+                    .restart(self.cluster_state.index, self.cluster_state.term);
             }
             Record::Kept { index, entry } => {
                 if index <= self.log.base() || index > self.log.last().next() {
@@ -337,7 +338,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 }
                 self.log.truncate(index);
                 if self.log.is_full() {
-                    self.log.forget(self.ledger.index);
+                    self.log.compact(self.cluster_state.index);
                 }
                 self.log.push(entry).map_err(|_| JournalError::Disorder)?;
             }
@@ -345,10 +346,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Record::Cut { from } if from.0 & ANNOUNCED != 0 => self.recall_announced(from.0),
             Record::Cut { from } => self.log.truncate(from),
             Record::Agreed { commit } => {
-                while self.ledger.index < commit {
-                    let index = self.ledger.index.next();
+                while self.cluster_state.index < commit {
+                    let index = self.cluster_state.index.next();
                     let entry = self.log.get(index).cloned().ok_or(JournalError::Disorder)?;
-                    self.ledger.apply(index, &entry);
+                    self.cluster_state.apply(index, &entry);
                 }
             }
         }

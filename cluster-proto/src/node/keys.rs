@@ -1,7 +1,7 @@
 //! The cluster's key, and the one before while boards are packed anew with another, one after another.
 //!
 //! A board that has both takes frames under either, and speaks to each board and tool under the newest that that one has shown; what is for everybody goes out under both.
-//! When it has heard every board that the ledger knows under the new key, it refuses the former.
+//! When it has heard every board that the cluster state knows under the new key, it refuses the former.
 
 use super::Node;
 use crate::ids::{BoardId, Incarnation};
@@ -143,8 +143,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let met = peer.filter(|peer| peer.incarnation.0 != 0);
             board == self.board || met.is_some_and(|peer| peer.key == KeyAge::Present)
         };
-        let knows_all = self.ledger.index.0 > 0;
-        if self.keys.former.is_some() && knows_all && self.ledger.boards().all(|it| has_new(it.0)) {
+        let knows_all = self.cluster_state.index.0 > 0;
+        if self.keys.former.is_some()
+            && knows_all
+            && self.cluster_state.boards().all(|it| has_new(it.0))
+        {
             self.keys.former = None;
         }
     }

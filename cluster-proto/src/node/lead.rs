@@ -3,9 +3,9 @@
 use super::copy::is_of_board;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Memory, Micros, Span};
-use crate::ledger::types::{Decree, Guest, Observation, Phase, Reason, Wanted};
 use crate::limits::{DETECT_MIN, LEASELESS_PATIENCE, REPORT_GAP};
-use crate::placement::{Avoid, Choice, choose_except, choose_live_except, fits_except};
+use crate::placement::{Choice, PlacementHints, choose_except, choose_live_except, fits_except};
+use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{HandOver, JoinMe, Report, Role};
 
@@ -25,8 +25,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.watch_seats(out);
             self.watch_pace(out);
             self.watch_reachability(away, out);
-            // One step at a time: a decision is taken on a ledger that has all earlier ones in it.
-            if self.ledger.index == self.log.last() && !self.log.is_full() {
+            // One step at a time: a decision is taken on a cluster state that has all earlier ones in it.
+            if self.cluster_state.index == self.log.last() && !self.log.is_full() {
                 self.place_guests(away, out);
                 self.date_events(out);
             }
@@ -59,12 +59,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             if self.pending_fences.has(board) {
                 continue;
             }
-            let tenure = self.ledger.tenure(board);
+            let tenure = self.cluster_state.tenure(board);
             match self.holds_fence(board, tenure) {
                 Some(wait) => self.lead_at = self.lead_at.min(self.now.after(wait)),
                 None => {
                     self.propose(
-                        Decree::Fence {
+                        Command::Fence {
                             board,
                             tenure,
                             reason,
@@ -78,13 +78,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     fn is_disarmed(&self, board: BoardId) -> bool {
-        let entry = self.ledger.board(board);
-        self.ledger.disarmed || entry.is_some_and(|entry| entry.disarmed)
+        let entry = self.cluster_state.board(board);
+        self.cluster_state.disarmed || entry.is_some_and(|entry| entry.disarmed)
     }
 
     /// Why `board`, which is in, is lost to the cluster, if it is.
     fn lost(&mut self, board: BoardId) -> Option<Reason> {
-        let entry = self.ledger.board(board)?;
+        let entry = self.cluster_state.board(board)?;
         if entry.tenure.0 == 0 {
             return None;
         }
@@ -100,7 +100,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if peer.incarnation.0 != 0 && peer.incarnation != incarnation {
             return Some(Reason::Rebooted);
         }
-        if peer.status.is_some() && peer.version() < self.ledger.terms.version {
+        if peer.status.is_some() && peer.version() < self.cluster_state.terms.version {
             // It is not told any more what it is to do.
             return Some(Reason::Silent);
         }
@@ -163,7 +163,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !self.leads() || join.era != self.era {
             return;
         }
-        let version = self.ledger.terms.version;
+        let version = self.cluster_state.terms.version;
         let Some(peer) = self.peers.get_mut(board.at()) else {
             return;
         };
@@ -179,10 +179,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.now < peer.join_at || incarnation == Incarnation(0) {
             return;
         }
-        if self.ledger.may_join(board, incarnation, join.after) {
+        if self.cluster_state.may_join(board, incarnation, join.after) {
             peer.join_at = self.now.after(REPORT_GAP);
             self.propose(
-                Decree::Join {
+                Command::Join {
                     board,
                     incarnation,
                     after: join.after,
@@ -197,22 +197,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !self.leads() || report.era != self.era {
             return;
         }
-        let Some(guest) = self.ledger.guest(report.guest) else {
+        let Some(guest) = self.cluster_state.guest(report.guest) else {
             return;
         };
-        if self.ledger.epoch(report.guest) != report.epoch || guest.phase == Phase::Unowned {
+        if self.cluster_state.epoch(report.guest) != report.epoch || guest.phase == Phase::Unowned {
             return;
         }
         if matches!(report.seen, Observation::Unbacked { .. }) && self.needs_backup(report.guest) {
             return;
         }
-        let decree = Decree::Observe {
+        let command = Command::Observe {
             guest: report.guest,
             epoch: report.epoch,
             seen: report.seen.clone(),
         };
-        if !self.is_pending(&decree) {
-            self.propose(decree, out);
+        if !self.is_pending(&command) {
+            self.propose(command, out);
         }
     }
 
@@ -220,10 +220,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !self.leads() || question.era != self.era {
             return;
         }
-        let Some(guest) = self.ledger.guest(question.guest) else {
+        let Some(guest) = self.cluster_state.guest(question.guest) else {
             return;
         };
-        if self.ledger.epoch(question.guest) != question.epoch || guest.phase != Phase::Running {
+        if self.cluster_state.epoch(question.guest) != question.epoch
+            || guest.phase != Phase::Running
+        {
             return;
         }
         let complete = question.complete;
@@ -232,25 +234,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Some(order) if self.mutated(super::Mutation::HandUnnamed) => complete.map(|_| order.id),
             _ => complete,
         };
-        let decree = Decree::Hand {
+        let command = Command::Hand {
             guest: question.guest,
             epoch: question.epoch,
             complete,
             reason: question.reason,
         };
-        if !self.is_pending(&decree) {
-            self.propose(decree, out);
+        if !self.is_pending(&command) {
+            self.propose(command, out);
         }
     }
 
-    /// Whether the log already has that decree waiting.
-    pub(super) fn is_pending(&self, decree: &Decree) -> bool {
+    /// Whether the log already has that log entry waiting.
+    pub(super) fn is_pending(&self, command: &Command) -> bool {
         let mut index = self.log.last();
-        while index > self.ledger.index {
+        while index > self.cluster_state.index {
             if self
                 .log
                 .get(index)
-                .is_some_and(|entry| entry.decree == *decree)
+                .is_some_and(|entry| entry.decree == *command)
             {
                 return true;
             }
@@ -263,26 +265,26 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn place_guests(&mut self, away: BoardSet, out: &mut dyn Sink) {
         // Where guests are that is cut off from their network, they stay; others are not sent there.
         let wants = self.wants;
-        let avoid = Avoid {
+        let avoid = PlacementHints {
             away: away | self.cut_off(),
             wants: &wants,
         };
         let placement = self.next_placement(avoid);
         let departure = placement.or_else(|| self.next_departure(away, avoid));
-        if let Some(decree) = departure.or_else(|| self.next_backup(avoid.away)) {
-            match &decree {
-                Decree::Place { guest, .. } => self.backoff[guest.at()].tried(),
-                Decree::Send { guest, .. } => self.move_backoff[guest.at()].tried(),
-                Decree::Back { guest, .. } => self.backup_backoff[guest.at()].tried(),
+        if let Some(command) = departure.or_else(|| self.next_backup(avoid.away)) {
+            match &command {
+                Command::Place { guest, .. } => self.backoff[guest.at()].tried(),
+                Command::Send { guest, .. } => self.move_backoff[guest.at()].tried(),
+                Command::Back { guest, .. } => self.backup_backoff[guest.at()].tried(),
                 _ => {}
             }
-            self.propose(decree, out);
+            self.propose(command, out);
         }
     }
 
     /// The next owner to be named, or guest to be displaced for one: highest priority first. A board that is being cleared for one guest takes no
     /// other of lower priority, or the two would displace each other for ever.
-    fn next_placement(&mut self, avoid: Avoid<'_>) -> Option<Decree> {
+    fn next_placement(&mut self, avoid: PlacementHints<'_>) -> Option<Command> {
         let mut cleared = BoardSet(0);
         let mut last = None;
         while let Some((priority, id)) = self.next_waiting(last) {
@@ -291,12 +293,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 continue;
             }
             let away = avoid.away | self.unready_boards(id);
-            match choose_except(&self.ledger, id, Avoid { away, ..avoid }) {
+            match choose_except(&self.cluster_state, id, PlacementHints { away, ..avoid }) {
                 Choice::Board(board) if self.endangers_backup(id, board) => {}
                 Choice::Board(board) if self.awaits_joining_board(id, board) => {}
                 Choice::Board(board) if !self.unwanted.has(board) && !cleared.has(board) => {
-                    let (epoch, tenure) = (self.ledger.epoch(id), self.ledger.tenure(board));
-                    return Some(Decree::Place {
+                    let (epoch, tenure) = (
+                        self.cluster_state.epoch(id),
+                        self.cluster_state.tenure(board),
+                    );
+                    return Some(Command::Place {
                         guest: id,
                         epoch,
                         board,
@@ -305,11 +310,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     });
                 }
                 Choice::Displace(board, victim) if !cleared.has(board) => {
-                    let epoch = self.ledger.epoch(victim);
+                    let epoch = self.cluster_state.epoch(victim);
                     let goes =
                         |guest: &Guest| guest.phase == Phase::Leaving || guest.moving.is_some();
-                    if !self.ledger.owned_by(board).any(|it| goes(it.2)) {
-                        return Some(Decree::Retire {
+                    if !self.cluster_state.owned_by(board).any(|it| goes(it.2)) {
+                        return Some(Command::Retire {
                             guest: victim,
                             epoch,
                             reason: Reason::Displaced,
@@ -327,7 +332,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn next_waiting(&self, last: Option<(u8, GuestId)>) -> Option<(u8, GuestId)> {
         let waits =
             |guest: &Guest| guest.phase == Phase::Unowned && guest.wanted == Wanted::Running;
-        self.ledger
+        self.cluster_state
             .guests()
             .filter(|(_, _, guest)| waits(guest))
             .map(|(id, _, guest)| (guest.spec.priority, id))
@@ -339,7 +344,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Whether a guest that failed so often may be tried again now. One that lost its place by no fault of its own waits for nothing.
     fn may_try(&mut self, id: GuestId) -> bool {
-        let guest = self.ledger.guest(id);
+        let guest = self.cluster_state.guest(id);
         let guest = guest.filter(|guest| !is_of_board(guest.reason));
         let failures = guest.map_or(0, |guest| guest.failures);
         let until = self.backoff[id.at()].until(failures, self.now);
@@ -348,7 +353,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Whether a guest whose moves were given up so often may be moved now.
     fn may_move(&mut self, id: GuestId) -> bool {
-        let stays = self.ledger.guest(id).map_or(0, |guest| guest.stays);
+        let stays = self.cluster_state.guest(id).map_or(0, |guest| guest.stays);
         let until = self.move_backoff[id.at()].until(stays, self.now);
         self.is_time(until)
     }
@@ -362,13 +367,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// The next guest that should leave a drained board, one after another. One whose board is away leaves when that is back, and nobody waits for it.
-    fn next_departure(&mut self, away: BoardSet, avoid: Avoid<'_>) -> Option<Decree> {
+    fn next_departure(&mut self, away: BoardSet, avoid: PlacementHints<'_>) -> Option<Command> {
         let drains = |guest: &Guest| match &guest.moving {
             Some(order) => order.reason == Reason::Drained,
             None => guest.phase == Phase::Leaving && guest.reason == Reason::Drained,
         };
         let drains = |guest: &Guest| drains(guest) && !away.has(guest.owner);
-        if self.ledger.guests().any(|(_, _, guest)| drains(guest)) {
+        if self
+            .cluster_state
+            .guests()
+            .any(|(_, _, guest)| drains(guest))
+        {
             return None;
         }
         // G is a small capacity, far below 65,536.
@@ -376,27 +385,32 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// How a guest leaves its board, if that is drained: while it runs, or, where that cannot be, to be started elsewhere.
-    fn departure(&mut self, id: GuestId, away: BoardSet, mut avoid: Avoid<'_>) -> Option<Decree> {
-        let guest = self.ledger.guest(id)?;
-        let board = self.ledger.board(guest.owner)?;
+    fn departure(
+        &mut self,
+        id: GuestId,
+        away: BoardSet,
+        mut avoid: PlacementHints<'_>,
+    ) -> Option<Command> {
+        let guest = self.cluster_state.guest(id)?;
+        let board = self.cluster_state.board(guest.owner)?;
         let drained = board.drained && board.tenure.0 != 0 && !away.has(guest.owner);
         if !guest.is_settled() || !drained || self.needs_backup(id) {
             return None;
         }
         let (owner, movable) = (guest.owner, guest.stay != Reason::CannotMove);
-        let (epoch, reason) = (self.ledger.epoch(id), Reason::Drained);
-        match choose_live_except(&self.ledger, id, avoid).filter(|_| movable) {
+        let (epoch, reason) = (self.cluster_state.epoch(id), Reason::Drained);
+        match choose_live_except(&self.cluster_state, id, avoid).filter(|_| movable) {
             Some(to) if self.endangers_backup(id, to) => None,
-            Some(to) => self.may_move(id).then(|| Decree::Send {
+            Some(to) => self.may_move(id).then(|| Command::Send {
                 guest: id,
                 epoch,
                 to,
-                tenure: self.ledger.tenure(to),
+                tenure: self.cluster_state.tenure(to),
                 reason,
             }),
             None => {
                 avoid.away.set(owner, true);
-                fits_except(&self.ledger, id, avoid.away).then_some(Decree::Retire {
+                fits_except(&self.cluster_state, id, avoid.away).then_some(Command::Retire {
                     guest: id,
                     epoch,
                     reason,
@@ -405,9 +419,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether this board leads and its ledger has everything that was decided; then its view is the cluster's.
+    /// Whether this board leads and its cluster state has everything that was decided; then its view is the cluster's.
     #[must_use]
     pub fn is_settled_leader(&self) -> bool {
-        self.leads() && self.role == Role::Leader && self.ledger.index == self.log.last()
+        self.leads() && self.role == Role::Leader && self.cluster_state.index == self.log.last()
     }
 }

@@ -60,11 +60,11 @@ use crate::ids::{
     BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Memory, Micros, Span, Term,
 };
 use crate::lease::{Grant, Lease, Promises, promise_span};
-use crate::ledger::Ledger;
-use crate::ledger::terms::Terms;
-use crate::ledger::types::{Capacity, Name, Operation, RequestId, Seats};
 use crate::log::Log;
 use crate::pace::Pace;
+use crate::state::ClusterState;
+use crate::state::settings::ClusterSettings;
+use crate::state::types::{Capacity, Name, Operation, RequestId, Seats};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
 use crate::wire::message::{Message, Role};
@@ -87,7 +87,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     random: Random,
     capacity: Capacity,
     manifest: u64,
-    /// The checksum of the whole first ledger.
+    /// The checksum of the whole first cluster state.
     first_sum: u64,
     /// The edition of the description in its package, what that calls this board, and whether it is a witness there.
     edition: u32,
@@ -118,7 +118,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     memory: Memory,
     era: Era,
     newest_generation: u32,
-    /// Whether the ledger is still the manifest's.
+    /// Whether the cluster state is still the manifest's.
     virgin: bool,
     founding: Founding,
     /// Since when nothing but [`RETURN_PAUSE`](crate::limits::RETURN_PAUSE) keeps it from returning.
@@ -157,9 +157,9 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     config_at: Index,
     /// Who is not counted in what commits the newest configuration.
     newcomer: Option<BoardId>,
-    ledger: Ledger<B, G, D>,
-    /// While leading, the ledger that is being sent; else the one that is being received.
-    staging: Ledger<B, G, D>,
+    cluster_state: ClusterState<B, G, D>,
+    /// While leading, the cluster state that is being sent; else the one that is being received.
+    staging: ClusterState<B, G, D>,
     intake: Intake,
     /// The snapshot in `staging` that is being sent; zero: none.
     sending: Index,
@@ -271,8 +271,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             config: Seats::NONE,
             config_at: Index(0),
             newcomer: None,
-            ledger: Ledger::new(),
-            staging: Ledger::new(),
+            cluster_state: ClusterState::new(),
+            staging: ClusterState::new(),
             intake: Intake::NONE,
             sending: Index(0),
             journal_growth: 0,
@@ -308,10 +308,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Begins a life. `first` makes the first ledger, with its seats vacant, from the package's manifest; it is called on an empty one. By that ledger's checksum
+    /// Begins a life. `first` makes the first cluster state, with its seats vacant, from the package's manifest; it is called on an empty one. By that cluster state's checksum
     /// boards see that they were packed alike.
     /// A voter with a journal calls [`Node::recall`] next, for every record.
-    pub fn boot(&mut self, setup: &Setup, now: Micros, first: impl FnOnce(&mut Ledger<B, G, D>)) {
+    pub fn boot(
+        &mut self,
+        setup: &Setup,
+        now: Micros,
+        first: impl FnOnce(&mut ClusterState<B, G, D>),
+    ) {
         let life = (setup.board, setup.incarnation);
         self.keys = Keys::new(&setup.key, setup.former_key.as_ref(), life);
         (self.board, self.incarnation) = life;
@@ -340,16 +345,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.newest_generation = 0;
         self.is_nameless = !setup.is_random;
         self.forget(self.named(setup.incarnation.0));
-        self.ledger.terms = Terms::first(setup.pace);
-        first(&mut self.ledger);
-        self.manifest = self.ledger.package_digest();
-        self.first_sum = self.ledger.checksum();
-        self.config = self.ledger.seats;
-        let own = self.ledger.board(self.board);
+        self.cluster_state.terms = ClusterSettings::first(setup.pace);
+        first(&mut self.cluster_state);
+        self.manifest = self.cluster_state.package_digest();
+        self.first_sum = self.cluster_state.checksum();
+        self.config = self.cluster_state.seats;
+        let own = self.cluster_state.board(self.board);
         self.own = own.map_or_else(Default::default, |own| (own.name.clone(), own.witness));
         self.introduced = now;
-        self.described = self.ledger.seats;
-        self.named = self.ledger.board_set();
+        self.described = self.cluster_state.seats;
+        self.named = self.cluster_state.board_set();
         self.links = BoardSet(0);
         self.virgin = true;
         for copy in &mut self.copies {
@@ -381,11 +386,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Drops everything that is replicated, and goes on as a newcomer with the memory `memory`.
     fn forget(&mut self, memory: Memory) {
         self.virgin = false;
-        self.ledger.clear();
+        self.cluster_state.clear();
         self.leave_history(memory);
     }
 
-    /// The same, with its ledger as it is.
+    /// The same, with its cluster state as it is.
     fn leave_history(&mut self, memory: Memory) {
         self.memory = memory;
         self.era = Era::BLANK;
@@ -592,7 +597,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.role == Role::Leader {
             self.lead(out);
         }
-        if self.ledger.is_version_7() {
+        if self.cluster_state.is_version_7() {
             self.poll_services(out);
         }
         if self.stirred {

@@ -1,11 +1,11 @@
-//! Copies that move while they run: the driver is told, what it reports is passed on, and a copy for which the hand-over was asked waits for the ledger.
+//! Copies that move while they run: the driver is told, what it reports is passed on, and a copy for which the hand-over was asked waits for the cluster state.
 
 use super::agent::Charge;
 use super::copy::{Asked, GuestCopy, Seen};
 use super::{CopyState, Effect, Node, Sink};
-use crate::ids::{Epoch, GuestId, MoveId, Tenure};
-use crate::ledger::types::{Move, Origin, Phase, Reason};
+use crate::ids::{Epoch, GuestId, MigrationId, Tenure};
 use crate::limits::REPORT_GAP;
+use crate::state::types::{Migration, Origin, Phase, Reason};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{HandOver, Message, Role};
 
@@ -25,20 +25,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// What to do with the copy of `guest` that move `id` of ownership epoch `epoch` brings to this board.
     #[must_use]
-    pub fn arrival(&self, guest: GuestId, epoch: Epoch, id: MoveId) -> Arrival {
+    pub fn arrival(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> Arrival {
         // Epochs grow from one history to the next; the indexes that name moves may begin anew.
-        let newest = self.ledger.epoch(guest);
-        if self.ledger.index.0 < id.0 && newest <= epoch {
+        let newest = self.cluster_state.epoch(guest);
+        if self.cluster_state.index.0 < id.0 && newest <= epoch {
             return Arrival::NotYet;
         }
         let tenure = self.own_tenure();
         let here = |(to, there): (_, Tenure)| to == self.board && there == tenure && tenure.0 != 0;
-        let backup = self.ledger.shelter(guest).backup;
+        let backup = self.cluster_state.protection_state(guest).backup;
         let backs = backup.is_some_and(|it| it.id == id && here((it.board, it.tenure)));
         if newest == epoch && backs {
             return Arrival::Awaited;
         }
-        let awaited = self.ledger.guest(guest).is_some_and(|guest| {
+        let awaited = self.cluster_state.guest(guest).is_some_and(|guest| {
             let ordered = guest.moving.as_ref();
             (newest == epoch
                 && ordered.is_some_and(|order| order.id == id && here((order.to, order.tenure))))
@@ -55,14 +55,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether this board's copy of `guest` is stopped until the ledger has said which copy is the guest.
+    /// Whether this board's copy of `guest` is stopped until the cluster state has said which copy is the guest.
     #[must_use]
     pub fn is_handing_over(&self, guest: GuestId) -> bool {
         let copy = self.copies.get(guest.at());
         copy.is_some_and(|copy| copy.asked.is_some())
     }
 
-    /// The ledger leaves a guest here for whose hand-over this board had asked: its copy goes on in the next epoch.
+    /// The cluster state leaves a guest here for whose hand-over this board had asked: its copy goes on in the next epoch.
     pub(super) fn renew_copy(&mut self, id: GuestId, charge: &Charge, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
         let kept = charge.phase.is_some()
@@ -90,7 +90,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Tells the driver which move it is to carry out, and which no longer.
-    pub(super) fn tend_move(&mut self, id: GuestId, order: Option<&Move>, out: &mut dyn Sink) {
+    pub(super) fn tend_move(&mut self, id: GuestId, order: Option<&Migration>, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
         if copy.state != CopyState::Running
             || copy.asked.is_some()
@@ -121,8 +121,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// The destination has all: from here on only the ledger lets this copy go on.
-    pub(super) fn copy_ready(&mut self, guest: GuestId, epoch: Epoch, id: MoveId) {
+    /// The destination has all: from here on only the cluster state lets this copy go on.
+    pub(super) fn copy_ready(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
         let now = self.now;
         let Some(copy) = self.copies.get_mut(guest.at()) else {
             return;
@@ -137,9 +137,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// A move is given up. One for which the hand-over was asked is not over with that: the question may be on its way, and the ledger answers the
+    /// A move is given up. One for which the hand-over was asked is not over with that: the question may be on its way, and the cluster state answers the
     /// first that reaches it.
-    pub(super) fn copy_stays(&mut self, guest: GuestId, epoch: Epoch, id: MoveId, reason: Reason) {
+    pub(super) fn copy_stays(
+        &mut self,
+        guest: GuestId,
+        epoch: Epoch,
+        id: MigrationId,
+        reason: Reason,
+    ) {
         let now = self.now;
         let Some(copy) = self.copies.get_mut(guest.at()) else {
             return;
@@ -160,9 +166,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.stirred = true;
     }
 
-    /// The deliberate fault of a source that does not wait for the ledger.
+    /// The deliberate fault of a source that does not wait for the cluster state.
     #[cfg(feature = "mutations")]
-    pub(super) fn regret_at_once(&mut self, guest: GuestId, id: MoveId, out: &mut dyn Sink) {
+    pub(super) fn regret_at_once(&mut self, guest: GuestId, id: MigrationId, out: &mut dyn Sink) {
         let at_once = self.mutated(super::Mutation::RegretAtOnce);
         if let Some(copy) = self.copies.get_mut(guest.at())
             && at_once
@@ -174,7 +180,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Asks the leader which copy is the guest, until the ledger has answered.
+    /// Asks the leader which copy is the guest, until the cluster state has answered.
     pub(super) fn ask_for_hand_over(&mut self, id: GuestId, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
         let Some(asked) = copy.asked.filter(|_| copy.report_at <= self.now) else {

@@ -3,10 +3,10 @@
 use super::state::Forwarding;
 use super::{Node, Sink};
 use crate::ids::Span;
-use crate::ledger::page::Cursor;
-use crate::ledger::types::{Decree, Denied, Operation, Outcome, RequestId};
 use crate::limits::BOARDS_MAX;
-use crate::placement::{Avoid, choose_live_except};
+use crate::placement::{PlacementHints, choose_live_except};
+use crate::state::page::Cursor;
+use crate::state::types::{Command, Denied, Operation, Outcome, RequestId};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient, SERVICES_SINCE, VERSION, VERSION_6};
 use crate::wire::message::{Answer, ECHO, Forward, Message, PageHead, Request, Role};
@@ -43,11 +43,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     fn show(&mut self, number: u8, version: u8, from: Cursor, out: &mut dyn Sink) {
         let mut room = [0; _];
-        let (page, next) = self.ledger.write_sent_page(version, from, &mut room);
+        let (page, next) = self.cluster_state.write_sent_page(version, from, &mut room);
         let head = PageHead {
             era: self.era,
             term: self.term,
-            index: self.ledger.index,
+            index: self.cluster_state.index,
             from,
             next,
             checksum: 0,
@@ -67,7 +67,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         operator: Option<u8>,
         out: &mut dyn Sink,
     ) {
-        if let Some(answered) = self.ledger.answer(&id) {
+        if let Some(answered) = self.cluster_state.answer(&id) {
             let outcome = answered.outcome.clone();
             self.tell(&id, outcome, operator, out);
             return;
@@ -104,14 +104,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         out: &mut dyn Sink,
     ) -> bool {
         let operation = self.with_destination(operation);
-        let decree = Decree::Operate { id, operation };
-        if self.is_pending(&decree) {
+        let command = Command::Operate { id, operation };
+        if self.is_pending(&command) {
             return true;
         }
         if self.role != Role::Leader {
             return false;
         }
-        if let Decree::Operate { operation, .. } = &decree
+        if let Command::Operate { operation, .. } = &command
             && operation.version() > self.level()
         {
             // A board came meanwhile that does not know it.
@@ -121,23 +121,23 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if crowded {
             self.counters.log_full += 1;
         }
-        !crowded && self.propose(decree, out)
+        !crowded && self.propose(command, out)
     }
 
     /// Half of the log is for what the cluster needs to heal: neither operators nor health reports can fill it.
     pub(super) fn is_log_crowded(&self) -> bool {
-        self.log.last().0 - self.ledger.index.0 >= L as u64 / 2
+        self.log.last().0 - self.cluster_state.index.0 >= L as u64 / 2
     }
 
     /// True if an operation of `version` shuts no board out. From version 7 on, boards that are down count, too.
     fn all_understand(&self, version: u8) -> bool {
-        let is_first_use = version >= SERVICES_SINCE && version > self.ledger.terms.version;
-        let mut others = self.ledger.board_set().without(self.board).iter();
+        let is_first_use = version >= SERVICES_SINCE && version > self.cluster_state.terms.version;
+        let mut others = self.cluster_state.board_set().without(self.board).iter();
         version <= self.level()
             && (!is_first_use || others.all(|it| self.peers[it.at()].version() >= version))
     }
 
-    /// An order to move a guest anywhere names a board that is on the guests' network, if only some are: the ledger does not know which.
+    /// An order to move a guest anywhere names a board that is on the guests' network, if only some are: the cluster state does not know which.
     fn with_destination(&self, operation: Operation) -> Operation {
         let Operation::Migrate {
             guest,
@@ -149,7 +149,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let away = self.cut_off();
         let is_moving = self
-            .ledger
+            .cluster_state
             .guest(guest)
             .is_none_or(|it| it.moving.is_some());
         if away.is_empty() || is_moving {
@@ -158,7 +158,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let wants = &self.wants;
         Operation::Migrate {
             guest,
-            to: choose_live_except(&self.ledger, guest, Avoid { away, wants }),
+            to: choose_live_except(&self.cluster_state, guest, PlacementHints { away, wants }),
             downtime,
         }
     }

@@ -6,8 +6,8 @@
 use super::{Node, Sink};
 use crate::ids::Span;
 use crate::lease::promise_span;
-use crate::ledger::types::Decree;
 use crate::limits::QUORUM_PATIENCE;
+use crate::state::types::Command;
 use crate::wire::auth::Authenticator;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -18,21 +18,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.pace.scaled(QUORUM_PATIENCE)
     }
 
-    /// Takes up what the ledger says; before it says anything, what the package says.
+    /// Takes up what the cluster state says; before it says anything, what the package says.
     pub(super) fn keep_pace(&mut self) {
-        let terms = &self.ledger.terms;
-        let is_agreed = self.ledger.index.0 > 0;
+        let terms = &self.cluster_state.terms;
+        let is_agreed = self.cluster_state.index.0 > 0;
         let pace = if is_agreed {
-            terms.pace()
+            terms.timing()
         } else {
             self.described_pace
         };
         let mut promise_ms = terms.promise_ms.max(self.described_pace.milliseconds());
         // Others may have agreed to what stands in the log, and take leases by it.
         let mut index = self.log.last();
-        while index > self.ledger.index {
-            let decree = self.log.get(index).map(|entry| &entry.decree);
-            if let Some(Decree::Pace { promise_ms: ms, .. }) = decree {
+        while index > self.cluster_state.index {
+            let command = self.log.get(index).map(|entry| &entry.decree);
+            if let Some(Command::Pace { promise_ms: ms, .. }) = command {
                 promise_ms = promise_ms.max(*ms);
             }
             index = index.previous();
@@ -66,7 +66,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// As leader, has the cluster be as patient as the packages say, once all voters have the same.
     pub(super) fn watch_pace(&mut self, out: &mut dyn Sink) {
-        let terms = &self.ledger.terms;
+        let terms = &self.cluster_state.terms;
         let (lease_ms, promise_ms) = (terms.lease_ms, terms.promise_ms);
         let wanted = self.described_pace.milliseconds();
         let (is_time, promise_ms) = if wanted == lease_ms {
@@ -75,13 +75,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         } else {
             (self.voters_are_alike(), promise_ms.max(wanted))
         };
-        if is_time && self.level() >= 6 && self.log.last() == self.ledger.index {
+        if is_time && self.level() >= 6 && self.log.last() == self.cluster_state.index {
             let lease_ms = wanted;
-            let decree = Decree::Pace {
+            let command = Command::Pace {
                 lease_ms,
                 promise_ms,
             };
-            self.propose(decree, out);
+            self.propose(command, out);
         }
     }
 
@@ -101,10 +101,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Whether every board that is in has said that it has all that this one has applied.
     fn all_have_applied(&self) -> bool {
-        self.ledger.boards().all(|(board, entry)| {
+        self.cluster_state.boards().all(|(board, entry)| {
             let status = self.peers.get(board.at()).and_then(|it| it.status.as_ref());
             let has = status.is_some_and(|it| {
-                it.era == self.era && it.tenure == entry.tenure && it.commit >= self.ledger.index
+                it.era == self.era
+                    && it.tenure == entry.tenure
+                    && it.commit >= self.cluster_state.index
             });
             entry.tenure.0 == 0 || board == self.board || has
         })

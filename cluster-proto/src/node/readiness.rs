@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::ids::{BoardId, BoardSet, GuestId, Index};
-use crate::ledger::readiness::{VolumeReport, volume_wait};
+use crate::state::readiness::{VolumeReport, volume_wait};
 use crate::wire::auth::Authenticator;
 use crate::wire::note::Note;
 
@@ -28,7 +28,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Says what this board's disk has for the guests of the present cluster state. A driver that calls this does so
     /// before every [`Node::tick`].
     pub fn report_volumes(&mut self, report: VolumeReport) {
-        self.volumes.report = Some((report, self.ledger.index));
+        self.volumes.report = Some((report, self.cluster_state.index));
     }
 
     /// The report as a note, unless there is nothing to say.
@@ -39,14 +39,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The boards on which a guest cannot use its volumes yet.
     pub(super) fn unready_boards(&self, id: GuestId) -> BoardSet {
-        let mut volumes = self.ledger.volumes.iter().flatten();
+        let mut volumes = self.cluster_state.volumes.iter().flatten();
         if !volumes.any(|volume| volume.guest == id) {
             return BoardSet(0);
         }
         let waits = |board: &BoardId| {
-            volume_wait(&self.ledger, id, *board, &|it| self.volume_report(it)).is_some()
+            volume_wait(&self.cluster_state, id, *board, &|it| {
+                self.volume_report(it)
+            })
+            .is_some()
         };
-        self.ledger.board_set().iter().filter(waits).collect()
+        self.cluster_state
+            .board_set()
+            .iter()
+            .filter(waits)
+            .collect()
     }
 
     /// What `board` has reported. Until it has seen the newest volume, its volumes count as missing.

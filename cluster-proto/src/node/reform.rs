@@ -5,8 +5,8 @@
 use super::state::{Reform, ReformOrder};
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Era, Memory, Micros};
-use crate::ledger::types::{Answered, Denied, Outcome, Reason, RequestId};
 use crate::limits::{RETURN_PAUSE, SEATS};
+use crate::state::types::{CompletedRequest, Denied, Outcome, Reason, RequestId};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Role, Status};
 
@@ -31,7 +31,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         operator: Option<u8>,
         out: &mut dyn Sink,
     ) {
-        if let Some(answered) = self.ledger.answer(&id) {
+        if let Some(answered) = self.cluster_state.answer(&id) {
             let outcome = answered.outcome.clone();
             return self.tell(&id, outcome, operator, out);
         }
@@ -84,13 +84,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Whether this is the board to go on from, and a reform that names nobody as lost would be carried out here.
     pub(super) fn could_reform(&self) -> bool {
-        let knows = self.ledger.index.0 > 0 && !self.is_outranked();
+        let knows = self.cluster_state.index.0 > 0 && !self.is_outranked();
         knows && self.reform_denied(BoardSet(0), None).is_none()
     }
 
     /// Whether another board of this history is the one to go on from: it votes, or remembers more, or as much and has a seat, or comes first.
     fn is_outranked(&self) -> bool {
-        let has_seat = |board: BoardId| self.ledger.seats.memory(board).is_some();
+        let has_seat = |board: BoardId| self.cluster_state.seats.memory(board).is_some();
         let log = (self.log.last_term(), self.log.last());
         let own = (self.may_vote(), log, has_seat(self.board));
         self.known_boards().iter().any(|board| {
@@ -111,16 +111,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         })
     }
 
-    /// The boards that this one's ledger knows, or that have a seat there or in its newest configuration.
+    /// The boards that this one's cluster state knows, or that have a seat there or in its newest configuration.
     pub(super) fn known_boards(&self) -> BoardSet {
-        self.ledger.board_set() | self.seated()
+        self.cluster_state.board_set() | self.seated()
     }
 
     /// Whether this board was removed from the cluster, and every voter is there and remembers nothing of its history: what it knows is nobody's any more, and would only keep
     /// them from founding a cluster anew.
     fn is_last_to_remember(&self) -> bool {
-        let is_removed = self.ledger.index.0 > 0
-            && self.ledger.board(self.board).is_none()
+        let is_removed = self.cluster_state.index.0 > 0
+            && self.cluster_state.board(self.board).is_none()
             && !self.is_seated(self.board, self.memory);
         let blank = |board: BoardId| match self.account(board, BoardSet(0), None) {
             Account::Heard(status) => {
@@ -135,23 +135,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         is_removed && !led && self.seated().without(self.board).iter().all(blank)
     }
 
-    /// The boards with a seat in the ledger, or in the newest configuration: that may have been agreed without this board's learning of it.
+    /// The boards with a seat in the cluster state, or in the newest configuration: that may have been agreed without this board's learning of it.
     pub(super) fn seated(&self) -> BoardSet {
-        self.ledger.seats.boards() | self.config.boards()
+        self.cluster_state.seats.boards() | self.config.boards()
     }
 
     /// Whether `memory` of `board` votes by either of these.
     fn is_seated(&self, board: BoardId, memory: Memory) -> bool {
-        self.ledger.seats.votes(board, memory) || self.config.votes(board, memory)
+        self.cluster_state.seats.votes(board, memory) || self.config.votes(board, memory)
     }
 
     /// Who has to be heard before the cluster goes on around this board: every voter. If this one has no seat, its newest configuration may be an old one:
     /// then every board that it knows, since one of them votes as long as not all of them were replaced.
     fn to_be_heard(&self) -> BoardSet {
-        let boards = match (self.ledger.seats.boards() & self.config.boards()).has(self.board) {
-            true => self.seated(),
-            false => self.known_boards(),
-        };
+        let boards =
+            match (self.cluster_state.seats.boards() & self.config.boards()).has(self.board) {
+                true => self.seated(),
+                false => self.known_boards(),
+            };
         boards.without(self.board)
     }
 
@@ -205,7 +206,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Why a reform around this board would be wrong, as far as it can know. With `since`, what others say must have been said after they heard what
     /// this board sent then.
     fn reform_denied(&self, lost: BoardSet, since: Option<Micros>) -> Option<Denied> {
-        // Its ledger may not know yet what its log says of it.
+        // Its cluster state may not know yet what its log says of it.
         let is_known = self.may_vote() || self.known_boards().has(self.board);
         if !is_known || self.memory == Memory(0) {
             return Some(Denied::Invalid);
@@ -296,8 +297,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn reform_now(&mut self, reform: &Reform, out: &mut dyn Sink) {
         // What stands in the log may have been agreed by those who are gone: it is kept.
         self.commit_to(self.log.last(), out);
-        let mut seats = self.ledger.seats;
-        let others = self.ledger.seats;
+        let mut seats = self.cluster_state.seats;
+        let others = self.cluster_state.seats;
         for (_, board, _) in others.iter() {
             let memory = if board == self.board {
                 self.memory
@@ -316,12 +317,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             assert!(room, "there is a place for it");
             seats = seats.with(self.board, self.memory);
         }
-        self.ledger.reform(self.board);
+        self.cluster_state.reform(self.board);
         let outcome = Outcome::Done {
-            number: crate::ledger::types::NO_NUMBER,
+            number: crate::state::types::NO_NUMBER,
         };
         if let Some(order) = &reform.order {
-            self.ledger.answers.push(Answered {
+            self.cluster_state.answers.push(CompletedRequest {
                 id: order.id.clone(),
                 outcome: outcome.clone(),
             });

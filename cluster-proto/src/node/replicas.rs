@@ -1,9 +1,9 @@
-//! Replicated volumes of guests that run here: the owner asks for another in-sync set, until the ledger has answered (`docs/replication.md`).
+//! Replicated volumes of guests that run here: the owner asks for another in-sync set, until the cluster state has answered (`docs/replication.md`).
 
 use super::{Node, Sink};
 use crate::ids::{Epoch, GuestId, Micros};
-use crate::ledger::types::{Observation, Replica, SetChange};
 use crate::limits::{REPLICA_PATIENCE, REPORT_GAP};
+use crate::state::types::{Observation, Replica, SetChange};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Message, Report, Role};
 
@@ -47,17 +47,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Whether a guest is not to start yet, since none of the replicas that are in has been up all the time, and one that is out may have been: it may be back in a moment.
     pub(super) fn awaits_replica(&mut self, id: GuestId) -> bool {
-        let set = self.ledger.replicas(id);
+        let set = self.cluster_state.replicas(id);
         let members = || set.into_iter().flat_map(|set| &set.in_sync);
         let is_away = |replica: &Replica| {
-            let entry = self.ledger.board(replica.board);
+            let entry = self.cluster_state.board(replica.board);
             let peer = self.peers.get(replica.board.at());
             let heard = peer.map_or(0, |peer| peer.incarnation.0);
             let lives = [0, replica.incarnation.0].contains(&heard);
             entry.is_some_and(|it| it.tenure.0 == 0 && it.incarnation == replica.incarnation)
                 && lives
         };
-        if members().any(|it| self.ledger.is_sound(it)) || !members().any(is_away) {
+        if members().any(|it| self.cluster_state.is_intact(it)) || !members().any(is_away) {
             self.lacking[id.at()] = Micros(0);
             return false;
         }
@@ -70,10 +70,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     pub(super) fn repeat_questions(&mut self, out: &mut dyn Sink) {
-        let ledger = &self.ledger;
+        let state = &self.cluster_state;
         self.sets.retain(|asked| {
-            let generation = ledger.replicas(asked.guest).map(|it| it.generation);
-            ledger.epoch(asked.guest) == asked.epoch && generation == Some(asked.change.from)
+            let generation = state.replicas(asked.guest).map(|it| it.generation);
+            state.epoch(asked.guest) == asked.epoch && generation == Some(asked.change.from)
         });
         for at in 0..self.sets.len() {
             let Some(asked) = self.sets.get_mut(at).filter(|it| it.again_at <= self.now) else {

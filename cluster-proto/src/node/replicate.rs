@@ -2,9 +2,9 @@
 
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Span, Tenure, Term};
-use crate::ledger::page::Cursor;
-use crate::ledger::types::{Decree, Entry, Operation};
 use crate::limits::{APPEND_ENTRIES, APPEND_RETRY, FRAME_HEADS, NARROW_FRAME, PATH_FRAME};
+use crate::state::page::Cursor;
+use crate::state::types::{Command, Entry, Operation};
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::Writer;
 use crate::wire::message::{AppendHead, Appended, Message, Role, read_entries};
@@ -12,14 +12,14 @@ use crate::wire::message::{AppendHead, Appended, Message, Role, read_entries};
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// As leader, puts a decree into its log. Returns whether there was room. It is sent by [`Self::spread`].
-    pub(super) fn propose(&mut self, decree: Decree, out: &mut dyn Sink) -> bool {
+    /// As leader, puts a log entry into its log. Returns whether there was room. It is sent by [`Self::spread`].
+    pub(super) fn propose(&mut self, command: Command, out: &mut dyn Sink) -> bool {
         // The last places are kept for what begins a term, without which nothing of the former ones could be agreed.
-        let waiting = self.log.last().0 - self.ledger.index.0;
-        let reserved = !matches!(decree, Decree::Begin {}) && waiting >= (L - L / 4) as u64;
+        let waiting = self.log.last().0 - self.cluster_state.index.0;
+        let reserved = !matches!(command, Command::Begin {}) && waiting >= (L - L / 4) as u64;
         let entry = Entry {
             term: self.term,
-            decree,
+            decree: command,
         };
         if reserved || self.take_entry(entry, out).is_err() {
             self.counters.log_full += 1;
@@ -36,24 +36,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         out: &mut dyn Sink,
     ) -> Result<Index, crate::log::LogFull> {
         if self.log.is_full() {
-            self.log.forget(self.ledger.index);
+            self.log.compact(self.cluster_state.index);
         }
         if self.log.last().next().0 - self.journaled_commit.0 >= L as u64 {
             // A log that is read back must not hold more than this one can.
             self.note_agreed(out);
         }
-        if let Decree::Fence { board, .. } = &entry.decree {
+        if let Command::Fence { board, .. } = &entry.decree {
             self.pending_fences.set(*board, true);
         }
         let configured = match &entry.decree {
-            Decree::Configure {
+            Command::Configure {
                 seats,
                 previous,
                 board,
             } => Some((*seats, *previous, *board)),
             _ => None,
         };
-        let is_pace = matches!(&entry.decree, Decree::Pace { .. });
+        let is_pace = matches!(&entry.decree, Command::Pace { .. });
         let index = self.log.push(entry)?;
         if is_pace {
             self.keep_pace();
@@ -69,7 +69,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn configure(
         &mut self,
         index: Index,
-        seats: crate::ledger::types::Seats,
+        seats: crate::state::types::Seats,
         previous: Index,
         board: BoardId,
         out: &mut dyn Sink,
@@ -105,7 +105,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn feed(&mut self, board: BoardId, out: &mut dyn Sink) {
         let (now, last, base, commit) = (self.now, self.log.last(), self.log.base(), self.commit);
         let peer = &mut self.peers[board.at()];
-        if peer.status.is_none() || peer.version() < self.ledger.terms.version {
+        if peer.status.is_none() || peer.version() < self.cluster_state.terms.version {
             // It would take in what it knows, and miss the rest.
             return;
         }
@@ -207,7 +207,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 .log
                 .last()
                 .min(head.previous.previous())
-                .max(self.ledger.index.min(head.previous.previous()));
+                .max(self.cluster_state.index.min(head.previous.previous()));
             self.answer_append(board, matched, false, Span(0), out);
             return;
         }
@@ -257,7 +257,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.drop_from(index, out);
             }
             // One that is agreed without this voter breaks no promise of this voter.
-            if let Decree::Fence { board, tenure, .. } = &entry.decree
+            if let Command::Fence { board, tenure, .. } = &entry.decree
                 && index > head.commit
                 && let Some(hold) = self.holds_fence(*board, *tenure)
             {
@@ -292,16 +292,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.persist_cut(index, out);
     }
 
-    /// The configuration in force: the newest in the log, or else the ledger's.
+    /// The configuration in force: the newest in the log, or else the cluster state's.
     pub(super) fn find_config(&mut self) {
-        let newest = self.log.newest_seats(self.ledger.seats_at);
-        let (at, seats) = newest.unwrap_or((self.ledger.seats_at, self.ledger.seats));
+        let newest = self.log.newest_membership(self.cluster_state.seats_at);
+        let (at, seats) = newest.unwrap_or((self.cluster_state.seats_at, self.cluster_state.seats));
         if at != self.config_at {
             self.keep_quiet();
         }
         (self.config_at, self.config) = (at, seats);
         self.newcomer = match self.log.get(at).map(|entry| &entry.decree) {
-            Some(Decree::Configure { board, .. }) => Some(*board),
+            Some(Command::Configure { board, .. }) => Some(*board),
             _ => None,
         };
     }
@@ -311,9 +311,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         for (_, entry) in self
             .log
             .iter()
-            .filter(|(index, _)| *index > self.ledger.index)
+            .filter(|(index, _)| *index > self.cluster_state.index)
         {
-            if let Decree::Fence { board, .. } = &entry.decree {
+            if let Command::Fence { board, .. } = &entry.decree {
                 fences.set(*board, true);
             }
         }
@@ -481,41 +481,41 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         self.commit = index;
-        let seats_at = self.ledger.seats_at;
-        while self.ledger.index < self.commit {
-            let next = self.ledger.index.next();
+        let seats_at = self.cluster_state.seats_at;
+        while self.cluster_state.index < self.commit {
+            let next = self.cluster_state.index.next();
             let Some(entry) = self.log.get(next).cloned() else {
                 debug_assert!(false, "an agreed entry is in the log until it is applied");
                 return;
             };
-            if let Decree::Operate {
+            if let Command::Operate {
                 operation: Operation::CreateVolume { .. },
                 ..
             } = entry.decree
             {
                 self.volumes.created_at = next;
             }
-            if let Some((id, outcome)) = self.ledger.apply(next, &entry) {
+            if let Some((id, outcome)) = self.cluster_state.apply(next, &entry) {
                 self.answer(&id, outcome, out);
             }
         }
         self.after_apply();
         let kept = L / 2;
         if self.log.len() > kept {
-            self.log.forget(
-                self.ledger
+            self.log.compact(
+                self.cluster_state
                     .index
                     .min(Index(self.log.last().0 - kept as u64)),
             );
         }
-        if self.ledger.seats_at > seats_at {
+        if self.cluster_state.seats_at > seats_at {
             // Whoever reads this back waits for the voters that there are.
             self.note_agreed(out);
         }
         self.note_agreed_at_times(out);
     }
 
-    /// What follows from a ledger that has moved.
+    /// What follows from a cluster state that has moved.
     pub(super) fn after_apply(&mut self) {
         if !self.pending_fences.is_empty() {
             self.find_fences();

@@ -5,7 +5,7 @@
 
 use super::Node;
 use crate::ids::{BoardId, BoardSet, Index, Micros};
-use crate::ledger::types::Denied;
+use crate::state::types::Denied;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::VERSION;
 use crate::wire::note::Note;
@@ -58,7 +58,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return BoardSet(0);
         }
         // An older package may name boards that were removed since.
-        let named = match self.edition > self.ledger.terms.edition {
+        let named = match self.edition > self.cluster_state.terms.edition {
             true => self.named,
             false => BoardSet(0),
         };
@@ -77,7 +77,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return BoardSet(0);
         }
         // The cluster state has an edition only once one was applied; until then it is that of the founders' packages.
-        let known = self.ledger.terms.edition.max(self.edition);
+        let known = self.cluster_state.terms.edition.max(self.edition);
         let is_newer = |board: &BoardId| {
             let is_blank = self.heard_of(*board).is_some_and(|it| it.last == Index(0));
             is_blank && self.peers[board.at()].edition > known

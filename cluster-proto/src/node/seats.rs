@@ -3,8 +3,8 @@
 
 use super::{Node, Sink};
 use crate::ids::{BoardId, Memory};
-use crate::ledger::types::{Decree, Operation, RequestId, Seats};
 use crate::limits::{INTRODUCTION_GAP, SEATS};
+use crate::state::types::{Command, Operation, RequestId, Seats};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::VERSION;
 
@@ -29,7 +29,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         self.propose(
-            Decree::Configure {
+            Command::Configure {
                 seats,
                 previous: self.config_at,
                 board,
@@ -38,15 +38,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         );
     }
 
-    /// Whether a board is to be removed by what the log has and the ledger has not: it would be given a seat that nobody takes from it.
+    /// Whether a board is to be removed by what the log has and the cluster state has not: it would be given a seat that nobody takes from it.
     fn is_removing(&self) -> bool {
-        let dismisses = |decree: &Decree| {
-            let Decree::Operate { operation, .. } = decree else {
+        let dismisses = |command: &Command| {
+            let Command::Operate { operation, .. } = command else {
                 return false;
             };
             matches!(operation, Operation::Dismiss { .. })
         };
-        let mut waiting = self.log.iter().filter(|it| it.0 > self.ledger.index);
+        let mut waiting = self.log.iter().filter(|it| it.0 > self.cluster_state.index);
         waiting.any(|(_, entry)| dismisses(&entry.decree))
     }
 
@@ -77,7 +77,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let lacking = || {
             let named = goal.into_iter().flat_map(Seats::iter).map(|seat| seat.1);
-            let known = named.filter(|board| self.ledger.board(*board).is_some());
+            let known = named.filter(|board| self.cluster_state.board(*board).is_some());
             known.filter(|board| seats.memory(*board).is_none())
         };
         let new = || {
@@ -103,7 +103,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             board == self.board || status.is_some_and(|status| status.manifest == self.manifest)
         };
         let (seated, described) = (self.config.boards(), self.described.boards());
-        let known = self.ledger.board_set();
+        let known = self.cluster_state.board_set();
         let concerned = seated | described;
         if known.covers(described) && (concerned & known).iter().all(alike) {
             return Some(self.described);
@@ -113,7 +113,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let ready = |witness: bool| {
             let boards = self
-                .ledger
+                .cluster_state
                 .boards()
                 .filter(move |it| it.1.witness == witness);
             let boards = boards.map(|it| it.0);
@@ -150,10 +150,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         next.map(|seat| seat.1)
     }
 
-    /// Has the cluster take note of this board, if its ledger does not know it: its package alone brings it in.
+    /// Has the cluster take note of this board, if its cluster state does not know it: its package alone brings it in.
     pub(super) fn introduce(&mut self, out: &mut dyn Sink) {
-        let unknown = self.ledger.index.0 > 0 && self.ledger.board(self.board).is_none();
-        let is_outdated = self.edition < self.ledger.terms.edition;
+        let unknown =
+            self.cluster_state.index.0 > 0 && self.cluster_state.board(self.board).is_none();
+        let is_outdated = self.edition < self.cluster_state.terms.edition;
         let is_time = self.now >= self.introduced.after(INTRODUCTION_GAP);
         if !unknown || is_outdated || !is_time || self.level() == VERSION {
             return;

@@ -3,9 +3,9 @@
 
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardSet, Era, GuestId, GuestSet, Index, Micros, ServiceId, Span};
-use crate::ledger::types::{BackendChange, Decree, ServiceChange};
 use crate::limits::{DETECT_MIN, DRAIN_TIMEOUT_S, REPORT_GAP, SERVICES, WARM_UP_S};
 use crate::service::balancing::BackendReport;
+use crate::state::types::{BackendChange, Command, ServiceChange};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Message, ServiceProposal};
 
@@ -82,9 +82,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub fn announces_until(&self, service: ServiceId) -> Micros {
         let tenure = self.own_tenure();
         // A board that dropped its journal may be given a snapshot from before a release that it has confirmed.
-        let is_stale =
-            self.services.released_in == self.era && self.ledger.index < self.services.released;
-        let is_announcer = self.ledger.announcer(service) == Some(self.board) && !is_stale;
+        let is_stale = self.services.released_in == self.era
+            && self.cluster_state.index < self.services.released;
+        let is_announcer = self.cluster_state.announcer(service) == Some(self.board) && !is_stale;
         #[cfg(feature = "mutations")]
         if is_announcer && tenure.0 != 0 && self.mutated(super::Mutation::AnnounceWithoutLease) {
             return self.now.after(self.pace.lease());
@@ -108,8 +108,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ) {
         self.advance(now, out);
         let runs_here =
-            self.copy(guest) == Some((CopyState::Running, self.ledger.epoch(guest), false));
-        if !runs_here || self.ledger.service(service).is_none() {
+            self.copy(guest) == Some((CopyState::Running, self.cluster_state.epoch(guest), false));
+        if !runs_here || self.cluster_state.service(service).is_none() {
             return;
         }
         let health = report.verdict.map(|passes| match passes {
@@ -135,8 +135,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         change: BackendChange,
     ) -> Option<ServiceChange> {
         let (revision, epoch) = (
-            self.ledger.service(service)?.revision,
-            self.ledger.epoch(guest),
+            self.cluster_state.service(service)?.revision,
+            self.cluster_state.epoch(guest),
         );
         let change = ServiceChange::Backend {
             service,
@@ -145,7 +145,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             epoch,
             change,
         };
-        self.ledger.is_altered_by(change).then_some(change)
+        self.cluster_state.is_altered_by(change).then_some(change)
     }
 
     /// Does what follows from the time and from newly applied log entries.
@@ -153,7 +153,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.release_addresses(out);
         let state = &mut self.services;
         let is_tick = self.now >= state.tick_at;
-        if !is_tick && state.seen == self.ledger.index {
+        if !is_tick && state.seen == self.cluster_state.index {
             return;
         }
         if is_tick {
@@ -165,13 +165,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.now.after(TICK)
             };
         }
-        state.seen = self.ledger.index;
-        for (id, service) in self.ledger.services() {
+        state.seen = self.cluster_state.index;
+        for (id, service) in self.cluster_state.services() {
             state.draining[id.at()].advance(service.draining, is_tick.into());
         }
         state
             .warming
-            .advance(self.ledger.warming_members(), is_tick.into());
+            .advance(self.cluster_state.warming_members(), is_tick.into());
         if is_tick && self.leads() {
             self.propose_timeouts(out);
             self.spread_guests(out);
@@ -182,10 +182,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn release_addresses(&mut self, out: &mut dyn Sink) {
         let board = self.board;
         let revoked = || {
-            self.ledger
+            self.cluster_state
                 .announcements
                 .iter()
-                .filter(|it| it.is_released_by(board, self.ledger.index))
+                .filter(|it| it.is_released_by(board, self.cluster_state.index))
         };
         let Some(applied) = revoked().filter_map(|it| it.revoked).max() else {
             return;
@@ -211,7 +211,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn propose_timeouts(&mut self, out: &mut dyn Sink) {
         for id in ServiceId::all() {
             let draining = self
-                .ledger
+                .cluster_state
                 .service(id)
                 .map_or(GuestSet::EMPTY, |it| it.draining);
             for guest in draining.iter() {
@@ -222,9 +222,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 }
             }
         }
-        for guest in self.ledger.warming_members().iter() {
+        for guest in self.cluster_state.warming_members().iter() {
             if self.services.warming.of(guest) > WARM_UP_S {
-                let epoch = self.ledger.epoch(guest);
+                let epoch = self.cluster_state.epoch(guest);
                 self.propose_service_change(ServiceChange::Warm { guest, epoch }, out);
             }
         }
@@ -232,13 +232,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// As leader, records which boards clients cannot reach. `away` are the disarmed boards that are lost.
     pub(super) fn watch_reachability(&mut self, away: BoardSet, out: &mut dyn Sink) {
-        if !self.ledger.has_services() {
+        if !self.cluster_state.has_services() {
             return;
         }
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::ReleaseUnconfirmed) {
-            let applied = self.ledger.index;
-            for board in self.ledger.board_set().iter() {
+            let applied = self.cluster_state.index;
+            for board in self.cluster_state.board_set().iter() {
                 self.propose_service_change(ServiceChange::Released { board, applied }, out);
             }
         }
@@ -275,12 +275,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     #[inline(never)]
     fn propose_service_change(&mut self, change: ServiceChange, out: &mut dyn Sink) {
         // Many back ends can change at once, and must leave space in the log for a fence.
-        if !self.leads() || self.is_log_crowded() || !self.ledger.is_altered_by(change) {
+        if !self.leads() || self.is_log_crowded() || !self.cluster_state.is_altered_by(change) {
             return;
         }
-        let decree = Decree::Service { change };
-        if !self.is_pending(&decree) {
-            self.propose(decree, out);
+        let command = Command::Service { change };
+        if !self.is_pending(&command) {
+            self.propose(command, out);
         }
     }
 }

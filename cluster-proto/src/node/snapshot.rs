@@ -1,11 +1,11 @@
-//! The ledger as a whole, for whom the log is too long ago: page by page, checked as a whole, and only then in the place of the old one.
+//! The cluster state as a whole, for whom the log is too long ago: page by page, checked as a whole, and only then in the place of the old one.
 
 use super::state::Intake;
 use super::{Node, Sink};
 use crate::ids::{BoardId, Index, Span};
-use crate::ledger::Ledger;
-use crate::ledger::page::Cursor;
 use crate::limits::{FRAME_HEADS, MAX_FRAME, NARROW_FRAME, PATH_FRAME};
+use crate::state::ClusterState;
+use crate::state::page::Cursor;
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::Writer;
 use crate::wire::message::{Message, PageAck, PageHead, Role};
@@ -13,7 +13,7 @@ use crate::wire::message::{Message, PageAck, PageHead, Role};
 /// Room for a page that goes in a frame.
 pub(super) type PageRoom = [u8; PATH_FRAME - FRAME_HEADS];
 
-impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Writes the page from `from` on that goes in a frame to whoever knows `version`, and where the next one begins. It is short, unless its first item is not.
     pub(super) fn write_sent_page<'a>(
         &self,
@@ -32,7 +32,7 @@ impl<const B: usize, const G: usize, const D: usize> Ledger<B, G, D> {
         (&room[..used], next)
     }
 
-    /// Makes this ledger the same as `other`, page by page, without a third one on the stack.
+    /// Makes this cluster state the same as `other`, page by page, without a third one on the stack.
     pub(super) fn copy_from(&mut self, other: &Self) {
         let mut scratch = [0; MAX_FRAME];
         let mut at = Cursor::START;
@@ -63,8 +63,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     pub(super) fn send_page(&mut self, board: BoardId, from: Cursor, out: &mut dyn Sink) {
         if self.sending.0 == 0 || self.sending < self.log.base() {
-            self.staging.copy_from(&self.ledger);
-            self.sending = self.ledger.index;
+            self.staging.copy_from(&self.cluster_state);
+            self.sending = self.cluster_state.index;
         }
         let version = self.peers[board.at()].version();
         let mut room = [0; _];
@@ -75,7 +75,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             index: self.sending,
             from,
             next,
-            // Only the last page needs it, and it costs a walk over the ledger.
+            // Only the last page needs it, and it costs a walk over the cluster state.
             checksum: if next == Cursor::END {
                 self.staging.checksum_for(version)
             } else {
@@ -135,14 +135,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.send_board(board, &Message::PageAck(ack), out);
     }
 
-    /// Makes the received ledger this board's own.
+    /// Makes the received cluster state this board's own.
     fn install(&mut self, out: &mut dyn Sink) {
         self.counters.snapshots += 1;
-        self.ledger.copy_from(&self.staging);
-        let (index, term) = (self.ledger.index, self.ledger.term);
+        self.cluster_state.copy_from(&self.staging);
+        let (index, term) = (self.cluster_state.index, self.cluster_state.term);
         if self.log.term_at(index) == Some(term) {
             // What was acknowledged behind it stays.
-            self.log.forget(index);
+            self.log.compact(index);
         } else {
             self.log.restart(index, term);
         }
@@ -160,7 +160,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         let peer = &self.peers[board.at()];
-        if peer.progress.page.is_none() || peer.version() < self.ledger.terms.version {
+        if peer.progress.page.is_none() || peer.version() < self.cluster_state.terms.version {
             return;
         }
         let from = if ack.index == self.sending {

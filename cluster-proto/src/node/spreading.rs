@@ -2,8 +2,8 @@
 
 use super::{Node, Sink};
 use crate::ids::{BoardId, GuestId, Span};
-use crate::ledger::types::{Decree, Phase, Reason};
-use crate::placement::{Avoid, crowding, less_crowded_board};
+use crate::placement::{PlacementHints, crowding, less_crowded_board};
+use crate::state::types::{Command, Phase, Reason};
 use crate::wire::auth::Authenticator;
 
 /// How long a new leader waits for boards that it hears to join, before it crowds guests on the others.
@@ -16,11 +16,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn awaits_joining_board(&self, id: GuestId, board: BoardId) -> bool {
         let is_heard = |other| other == self.board || self.heard_of(other).is_some();
         let mut out = self
-            .ledger
+            .cluster_state
             .boards()
             .filter(|it| !it.1.witness && it.1.tenure.0 == 0);
         self.now.since(self.led_since) < self.pace.scaled(JOIN_TIMEOUT)
-            && crowding(&self.ledger, id, board).staying > 0
+            && crowding(&self.cluster_state, id, board).staying > 0
             && out.any(|it| is_heard(it.0))
     }
 
@@ -28,33 +28,33 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     // Not inlined, so that a log entry is not on the stack of every input.
     #[inline(never)]
     pub(super) fn spread_guests(&mut self, out: &mut dyn Sink) {
-        let ledger = &self.ledger;
-        let is_busy = ledger
+        let state = &self.cluster_state;
+        let is_busy = state
             .guests()
             .any(|it| it.2.phase != Phase::Unowned && !it.2.is_settled());
-        if !ledger.terms.balances || is_busy || !self.is_settled_leader() || !self.is_sound() {
+        if !state.terms.balances || is_busy || !self.is_settled_leader() || !self.is_sound() {
             return;
         }
-        let avoid = Avoid {
-            away: ledger
+        let avoid = PlacementHints {
+            away: state
                 .boards()
                 .filter(|it| it.1.disarmed)
                 .map(|it| it.0)
                 .collect(),
             wants: &self.wants,
         };
-        let next = ledger.guests().find_map(|(guest, epoch, _)| {
-            let to = less_crowded_board(ledger, guest, avoid)?;
-            Some(Decree::Send {
+        let next = state.guests().find_map(|(guest, epoch, _)| {
+            let to = less_crowded_board(state, guest, avoid)?;
+            Some(Command::Send {
                 guest,
                 epoch,
                 to,
-                tenure: ledger.tenure(to),
+                tenure: state.tenure(to),
                 reason: Reason::Placed,
             })
         });
-        if let Some(decree) = next {
-            self.propose(decree, out);
+        if let Some(command) = next {
+            self.propose(command, out);
         }
     }
 }

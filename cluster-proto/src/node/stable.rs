@@ -179,7 +179,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         false
     }
 
-    /// Answers the leader's entries, or its ledger: at once, if all that is known to be its own is durable or it has to wait for a promise; else when more is.
+    /// Answers the leader's entries, or its cluster state: at once, if all that is known to be its own is durable or it has to wait for a promise; else when more is.
     pub(super) fn acknowledge(&mut self, hold: Span, out: &mut dyn Sink) {
         self.stable.owes_answer = self.durable_log() < self.verified;
         if !self.stable.owes_answer || hold.0 > 0 {

@@ -9,11 +9,11 @@ use crate::ids::{
     BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Memory, Micros, Span, Term,
 };
 use crate::lease::Lease;
-use crate::ledger::Ledger;
-use crate::ledger::page::Cursor;
-use crate::ledger::readiness::VolumeReport;
-use crate::ledger::types::{Operation, RequestId, Seats};
 use crate::pace::Pace;
+use crate::state::ClusterState;
+use crate::state::page::Cursor;
+use crate::state::readiness::VolumeReport;
+use crate::state::types::{Operation, RequestId, Seats};
 use crate::wire::auth::{Authenticator, LifeKey};
 use crate::wire::frame::{NEWEST, VERSION};
 use crate::wire::message::{Paths, Role, Status};
@@ -163,8 +163,8 @@ pub(super) struct Forwarding {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Founding {
     pub noted: Option<(Era, Seats)>,
-    /// Whether it begins with the ledger of this board's package.
-    pub is_own_ledger: bool,
+    /// Whether it begins with the cluster state of this board's package.
+    pub is_own_cluster_state: bool,
     /// When one was last noted by a board that comes before this one.
     pub yielded_at: Option<Micros>,
     /// Who has noted it too, if it is this board's own.
@@ -195,7 +195,7 @@ pub(super) struct ReformOrder {
 impl Founding {
     pub const NONE: Self = Self {
         noted: None,
-        is_own_ledger: true,
+        is_own_cluster_state: true,
         yielded_at: None,
         answers: BoardSet(0),
         reform: None,
@@ -343,10 +343,10 @@ pub struct PeerView {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// The ledger as far as this board has applied it.
+    /// The cluster state as far as this board has applied it.
     #[must_use]
-    pub fn ledger(&self) -> &Ledger<B, G, D> {
-        &self.ledger
+    pub fn cluster_state(&self) -> &ClusterState<B, G, D> {
+        &self.cluster_state
     }
 
     /// This board's number.
@@ -355,7 +355,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.board
     }
 
-    /// The first ledger's checksum: boards that were packed alike have the same.
+    /// The first cluster state's checksum: boards that were packed alike have the same.
     #[must_use]
     pub fn manifest(&self) -> u64 {
         self.manifest
@@ -397,7 +397,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.leader
     }
 
-    /// How far decrees are known to be agreed.
+    /// How far log entries are known to be agreed.
     #[must_use]
     pub fn commit(&self) -> Index {
         self.commit
@@ -471,18 +471,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub fn level(&self) -> u8 {
         let counts = |(at, peer): &(usize, &Peer)| {
             // B is at most 64.
-            let is_in = self.ledger.tenure(BoardId(*at as u8)).0 != 0;
+            let is_in = self.cluster_state.tenure(BoardId(*at as u8)).0 != 0;
             peer.status.is_some() && (is_in || peer.detector.hears(self.now))
         };
         let counted = self.peers.iter().enumerate().filter(counts);
         let lowest = counted.map(|(_, peer)| peer.version()).min();
-        // Who does not know what the ledger has already is not waited for.
-        lowest.unwrap_or(NEWEST).max(self.ledger.terms.version)
+        // Who does not know what the cluster state has already is not waited for.
+        lowest
+            .unwrap_or(NEWEST)
+            .max(self.cluster_state.terms.version)
     }
 
     /// The entry at `index`, if the log still has it.
     #[must_use]
-    pub fn entry(&self, index: Index) -> Option<&crate::ledger::types::Entry> {
+    pub fn entry(&self, index: Index) -> Option<&crate::state::types::Entry> {
         self.log.get(index)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{LinkState, Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, Index};
-use crate::ledger::types::{Decree, ServiceChange};
+use crate::state::types::{Command, ServiceChange};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::Status;
 
@@ -22,9 +22,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn begins_cluster(&self) -> bool {
         let is_first = |index: u64| {
             let entry = self.log.get(Index(index));
-            entry.is_some_and(|entry| entry.decree == Decree::Begin {})
+            entry.is_some_and(|entry| entry.decree == Command::Begin {})
         };
-        // The ledger of a cluster that was founded from its description begins with decree 1.
+        // The cluster state of a cluster that was founded from its description begins with log entry 1.
         let founded = Index(1);
         (founded.next().0..self.begun.0).all(is_first) && self.level() >= KNOWN_SINCE
     }
@@ -41,15 +41,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// cluster has better things to do than to balance itself.
     #[must_use]
     pub fn is_sound(&self) -> bool {
-        let mut seats = self.ledger.seats.iter();
+        let mut seats = self.cluster_state.seats.iter();
         let all_vote = seats.all(|(_, board, memory)| {
             memory.0 != 0 && (board == self.board || self.heard_of(board).is_some())
         });
-        let boards = || self.ledger.boards().map(|it| it.0);
+        let boards = || self.cluster_state.boards().map(|it| it.0);
         let hears_all = |one: BoardId| boards().all(|it| it == one || self.hears(one, it));
         // The package may name one that was removed since.
         let has_link = |(board, state): (BoardId, LinkState)| {
-            state != LinkState::Silent || self.ledger.board(board).is_none()
+            state != LinkState::Silent || self.cluster_state.board(board).is_none()
         };
         let has_lease = |it: &Status| it.tenure.0 == 0 || it.leaseless_ms == 0;
         all_vote
@@ -72,18 +72,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ///
     /// # Panics
     /// If it is anything else.
-    pub fn steer(&mut self, decree: Decree, out: &mut dyn Sink) -> bool {
+    pub fn steer(&mut self, command: Command, out: &mut dyn Sink) -> bool {
         assert!(
             matches!(
-                decree,
-                Decree::Relieve { .. }
-                    | Decree::Cap { .. }
-                    | Decree::Service {
+                command,
+                Command::Relieve { .. }
+                    | Command::Cap { .. }
+                    | Command::Service {
                         change: ServiceChange::Resize { .. }
                     }
             ),
             "what else is to be done follows from the ledger"
         );
-        self.may_steer() && self.propose(decree, out)
+        self.may_steer() && self.propose(command, out)
     }
 }

@@ -74,7 +74,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // B is at most 64.
             let board = BoardId(at as u8);
             // Two that were removed, each by what the other knows, find each other by their packages.
-            let is_named = self.named.has(board) || self.ledger.board(board).is_some();
+            let is_named = self.named.has(board) || self.cluster_state.board(board).is_some();
             let known = is_named || self.met(board);
             if !known || board == self.board {
                 continue;

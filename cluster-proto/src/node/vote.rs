@@ -3,8 +3,8 @@
 use super::state::Tally;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Micros, Span, Term};
-use crate::ledger::types::Decree;
 use crate::limits::{ELECTION_ROUND, ELECTION_SPREAD, OUTREACHED_PATIENCE};
+use crate::state::types::Command;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
 use crate::wire::message::{Ask, Message, Role, Vote};
@@ -68,7 +68,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.beat_at = self.now;
     }
 
-    /// A voter that reaches all boards that this leader reaches, and another one. One that lacks so much that it is sent the ledger could not win.
+    /// A voter that reaches all boards that this leader reaches, and another one. One that lacks so much that it is sent the cluster state could not win.
     fn better_placed(&self) -> Option<BoardId> {
         let own = self.reached_by(self.board);
         let keeps_up = |board: BoardId| {
@@ -89,7 +89,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// The boards that are in, and hear `board` and are heard by it.
     fn reached_by(&self, board: BoardId) -> BoardSet {
         let mut reached = BoardSet(0);
-        for (other, entry) in self.ledger.boards() {
+        for (other, entry) in self.cluster_state.boards() {
             let linked = || self.hears(board, other) && self.hears(other, board);
             reached.set(other, entry.tenure.0 != 0 && (other == board || linked()));
         }
@@ -256,10 +256,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.staging_free();
         self.begun = next;
         (self.lead_at, self.matchless_at) = (self.now, self.now);
-        self.propose(Decree::Begin {}, out);
+        self.propose(Command::Begin {}, out);
         if self.begins_cluster() {
             // Before anything else, so that whoever leads next knows by the log whether it still has to.
-            self.propose(Decree::Balance {}, out);
+            self.propose(Command::Balance {}, out);
         }
         self.beat_at = self.beat_at.max(self.now.after(self.heartbeat));
         self.announce(out);

@@ -10,7 +10,7 @@ use crate::manifest::{Digest, ManifestError, Name};
 /// Bytes of an image's entry name: `images/` and 64 digits.
 pub(super) const IMAGE_NAME_BYTES: usize = IMAGE_PREFIX.len() + 64;
 /// How much of a name that `pack` does not give is kept, bytes.
-const STRANGER_BYTES: usize = 31;
+const UNKNOWN_NAME_BYTES: usize = 31;
 
 /// Which entry of an archive; what it displays is the entry's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum EntryName {
     /// One whose name cannot be read, by its place in the archive, counted from 1.
     Number(u16),
     /// One that `pack` does not write: its name, cut, with a question mark for what cannot be shown.
-    Stranger(String<STRANGER_BYTES, u8>),
+    Stranger(String<UNKNOWN_NAME_BYTES, u8>),
 }
 
 impl EntryName {
@@ -46,7 +46,7 @@ impl EntryName {
                 '?'
             }
         };
-        Self::Stranger(name.iter().map(shown).take(STRANGER_BYTES).collect())
+        Self::Stranger(name.iter().map(shown).take(UNKNOWN_NAME_BYTES).collect())
     }
 }
 

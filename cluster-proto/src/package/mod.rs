@@ -59,7 +59,7 @@ pub struct Package<'a> {
     manifest: ManifestView<'a>,
     board: Board,
     /// Where the first entry behind the manifest starts.
-    behind_manifest: usize,
+    after_manifest: usize,
 }
 
 /// A guest and the bytes that it starts from.
@@ -154,7 +154,7 @@ impl<'a> Package<'a> {
                 archive,
                 manifest,
                 board,
-                behind_manifest: entry.next,
+                after_manifest: entry.next,
             });
         }
         Err(PackageError {
@@ -219,7 +219,7 @@ impl<'a> Package<'a> {
         // Behind a broken header it is where `pack` puts it.
         let in_place = || {
             let start = cpio::start_of_contents(KEY_ENTRY.len())?;
-            let start = self.behind_manifest.checked_add(start)?;
+            let start = self.after_manifest.checked_add(start)?;
             self.archive.get(start..)?.get(..KEY_BYTES)
         };
         let wrong = |what| PackageError {
@@ -318,13 +318,13 @@ impl<'a> Package<'a> {
         if fault == Fault::Missing {
             return Err(fault); // A whole archive without this entry.
         }
-        self.at_its_place(image, index).ok_or(fault)
+        self.at_expected_offset(image, index).ok_or(fault)
     }
 
     /// The bytes where `pack` puts image number `index`, if the archive is long enough. Whether they are the
     /// image's is for their checksum to say.
-    fn at_its_place(&self, image: &Image, index: usize) -> Option<ImageView<'a>> {
-        let mut at = self.behind_manifest;
+    fn at_expected_offset(&self, image: &Image, index: usize) -> Option<ImageView<'a>> {
+        let mut at = self.after_manifest;
         if self.manifest.summary().key.is_some() {
             at = at.checked_add(cpio::entry_bytes(KEY_ENTRY.len(), KEY_BYTES)?)?;
         }

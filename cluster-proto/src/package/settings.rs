@@ -10,7 +10,7 @@ use crate::pace::Pace;
 /// Most bytes of the entry.
 pub const MAX_SETTINGS_BYTES: usize = 256;
 /// Bytes of the checksum.
-const SUM: usize = size_of::<u32>();
+const CHECKSUM_BYTES: usize = size_of::<u32>();
 
 const EDITION: u8 = 1;
 const PATIENCE: u8 = 2;
@@ -82,8 +82,8 @@ impl Settings {
             return 0;
         }
         let sum = crc32c(&to[..used]).to_le_bytes();
-        to[used..used + SUM].copy_from_slice(&sum);
-        used + SUM
+        to[used..used + CHECKSUM_BYTES].copy_from_slice(&sum);
+        used + CHECKSUM_BYTES
     }
 
     /// Reads the entry's bytes.
@@ -91,7 +91,9 @@ impl Settings {
     /// # Errors
     /// They are not those that were packed.
     pub fn decode(bytes: &[u8]) -> Result<Self, Fault> {
-        let (mut fields, sum) = bytes.split_last_chunk::<SUM>().ok_or(Fault::Missing)?;
+        let (mut fields, sum) = bytes
+            .split_last_chunk::<CHECKSUM_BYTES>()
+            .ok_or(Fault::Missing)?;
         let (said, found) = (u32::from_le_bytes(*sum), crc32c(fields));
         let damaged = Fault::Checksum { said, found };
         if said != found {

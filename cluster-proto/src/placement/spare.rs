@@ -1,50 +1,50 @@
 //! Whether the cluster has room for the loss of any board, for one more guest, or for services.
 
-use super::backups::left_with_copies;
-use super::room::{Counts, guests_on, taken};
-use super::{Verdict, fits_except, fixed, kept_apart, verdict};
+use super::memory::{Accounting, guests_on, used_mib};
+use super::standbys::free_mib_with_standbys;
+use super::{Verdict, anti_affinity_conflict, fits_except, hard_constraint, verdict};
 use crate::ids::{BoardId, BoardSet, GuestId};
-use crate::ledger::Ledger;
-use crate::ledger::records::{Phase, Wanted};
 use crate::limits::{BOARD_GUESTS, SERVICE_MEMORY_MIB};
+use crate::state::ClusterState;
+use crate::state::records::{Phase, Wanted};
 
 /// The first board whose loss the others could not absorb, by placing its guests one after another in order of priority; nothing when there is
 /// none (N+1).
 #[must_use]
 pub fn missing_spare<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
 ) -> Option<BoardId> {
-    ledger
+    state
         .boards()
         .map(|(board, _)| board)
-        .find(|&lost| !absorbs(ledger, lost))
+        .find(|&lost| !absorbs(state, lost))
 }
 
 /// Whether the guests of `lost` fit on the other boards, leaving those of lower priority and company aside: a first-fit estimate.
 #[must_use]
 pub fn absorbs<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
     lost: BoardId,
 ) -> bool {
     let mut goes: [Option<BoardId>; G] = [None; G];
     for _ in 0..G {
-        let next = ledger
+        let next = state
             .owned_by(lost)
             .filter(|(id, _, guest)| goes[id.at()].is_none() && guest.wanted == Wanted::Running)
             .max_by_key(|(_, _, guest)| (guest.spec.priority, guest.spec.memory_mib));
         let Some((id, _, _)) = next else {
             return true;
         };
-        let room = ledger.boards().find(|&(board, entry)| {
-            let mut guests = guests_on(ledger, board);
+        let room = state.boards().find(|&(board, entry)| {
+            let mut guests = guests_on(state, board);
             for (at, _) in goes.iter().enumerate().filter(|it| *it.1 == Some(board)) {
                 guests[at] = true;
             }
             guests[id.at()] = true;
             board != lost
-                && matches!(verdict(ledger, id, board), Verdict::Fits { .. })
+                && matches!(verdict(state, id, board), Verdict::Fits { .. })
                 && guests.iter().filter(|is_there| **is_there).count() <= BOARD_GUESTS
-                && taken(ledger, board, &guests, Counts::All) <= entry.capacity.memory_mib
+                && used_mib(state, board, &guests, Accounting::All) <= entry.capacity.memory_mib
         });
         let Some((board, _)) = room else {
             return false;
@@ -56,44 +56,42 @@ pub fn absorbs<const B: usize, const G: usize, const D: usize>(
 
 /// True if some board can run guest `id` without displacing another.
 pub(crate) fn fits_somewhere<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
     id: GuestId,
 ) -> bool {
-    fits_except(ledger, id, BoardSet(0))
+    fits_except(state, id, BoardSet(0))
 }
 
 /// True if the board of `leaving` can run guest `id` once `leaving` is gone.
 pub(crate) fn fits_instead_of<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
     id: GuestId,
     leaving: GuestId,
 ) -> bool {
-    let owned = ledger
-        .guest(leaving)
-        .filter(|it| it.phase != Phase::Unowned);
-    let Some((guest, board)) = ledger.guest(id).zip(owned.map(|it| it.owner)) else {
+    let owned = state.guest(leaving).filter(|it| it.phase != Phase::Unowned);
+    let Some((guest, board)) = state.guest(id).zip(owned.map(|it| it.owner)) else {
         return false;
     };
-    let mut guests = guests_on(ledger, board);
+    let mut guests = guests_on(state, board);
     (guests[leaving.at()], guests[id.at()]) = (false, true);
-    let needed = taken(ledger, board, &guests, Counts::All);
-    kept_apart(ledger, id, board).is_none_or(|other| other == leaving)
-        && fixed(ledger, id, guest, board).is_ok_and(|it| needed <= it.capacity.memory_mib)
+    let needed = used_mib(state, board, &guests, Accounting::All);
+    anti_affinity_conflict(state, id, board).is_none_or(|other| other == leaving)
+        && hard_constraint(state, id, guest, board).is_ok_and(|it| needed <= it.capacity.memory_mib)
 }
 
 /// A board that could not take the memory for the cluster's first service beside its guests and standbys.
 #[must_use]
 pub fn lacks_service_memory<const B: usize, const G: usize, const D: usize>(
-    ledger: &Ledger<B, G, D>,
+    state: &ClusterState<B, G, D>,
 ) -> Option<BoardId> {
-    if ledger.has_services() {
+    if state.has_services() {
         return None;
     }
-    let mut boards = ledger
+    let mut boards = state
         .boards()
         .filter(|it| it.1.tenure.0 != 0)
         .map(|it| it.0);
     boards.find(|board| {
-        left_with_copies(ledger, *board, None).is_none_or(|left| left < SERVICE_MEMORY_MIB)
+        free_mib_with_standbys(state, *board, None).is_none_or(|left| left < SERVICE_MEMORY_MIB)
     })
 }

@@ -27,7 +27,7 @@ pub enum Mutation {
     OwnDiskFirst,
     /// What is to be compared is forgotten when a turn begins, and not when it has ended.
     TurnEndsAtOnce,
-    /// The ledger carries out a change of a set that has changed since.
+    /// The cluster state carries out a change of a set that has changed since.
     GenerationIgnored,
     /// The only replica that has everything can be given up.
     LastGivenUp,

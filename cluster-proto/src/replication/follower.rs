@@ -19,7 +19,8 @@ use crate::wire::codec::{Malformed, whole};
 /// Whether the board `own`, which has heard `newest` last, may take the stream `name` in its place: that is meant for it, and no older one that somebody sends again.
 #[must_use]
 pub fn may_follow(own: BoardId, name: Name, newest: Option<Name>) -> bool {
-    name.id.goes_to(own) && newest.is_none_or(|it| (name.epoch, name.id) > (it.epoch, it.id))
+    name.id.is_addressed_to(own)
+        && newest.is_none_or(|it| (name.epoch, name.id) > (it.epoch, it.id))
 }
 
 /// Frames of one record after which the owner is told what has come.

@@ -3,7 +3,7 @@
 //! - [`order`]: writes in their order, in a ring of memory, and which of them may be under way at the same time.
 //! - [`record`]: what the owner sends, and [`word`] what another board says.
 //! - [`changes`]: which parts of the volumes another replica may lack.
-//! - [`owner`]: the board that runs the guest. [`peer`] is what it has of each other board, and [`link`] its end of the stream there; [`standing`] what it makes of the ledger, and [`newest`] of
+//! - [`owner`]: the board that runs the guest. [`peer`] is what it has of each other board, and [`link`] its end of the stream there; [`standing`] what it makes of the cluster state, and [`newest`] of
 //!   the disks' marks; [`flow`] how writes go their way, [`sweep`] how a replica is brought up to date, [`comparison`] how replicas are compared, and [`mend`] how what cannot be read is fetched.
 //! - [`follower`]: each other board.
 //! - [`intents`]: which checksums can be trusted after a power cut. [`repair`] verifies and repairs what the owner
@@ -11,7 +11,7 @@
 //!
 //! [`fault`] has the deliberate faults that the simulator has to find.
 //!
-//! Neither end touches a disk, a network or a clock: a [`Board`] does, and says when it is done. Which replicas are in step is agreed in the [ledger](crate::ledger).
+//! Neither end touches a disk, a network or a clock: a [`Board`] does, and says when it is done. Which replicas are in step is agreed in the [cluster state](crate::ledger).
 
 pub mod changes;
 pub mod comparison;

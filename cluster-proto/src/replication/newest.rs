@@ -1,4 +1,4 @@
-//! The ledger does not know who is in step, before the first use or after a reform: the [marks](super::Mark) on the disks have to say it.
+//! The cluster state does not know who is in step, before the first use or after a reform: the [marks](super::Mark) on the disks have to say it.
 //!
 //! Nothing is acknowledged without a member before the disks of all who stay say so, and nobody is let in before the disks of all members name it. So a replica has everything if all whom
 //! its mark names answer, and none of them knows a later generation.
@@ -8,7 +8,7 @@ use super::standing::{GREETING, Unfit};
 use super::{Board, Mark};
 use crate::bulk::Chunk;
 use crate::ids::{BoardSet, Micros};
-use crate::ledger::types::Replicas;
+use crate::state::types::Replicas;
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Asks for a set of this replica alone, if it turns out to be the newest.
@@ -53,7 +53,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if is_member {
             // A member whose disk says nothing of it has lost its replica, which may have been the newest.
             let kept = self.answering(|its| its.name != 0 || its.generation >= own.generation);
-            // Where a member's copy was given up, any board may have gone on from it. If this disk knows more than the ledger, that member itself may have the newest.
+            // Where a member's copy was given up, any board may have gone on from it. If this disk knows more than the cluster state, that member itself may have the newest.
             let is_sure = others.covers(fellows)
                 || self.answering(|its| its.generation != 0).covers(others)
                     && own.generation <= set.generation;
@@ -81,7 +81,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         those.map(|it| it.board).collect()
     }
 
-    /// What this board has is what counts. Its replica has a name on its disk before the ledger knows that.
+    /// What this board has is what counts. Its replica has a name on its disk before the cluster state knows that.
     fn found(&mut self, set: &Replicas) {
         let mut mark = self.mark;
         if mark.name == 0 {

@@ -16,8 +16,8 @@ use super::{Board, Mark, PEERS, PIECE, Position, RING, Tag};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, Key, Name};
 use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
-use crate::ledger::types::{Replica, SetChange};
 use crate::manifest::MAX_DISKS;
+use crate::state::types::{Replica, SetChange};
 
 pub use super::standing::{Known, Other, Others, Unfit};
 
@@ -435,7 +435,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Goes on with everything. `known` is what the ledger says now. When it has to be called again if nothing happens.
+    /// Goes on with everything. `known` is what the cluster state says now. When it has to be called again if nothing happens.
     pub fn turn(
         &mut self,
         now: Micros,

@@ -13,7 +13,7 @@ use super::word::Standing;
 use super::{Board, Mark};
 use crate::bulk::Chunk;
 use crate::ids::BoardId;
-use crate::ledger::types::{Replica, Replicas};
+use crate::state::types::{Replica, Replicas};
 
 /// Generations in a round: far more than a member's mark can lag behind by changes of the set alone.
 const ROUND: u32 = 256;

@@ -1,4 +1,4 @@
-//! What an owner makes of the ledger: when its volumes open, for whom its writes wait, and for which in-sync set it asks.
+//! What an owner makes of the cluster state: when its volumes open, for whom its writes wait, and for which in-sync set it asks.
 //!
 //! It acts on a set when the disks of all members say so, too ([`Mark`]). It never takes back a question that could still be carried out: whoever was to be let in is waited for until the
 //! generation has changed.
@@ -14,8 +14,8 @@ use super::word::{Standing as Takes, Tail};
 use super::{Board, Mark, PEERS, SECTOR};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
-use crate::ledger::Ledger;
-use crate::ledger::types::{Replica, ReplicaRules, Replicas, SetChange};
+use crate::state::ClusterState;
+use crate::state::types::{Replica, ReplicaRules, Replicas, SetChange};
 
 /// How long a guest that starts waits for another replica to say that it has the same bytes. Without that it is brought up to date anew.
 pub(super) const GREETING: Span = Span::millis(1_000);
@@ -25,7 +25,7 @@ const REST: Span = Span::millis(10_000);
 /// What is known of the cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Known<'a> {
-    /// What the ledger says of the guest's replicas.
+    /// What the cluster state says of the guest's replicas.
     pub replicas: &'a Replicas,
     /// The boards that have the other ones, or are to.
     pub others: &'a [Other],
@@ -49,12 +49,12 @@ impl Other {
     /// All that have these replicas beside `own`, which is one of their boards.
     #[must_use]
     pub fn all<const B: usize, const G: usize, const D: usize>(
-        ledger: &Ledger<B, G, D>,
+        state: &ClusterState<B, G, D>,
         replicas: &Replicas,
         own: BoardId,
     ) -> Others {
         let other = |board| {
-            let entry = ledger.board(board)?;
+            let entry = state.board(board)?;
             Some(Self {
                 board,
                 incarnation: entry.incarnation,
@@ -86,7 +86,7 @@ pub enum Unfit {
 }
 
 impl Mark {
-    /// Whether a guest could ever get its volumes on the board whose disk says this. While the ledger does not know who is in step, a copy without a name counts on the first board only.
+    /// Whether a guest could ever get its volumes on the board whose disk says this. While the cluster state does not know who is in step, a copy without a name counts on the first board only.
     #[must_use]
     pub fn may_count(&self, set: &Replicas, board: BoardId) -> bool {
         self.name != 0 || !set.in_sync.is_empty() || set.first == board
@@ -133,7 +133,7 @@ impl Standing {
             // A former owner may have asked to go on without anybody.
             waits: BoardSet::ALL,
             is_short: false,
-            patience: ReplicaRules::USUAL.patience(),
+            patience: ReplicaRules::DEFAULT.patience(),
             may_leave: false,
             asked: None,
             lets_in: (0, BoardSet(0)),
@@ -183,7 +183,7 @@ struct Members {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Takes in what the ledger says now.
+    /// Takes in what the cluster state says now.
     pub(super) fn decide(&mut self, now: Micros, known: &Known<'_>, board: &mut impl Board) {
         let set = known.replicas;
         let standing = &mut self.standing;
@@ -302,7 +302,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         standing.is_open = true;
         let mut sizes = self.sizes.iter().zip(&set.sizes);
-        // Other boards learn from the ledger that the volumes have grown.
+        // Other boards learn from the cluster state that the volumes have grown.
         let have_grown = sizes.any(|(own, known)| mib(*own) > *known);
         // Whoever was to be let in, and has lost its stream, is waited for until the generation has changed.
         if have_grown || !ready.covers(lets_in) && !forgets {
@@ -477,7 +477,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let own = [self.own_replica()];
         self.standing.asked = Some(SetChange {
             from: set.generation,
-            // With the highest number there is none that the ledger takes.
+            // With the highest number there is none that the cluster state takes.
             to: newest.saturating_add(1),
             in_sync: own.iter().chain(others).copied().collect(),
             sizes: self.sizes.iter().map(|sectors| mib(*sectors)).collect(),
@@ -496,7 +496,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.ask(set, &others);
     }
 
-    /// The peer in that place is no member: it is brought up to date, once the ledger knows that the volumes `have_grown`.
+    /// The peer in that place is no member: it is brought up to date, once the cluster state knows that the volumes `have_grown`.
     fn bring_up_to_date(
         &mut self,
         at: usize,
@@ -513,7 +513,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         match stream.progress {
             Progress::None if have_grown => {}
             Progress::None if mark.generation > set.generation => {
-                // It knows more than the ledger: it is not overwritten.
+                // It knows more than the cluster state: it is not overwritten.
                 self.peers[at].rest_until = now.after(REST);
                 self.disconnect(at);
             }

@@ -169,7 +169,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         };
         let board = stream.board;
-        // It is no member before the ledger says so.
+        // It is no member before the cluster state says so.
         let mark = Mark {
             name: stream.name,
             generation: self.mark.generation,

@@ -13,8 +13,8 @@ use super::word::{Extension, Standing, Tail, Word};
 use super::{BLOCK, Board, Mark, Operation, Position, RING, SECTOR, Tag, Verified};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, Key, MAX_WORD, Name, Secret};
-use crate::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MoveId};
-use crate::ledger::types::{Replica, Replicas};
+use crate::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MigrationId};
+use crate::state::types::{Replica, Replicas};
 
 /// A volume, and a disk that does everything at once.
 struct Disk {
@@ -202,7 +202,7 @@ impl Pair {
         let name = Name {
             guest: GuestId(0),
             epoch: Epoch(1),
-            id: MoveId::of_volumes(1, OTHER),
+            id: MigrationId::of_volumes(1, OTHER),
         };
         let sizes = [Self::SECTORS];
         let mut other = Follower::new(Incarnation(3), &sizes, Mark::NONE, Position::UNKNOWN);
@@ -217,7 +217,7 @@ impl Pair {
         }
     }
 
-    /// A tenth of a second goes by from `start` on, while the ledger has that set.
+    /// A tenth of a second goes by from `start` on, while the cluster state has that set.
     fn live(&mut self, start: u64, generation: u32, in_sync: &[Replica]) {
         let replicas = Replicas {
             boards: BoardSet(0b11),
@@ -530,7 +530,7 @@ fn a_board_follows_only_newer_streams_that_are_meant_for_it() {
     let name = |count, to| Name {
         guest: GuestId(0),
         epoch: Epoch(1),
-        id: MoveId::of_volumes(count, to),
+        id: MigrationId::of_volumes(count, to),
     };
     let newest = Some(name(2, OTHER));
     assert!(may_follow(OTHER, name(3, OTHER), newest));

@@ -1,4 +1,4 @@
-//! How guests' backups are kept up to date, as the guests' board tells who asks. It decides nothing: which backup counts is in the ledger.
+//! How guests' backups are kept up to date, as the guests' board tells who asks. It decides nothing: which backup counts is in the cluster state.
 
 use heapless::Vec;
 

@@ -100,10 +100,13 @@ impl<'a> Parcel<'a> {
                 16u8.put(to)?;
                 guest.put(to)
             }
-            Self::Geared { guest, gear } => {
+            Self::Geared {
+                guest,
+                gear: device_spec,
+            } => {
                 17u8.put(to)?;
                 guest.put(to)?;
-                to.put(gear)
+                to.put(device_spec)
             }
             Self::AskCards { guest } => {
                 18u8.put(to)?;

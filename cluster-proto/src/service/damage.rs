@@ -10,7 +10,7 @@ use core::ops::Range;
 use heapless::Vec;
 
 use crate::ids::{Micros, Span};
-use crate::ledger::records::Name;
+use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
 
 /// The most findings that a board keeps.

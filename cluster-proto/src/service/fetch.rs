@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{PIECE, Parcel, WINDOW, piece_range, pieces};
 use crate::ids::{Micros, Span};
-use crate::ledger::types::Digest;
+use crate::state::types::Digest;
 
 /// A window of which no piece has come for so long is asked for again.
 const RETRY: Span = Span::millis(60);

@@ -33,10 +33,10 @@ mod tests;
 pub mod time;
 pub mod volumes;
 
-use crate::ids::{Epoch, GuestId, Incarnation, MoveId, ServiceId};
-use crate::ledger::types::Digest;
+use crate::ids::{Epoch, GuestId, Incarnation, MigrationId, ServiceId};
 use crate::limits::{GUESTS, MAX_FRAME, PATH_FRAME};
 use crate::replication::comparison::Comparison;
+use crate::state::types::Digest;
 use crate::wire::codec::choice;
 use crate::wire::frame::{HEADER, MAX_BODY, is_parcel};
 use card::{CardState, CardStep};
@@ -206,14 +206,14 @@ pub enum Parcel<'a> {
         /// In which ownership epoch.
         epoch: Epoch,
         /// The name that the tool chose.
-        id: MoveId,
+        id: MigrationId,
     },
     /// Answers [`Save`](Self::Save): no, or not any more.
     NotSaved {
         /// Which.
         guest: GuestId,
         /// The name that the tool chose.
-        id: MoveId,
+        id: MigrationId,
         /// Why.
         why: Unsaved,
     },
@@ -224,7 +224,7 @@ pub enum Parcel<'a> {
     },
     /// How late is it?
     AskTime {},
-    /// From a tool: what has a guest beyond its description in the ledger? Known since version 6, as the answer.
+    /// From a tool: what has a guest beyond its description in the cluster state? Known since version 6, as the answer.
     AskGear {
         /// Which.
         guest: GuestId,
@@ -233,7 +233,7 @@ pub enum Parcel<'a> {
     Geared {
         /// Which guest.
         guest: GuestId,
-        /// Its [`Gear`](crate::ledger::types::Gear), encoded; nothing if the board could not start it.
+        /// Its [`DeviceSpec`](crate::state::types::DeviceSpec), encoded; nothing if the board could not start it.
         gear: &'a [u8],
     },
     /// From a tool: what has passed a guest's network cards? Known since version 6, as the answer.

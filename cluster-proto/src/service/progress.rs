@@ -1,9 +1,9 @@
-//! How a guest's move goes, as the boards at its ends tell who asks. It decides nothing: what became of a move is in the ledger.
+//! How a guest's move goes, as the boards at its ends tell who asks. It decides nothing: what became of a move is in the cluster state.
 //!
 //! Each end tells what it knows by its own clock. The source: rounds, rates, and of the stop how long it took to bring the guest to rest and to send what was
 //! left. The destination: from when all was there to when the guest went on.
 
-use crate::ids::{Epoch, MoveId};
+use crate::ids::{Epoch, MigrationId};
 use crate::wire::codec::{choice, record};
 
 choice! {
@@ -34,7 +34,7 @@ record! {
     /// How far a move is, as one of its ends tells.
     Progress {
         /// Which move.
-        id: MoveId,
+        id: MigrationId,
         /// In which ownership epoch it began.
         epoch: Epoch,
         /// How far.
@@ -68,7 +68,7 @@ impl Progress {
 
     /// Of a move that has just begun, at one of its ends.
     #[must_use]
-    pub const fn new(id: MoveId, epoch: Epoch, step: Step) -> Self {
+    pub const fn new(id: MigrationId, epoch: Epoch, step: Step) -> Self {
         Self {
             id,
             epoch,

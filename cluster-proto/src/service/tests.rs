@@ -2,7 +2,7 @@
 
 use super::time::Source;
 use super::*;
-use crate::ids::{Epoch, MoveId, Span};
+use crate::ids::{Epoch, MigrationId, Span};
 use crate::wire::codec::{Malformed, Reader, Wire, Writer};
 
 const DIGEST: Digest = [7; 32];
@@ -51,16 +51,20 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
         },
         Parcel::Goes {
             guest,
-            progress: Some(Progress::new(MoveId(44), Epoch(2), progress::Step::Asks)),
+            progress: Some(Progress::new(
+                MigrationId(44),
+                Epoch(2),
+                progress::Step::Asks
+            )),
         },
         Parcel::Save {
             guest,
             epoch: Epoch(7),
-            id: MoveId::of_file(9)
+            id: MigrationId::of_file(9)
         },
         Parcel::NotSaved {
             guest,
-            id: MoveId::of_file(9),
+            id: MigrationId::of_file(9),
             why: Unsaved::Busy
         },
         Parcel::Time { time: None },

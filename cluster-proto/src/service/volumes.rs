@@ -4,9 +4,9 @@ use heapless::Vec;
 
 use super::contents::Gathered;
 use crate::ids::GuestId;
-use crate::ledger::records::Name;
 use crate::limits::BOARD_REPLICAS;
 use crate::manifest::MAX_DISKS;
+use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
 
 /// Volumes in one parcel, at most.

@@ -10,7 +10,7 @@ use core::hash::Hasher;
 use chacha20::{Key, R20, hchacha};
 use siphasher::sip128::{Hasher128, SipHasher24};
 
-use crate::ids::{Era, GuestId, Incarnation, MoveId};
+use crate::ids::{Era, GuestId, Incarnation, MigrationId};
 
 /// Bytes of a tag.
 pub const TAG: usize = 16;
@@ -39,7 +39,7 @@ pub fn cluster_tag(key: &[u8; 32], name: &str) -> u32 {
 
 /// The key under which a move's bulk stream is authentic, from the cluster's. Names of moves begin anew with each [`Era`], so that its nonce is a part of it.
 #[must_use]
-pub fn move_key(key: &[u8; 32], era: Era, guest: GuestId, id: MoveId) -> LifeKey {
+pub fn move_key(key: &[u8; 32], era: Era, guest: GuestId, id: MigrationId) -> LifeKey {
     let mut input = [0; 16];
     input[1] = MOVE_USE;
     input[8..].copy_from_slice(&era.nonce.to_le_bytes());

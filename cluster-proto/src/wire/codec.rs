@@ -2,7 +2,7 @@
 
 use crate::ids::{
     BoardId, BoardSet, Epoch, Era, GroupId, GuestId, GuestSet, Incarnation, Index, Memory, Micros,
-    MoveId, ServiceId, Span, Tenure, Term, VolumeId,
+    MigrationId, ServiceId, Span, Tenure, Term, VolumeId,
 };
 
 /// Why bytes are not a value.
@@ -198,7 +198,7 @@ wrappers!(
     Index,
     Epoch,
     Tenure,
-    MoveId,
+    MigrationId,
     Micros,
     Span,
     BoardSet,

@@ -9,7 +9,7 @@ use crate::wire::message::KIND_PARCEL;
 pub const MAGIC: [u8; 2] = *b"He";
 /// The version that this code speaks.
 pub const VERSION: u8 = 5;
-/// The newest version whose messages and decrees this code knows. Those that are new since [`VERSION`] are sent while everybody says that they know them.
+/// The newest version whose messages and log entries this code knows. Those that are new since [`VERSION`] are sent while everybody says that they know them.
 pub const NEWEST: u8 = 7;
 /// The version that added changes to a running cluster, balancing, replicated volumes and protection.
 pub const VERSION_6: u8 = 6;

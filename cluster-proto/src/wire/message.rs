@@ -2,11 +2,11 @@
 //! their length, and is read one by one.
 
 use crate::ids::{
-    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Memory, Micros, MoveId, Span,
+    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Memory, Micros, MigrationId, Span,
     Tenure, Term,
 };
-use crate::ledger::page::Cursor;
-use crate::ledger::types::{
+use crate::state::page::Cursor;
+use crate::state::types::{
     Capacity, Entry, Observation, Operation, Outcome, Reason, RequestId, Seats, ServiceChange,
 };
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, tagged};
@@ -50,7 +50,7 @@ record! {
         role: Role,
         /// Whom it follows.
         leader: Option<BoardId>,
-        /// How far it knows decrees to be agreed.
+        /// How far it knows log entries to be agreed.
         commit: Index,
         /// How far its log goes.
         last: Index,
@@ -200,7 +200,7 @@ record! {
         previous: Index,
         /// Its term.
         previous_term: Term,
-        /// How far the leader knows decrees to be agreed.
+        /// How far the leader knows log entries to be agreed.
         commit: Index,
         /// How many entries follow.
         count: u8,
@@ -232,13 +232,13 @@ record! {
         era: Era,
         /// The leader's term.
         term: Term,
-        /// The ledger's newest decree.
+        /// The cluster state's newest log entry.
         index: Index,
         /// Which items.
         from: Cursor,
         /// Where the next page begins.
         next: Cursor,
-        /// The checksum of the whole ledger.
+        /// The checksum of the whole cluster state.
         checksum: u64,
     }
 }
@@ -250,7 +250,7 @@ record! {
         era: Era,
         /// The follower's term.
         term: Term,
-        /// Of the snapshot at this decree.
+        /// Of the snapshot at this log entry.
         index: Index,
         /// From here on.
         next: Cursor,
@@ -264,7 +264,7 @@ record! {
         era: Era,
         /// Who votes.
         seats: Seats,
-        /// The digest of the manifest that its first ledger is made from.
+        /// The digest of the manifest that its first cluster state is made from.
         manifest: u64,
     }
 }
@@ -276,7 +276,7 @@ record! {
         found: Found,
         /// The edition of the description in the sender's package.
         edition: u32,
-        /// The checksum of the whole ledger with which it begins.
+        /// The checksum of the whole cluster state with which it begins.
         ledger: u64,
     }
 }
@@ -296,7 +296,7 @@ record! {
     JoinMe {
         /// In which history.
         era: Era,
-        /// How far this board knows the ledger.
+        /// How far this board knows the cluster state.
         after: Index,
         /// What it has.
         capacity: Capacity,
@@ -318,7 +318,7 @@ record! {
 }
 
 record! {
-    /// Asks the leader which of two copies is the guest from here on. The sender's own copy is stopped until the ledger has answered.
+    /// Asks the leader which of two copies is the guest from here on. The sender's own copy is stopped until the cluster state has answered.
     HandOver {
         /// In which history.
         era: Era,
@@ -327,7 +327,7 @@ record! {
         /// In which epoch.
         epoch: Epoch,
         /// The move of which the destination has all; none: the sender wants to keep the guest.
-        complete: Option<MoveId>,
+        complete: Option<MigrationId>,
         /// Why it wants to keep it.
         reason: Reason,
     }
@@ -360,14 +360,14 @@ tagged! {
             /// Voters that are off and of whose memory nothing is left: the operator vouches for it.
             lost: BoardSet,
         },
-        /// To show its ledger, from a cursor on.
+        /// To show its cluster state, from a cursor on.
         2 => Show {
             /// From here.
             from: Cursor,
         },
         /// To show its peers.
         3 => ShowPeers {},
-        /// A page of the ledger with all that is known since version 6.
+        /// A page of the cluster state with all that is known since version 6.
         4 => ShowAll {
             /// From here.
             from: Cursor,

@@ -6,7 +6,7 @@
 use super::codec::{Reader, Wire, Writer, tagged};
 use super::message::ECHO;
 use crate::ids::{BoardSet, Index, Memory};
-use crate::ledger::readiness::VolumeReport;
+use crate::state::readiness::VolumeReport;
 
 /// The first byte of every note.
 const MARKER: u8 = 0xFF;

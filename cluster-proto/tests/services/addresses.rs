@@ -16,17 +16,17 @@ fn set(guest: GuestId, host: u8, replaces: Option<GuestId>) -> Operation {
 fn guests_services_and_ranges_clash_only_within_a_vlan() {
     let mut cluster = Cluster::with_group(group(1, 5), 64);
     let [db, other, tagged] = ["db", "other", "tagged"].map(|name| cluster.stopped(name, 64));
-    let gear = Gear {
+    let device_spec = DeviceSpec {
         rules: [NicRules {
             vlan: Some(20),
             ..NicRules::default()
         }]
         .into(),
-        ..Gear::PLAIN
+        ..DeviceSpec::PLAIN
     };
     cluster.done(Operation::Equip {
         guest: tagged,
-        gear,
+        gear: device_spec,
     });
     cluster.done(set(db, 30, None));
     for host in [21, 25, 50, 30] {

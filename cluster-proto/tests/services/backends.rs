@@ -1,6 +1,6 @@
 //! Health, draining, and the memory that services take.
 
-use cluster_proto::placement::{lacks_service_memory, left};
+use cluster_proto::placement::{free_mib, lacks_service_memory};
 
 use super::*;
 use crate::scene::{DESTINATION, GUEST, SOURCE};
@@ -48,7 +48,7 @@ fn a_guest_stays_healthy_through_a_migration_and_a_failover_to_its_standby() {
         guest: GUEST,
         wanted: Protection::Memory,
     });
-    cluster.apply(Decree::Back {
+    cluster.apply(Command::Back {
         guest: GUEST,
         epoch: cluster.epoch(),
         to: SOURCE,
@@ -57,7 +57,7 @@ fn a_guest_stays_healthy_through_a_migration_and_a_failover_to_its_standby() {
     cluster.observe(
         GUEST,
         Observation::Backed {
-            id: MoveId(cluster.0.index.0),
+            id: MigrationId(cluster.0.index.0),
         },
     );
     cluster.fence(DESTINATION);
@@ -97,7 +97,7 @@ fn a_reused_slot_gets_neither_the_reports_nor_the_events_of_a_deleted_service() 
         .0
         .events
         .iter()
-        .filter(|it| it.what == Happening::Healthy);
+        .filter(|it| it.what == EventKind::Healthy);
     let named: Vec<_> = events
         .map(|it| format!("{} in {}", it.name, cluster.0.service_name_of(it).unwrap()))
         .collect();
@@ -107,9 +107,9 @@ fn a_reused_slot_gets_neither_the_reports_nor_the_events_of_a_deleted_service() 
 #[test]
 fn boards_give_memory_only_while_there_is_a_service() {
     let mut cluster = serving();
-    assert_eq!(left(&cluster.0, DESTINATION), 1_016);
+    assert_eq!(free_mib(&cluster.0, DESTINATION), 1_016);
     cluster.done(Operation::DeleteService { service: WWW });
-    assert_eq!(left(&cluster.0, DESTINATION), 1_024);
+    assert_eq!(free_mib(&cluster.0, DESTINATION), 1_024);
     cluster.running("large", 1_018, DESTINATION);
     assert_eq!(lacks_service_memory(&cluster.0), Some(DESTINATION));
     cluster.refuses(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_proto::from_ledger::describe;
+use cluster_proto::guest_from_state::guest_definition;
 
 use super::*;
 
@@ -24,9 +24,9 @@ fn members_are_copies_with_their_own_names_and_addresses() {
     let guest = cluster.stopped("web-2", 64);
     cluster.done(Operation::Equip {
         guest,
-        gear: Gear {
+        gear: DeviceSpec {
             cards: [[2, 0, 0, 0, 0, 2]].into(),
-            ..Gear::PLAIN
+            ..DeviceSpec::PLAIN
         },
     });
     for name in ["root", "cache"] {
@@ -40,7 +40,7 @@ fn members_are_copies_with_their_own_names_and_addresses() {
         cluster.names(cluster.web().members),
         ["web-1", "web-3", "web-4"]
     );
-    let disks = |id| describe(&cluster.0, id).unwrap().guest.disks;
+    let disks = |id| guest_definition(&cluster.0, id).unwrap().guest.disks;
     for (member, host) in cluster.web().members.iter().zip([21, 23, 22]) {
         assert_eq!(cluster.0.nic_addresses(member), [Some(address(host))]);
         assert_eq!(cluster.0.manager(member), Manager::Group);

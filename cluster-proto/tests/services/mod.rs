@@ -9,8 +9,8 @@ mod snapshots;
 mod spreading;
 
 use cluster_proto::ids::*;
-use cluster_proto::ledger::types::*;
 use cluster_proto::placement::{Choice, choose};
+use cluster_proto::state::types::*;
 
 type Cluster = crate::scene::Scene<16, 16>;
 
@@ -105,7 +105,7 @@ impl Cluster {
     }
 
     fn change(&mut self, change: ServiceChange) {
-        self.apply(Decree::Service { change });
+        self.apply(Command::Service { change });
     }
 
     /// Adds a stopped guest with one NIC.
@@ -146,7 +146,7 @@ impl Cluster {
     }
 
     fn rejoin(&mut self, board: BoardId) {
-        self.apply(Decree::Join {
+        self.apply(Command::Join {
             board,
             incarnation: Incarnation(1),
             after: self.0.index,

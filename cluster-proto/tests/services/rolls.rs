@@ -31,7 +31,7 @@ fn a_roll_adds_before_it_removes_and_ends_spread_over_the_boards() {
         assert!(BOARDS.iter().all(|it| cluster.0.owned_by(*it).count() <= 1));
         assert_eq!(
             cluster.0.events.iter().last().unwrap().what,
-            Happening::RollFinished
+            EventKind::RollFinished
         );
     }
 }

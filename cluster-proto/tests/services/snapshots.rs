@@ -1,7 +1,7 @@
 //! Version 7 in snapshots: complete for boards, hidden from older tools, and checked when read.
 
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::page::Cursor;
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::page::Cursor;
 use cluster_proto::wire::codec::{Malformed, Writer};
 
 use super::*;
@@ -17,10 +17,10 @@ fn pages(cluster: &Cluster, version: u8) -> Vec<Vec<u8>> {
     pages
 }
 
-fn read<const G: usize>(pages: &[Vec<u8>]) -> Result<Ledger<4, G, 16>, Malformed> {
-    let mut ledger = Ledger::new();
-    pages.iter().try_for_each(|page| ledger.read_page(page))?;
-    Ok(ledger)
+fn read<const G: usize>(pages: &[Vec<u8>]) -> Result<ClusterState<4, G, 16>, Malformed> {
+    let mut state = ClusterState::new();
+    pages.iter().try_for_each(|page| state.read_page(page))?;
+    Ok(state)
 }
 
 fn busy() -> Cluster {
@@ -66,7 +66,7 @@ fn older_tools_see_members_as_plain_guests() {
         assert!(
             seen.events
                 .iter()
-                .all(|it| it.what as u8 <= Happening::Localized as u8)
+                .all(|it| it.what as u8 <= EventKind::Localized as u8)
         );
         assert_eq!(
             seen.answers.iter().last().unwrap().outcome,
@@ -85,18 +85,18 @@ fn a_cluster_that_uses_nothing_new_stays_at_version_6() {
         guest,
         wanted: Protection::Memory,
     });
-    cluster.apply(Decree::Back {
+    cluster.apply(Command::Back {
         guest,
         epoch: cluster.epoch(),
         to: BOARDS[1],
         tenure: cluster.0.tenure(BOARDS[1]),
     });
-    cluster.apply(Decree::Cap {
+    cluster.apply(Command::Cap {
         guest,
         epoch: cluster.epoch(),
         cap: 50,
     });
-    cluster.apply(Decree::Pace {
+    cluster.apply(Command::Pace {
         lease_ms: 500,
         promise_ms: 500,
     });

@@ -1,6 +1,6 @@
 //! Soft anti-affinity.
 
-use cluster_proto::placement::{Avoid, is_more_crowded, less_crowded_board};
+use cluster_proto::placement::{PlacementHints, is_more_crowded, less_crowded_board};
 
 use super::*;
 use crate::scene::GUEST;
@@ -23,7 +23,8 @@ fn guests_that_prefer_to_be_apart_share_a_board_only_while_they_must() {
     cluster.fence(BOARDS[1]);
     cluster.done(Operation::Restart { guest: GUEST });
     cluster.settle();
-    let better = |it: &Cluster| pair.map(|guest| less_crowded_board(&it.0, guest, Avoid::NOTHING));
+    let better =
+        |it: &Cluster| pair.map(|guest| less_crowded_board(&it.0, guest, PlacementHints::NOTHING));
     assert!(cluster.0.is_live(GUEST));
     assert_eq!(better(&cluster), [None; 2]);
     cluster.rejoin(BOARDS[1]);

@@ -6,10 +6,10 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::AddressRange;
 use cluster_proto::manifest::{Board, NicAddress};
+use cluster_proto::state::types::AddressRange;
 
-use super::ledger::FullLedger;
+use super::ledger::FullClusterState;
 use super::parse::Ipv4Range;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl AddressMap {
     }
 
     /// The addresses of `boards` and of everything in the cluster state, also those that wait for a restart.
-    pub fn of(boards: &[Board], state: &FullLedger) -> Self {
+    pub fn of(boards: &[Board], state: &FullClusterState) -> Self {
         let Self(mut claims) = Self::of_boards(boards);
         for (_, group) in state.groups() {
             let vlan = state.nics(group.template).next().and_then(|it| it.vlan);
@@ -222,7 +222,7 @@ fn check<'a>(claim: &Claim, others: impl Iterator<Item = &'a Claim>) -> Result<(
     Err(format!("{conflict}{vlan}: give {claim} another {what}"))
 }
 
-fn nic_claims(state: &FullLedger, guest: GuestId, name: &str) -> impl Iterator<Item = Claim> {
+fn nic_claims(state: &FullClusterState, guest: GuestId, name: &str) -> impl Iterator<Item = Claim> {
     state.nics(guest).filter_map(move |nic| {
         Some(Claim::guest(
             name,

@@ -4,8 +4,8 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::{Backends, HealthCheck, ServiceSpec};
 use cluster_proto::manifest::{Group, ManifestView};
+use cluster_proto::state::types::{Backends, HealthCheck, ServiceSpec};
 use serde::Serialize;
 
 use super::devices::written;

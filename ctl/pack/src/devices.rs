@@ -152,7 +152,7 @@ impl Devices {
             disks: guest.disks.iter().enumerate().map(disk).collect(),
             nics: guest.nics.iter().map(|nic| nic.mac.to_string()).collect(),
             nic_rules: {
-                let special = guest.nics.iter().filter(|nic| !nic.rules.is_usual());
+                let special = guest.nics.iter().filter(|nic| !nic.rules.is_default());
                 special.map(Rules::of).collect()
             },
             nic_addresses: guest.nics.iter().filter_map(Address::of).collect(),

@@ -419,7 +419,7 @@ fn read_volume(
             rules: ReplicaRules {
                 // It was read within its range.
                 copies: copies.value as u8,
-                ..ReplicaRules::USUAL
+                ..ReplicaRules::DEFAULT
             },
         },
         None => Backing::Local { volume },

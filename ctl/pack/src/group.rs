@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use cluster_proto::ledger::types::{AddressRange, GroupSpec, Manager};
 use cluster_proto::limits::GROUP_NAME_BYTES;
 use cluster_proto::manifest::{MAX_GUESTS, Name, Nic};
+use cluster_proto::state::types::{AddressRange, GroupSpec, Manager};
 use hearth_common::source::Problem;
 use toml::de::DeTable;
 

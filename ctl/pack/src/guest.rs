@@ -328,7 +328,7 @@ fn find_board(
     Some(BoardNumber(boards.get(place?)?.number))
 }
 
-/// The boards that can have the replicated volumes of a guest: where it starts, and the next by number that may run it. The ledger chooses the same.
+/// The boards that can have the replicated volumes of a guest: where it starts, and the next by number that may run it. The cluster state chooses the same.
 fn replica_boards(boards: &[ReadBoard], first: BoardNumber, allowed: u16) -> Vec<BoardNumber> {
     let behind =
         |board: &BoardNumber| (usize::from(board.0) + BOARDS - usize::from(first.0)) % BOARDS;

@@ -1,12 +1,10 @@
-//! Whether the cluster's ledger can hold what is packed: boards begin with it, and it is their first state.
+//! Whether the cluster's cluster state can hold what is packed: boards begin with it, and it is their first state.
 
 use std::ops::Range;
 use std::path::Path;
 
-use cluster_proto::first_ledger::{FirstError, first_ledger};
+use cluster_proto::first_ledger::{InitialStateError, initial_state};
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::Terms;
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::manifest::{
     Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Workload,
@@ -14,6 +12,8 @@ use cluster_proto::manifest::{
 };
 use cluster_proto::pace::Pace;
 use cluster_proto::package::{MAX_SETTINGS_BYTES, Settings};
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::ClusterSettings;
 use hearth_common::report::Failure;
 use hearth_common::source::Problem;
 
@@ -21,8 +21,8 @@ use super::images::digest;
 use super::lock::Lock;
 use super::planned::Plan;
 
-/// The ledger of a cluster of default capacity.
-pub type FullLedger = Ledger<BOARDS, GUESTS, VOLUMES>;
+/// The cluster state of a cluster of default capacity.
+pub type FullClusterState = ClusterState<BOARDS, GUESTS, VOLUMES>;
 
 impl Plan {
     /// The manifest of the package, the key's checksum in it.
@@ -50,17 +50,17 @@ impl Plan {
         Ok(bytes.map_err(|error| error.to_string())?.to_vec())
     }
 
-    /// The ledger with which a cluster of this description begins.
+    /// The cluster state with which a cluster of this description begins.
     ///
     /// # Errors
     /// It does not hold all of it.
-    pub fn first_ledger(&self) -> Result<Box<FullLedger>, String> {
+    pub fn first_cluster_state(&self) -> Result<Box<FullClusterState>, String> {
         let manifest = self.manifest(None)?;
         let view = ManifestView::parse(&manifest).map_err(|error| error.to_string())?;
-        let mut ledger = Box::new(FullLedger::new());
-        ledger.terms = Terms::first(self.settings.pace);
-        first_ledger(&view, &mut ledger).map_err(|error| error.to_string())?;
-        Ok(ledger)
+        let mut state = Box::new(FullClusterState::new());
+        state.terms = ClusterSettings::first(self.settings.pace);
+        initial_state(&view, &mut state).map_err(|error| error.to_string())?;
+        Ok(state)
     }
 
     /// Takes note in `lock`, which is kept beside `description`, of what is described here, and in the package of which edition it is. A cluster whose lock nobody
@@ -120,7 +120,7 @@ impl Plan {
             digest(&bytes).to_string(),
             self.boards.iter().map(name).collect(),
         );
-        let package = self.first_ledger().map_err(Failure::Trouble)?;
+        let package = self.first_cluster_state().map_err(Failure::Trouble)?;
         lock.package = Some(format!("{:016x}", package.package_digest()));
         self.settings.edition = lock.edition;
         self.settings.former_pace = lock.pace();
@@ -128,15 +128,15 @@ impl Plan {
     }
 }
 
-/// What the ledger does not hold of `plan`, whose guests, groups and services stand at `tables`, in that order.
-pub fn check_ledger(plan: &Plan, tables: &[Range<usize>]) -> Option<Problem> {
+/// What the cluster state does not hold of `plan`, whose guests, groups and services stand at `tables`, in that order.
+pub fn check_cluster_state(plan: &Plan, tables: &[Range<usize>]) -> Option<Problem> {
     let manifest = match plan.manifest(None) {
         Ok(manifest) => manifest,
         Err(error) => return Some(Problem::in_arguments(error, "describe a smaller cluster")),
     };
     let view = ManifestView::parse(&manifest);
     let made = match &view {
-        Ok(view) => first_ledger(view, &mut Box::new(FullLedger::new())),
+        Ok(view) => initial_state(view, &mut Box::new(FullClusterState::new())),
         Err(error) => {
             let help = "this is a mistake of hearth's own; please report it with cluster.toml";
             return Some(Problem::in_arguments(format!("the manifest {error}"), help));
@@ -144,25 +144,27 @@ pub fn check_ledger(plan: &Plan, tables: &[Range<usize>]) -> Option<Problem> {
     };
     let error = made.err()?;
     let (table, help) = match error {
-        FirstError::Disk(guest, _) => (
+        InitialStateError::Disk(guest, _) => (
             Some(usize::from(guest)),
             format!(
                 "a cluster has at most {VOLUMES} disks in all; give this guest or those before it fewer"
             ),
         ),
-        FirstError::Guest(guest, _) | FirstError::NoImage(guest) => (
+        InitialStateError::Guest(guest, _) | InitialStateError::NoImage(guest) => (
             Some(usize::from(guest)),
             "describe it otherwise".to_string(),
         ),
-        FirstError::Group(group, _) => (
+        InitialStateError::Group(group, _) => (
             Some(plan.guests.len() + usize::from(group)),
             format!("lower its `size`: a cluster has at most {GUESTS} guests and {VOLUMES} disks"),
         ),
-        FirstError::Service(service, _) => (
+        InitialStateError::Service(service, _) => (
             Some(plan.machines().count() + usize::from(service)),
             "give it another name or address".into(),
         ),
-        FirstError::Boards | FirstError::Image(_) => (None, "describe a smaller cluster".into()),
+        InitialStateError::Boards | InitialStateError::Image(_) => {
+            (None, "describe a smaller cluster".into())
+        }
     };
     let message = format!("the cluster's ledger cannot hold this: {error}");
     let span = table.and_then(|at| tables.get(at));

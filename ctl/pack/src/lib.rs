@@ -55,7 +55,7 @@ pub use disk_image::DiskImage;
 pub use group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use hearth_common::size::Size;
 pub use images::{FoundImage, crc32c, digest};
-pub use ledger::FullLedger;
+pub use ledger::FullClusterState;
 pub use lock::Lock;
 pub use nic_address::{DhcpOptions, address_text, options_text};
 pub use plan::{Outline, one_guest, outline, tell};

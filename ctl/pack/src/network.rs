@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
-use cluster_proto::manifest::{Ipv4Place, MAX_NICS, Mac, Name, Nic, OutOfRange};
+use cluster_proto::manifest::{Ipv4Cidr, MAX_NICS, Mac, Name, Nic, OutOfRange};
 use hearth_common::source::Problem;
 use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;
@@ -27,7 +27,7 @@ const EXAMPLE_MAC: &str = "mac = \"02:00:5e:10:20:30\"";
 pub fn read_place(
     keys: &mut Keys<'_, '_, '_>,
     seen: &mut HashMap<Ipv4Addr, Range<usize>>,
-) -> Option<Ipv4Place> {
+) -> Option<Ipv4Cidr> {
     let address = keys.text("address", EXAMPLE_ADDRESS);
     let gateway = keys.text("gateway", EXAMPLE_GATEWAY);
     let Some(address) = address else {
@@ -45,7 +45,7 @@ pub fn read_place(
     let parsed = parts.and_then(|(ip, prefix)| ip.parse().ok().zip(prefix.parse::<u8>().ok()));
     let place = parsed
         .ok_or(OutOfRange::Address)
-        .and_then(|(ip, prefix)| Ipv4Place::new(ip, prefix, None));
+        .and_then(|(ip, prefix)| Ipv4Cidr::new(ip, prefix, None));
     let place = match place {
         Ok(place) => place,
         Err(rule) => {
@@ -68,7 +68,7 @@ pub fn read_place(
         .value
         .parse()
         .map_err(|_| OutOfRange::Gateway)
-        .and_then(|ip| Ipv4Place::new(place.address(), place.prefix(), Some(ip)));
+        .and_then(|ip| Ipv4Cidr::new(place.address(), place.prefix(), Some(ip)));
     through.map_err(|rule| wrong(keys, gateway, rule)).ok()
 }
 

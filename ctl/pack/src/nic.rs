@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use cluster_proto::manifest::{
-    MAX_NIC_MACS, MULTICAST_MAX, MULTICAST_MIN, NicRules, VLAN_MAX, is_stations, octets_of,
+    MAX_NIC_MACS, MULTICAST_MAX, MULTICAST_MIN, NicRules, VLAN_MAX, is_station_address, octets_of,
 };
 
 use super::keys::Keys;
@@ -39,7 +39,7 @@ pub fn read_rules(keys: &mut Keys<'_, '_, '_>, listed: &mut Listed) -> Option<Ni
     }
     let mut sound = true;
     for text in texts {
-        let octets = octets_of(text.value).filter(|octets| is_stations(*octets));
+        let octets = octets_of(text.value).filter(|octets| is_station_address(*octets));
         match octets {
             Some(octets) => {
                 listed.push((octets, text.span));

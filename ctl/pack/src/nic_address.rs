@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use cluster_proto::limits::DNS_SERVERS;
-use cluster_proto::manifest::{Ipv4Place, NicAddress};
+use cluster_proto::manifest::{Ipv4Cidr, NicAddress};
 
 use super::keys::{Keys, Placed};
 use super::parse;
@@ -44,7 +44,7 @@ impl DhcpOptions {
     /// The settings of a NIC with this address. It gets the gateway only if that is another host of its subnet.
     pub(crate) fn for_address(&self, address: Ipv4Addr, prefix: u8) -> NicAddress {
         let gateway = self.gateway.as_ref().map(|it| it.value);
-        let gateway = gateway.filter(|it| Ipv4Place::new(address, prefix, Some(*it)).is_ok());
+        let gateway = gateway.filter(|it| Ipv4Cidr::new(address, prefix, Some(*it)).is_ok());
         let dns = self.dns.iter().flatten().take(DNS_SERVERS);
         NicAddress {
             address: address.octets(),
@@ -72,7 +72,7 @@ pub fn read_settings(
                 "address",
                 "each member needs its own; give the [[group]] a range of `addresses`",
             );
-            let first = range.and_then(|it| Ipv4Place::new(it.first, it.prefix, None).ok());
+            let first = range.and_then(|it| Ipv4Cidr::new(it.first, it.prefix, None).ok());
             let span = keys.span.clone();
             (
                 first.map(|value| Placed { value, span }),

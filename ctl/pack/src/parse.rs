@@ -5,11 +5,11 @@
 use std::fmt;
 use std::net::Ipv4Addr;
 
-use cluster_proto::ledger::types::{
+use cluster_proto::limits::{CHECK_PATH_BYTES, GROUP_SIZE_MAX};
+use cluster_proto::manifest::Ipv4Cidr;
+use cluster_proto::state::types::{
     AddressRange, CheckPath, HealthCheck, NicAddress, Protocol, RESERVED_UDP_PORTS, ServicePort,
 };
-use cluster_proto::limits::{CHECK_PATH_BYTES, GROUP_SIZE_MAX};
-use cluster_proto::manifest::Ipv4Place;
 
 /// A service's address, and the port that was written behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,15 +123,15 @@ pub fn host(text: &str) -> Result<Ipv4Addr, String> {
 ///
 /// # Errors
 /// It is malformed, or the subnet's network or broadcast address.
-pub fn cidr(text: &str) -> Result<Ipv4Place, String> {
+pub fn cidr(text: &str) -> Result<Ipv4Cidr, String> {
     let (address, prefix) = text
         .split_once('/')
         .ok_or_else(|| format!("\"{text}\" has no prefix length: write it like 10.7.0.21/24"))?;
-    let (address, longest) = (host(address)?, Ipv4Place::MAX_PREFIX);
+    let (address, longest) = (host(address)?, Ipv4Cidr::MAX_PREFIX);
     let length = prefix.parse().ok().filter(|it| (1..=longest).contains(it));
     let length = length
         .ok_or_else(|| format!("\"{prefix}\" is not a prefix length: give 1 to {longest}"))?;
-    Ipv4Place::new(address, length, None).map_err(|_| {
+    Ipv4Cidr::new(address, length, None).map_err(|_| {
         format!("{address} is the network or broadcast address of its /{length}: use a host's")
     })
 }
@@ -340,7 +340,7 @@ mod tests {
             let (from, to) = (Ipv4Addr::from(first), Ipv4Addr::from(first.wrapping_add(more)));
             if let Ok(range) = range(&format!("{from}-{to}/{prefix}")) {
                 prop_assert_eq!(range.count(), more + 1);
-                prop_assert!((from..=to).skip(1).all(|it| Ipv4Place::new(it, prefix, Some(from)).is_ok()));
+                prop_assert!((from..=to).skip(1).all(|it| Ipv4Cidr::new(it, prefix, Some(from)).is_ok()));
             }
         }
     }

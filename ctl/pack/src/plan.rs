@@ -25,7 +25,7 @@ use super::group::{ReadGroup, read_groups};
 use super::guest::{Shared, read_guest};
 use super::images::Images;
 use super::keys::{Keys, Placed};
-use super::ledger::check_ledger;
+use super::ledger::check_cluster_state;
 use super::lock::Lock;
 use super::network::{Macs, check_listed};
 use super::nic_address::DhcpOptions;
@@ -343,7 +343,7 @@ fn read(
     if problems.is_empty() {
         let tables = [guest_tables, group_tables, service_tables].concat();
         let spans: Vec<_> = tables.into_iter().map(|table| table.span).collect();
-        problems.extend(check_ledger(&plan, &spans));
+        problems.extend(check_cluster_state(&plan, &spans));
     }
     Some(plan)
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use cluster_proto::ledger::types::ServiceSpec;
 use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Name, Summary};
 use cluster_proto::package::Settings;
+use cluster_proto::state::types::ServiceSpec;
 
 use super::group::PlannedGroup;
 use super::guest::PlannedGuest;

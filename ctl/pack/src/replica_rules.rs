@@ -60,7 +60,7 @@ impl Said {
 
     /// That, and the usual where nothing was said, for so many copies.
     pub fn rules(&self, copies: u8) -> ReplicaRules {
-        let ([min_copies, patience, replace_after], usual) = (self.0, ReplicaRules::USUAL);
+        let ([min_copies, patience, replace_after], usual) = (self.0, ReplicaRules::DEFAULT);
         // Each was read within its range.
         ReplicaRules {
             copies,

@@ -5,11 +5,11 @@ use std::net::Ipv4Addr;
 use std::ops::Range;
 
 use cluster_proto::ids::{GroupId, GuestId};
-use cluster_proto::ledger::types::{
-    Backends, HealthCheck, Manager, SERVICE_MAC_PREFIX, ServicePort, ServiceSpec,
-};
 use cluster_proto::limits::SERVICE_PORTS;
 use cluster_proto::manifest::{MAX_GUESTS, Name};
+use cluster_proto::state::types::{
+    Backends, HealthCheck, Manager, SERVICE_MAC_PREFIX, ServicePort, ServiceSpec,
+};
 use hearth_common::source::Problem;
 use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;

@@ -3,11 +3,13 @@
 use std::cmp::Reverse;
 use std::fmt;
 
-use cluster_proto::balance::{BUSY, Balancer, PATIENCE, REST, Relief, WAITS, is_calm};
+use cluster_proto::balance::{
+    BUSY, Balancer, COOLDOWN, Rebalancing, SHORTAGE_DURATION, WAITS, is_calm,
+};
 use cluster_proto::ids::{BoardId, GuestId, Micros, Span};
-use cluster_proto::ledger::types::{Happening, Operation, Phase, Strain};
 use cluster_proto::limits::{BOARDS, GUESTS};
 use cluster_proto::service::load::{BoardLoad, PERIOD};
+use cluster_proto::state::types::{EventKind, Operation, Overload, Phase};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use serde::Serialize;
@@ -68,7 +70,7 @@ struct Advice {
     /// How things are there, in words.
     why: String,
     #[serde(skip)]
-    relief: Relief,
+    relief: Rebalancing,
 }
 
 impl fmt::Display for Balance {
@@ -139,7 +141,7 @@ impl Balance {
         let calm = is_well(look);
         Self {
             on: look.ledger.terms.balances,
-            would_move: advise(look, loads, PATIENCE).filter(|_| calm),
+            would_move: advise(look, loads, SHORTAGE_DURATION).filter(|_| calm),
             held_back: (!calm).then_some(HELD_BACK),
         }
     }
@@ -162,7 +164,7 @@ fn heard(loads: &[(BoardId, BoardLoad)], lasted: Span) -> (Box<Balancer<BOARDS, 
     while now.0 <= lasted.0 + PERIOD.0 {
         now = now.after(PERIOD);
         for (board, load) in loads {
-            balancer.hear(now, *board, load);
+            balancer.observe(now, *board, load);
         }
     }
     (balancer, now)
@@ -171,13 +173,13 @@ fn heard(loads: &[(BoardId, BoardLoad)], lasted: Span) -> (Box<Balancer<BOARDS, 
 /// The move that would help most if things had been for so long as they are now.
 fn advise(look: &Look, loads: &[(BoardId, BoardLoad)], lasted: Span) -> Option<Advice> {
     let (balancer, now) = heard(loads, lasted);
-    let relief = balancer.relief(now, &look.ledger)?;
+    let relief = balancer.best_migration(now, &look.ledger)?;
     let from = look.ledger.guest(relief.guest)?.owner;
     Some(Advice {
         guest: look.guest_name(relief.guest),
         from: look.board_name(from),
         to: look.board_name(relief.to),
-        why: strained(look, relief.guest, &balancer.strain(from, relief.guest))?,
+        why: strained(look, relief.guest, &balancer.overload(from, relief.guest))?,
         relief,
     })
 }
@@ -192,7 +194,7 @@ pub(super) fn kept(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> 
     if !waits || guest.moving.is_some() || look.ledger.is_to_stay(id) {
         return None;
     }
-    let strain = Strain {
+    let strain = Overload {
         board: guest.owner,
         busy,
         waited,
@@ -213,7 +215,7 @@ pub(super) fn kept(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> 
         format!("nobody is moved now: {HELD_BACK}")
     } else if rest == Rest::Lasts {
         "it was moved or was to be less than half an hour ago, and is left alone for so long".into()
-    } else if let Some(Advice { guest, to, .. }) = would_move(PATIENCE) {
+    } else if let Some(Advice { guest, to, .. }) = would_move(SHORTAGE_DURATION) {
         format!("if that lasts for a minute, {guest} moves to {to}{unless}")
     } else if let Some(Advice { guest, to, .. }) = would_move(LASTING) {
         format!(
@@ -235,7 +237,7 @@ pub(super) fn limited(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) 
     let load = &loads.iter().find(|it| it.0 == owner)?.1;
     let (balancer, now) = heard(loads, PERIOD);
     let more = limits.most.min(cap + cap.div_ceil(2));
-    if more <= cap || balancer.has_room(now, &look.ledger, (id, more), owner) {
+    if more <= cap || balancer.has_headroom(now, &look.ledger, (id, more), owner) {
         return None;
     }
     let others = look.ledger.bound_to(owner).filter(|other| other.0 != id);
@@ -278,16 +280,16 @@ enum Rest {
 
 fn rest(look: &Look, id: GuestId) -> Rest {
     let events = look.ledger.events.iter();
-    let moves = events.filter(|it| it.guest == Some(id) && it.what == Happening::Moving);
+    let moves = events.filter(|it| it.guest == Some(id) && it.what == EventKind::Moving);
     match moves.last().map(|it| happened_at(look, it.index)) {
-        Some(Some(at)) if own_ms().saturating_sub(at) < REST.0 / 1_000 => Rest::Lasts,
+        Some(Some(at)) if own_ms().saturating_sub(at) < COOLDOWN.0 / 1_000 => Rest::Lasts,
         Some(None) => Rest::Undated,
         Some(Some(_)) | None => Rest::Over,
     }
 }
 
 /// How things were for a guest, in words.
-pub(super) fn strained(look: &Look, id: GuestId, strain: &Strain) -> Option<String> {
+pub(super) fn strained(look: &Look, id: GuestId, strain: &Overload) -> Option<String> {
     let guest = look.ledger.guest(id)?;
     Some(words::strain(
         strain,
@@ -298,8 +300,8 @@ pub(super) fn strained(look: &Look, id: GuestId, strain: &Strain) -> Option<Stri
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::ledger::types::{Decree, Limits, Reason};
     use cluster_proto::service::load::GuestLoad;
+    use cluster_proto::state::types::{CapLimits, Command, Reason};
 
     use super::super::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
     use super::*;
@@ -362,7 +364,7 @@ mod tests {
 
     #[test]
     fn a_move_is_followed_by_a_rest_whether_it_has_a_date_or_not() {
-        let half_hour = REST.0 / 1_000;
+        let half_hour = COOLDOWN.0 / 1_000;
         for (at, end) in [
             (0, "it is left alone for half an hour after that"),
             (own_ms(), "and is left alone for so long"),
@@ -372,7 +374,7 @@ mod tests {
             scene.order(Operation::Balance { on: true });
             scene.migrate(GAMMA);
             scene.give_up(Reason::DestinationLost);
-            scene.decree(Decree::Clock { at });
+            scene.decree(Command::Clock { at });
             let said = kept(&scene.0, &loads, WEB).expect("it waits");
             assert!(said.ends_with(end), "{said}");
             scene.order(Operation::Balance { on: false });
@@ -387,7 +389,7 @@ mod tests {
         let said = |scene: &Scene, loads: &[_]| limited(&scene.0, loads, WEB);
         assert_eq!(said(&scene, &loads), None, "its cap follows nothing");
         let (least, most) = (50, 100);
-        let limits = Some(Limits { least, most });
+        let limits = Some(CapLimits { least, most });
         scene.order(Operation::Limit { guest: WEB, limits });
         assert_eq!(
             said(&scene, &loads).as_deref(),

@@ -7,8 +7,8 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId};
-use cluster_proto::ledger::types::{Origin, Phase, Protection};
 use cluster_proto::service::{CONSOLE_BYTES, Parcel};
+use cluster_proto::state::types::{Origin, Phase, Protection};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_common::terminal::{Escape, EscapeKey, Raw, type_keys};
@@ -220,8 +220,8 @@ impl Listening {
         self.settle_input();
         let goes_on = matches!(guest.origin, Origin::Arrived { .. } | Origin::Kept {});
         // A snapshot has said less than was read here.
-        let went_back =
-            look.has_survived(id) && look.ledger.shelter(id).wanted == Protection::Snapshot;
+        let went_back = look.has_survived(id)
+            && look.ledger.protection_state(id).wanted == Protection::Snapshot;
         if went_back {
             eprint!("\r\n[{name} goes on from its snapshot; this is what it had said by then]\r\n");
         }

@@ -4,17 +4,19 @@ use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster_proto::from_manifest::{gear_of, guest_spec, guest_volume, replica_rules, usual_gear};
+use cluster_proto::guest_from_manifest::{
+    default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
+};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{
+use cluster_proto::manifest::{Guest, Image, ImageNumber, Nic, addresses_of};
+use cluster_proto::placement::free_mib;
+use cluster_proto::state::types::{
     self, GuestSpec, Operation, Phase, Protection, ReplicaRules, Volume, Wanted,
 };
-use cluster_proto::manifest::{Guest, Image, ImageNumber, Nic, addresses_of};
-use cluster_proto::placement::left;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_common::source::Source;
 use hearth_pack::{
-    self as pack, AddressMap, Claim, FoundImage, FullLedger, GuestFiles, is_member_name, tell,
+    self as pack, AddressMap, Claim, FoundImage, FullClusterState, GuestFiles, is_member_name, tell,
 };
 use lab_clock::Instant;
 use serde::Serialize;
@@ -153,7 +155,7 @@ pub enum Purpose {
 struct Made {
     /// In words.
     done: String,
-    /// Its place in the ledger.
+    /// Its place in the cluster state.
     number: u16,
     /// Where it is, and why; nothing if nobody tells.
     #[serde(flatten)]
@@ -265,7 +267,7 @@ pub fn check_addresses(taken: &AddressMap, guest: &Guest) -> Result<(), String> 
 ///
 /// # Errors
 /// Which group does.
-pub fn check_name(state: &FullLedger, name: &str) -> Result<(), String> {
+pub fn check_name(state: &FullClusterState, name: &str) -> Result<(), String> {
     match state
         .groups()
         .find(|it| is_member_name(&it.1.spec.name, name))
@@ -283,7 +285,7 @@ pub fn check_name(state: &FullLedger, name: &str) -> Result<(), String> {
 /// # Errors
 /// Why the cluster would refuse it.
 pub fn rehearse_guest(
-    goal: &mut FullLedger,
+    goal: &mut FullClusterState,
     files: &GuestFiles,
     purpose: Purpose,
 ) -> Result<GuestId, Failure> {
@@ -366,7 +368,7 @@ fn receiver(look: &Look, spec: &GuestSpec, images: &[&FoundImage]) -> Result<Boa
             let has = known.any(|it| it.digest == digest && it.held.has(board));
             let held = BoardSet(0);
             let image = types::Image { digest, size, held };
-            if has { 0 } else { image.takes(board) }
+            if has { 0 } else { image.memory_mib(board) }
         });
         missing.sum::<u32>()
     };
@@ -374,7 +376,7 @@ fn receiver(look: &Look, spec: &GuestSpec, images: &[&FoundImage]) -> Result<Boa
     let boards = boards.filter(|(id, board)| {
         !board.witness && board.tenure.0 != 0 && answers(*id) && allowed(*id)
     });
-    let rooms = boards.map(|(id, _)| (id, left(&look.ledger, id), needs(id)));
+    let rooms = boards.map(|(id, _)| (id, free_mib(&look.ledger, id), needs(id)));
     let best = rooms.max_by_key(|(_, left, needs)| i64::from(*left) - i64::from(*needs));
     let Some((board, left, needs)) = best else {
         return Err(Failure::Trouble(
@@ -434,19 +436,23 @@ fn make(
     let disks = files.guest.disks.iter();
     let volumes = disks.map(|disk| guest_volume(&files.guest, disk, guest, &digest));
     let volumes: Option<Vec<Volume>> = volumes.collect();
-    let gear = gear_of(&files.guest);
+    let device_spec = device_spec_of(&files.guest);
     let mut made = volumes
         .ok_or_else(|| Failure::Trouble("an image of a disk is missing".into()))
         .and_then(|volumes| {
-            let special = gear != usual_gear(&volumes);
+            let special = device_spec != default_device_spec(&volumes);
             volumes
                 .into_iter()
                 .try_for_each(|volume| order(Operation::CreateVolume { volume }).map(|_| ()))?;
             // Boards of an older release know no order for that, nor for the next, and need none for other guests.
             if special {
-                order(Operation::Equip { guest, gear })?;
+                order(Operation::Equip {
+                    guest,
+                    gear: device_spec,
+                })?;
             }
-            if let Some(rules) = replica_rules(&files.guest).filter(|it| *it != ReplicaRules::USUAL)
+            if let Some(rules) =
+                replica_rules(&files.guest).filter(|it| *it != ReplicaRules::DEFAULT)
             {
                 order(Operation::SetRules { guest, rules })?;
             }

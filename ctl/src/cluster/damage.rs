@@ -3,10 +3,10 @@
 use std::fmt;
 
 use cluster_proto::ids::{BoardId, GuestId, Micros};
-use cluster_proto::ledger::types::VolumeKind;
 use cluster_proto::replication::BLOCK;
 use cluster_proto::service::Parcel;
 use cluster_proto::service::damage::{DamagePage, Finding, MAX_FINDINGS, Outcome, Subject};
+use cluster_proto::state::types::VolumeKind;
 use cluster_proto::wire::codec::whole;
 use hearth_common::report::Failure;
 use serde::Serialize;
@@ -70,9 +70,9 @@ pub struct Damage {
 impl Damage {
     /// `now` is the board's clock when it answered.
     fn new(look: &Look, board: BoardId, finding: Finding, now: Micros) -> Self {
-        let ledger = &look.ledger;
-        let mut volumes = ledger.volumes.iter().flatten();
-        let known = volumes.find(|it| it.name == finding.volume && ledger.boards_of(it).has(board));
+        let state = &look.ledger;
+        let mut volumes = state.volumes.iter().flatten();
+        let known = volumes.find(|it| it.name == finding.volume && state.boards_of(it).has(board));
         let is_blocks = finding.subject == Subject::Blocks;
         let bytes = |blocks: u64| is_blocks.then(|| blocks.saturating_mul(BLOCK as u64));
         let at = own_ms().saturating_sub(now.since(finding.at).0 / 1_000);

@@ -8,8 +8,8 @@ use std::io::{Write as _, stdout};
 use std::time::Duration;
 
 use cluster_proto::ids::{Era, Index};
-use cluster_proto::ledger::types::{Event, Happening, Reason};
 use cluster_proto::service::time::is_time;
+use cluster_proto::state::types::{Event, EventKind, Reason};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use lab_clock::{Instant, moment};
@@ -64,7 +64,7 @@ pub struct Events {
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Told {
-    /// The decree that made it happen.
+    /// The log entry that made it happen.
     index: u64,
     /// What happened.
     what: String,
@@ -102,7 +102,7 @@ pub struct Told {
     when: String,
 }
 
-/// When the decree `index` was carried out, milliseconds since 1970, if the cluster knew the time then.
+/// When the log entry `index` was carried out, milliseconds since 1970, if the cluster knew the time then.
 pub fn happened_at(look: &Look, index: Index) -> Option<u64> {
     look.ledger.happened_at(index).filter(|&at| is_time(at))
 }
@@ -145,12 +145,12 @@ impl Told {
 /// Why it happened.
 fn reason(event: &Event) -> &'static str {
     match event.what {
-        Happening::Founded if event.reason == Reason::Rebooted => {
+        EventKind::Founded if event.reason == Reason::Rebooted => {
             "a majority of its voters had restarted without their state"
         }
-        Happening::Moving | Happening::Handed => words::migration_reason(event.reason),
-        Happening::Stayed => words::stay(event.reason),
-        Happening::Unbacked => words::lapse(event.reason),
+        EventKind::Moving | EventKind::Handed => words::migration_reason(event.reason),
+        EventKind::Stayed => words::stay(event.reason),
+        EventKind::Unbacked => words::lapse(event.reason),
         _ => words::reason(event.reason),
     }
 }
@@ -175,7 +175,7 @@ fn service_text(event: &Event, service: &str, board: Option<&str>) -> String {
 fn group_text(event: &Event, size: u8) -> String {
     let text = format!("group {} {}", event.name, words::happening(event.what));
     match event.what {
-        Happening::GroupCreated | Happening::GroupChanged | Happening::GroupResized => {
+        EventKind::GroupCreated | EventKind::GroupChanged | EventKind::GroupResized => {
             format!("{text}: its size is {size}")
         }
         _ => text,
@@ -190,25 +190,25 @@ fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> String {
         _ => format!(": {}", reason(event)),
     };
     let cap = event.cap.filter(|cap| *cap > 0);
-    if let (Happening::Scaled, Some(guest), Some(cap)) = (event.what, guest, cap) {
+    if let (EventKind::Scaled, Some(guest), Some(cap)) = (event.what, guest, cap) {
         let on = board.map_or_else(String::new, |board| format!(" on {board}"));
         return format!("{guest} may use up to {cap} % of a core{on}{because}");
     }
     match (event.what, guest, board) {
-        (Happening::Founded, _, Some(board)) => match event.reason {
+        (EventKind::Founded, _, Some(board)) => match event.reason {
             Reason::Operator => format!("{what} anew around {board}, as an operator ordered"),
             Reason::Rebooted => format!("the cluster came back by itself around {board}{because}"),
             // Boards of the previous release give this reason for both of the above.
             Reason::Reformed => format!("{what} anew around {board}"),
             _ => format!("{what} by {board}{because}"),
         },
-        (Happening::Unbacked, Some(guest), Some(board)) if event.reason == Reason::StartFailed => {
+        (EventKind::Unbacked, Some(guest), Some(board)) if event.reason == Reason::StartFailed => {
             format!(
                 "{guest} has lost its memory, and boots anew: it could not go on from its backup on {board} (epoch {})",
                 event.epoch
             )
         }
-        (Happening::Unbacked, Some(guest), Some(board)) if is_own_loss(event) => {
+        (EventKind::Unbacked, Some(guest), Some(board)) if is_own_loss(event) => {
             format!(
                 "{guest} has lost its memory with {board}, and boots anew, since no backup could take over (epoch {}){because}",
                 event.epoch
@@ -383,7 +383,7 @@ fn now() -> u64 {
 #[derive(Default)]
 struct Follower {
     era: Era,
-    /// The last that was shown: its decree, and what it said.
+    /// The last that was shown: its log entry, and what it said.
     newest: Option<(u64, String)>,
     /// The newest event that had no time yet when it was seen first.
     undated: u64,
@@ -418,7 +418,7 @@ impl Follower {
         let Some((index, text)) = newest else {
             return stamped(events, now);
         };
-        // Several events may be of one decree, so the last that was shown is looked for itself.
+        // Several events may be of one log entry, so the last that was shown is looked for itself.
         let is_last = |event: &Told| event.index == index && event.text == text;
         let new = match events.iter().rposition(is_last) {
             Some(at) => events.into_iter().skip(at + 1).collect(),

@@ -4,14 +4,14 @@ use std::fmt::Display;
 use std::path::Path;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Class, Denied, Gear, GuestSpec, VolumeKind};
 use cluster_proto::placement::{Verdict, verdict_in_class};
+use cluster_proto::state::types::{Class, Denied, DeviceSpec, GuestSpec, VolumeKind};
 use el2_hyp::device::virtio::DeviceId;
 use el2_hyp::device::virtio::block::Serial;
 use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::volume::table::UNIT_SECTORS;
 use hearth_common::report::Failure;
-use hearth_pack::{FullLedger, Size};
+use hearth_pack::{FullClusterState, Size};
 
 use super::saved::Contents;
 use super::saved::devices::Disk;
@@ -42,14 +42,18 @@ pub fn class(header: &Header) -> Class {
 ///
 /// # Errors
 /// The way to the boards is broken.
-pub fn gear(session: &mut Session, look: &Look, id: GuestId) -> Result<Option<Gear>, Failure> {
-    let mut gear = look.ledger.gear(id).cloned();
+pub fn device_spec(
+    session: &mut Session,
+    look: &Look,
+    id: GuestId,
+) -> Result<Option<DeviceSpec>, Failure> {
+    let mut device_spec = look.ledger.device_spec(id).cloned();
     for board in hosts(look) {
-        if gear.is_none() && look.report(board).is_some() {
-            gear = session.gear(board, id)?;
+        if device_spec.is_none() && look.report(board).is_some() {
+            device_spec = session.device_spec(board, id)?;
         }
     }
-    Ok(gear)
+    Ok(device_spec)
 }
 
 /// Checks that guest `id` can take the file at `path` once it is stopped, and returns the file's disks with the serials
@@ -69,7 +73,7 @@ pub fn fits(
     let Some(guest) = look.ledger.guest(newest) else {
         return Err(Failure::Trouble("there is no such guest any more".into()));
     };
-    let gear = gear(session, look, newest)?;
+    let gear = device_spec(session, look, newest)?;
     let mut differences = basic_differences(&look.ledger, (newest, &guest.spec), contents);
     // What nobody can tell now is left to the board that gets the file.
     if let Some(gear) = &gear {
@@ -98,7 +102,7 @@ fn differ<T: PartialEq + Display>(what: &str, saved: T, present: T) -> Option<St
 
 /// The differences that the cluster state alone shows.
 fn basic_differences(
-    ledger: &FullLedger,
+    state: &FullClusterState,
     (id, spec): (GuestId, &GuestSpec),
     contents: &Contents,
 ) -> Vec<String> {
@@ -108,7 +112,7 @@ fn basic_differences(
     };
     let list = |names: Vec<String>| format!("[{}]", names.join(", "));
     let saved = contents.volumes.iter().map(|it| it.name.clone());
-    let present = names_of(ledger, id).into_iter().map(|it| it.to_string());
+    let present = names_of(state, id).into_iter().map(|it| it.to_string());
     let differences = [
         differ("`vcpus`", contents.header.vcpus.into(), spec.vcpus),
         image(0, &spec.kernel, "kernel"),
@@ -123,11 +127,19 @@ fn basic_differences(
 }
 
 /// How memory and devices differ.
-fn device_differences(spec: &GuestSpec, gear: &Gear, contents: &Contents) -> Vec<String> {
+fn device_differences(
+    spec: &GuestSpec,
+    device_spec: &DeviceSpec,
+    contents: &Contents,
+) -> Vec<String> {
     let (header, devices) = (&contents.header, &contents.devices);
-    let overlays: u32 = gear.disks.iter().filter_map(|it| it.overlay_mib).sum();
+    let overlays: u32 = device_spec
+        .disks
+        .iter()
+        .filter_map(|it| it.overlay_mib)
+        .sum();
     let memory = u64::from(spec.memory_mib.saturating_sub(overlays)) << 20;
-    let nics = usize::from(spec.mac != [0; 6]) + gear.cards.len();
+    let nics = usize::from(spec.mac != [0; 6]) + device_spec.cards.len();
     let has = |device| header.slots.contains(&device);
     let differences = [
         differ(
@@ -136,28 +148,37 @@ fn device_differences(spec: &GuestSpec, gear: &Gear, contents: &Contents) -> Vec
             Size(memory).to_string(),
         ),
         differ("the number of NICs", devices.addresses.len(), nics),
-        differ("the number of disks", devices.disks.len(), gear.disks.len()),
+        differ(
+            "the number of disks",
+            devices.disks.len(),
+            device_spec.disks.len(),
+        ),
         differ(
             "`virtio_console`",
             has(DeviceId::Console),
-            gear.virtio_console,
+            device_spec.virtio_console,
         ),
-        differ("`entropy`", has(DeviceId::Entropy), gear.entropy),
+        differ("`entropy`", has(DeviceId::Entropy), device_spec.entropy),
     ];
     differences.into_iter().flatten().collect()
 }
 
 /// How each disk differs from the one in its place.
 fn disk_differences(
-    ledger: &FullLedger,
+    state: &FullClusterState,
     id: GuestId,
-    gear: &Gear,
+    device_spec: &DeviceSpec,
     contents: &Contents,
 ) -> Vec<String> {
     let disks = &contents.devices.disks;
     let mut differences = Vec::new();
-    let volumes = ledger.volumes.iter().flatten().filter(|it| it.guest == id);
-    for (at, ((saved, present), volume)) in disks.iter().zip(&gear.disks).zip(volumes).enumerate() {
+    let volumes = state.volumes.iter().flatten().filter(|it| it.guest == id);
+    for (at, ((saved, present), volume)) in disks
+        .iter()
+        .zip(&device_spec.disks)
+        .zip(volumes)
+        .enumerate()
+    {
         let disk = format!("disk {}", present.serial);
         differences.push(differ(
             &format!("`read_only` of {disk}"),

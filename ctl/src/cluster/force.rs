@@ -1,7 +1,7 @@
 //! `hearth volume force`: a guest goes on from an older copy of its replicated volumes, since those with everything are gone for good.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
-use cluster_proto::ledger::types::{Happening, Operation, Phase, Reason, Wanted};
+use cluster_proto::state::types::{EventKind, Operation, Phase, Reason, Wanted};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
 use super::agreed::{Question, confirmed};
@@ -94,7 +94,7 @@ fn in_the_way(look: &Look, id: GuestId, keepers: BoardSet, board: BoardId) -> Op
     })
 }
 
-/// The copies of a guest's volumes, as boards' disks have them: the ledger does not know of a disk that was exchanged.
+/// The copies of a guest's volumes, as boards' disks have them: the cluster state does not know of a disk that was exchanged.
 type Copies = Vec<(BoardId, Kept)>;
 
 fn copies(
@@ -139,7 +139,7 @@ fn worthless(look: &Look, id: GuestId, board: BoardId, copies: &Copies) -> Optio
 fn losses(look: &Look, id: GuestId, board: BoardId, copies: &Copies) -> Vec<String> {
     let (name, on) = (look.guest_name(id), look.board_name(board));
     let events = look.ledger.events.iter().filter(|event| {
-        (event.what, event.guest, event.board) == (Happening::OutOfStep, Some(id), Some(board))
+        (event.what, event.guest, event.board) == (EventKind::OutOfStep, Some(id), Some(board))
     });
     let left = events
         .last()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use cluster_proto::ids::{Epoch, GuestId};
-use cluster_proto::ledger::types::{Operation, Phase, Wanted};
+use cluster_proto::state::types::{Operation, Phase, Wanted};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::tell;

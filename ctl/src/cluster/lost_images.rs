@@ -1,11 +1,11 @@
 //! Images that no board holds. Uploaded ones are only in boards' memory, so the cluster state can outlive them.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::{Digest, Phase};
-use hearth_pack::FullLedger;
+use cluster_proto::state::types::{Digest, Phase};
+use hearth_pack::FullClusterState;
 
 /// Whether any board holds an image.
-pub fn is_held(state: &FullLedger, digest: &Digest) -> bool {
+pub fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
     state
         .images
         .iter()
@@ -13,7 +13,7 @@ pub fn is_held(state: &FullLedger, digest: &Digest) -> bool {
 }
 
 /// The cause and the remedy, if a guest cannot start for lack of an image.
-pub fn trouble(state: &FullLedger, id: GuestId) -> Option<String> {
+pub fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
     let has_started = !matches!(state.guest(id)?.phase, Phase::Unowned | Phase::Starting);
     if has_started || state.images_of(id).all(|it| is_held(state, it)) {
         return None;

@@ -4,8 +4,8 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, Memory};
-use cluster_proto::ledger::types::{Guest, Operation, Phase, Seats};
 use cluster_proto::placement;
+use cluster_proto::state::types::{Guest, Operation, Phase, Seats};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
@@ -203,7 +203,7 @@ pub fn staying(look: &Look, board: BoardId) -> Vec<String> {
         if guest.phase == Phase::Starting {
             return format!("{name} is starting, and leaves then");
         }
-        if let Some(holder) = placement::held_by_volume(&look.ledger, id) {
+        if let Some(holder) = placement::pinned_by_volume(&look.ledger, id) {
             let holder = look.board_name(holder);
             return format!(
                 "{name} stays: its local volume is on {holder} (`hearth migrate {name}` takes it along)"
@@ -345,7 +345,7 @@ fn reform_around(session: &mut Session, arguments: &Reform) -> Result<Answer, Fa
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::ledger::types::Reason;
+    use cluster_proto::state::types::Reason;
 
     use super::super::scene::{ALPHA, BETA, GAMMA, Scene};
     use super::*;

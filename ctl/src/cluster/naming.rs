@@ -1,9 +1,9 @@
 //! What boards, guests, services and groups are called, and which is meant by a name.
 
 use cluster_proto::ids::{BoardId, GroupId, GuestId, GuestSet, ServiceId};
-use cluster_proto::ledger::types::{Group, Guest, Happening, Name, Service};
 use cluster_proto::manifest::{self, OutOfRange};
 use cluster_proto::placement::Verdict;
+use cluster_proto::state::types::{EventKind, Group, Guest, Name, Service};
 use hearth_common::report::Failure;
 
 use super::session::Look;
@@ -16,7 +16,7 @@ impl Look {
             return known.name.to_string();
         }
         let mut events = self.ledger.events.iter();
-        let removed = events.find(|it| it.what == Happening::Dismissed && it.board == Some(board));
+        let removed = events.find(|it| it.what == EventKind::Dismissed && it.board == Some(board));
         removed.map_or_else(|| format!("board {board}"), |event| event.name.to_string())
     }
 

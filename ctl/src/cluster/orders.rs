@@ -5,12 +5,12 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId, Term};
-use cluster_proto::ledger::types::{Class, Decree, Entry, Operation, Outcome, RequestId};
 use cluster_proto::placement::{Verdict, verdict_in_class, verdict_live};
+use cluster_proto::state::types::{Class, Command, Entry, Operation, Outcome, RequestId};
 use cluster_proto::wire::frame::VERSION_6;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
-use hearth_pack::FullLedger;
+use hearth_pack::FullClusterState;
 use lab_clock::Instant;
 use serde::Serialize;
 
@@ -83,9 +83,9 @@ impl Plan {
         summary: String,
         operations: Vec<Operation>,
     ) -> Result<Self, Failure> {
-        let mut ledger = look.ledger.clone();
+        let mut state = look.ledger.clone();
         for operation in &operations {
-            rehearse(&mut ledger, operation.clone())?;
+            rehearse(&mut state, operation.clone())?;
         }
         Ok(Self {
             operations,
@@ -139,17 +139,17 @@ pub fn would_accept(look: &Look, operation: &Operation) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Why the cluster would refuse it.
-pub fn rehearse(ledger: &mut FullLedger, operation: Operation) -> Result<u16, Failure> {
+pub fn rehearse(state: &mut FullClusterState, operation: Operation) -> Result<u16, Failure> {
     let id = RequestId {
         operator: 0,
         // A request that the cluster state has answered before is not applied again.
-        request: ledger.index.0,
+        request: state.index.0,
     };
     let entry = Entry {
         term: Term(0),
-        decree: Decree::Operate { id, operation },
+        decree: Command::Operate { id, operation },
     };
-    match ledger.apply(ledger.index.next(), &entry) {
+    match state.apply(state.index.next(), &entry) {
         Some((_, outcome)) => accepted(outcome),
         None => Ok(0),
     }

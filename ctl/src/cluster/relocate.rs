@@ -1,7 +1,7 @@
 //! `hearth volume move`: another board gets a copy of a guest's replicated volumes, instead of one that has it. A third copy comes and goes in the same way.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{Operation, Phase, Replicas};
+use cluster_proto::state::types::{Operation, Phase, Replicas};
 use el2_hyp::volume::Label;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::tell;
@@ -312,7 +312,12 @@ fn given_up(look: &Look, id: GuestId, known: &Replicas) -> Option<BoardId> {
     let owner = (guest.phase != Phase::Unowned).then_some(guest.owner);
     let is_out = |board: &BoardId| look.ledger.tenure(*board).0 == 0;
     let lacks = |board: &BoardId| !look.ledger.in_step(id).has(*board);
-    let backup = look.ledger.shelter(id).backup.as_ref().map(|it| it.board);
+    let backup = look
+        .ledger
+        .protection_state(id)
+        .backup
+        .as_ref()
+        .map(|it| it.board);
     let worth = |it: &BoardId| {
         (
             !is_out(it),

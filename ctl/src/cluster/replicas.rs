@@ -3,11 +3,11 @@
 use std::fmt;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{
-    self, Hindrance, Phase, Reason, ReplicaRules, VolumeKind, Wanted,
-};
 use cluster_proto::service::Parcel;
 use cluster_proto::service::volumes::{Renewal, Renewals};
+use cluster_proto::state::types::{
+    self, Phase, Reason, ReplicaObstacle, ReplicaRules, VolumeKind, Wanted,
+};
 use cluster_proto::wire::codec::whole;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
@@ -95,7 +95,7 @@ impl fmt::Display for Replicas {
     }
 }
 
-/// What the ledger has of a guest's replicated volumes.
+/// What the cluster state has of a guest's replicated volumes.
 ///
 /// # Errors
 /// It has none.
@@ -158,7 +158,7 @@ fn standing(look: &Look, id: GuestId, board: BoardId) -> Standing {
         return Standing::Unknown;
     };
     match known.on(board) {
-        Some(replica) if look.ledger.is_sound(replica) => Standing::Current,
+        Some(replica) if look.ledger.is_intact(replica) => Standing::Current,
         Some(_) => Standing::Interrupted,
         None => Standing::Behind,
     }
@@ -198,7 +198,7 @@ pub fn alone(look: &Look, id: GuestId) -> Option<String> {
     let in_step = names(look, look.ledger.in_step(id), |_| true);
     let stands = |board| {
         let other = look.board_name(board);
-        match (look.ledger.hindrance(id, board), is_in(look, board)) {
+        match (look.ledger.obstacle(id, board), is_in(look, board)) {
             (_, false) => format!("{other}, which is to have it, too, is out of the cluster"),
             (Some(why), true) => format!("{other} cannot keep a copy, since {}", hindrance(why)),
             (None, true) => format!("{other} is being brought up to date"),
@@ -228,12 +228,12 @@ pub fn alone(look: &Look, id: GuestId) -> Option<String> {
     ))
 }
 
-fn hindrance(why: Hindrance) -> &'static str {
+fn hindrance(why: ReplicaObstacle) -> &'static str {
     match why {
-        Hindrance::NoDisk => "it has no disk with volumes (`hearth volume init`)",
-        Hindrance::NoRoom => "its disk has no room",
-        Hindrance::DiskFailed => "its disk has failed",
-        Hindrance::NameTaken => "it has another volume of that name",
+        ReplicaObstacle::NoDisk => "it has no disk with volumes (`hearth volume init`)",
+        ReplicaObstacle::NoRoom => "its disk has no room",
+        ReplicaObstacle::DiskFailed => "its disk has failed",
+        ReplicaObstacle::NameTaken => "it has another volume of that name",
     }
 }
 
@@ -253,7 +253,7 @@ pub fn wait_in_step(session: &mut Session, id: GuestId, board: BoardId) -> Resul
             .ledger
             .guest(id)
             .filter(|it| it.wanted == Wanted::Running);
-        let why = match (known, guest, look.ledger.hindrance(id, board)) {
+        let why = match (known, guest, look.ledger.obstacle(id, board)) {
             (Some(_), ..) if look.ledger.in_step(id).has(board) => return Ok(true),
             (_, None, _) => "the guest was stopped",
             (None, ..) if is_known => "its copy was given up (`hearth events`)",
@@ -281,7 +281,7 @@ pub fn wait_in_step(session: &mut Session, id: GuestId, board: BoardId) -> Resul
 pub fn catching_up(look: &Look) -> Vec<String> {
     let waits = |id| {
         let mut lagging = look.ledger.lagging(id).iter();
-        lagging.find(|board| is_in(look, *board) && look.ledger.hindrance(id, *board).is_none())?;
+        lagging.find(|board| is_in(look, *board) && look.ledger.obstacle(id, *board).is_none())?;
         Some(format!(
             "guest {}: {}",
             look.guest_name(id),
@@ -374,7 +374,7 @@ pub fn lacks_data(look: &Look, id: GuestId, board: BoardId) -> bool {
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::{Incarnation, Tenure};
-    use cluster_proto::ledger::types::{Observation, Operation};
+    use cluster_proto::state::types::{Observation, Operation};
 
     use super::super::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
     use super::super::view::View;

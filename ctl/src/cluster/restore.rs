@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use cluster_proto::bulk::Refusal;
 use cluster_proto::bulk::frame::Name;
-use cluster_proto::ids::{BoardId, Epoch, GuestId, MoveId};
-use cluster_proto::ledger::types::{Happening, Operation, Origin, Outcome, Phase, Reason, Wanted};
+use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
+use cluster_proto::state::types::{EventKind, Operation, Origin, Outcome, Phase, Reason, Wanted};
 use el2_hyp::volume::table::UNIT_SECTORS;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
@@ -278,7 +278,7 @@ impl Target<'_> {
                 .filter(|it| it.index > before.ledger.index);
             // A guest that has run may have written what is nowhere else.
             if waited != Waited::Complete
-                || since.any(|it| (it.what, it.guest) == (Happening::Ran, Some(id)))
+                || since.any(|it| (it.what, it.guest) == (EventKind::Ran, Some(id)))
             {
                 return Err(Failure::Trouble("it may have run since".into()));
             }
@@ -351,7 +351,7 @@ fn give_owner(
     to: Option<BoardId>,
 ) -> Result<(BoardId, Name), Failure> {
     let random = secret::random_number().map_err(Failure::Trouble)?;
-    let id = MoveId::of_file(random);
+    let id = MigrationId::of_file(random);
     let class = class(&contents.header);
     let look = session.look()?;
     share_cores(session, &look, guest, (to, Some(&class)))?;
@@ -388,7 +388,7 @@ fn is_in_epoch(look: &Look, stream: Name) -> bool {
     look.ledger.epoch(stream.guest).0 == stream.epoch.0 + 1
 }
 
-/// Whether the ledger says that what this stream has brought runs.
+/// Whether the cluster state says that what this stream has brought runs.
 fn has_started(session: &mut Session, stream: Name) -> bool {
     session.look().is_ok_and(|look| {
         let guest = look.ledger.guest(stream.guest);
@@ -396,7 +396,7 @@ fn has_started(session: &mut Session, stream: Name) -> bool {
     })
 }
 
-/// Waits until the ledger says that the guest runs.
+/// Waits until the cluster state says that the guest runs.
 fn until_it_runs(
     session: &mut Session,
     id: GuestId,
@@ -479,7 +479,7 @@ fn give_up(
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::ledger::types::{Class, Observation};
+    use cluster_proto::state::types::{Class, Observation};
 
     use super::super::scene::{Scene, WEB};
     use super::*;
@@ -493,7 +493,7 @@ mod tests {
         scene.observe(WEB, Observation::Gone { reason });
         scene.order(Operation::Restore {
             guest: WEB,
-            id: MoveId::of_file(7),
+            id: MigrationId::of_file(7),
             class: Class::NONE,
             to: None,
         });

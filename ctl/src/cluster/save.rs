@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name};
 use cluster_proto::bulk::{Chunk, Incoming, MAX_RING, Refusal, Saved, Verdict};
-use cluster_proto::ids::{BoardId, MoveId};
-use cluster_proto::ledger::types::Phase;
+use cluster_proto::ids::{BoardId, MigrationId};
 use cluster_proto::service::{Parcel, Unsaved};
+use cluster_proto::state::types::Phase;
 use el2_hyp::record::MAX_SECTION;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
@@ -269,7 +269,7 @@ fn find(look: &Look, name: &str) -> Result<(BoardId, Name), Failure> {
     let stream = Name {
         guest: id,
         epoch: look.ledger.epoch(id),
-        id: MoveId::of_file(random),
+        id: MigrationId::of_file(random),
     };
     Ok((guest.owner, stream))
 }

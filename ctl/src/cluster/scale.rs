@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Guest, Limits, Operation, Phase, Share};
 use cluster_proto::limits::WEIGHT_MAX;
 use cluster_proto::placement::{Verdict, verdict_live};
 use cluster_proto::shares::Claim;
+use cluster_proto::state::types::{CapLimits, Guest, Operation, Phase, Share};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
@@ -53,7 +53,7 @@ pub struct Arguments {
 
 /// What `--auto` says: between what a cap follows its guest's need, or that it no longer does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Auto(Option<Limits>);
+struct Auto(Option<CapLimits>);
 
 fn limits(text: &str) -> Result<Auto, String> {
     let percent = |text: &str| text.trim_end_matches('%').parse().ok();
@@ -61,7 +61,7 @@ fn limits(text: &str) -> Result<Auto, String> {
         return Ok(Auto(None));
     }
     let limits = text.split_once("..").and_then(|(least, most)| {
-        Some(Limits {
+        Some(CapLimits {
             least: percent(least)?,
             most: percent(most)?,
         })
@@ -124,7 +124,7 @@ fn follow(
     }
     order(session, Operation::Limit { guest, limits })?;
     Ok(match limits {
-        Some(Limits { least, most }) => {
+        Some(CapLimits { least, most }) => {
             format!("has what it needs of the cores, from {least} to {most} % of one")
         }
         None => "keeps the cap that it has".to_owned(),
@@ -152,12 +152,12 @@ pub(super) fn short(look: &Look, board: BoardId, (id, claim): (GuestId, Claim)) 
     let others = there.iter().copied().filter(|it| it.0 != id);
     let then: Vec<_> = others.clone().map(|it| it.1).chain([claim]).collect();
     let own = (id, claim, claim.share.cap.into());
-    let theirs = others.map(|(other, claim)| (other, claim, claim.sure(cores, &now)));
+    let theirs = others.map(|(other, claim)| (other, claim, claim.guaranteed_percent(cores, &now)));
     [own]
         .into_iter()
         .chain(theirs)
         .find_map(|(who, claim, due)| {
-            let (sure, cap) = (claim.sure(cores, &then), claim.share.cap);
+            let (sure, cap) = (claim.guaranteed_percent(cores, &then), claim.share.cap);
             let (on, name) = (look.board_name(board), look.guest_name(who));
             (cap != 0 && sure < due).then(|| {
                 format!("on {on} {name} would have {sure} of its {cap} % when all guests are busy")
@@ -342,7 +342,7 @@ mod tests {
 
     #[test]
     fn limits_are_read() {
-        let between = |least, most| Ok(Auto(Some(Limits { least, most })));
+        let between = |least, most| Ok(Auto(Some(CapLimits { least, most })));
         assert_eq!(limits("50..200"), between(50, 200));
         assert_eq!(limits("50%..50%"), between(50, 50));
         assert_eq!(limits("none"), Ok(Auto(None)));

@@ -3,13 +3,13 @@
 use cluster_proto::ids::{
     BoardId, BoardSet, Era, GuestId, Incarnation, Index, Memory, Micros, Tenure, Term,
 };
-use cluster_proto::ledger::types::{
-    Board, Capacity, Decree, Denied, Entry, Guest, GuestSpec, Observation, Operation, Outcome,
+use cluster_proto::state::types::{
+    Board, Capacity, Command, Denied, Entry, Guest, GuestSpec, Observation, Operation, Outcome,
     Phase, Reason, Replica, RequestId, SetChange, Volume, VolumeKind,
 };
 use cluster_proto::wire::frame::NEWEST;
 use cluster_proto::wire::message::{Role, Status};
-use hearth_pack::FullLedger;
+use hearth_pack::FullClusterState;
 
 use super::session::{Look, Report};
 
@@ -22,18 +22,18 @@ pub const BETA: BoardId = BoardId(1);
 /// Another board, with more memory.
 pub const GAMMA: BoardId = BoardId(2);
 
-/// What is seen of the cluster, as decrees change it.
+/// What is seen of the cluster, as log entries change it.
 pub struct Scene(pub Look);
 
 impl Scene {
     /// Boards of one class, and the guest `web` of 400 MiB on `alpha`.
     pub fn new() -> Self {
-        let mut ledger = Box::new(FullLedger::new());
+        let mut state = Box::new(FullClusterState::new());
         for (at, (name, memory_mib)) in [("alpha", 1_000), ("beta", 1_000), ("gamma", 2_000)]
             .into_iter()
             .enumerate()
         {
-            ledger.boards[at] = Some(Board {
+            state.boards[at] = Some(Board {
                 incarnation: Incarnation(1),
                 tenure: Tenure(at as u64 + 1),
                 capacity: Capacity::new(memory_mib, 4),
@@ -41,7 +41,7 @@ impl Scene {
             });
         }
         let mut scene = Self(Look {
-            ledger,
+            ledger: state,
             era: Era {
                 generation: 1,
                 nonce: 1,
@@ -66,7 +66,7 @@ impl Scene {
 
     /// Has a guest run on a board.
     pub fn place(&mut self, guest: GuestId, board: BoardId) {
-        self.decree(Decree::Place {
+        self.decree(Command::Place {
             guest,
             epoch: self.0.ledger.epoch(guest),
             board,
@@ -76,21 +76,21 @@ impl Scene {
         self.observe(guest, Observation::Running {});
     }
 
-    /// Carries a decree out.
-    pub fn decree(&mut self, decree: Decree) -> Option<Outcome> {
-        let ledger = &mut self.0.ledger;
+    /// Carries a log entry out.
+    pub fn decree(&mut self, command: Command) -> Option<Outcome> {
+        let state = &mut self.0.ledger;
         let entry = Entry {
             term: Term(1),
-            decree,
+            decree: command,
         };
-        let outcome = ledger.apply(ledger.index.next(), &entry);
+        let outcome = state.apply(state.index.next(), &entry);
         outcome.map(|outcome| outcome.1)
     }
 
     /// What an owner reports.
     pub fn observe(&mut self, guest: GuestId, seen: Observation) {
         let epoch = self.0.ledger.epoch(guest);
-        self.decree(Decree::Observe { guest, epoch, seen });
+        self.decree(Command::Observe { guest, epoch, seen });
     }
 
     /// Gives an order that is carried out.
@@ -104,7 +104,7 @@ impl Scene {
             operator: 1,
             request: self.0.ledger.index.0,
         };
-        match self.decree(Decree::Operate { id, operation }) {
+        match self.decree(Command::Operate { id, operation }) {
             Some(Outcome::Refused { why }) => Some(why),
             _ => None,
         }
@@ -130,7 +130,7 @@ impl Scene {
     pub fn hand(&mut self, complete: bool, reason: Reason) {
         let order = self.web().moving.as_ref().filter(|_| complete);
         let complete = order.map(|order| order.id);
-        self.decree(Decree::Hand {
+        self.decree(Command::Hand {
             guest: WEB,
             epoch: self.0.ledger.epoch(WEB),
             complete,
@@ -179,7 +179,7 @@ impl Scene {
 
     /// Puts a board out.
     pub fn fence(&mut self, board: BoardId) {
-        self.decree(Decree::Fence {
+        self.decree(Command::Fence {
             board,
             tenure: self.0.ledger.tenure(board),
             reason: Reason::Silent,

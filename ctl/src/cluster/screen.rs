@@ -3,7 +3,7 @@
 use std::fmt;
 
 use cluster_proto::ids::Epoch;
-use cluster_proto::ledger::types::Manager;
+use cluster_proto::state::types::Manager;
 
 use super::group::text::write_groups;
 use super::load::shown;
@@ -177,7 +177,7 @@ pub fn write_guest_table(f: &mut fmt::Formatter<'_>, mut rows: Vec<Vec<String>>)
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::ledger::types::Reason;
+    use cluster_proto::state::types::Reason;
 
     use super::super::scene::{GAMMA, Scene};
     use super::*;

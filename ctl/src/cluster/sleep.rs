@@ -2,8 +2,8 @@
 
 use clap::Args;
 use cluster_proto::ids::BoardId;
-use cluster_proto::ledger::types::Phase;
 use cluster_proto::service::Parcel;
+use cluster_proto::state::types::Phase;
 use hearth_common::report::{Answer, Failure};
 
 use super::orders::Done;

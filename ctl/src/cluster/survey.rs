@@ -1,8 +1,8 @@
 //! Works out what a cluster is like from what its boards said.
 
 use cluster_proto::ids::{BoardId, GuestId, Incarnation, Memory};
-use cluster_proto::ledger::types::{Board, Guest, Phase};
-use cluster_proto::placement::{left, missing_spare};
+use cluster_proto::placement::{free_mib, missing_spare};
+use cluster_proto::state::types::{Board, Guest, Phase};
 
 use super::addresses::Learned;
 use super::group::view::{GroupView, Sources};
@@ -137,7 +137,7 @@ fn board_view(look: &Look, id: BoardId, board: &Board) -> BoardView {
         }),
         leaseless_ms: told.map_or(0, |it| it.status.leaseless_ms),
         memory_mib: board.capacity.memory_mib,
-        memory_free_mib: left(&look.ledger, id),
+        memory_free_mib: free_mib(&look.ledger, id),
         cores: board.capacity.cores,
         busy_percent: None,
         temperature_c: None,

@@ -1,8 +1,8 @@
 //! What is wrong with a cluster, its boards and its guests, in words that say what to do.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Guest, Origin, Phase, Wanted};
 use cluster_proto::placement::{Choice, Verdict, choose, verdict};
+use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
 
 use super::clock::{ClusterTime, SPOKEN_SINCE, own_ms};
 use super::protect::lack;

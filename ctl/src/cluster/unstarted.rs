@@ -1,8 +1,8 @@
 //! Why boards could not start a guest, in their own words.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::Phase;
 use cluster_proto::service::Parcel;
+use cluster_proto::state::types::Phase;
 use hearth_common::report::Failure;
 
 use super::clock::SPOKEN_SINCE;

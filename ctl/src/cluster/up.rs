@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::VolumeKind;
+use cluster_proto::state::types::VolumeKind;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_lab as lab;

@@ -1,7 +1,7 @@
 //! What a cluster is like: the answer of `hearth status`.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::{Phase, Share};
+use cluster_proto::state::types::{Phase, Share};
 use serde::Serialize;
 
 use super::addresses::GuestAddress;
@@ -154,7 +154,7 @@ pub struct BoardView {
 pub struct GuestView {
     /// Its name.
     pub name: String,
-    /// Its place in the ledger.
+    /// Its place in the cluster state.
     pub number: u16,
     /// Who manages it.
     pub manager: &'static str,

@@ -6,8 +6,8 @@ mod services;
 use std::fmt;
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId};
-use cluster_proto::ledger::types::{Guest, Happening, Phase, Reason, Wanted};
 use cluster_proto::placement::{self, Choice, Verdict};
+use cluster_proto::state::types::{EventKind, Guest, Phase, Reason, Wanted};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use serde::Serialize;
 
@@ -242,13 +242,13 @@ pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
     Some(explained)
 }
 
-/// When a guest came to its board, milliseconds since 1970, as far as the ledger remembers.
+/// When a guest came to its board, milliseconds since 1970, as far as the cluster state remembers.
 fn came(look: &Look, id: GuestId, owner: BoardId) -> Option<u64> {
     let events = look.ledger.events.iter();
     let came = events.filter(|event| {
         let came = matches!(
             event.what,
-            Happening::Owned | Happening::Handed | Happening::Continued
+            EventKind::Owned | EventKind::Handed | EventKind::Continued
         );
         came && (event.guest, event.board) == (Some(id), Some(owner))
     });
@@ -280,7 +280,7 @@ fn move_notes(look: &Look, guest: &Guest) -> Vec<String> {
 fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>) -> Vec<String> {
     let mut notes = Vec::from_iter(lost_images::trouble(&look.ledger, id));
     let name = &explained.guest;
-    if let Some(holder) = placement::held_by_volume(&look.ledger, id) {
+    if let Some(holder) = placement::pinned_by_volume(&look.ledger, id) {
         notes.push(format!(
             "a local volume of {name} is on {}: it runs there or nowhere, and does not fail over",
             look.board_name(holder)

@@ -1,11 +1,11 @@
 //! What the protocol says in numbers, in words.
 
-use cluster_proto::ledger::types::{
-    Denied, Difference, Guest, Happening, Manager, Origin, Phase, Reason, Strain, Wanted,
-};
 use cluster_proto::limits::BOARD_GUESTS;
 use cluster_proto::placement::Verdict;
 use cluster_proto::service::time::Source;
+use cluster_proto::state::types::{
+    Denied, EventKind, Guest, Incompatibility, Manager, Origin, Overload, Phase, Reason, Wanted,
+};
 
 /// How far a guest's owner is.
 pub fn phase(phase: Phase) -> &'static str {
@@ -113,7 +113,7 @@ pub fn guest_reason(guest: &Guest) -> &'static str {
 }
 
 /// How busy a board was, and how long a guest with so many vCPUs waited there for a core.
-pub fn strain(strain: &Strain, board: &str, (guest, vcpus): (&str, u16)) -> String {
+pub fn strain(strain: &Overload, board: &str, (guest, vcpus): (&str, u16)) -> String {
     let busy = f64::from(strain.busy) / 10.0;
     let waited = f64::from(strain.waited) / 10.0 / f64::from(vcpus.max(1));
     format!("{board} was {busy:.0} % busy, and {guest} waited for a core {waited:.0} % of the time")
@@ -155,76 +155,76 @@ pub fn time_source(source: Source) -> &'static str {
 }
 
 /// What happened.
-pub fn happening(what: Happening) -> &'static str {
+pub fn happening(what: EventKind) -> &'static str {
     match what {
-        Happening::Founded => "the cluster was founded",
-        Happening::Joined => "was let in",
-        Happening::Fenced => "was put out, and its guests are started elsewhere",
-        Happening::Vacated => "lost its vote",
-        Happening::Seated => "votes",
-        Happening::Owned => "was given to",
-        Happening::Ran => "runs on",
-        Happening::Leaving => "is to leave",
-        Happening::Left => "has left",
-        Happening::Scaled => "was given another share of its board",
-        Happening::Moving => "is to move, while it runs, to",
-        Happening::Handed => "was handed over, while it ran, to",
-        Happening::Stayed => "was not moved and stays on",
-        Happening::Created => "was made",
-        Happening::Deleted => "was deleted",
-        Happening::Started => "is to run",
-        Happening::Stopped => "is to stop",
-        Happening::Restarted => "is to start afresh",
-        Happening::Drained => "is being drained",
-        Happening::Undrained => "is no longer drained",
-        Happening::Disarmed => "was disarmed",
-        Happening::Armed => "was armed",
-        Happening::Admitted => "belongs to the cluster",
-        Happening::Dismissed => "was removed from the cluster",
-        Happening::Revised => "was described anew",
-        Happening::Replaced => "starts as it was described anew",
-        Happening::Described => "follows another edition of its description",
-        Happening::Balancing => "has guests leave busy boards by themselves",
-        Happening::Unbalancing => "no longer has guests leave busy boards by themselves",
-        Happening::InStep => "has its volumes in step on",
-        Happening::OutOfStep => "goes on without the copy of its volumes on",
-        Happening::Forced => "is to go on from the copy of its volumes on",
-        Happening::Relocated => "is to have a copy of its volumes on",
-        Happening::Protected => "is to be protected",
-        Happening::Unprotected => "is no longer protected",
-        Happening::Backed => "is protected by a backup on",
-        Happening::Unbacked => "has lost its backup on",
-        Happening::Continued => "has survived its board, and goes on from its backup on",
-        Happening::Rebuilding => "has lost a copy of its volumes, and gets a new one on",
-        Happening::Localized => "has its volumes only on",
-        Happening::ServiceCreated => "was created",
-        Happening::ServiceChanged => "was changed",
-        Happening::ServiceDeleted => "was deleted",
-        Happening::Announced => "is announced by",
-        Happening::Healthy => "is healthy",
-        Happening::Unhealthy => "fails its health check",
-        Happening::GroupCreated => "was created",
-        Happening::GroupChanged => "was changed",
-        Happening::GroupDeleted => "was deleted",
-        Happening::GroupResized => "was resized for its load",
-        Happening::RollStarted => "begins a rolling restart",
-        Happening::RollFinished => "has finished its rolling restart",
-        Happening::MemberAdded => "was added to its group",
-        Happening::MemberRetiring => "is leaving its group",
-        Happening::MemberRemoved => "was removed from its group",
+        EventKind::Founded => "the cluster was founded",
+        EventKind::Joined => "was let in",
+        EventKind::Fenced => "was put out, and its guests are started elsewhere",
+        EventKind::Vacated => "lost its vote",
+        EventKind::Seated => "votes",
+        EventKind::Owned => "was given to",
+        EventKind::Ran => "runs on",
+        EventKind::Leaving => "is to leave",
+        EventKind::Left => "has left",
+        EventKind::Scaled => "was given another share of its board",
+        EventKind::Moving => "is to move, while it runs, to",
+        EventKind::Handed => "was handed over, while it ran, to",
+        EventKind::Stayed => "was not moved and stays on",
+        EventKind::Created => "was made",
+        EventKind::Deleted => "was deleted",
+        EventKind::Started => "is to run",
+        EventKind::Stopped => "is to stop",
+        EventKind::Restarted => "is to start afresh",
+        EventKind::Drained => "is being drained",
+        EventKind::Undrained => "is no longer drained",
+        EventKind::Disarmed => "was disarmed",
+        EventKind::Armed => "was armed",
+        EventKind::Admitted => "belongs to the cluster",
+        EventKind::Dismissed => "was removed from the cluster",
+        EventKind::Revised => "was described anew",
+        EventKind::Replaced => "starts as it was described anew",
+        EventKind::Described => "follows another edition of its description",
+        EventKind::Balancing => "has guests leave busy boards by themselves",
+        EventKind::Unbalancing => "no longer has guests leave busy boards by themselves",
+        EventKind::InStep => "has its volumes in step on",
+        EventKind::OutOfStep => "goes on without the copy of its volumes on",
+        EventKind::Forced => "is to go on from the copy of its volumes on",
+        EventKind::Relocated => "is to have a copy of its volumes on",
+        EventKind::Protected => "is to be protected",
+        EventKind::Unprotected => "is no longer protected",
+        EventKind::Backed => "is protected by a backup on",
+        EventKind::Unbacked => "has lost its backup on",
+        EventKind::Continued => "has survived its board, and goes on from its backup on",
+        EventKind::Rebuilding => "has lost a copy of its volumes, and gets a new one on",
+        EventKind::Localized => "has its volumes only on",
+        EventKind::ServiceCreated => "was created",
+        EventKind::ServiceChanged => "was changed",
+        EventKind::ServiceDeleted => "was deleted",
+        EventKind::Announced => "is announced by",
+        EventKind::Healthy => "is healthy",
+        EventKind::Unhealthy => "fails its health check",
+        EventKind::GroupCreated => "was created",
+        EventKind::GroupChanged => "was changed",
+        EventKind::GroupDeleted => "was deleted",
+        EventKind::GroupResized => "was resized for its load",
+        EventKind::RollStarted => "begins a rolling restart",
+        EventKind::RollFinished => "has finished its rolling restart",
+        EventKind::MemberAdded => "was added to its group",
+        EventKind::MemberRetiring => "is leaving its group",
+        EventKind::MemberRemoved => "was removed from its group",
     }
 }
 
 /// What a guest that runs would not find again on a board.
-pub fn difference(what: &Difference) -> String {
+pub fn difference(what: &Incompatibility) -> String {
     match what {
-        Difference::Format => {
+        Incompatibility::Format => {
             "its image is of another version, to which guests cannot go while they run".into()
         }
-        Difference::Processor => "its processor is another model".into(),
-        Difference::Features => "its processor has other features".into(),
-        Difference::InterruptController => "its interrupt controller is another".into(),
-        Difference::Frequency { need, has } => {
+        Incompatibility::Processor => "its processor is another model".into(),
+        Incompatibility::Features => "its processor has other features".into(),
+        Incompatibility::InterruptController => "its interrupt controller is another".into(),
+        Incompatibility::Frequency { need, has } => {
             format!("its counter runs at {has} Hz, and the guest's at {need} Hz")
         }
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cluster_proto::agent::Agent;
 use cluster_proto::agent::book::Endpoint;
-use cluster_proto::first_ledger::first_ledger;
+use cluster_proto::first_ledger::initial_state;
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::manifest::ManifestView;
@@ -219,7 +219,7 @@ fn boot(identity: &Identity) -> io::Result<Box<Voter>> {
     let view = ManifestView::parse(&identity.manifest).map_err(io::Error::other)?;
     let mut agent = Box::new(Voter::new());
     let mut made = Ok(0);
-    agent.boot(&setup, now(), |ledger| made = first_ledger(&view, ledger));
+    agent.boot(&setup, now(), |state| made = initial_state(&view, state));
     made.map_err(io::Error::other)?;
     Ok(agent)
 }

@@ -12,12 +12,8 @@ use std::time::{Duration, Instant};
 
 use cluster_proto::agent::book::{Destination, Endpoint};
 use cluster_proto::agent::{Agent, Brought, Guests, Hands};
-use cluster_proto::first_ledger::first_ledger;
-use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MoveId, ServiceId};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::{
-    Capacity, Class, Digest, InSync, Protection, Reason, Replica, SetChange,
-};
+use cluster_proto::first_ledger::initial_state;
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MigrationId, ServiceId};
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{FrameKey, Journal, Local, Setup};
 use cluster_proto::package::Package;
@@ -35,9 +31,13 @@ use cluster_proto::service::volumes::{
     DiskVolume, DiskVolumes, VolumeOrder, VolumeState, VolumeTrouble,
 };
 use cluster_proto::service::{Unsaved, Unstarted};
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::{
+    Capacity, Class, Digest, InSync, Protection, Reason, Replica, SetChange,
+};
 use cluster_proto::wire::auth::ClusterKey;
 use hearth_common::wire::BULK_PORT;
-use hearth_pack::FullLedger;
+use hearth_pack::FullClusterState;
 use serde_json::Value;
 
 use super::disks::{Disk, resync};
@@ -93,7 +93,7 @@ struct Weather {
     /// Whether guests leave their volumes alone, so that no first in-sync set is formed.
     idle: bool,
     /// The newest cluster state that any board has, if boards have disks.
-    state: Option<Box<FullLedger>>,
+    state: Option<Box<FullClusterState>>,
     /// Boards lose all images of this many bytes.
     lost_length: Option<usize>,
     /// Why no board can start a guest, if none can.
@@ -195,17 +195,17 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        _: Option<MoveId>,
-        ledger: &Ledger<BOARDS, GUESTS, VOLUMES>,
+        _: Option<MigrationId>,
+        state: &ClusterState<BOARDS, GUESTS, VOLUMES>,
     ) -> Result<(), Reason> {
         let here = BoardId(self.at as u8);
-        self.disk(|disk| disk.open(ledger, guest, here))
+        self.disk(|disk| disk.open(state, guest, here))
             .transpose()?;
         if self.weather.lock().unwrap().unstarted.is_some() {
             return Err(Reason::StartFailed);
         }
         assert!(self.copies.insert(guest, epoch).is_none());
-        let name = ledger.guest(guest).unwrap().spec.name.to_string();
+        let name = state.guest(guest).unwrap().spec.name.to_string();
         self.switches(|it| it.names.insert(guest, name));
         self.events.push_back(Local::Started { guest, epoch });
         Ok(())
@@ -215,7 +215,7 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        id: MoveId,
+        id: MigrationId,
         _: BoardId,
         _: Destination,
         _: Option<u16>,
@@ -235,7 +235,7 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
 
     fn protect(
         &mut self,
-        order: (GuestId, Epoch, MoveId),
+        order: (GuestId, Epoch, MigrationId),
         _: (BoardId, Destination),
         _: Protection,
     ) {
@@ -309,13 +309,13 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
         self.copies.keys().filter_map(full).collect()
     }
 
-    fn abandon_move(&mut self, _: GuestId, _: Epoch, _: MoveId) {}
+    fn abandon_move(&mut self, _: GuestId, _: Epoch, _: MigrationId) {}
 
-    fn brought(&self, _: GuestId, _: Epoch, _: MoveId) -> Brought {
+    fn brought(&self, _: GuestId, _: Epoch, _: MigrationId) -> Brought {
         Brought::Nothing
     }
 
-    fn save(&mut self, _: GuestId, _: Epoch, _: MoveId, _: Destination) -> Option<Unsaved> {
+    fn save(&mut self, _: GuestId, _: Epoch, _: MigrationId, _: Destination) -> Option<Unsaved> {
         Some(Unsaved::NotHere)
     }
 
@@ -619,7 +619,7 @@ impl Boards {
     }
 
     /// The newest cluster state of boards with disks.
-    pub fn cluster_state(&self) -> Box<FullLedger> {
+    pub fn cluster_state(&self) -> Box<FullClusterState> {
         let state = self.weather.lock().unwrap().state.clone();
         state.expect("the boards have disks, and run")
     }
@@ -795,13 +795,13 @@ fn turn(agent: &mut Board, body: &mut Body, now: &dyn Fn() -> Micros) -> bool {
         agent.local(now(), event, body);
     }
     keep_in_step(agent, body, now());
-    let (mut weather, ledger) = (body.weather.lock().unwrap(), agent.node().ledger());
+    let (mut weather, state) = (body.weather.lock().unwrap(), agent.node().cluster_state());
     let is_newer = weather
         .state
         .as_ref()
-        .is_none_or(|it| it.index < ledger.index);
+        .is_none_or(|it| it.index < state.index);
     if is_newer && !weather.disks.is_empty() {
-        weather.state = Some(Box::new(ledger.clone()));
+        weather.state = Some(Box::new(state.clone()));
     }
     busy
 }
@@ -810,18 +810,18 @@ fn turn(agent: &mut Board, body: &mut Body, now: &dyn Fn() -> Micros) -> bool {
 fn keep_in_step(agent: &mut Board, body: &mut Body, now: Micros) {
     let apart = body.weather.lock().unwrap().apart;
     for (guest, epoch) in body.copies.clone() {
-        let ledger = agent.node().ledger();
-        let Some(known) = ledger.replicas(guest) else {
+        let state = agent.node().cluster_state();
+        let Some(known) = state.replicas(guest) else {
             continue;
         };
         let here = BoardId(body.at as u8);
         let replica = |board: BoardId| Replica {
             board,
-            incarnation: ledger.board(board).expect("it is known").incarnation,
+            incarnation: state.board(board).expect("it is known").incarnation,
             name: 1,
         };
         let takes_part = |replica: &Replica| {
-            let is_there = ledger.is_sound(replica);
+            let is_there = state.is_intact(replica);
             is_there
                 && (replica.board == here || !apart || known.on(replica.board) == Some(replica))
         };
@@ -836,7 +836,7 @@ fn keep_in_step(agent: &mut Board, body: &mut Body, now: Micros) {
             let members = in_sync.iter().map(|it| it.board);
             let sizes = resync(
                 &mut body.weather.lock().unwrap().disks,
-                (ledger, guest),
+                (state, guest),
                 here,
                 members,
             );
@@ -893,8 +893,8 @@ fn boot(archive: &[u8], body: &mut Body, life: u64, now: Micros) -> Box<Board> {
         )
     };
     let mut agent = Box::new(Board::new());
-    agent.boot(&setup, now, |ledger| {
-        first_ledger(package.manifest(), ledger).unwrap();
+    agent.boot(&setup, now, |state| {
+        initial_state(package.manifest(), state).unwrap();
     });
     agent
 }

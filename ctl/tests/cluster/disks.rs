@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Reason, Sizes, VolumeKind};
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
 use cluster_proto::service::volumes::{
     DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeOrder, VolumeState, VolumeTask, VolumeTrouble,
 };
-use hearth_pack::FullLedger;
+use cluster_proto::state::types::{Reason, Sizes, VolumeKind};
+use hearth_pack::FullClusterState;
 
 const MIB: usize = 1 << 20;
 const DISK_MIB: usize = 64;
@@ -55,17 +55,17 @@ impl Disk {
     /// board only.
     pub fn open(
         &mut self,
-        ledger: &FullLedger,
+        state: &FullClusterState,
         guest: GuestId,
         here: BoardId,
     ) -> Result<(), Reason> {
-        let volumes = ledger.volumes.iter().flatten();
+        let volumes = state.volumes.iter().flatten();
         let its = volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral);
         let names: Vec<_> = its.map(|it| it.name.to_string()).collect();
         if !names.iter().all(|name| self.volumes.contains_key(name)) {
             return Err(Reason::NoVolume);
         }
-        let set = ledger.replicas(guest);
+        let set = state.replicas(guest);
         if set.is_some_and(|it| it.in_sync.is_empty() && it.first != here) {
             return Err(Reason::OldVolumes);
         }
@@ -216,7 +216,7 @@ impl Disk {
 /// without disks pretend to have 1 MiB.
 pub fn resync(
     disks: &mut [Disk],
-    (ledger, guest): (&FullLedger, GuestId),
+    (state, guest): (&FullClusterState, GuestId),
     owner: BoardId,
     members: impl Iterator<Item = BoardId> + Clone,
 ) -> Sizes {
@@ -230,6 +230,6 @@ pub fn resync(
         }
         Some((volume.bytes.len() / MIB) as u32)
     };
-    let names = ledger.replicated(guest).map(|it| it.name.as_str());
+    let names = state.replicated(guest).map(|it| it.name.as_str());
     names.map(resynced).map(|mib| mib.unwrap_or(1)).collect()
 }

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use cluster_proto::ids::{Epoch, GuestId, MoveId};
-use cluster_proto::ledger::types::Reason;
+use cluster_proto::ids::{Epoch, GuestId, MigrationId};
 use cluster_proto::node::Local;
 use cluster_proto::service::checkpoints::Checkpoints;
+use cluster_proto::state::types::Reason;
 
 use super::boards::Boards;
 use super::{NAMES, THREE, named};
@@ -26,7 +26,7 @@ pub enum Backups {
 
 impl Backups {
     /// What a board reports.
-    pub fn outcome(self, (guest, epoch, id): (GuestId, Epoch, MoveId)) -> Option<Local> {
+    pub fn outcome(self, (guest, epoch, id): (GuestId, Epoch, MigrationId)) -> Option<Local> {
         match self {
             Self::Ready | Self::Throttled => Some(Local::Backed { guest, epoch, id }),
             Self::Endless => None,

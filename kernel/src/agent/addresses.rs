@@ -18,23 +18,25 @@ fn sum(all: impl Iterator<Item = u64>) -> u64 {
     })
 }
 
-/// The addresses that the ledger's guests and services have, and those that guests' cards may have besides.
-fn of_guests(ledger: &BoardLedger) -> (impl Iterator<Item = Mac>, impl Iterator<Item = Mac>) {
-    let owned = ledger.guests().flat_map(|(id, _, guest)| {
-        let more = ledger.gear(id).map_or(&[][..], |gear| &gear.cards);
+/// The addresses that the cluster state's guests and services have, and those that guests' cards may have besides.
+fn of_guests(state: &BoardLedger) -> (impl Iterator<Item = Mac>, impl Iterator<Item = Mac>) {
+    let owned = state.guests().flat_map(|(id, _, guest)| {
+        let more = state
+            .device_spec(id)
+            .map_or(&[][..], |device_spec| &device_spec.cards);
         [&guest.spec.mac].into_iter().chain(more).copied()
     });
-    let gear = ledger.guests().filter_map(|it| ledger.gear(it.0));
-    let listed = gear.flat_map(|gear| &gear.rules);
+    let device_spec = state.guests().filter_map(|it| state.device_spec(it.0));
+    let listed = device_spec.flat_map(|device_spec| &device_spec.rules);
     let listed = listed.flat_map(|rules| rules.macs.iter().copied());
-    let owned = owned.chain(ledger.services().map(|it| it.1.spec.mac));
+    let owned = owned.chain(state.services().map(|it| it.1.spec.mac));
     (owned.map(Mac), listed.map(Mac))
 }
 
-/// The VLANs that the ledger's guests are in by their cards' rules.
-fn vlans(ledger: &BoardLedger) -> impl Iterator<Item = Vlan> {
-    let gear = ledger.guests().filter_map(|it| ledger.gear(it.0));
-    let vlans = gear.flat_map(|gear| &gear.rules);
+/// The VLANs that the cluster state's guests are in by their cards' rules.
+fn vlans(state: &BoardLedger) -> impl Iterator<Item = Vlan> {
+    let device_spec = state.guests().filter_map(|it| state.device_spec(it.0));
+    let vlans = device_spec.flat_map(|device_spec| &device_spec.rules);
     vlans.filter_map(|rules| rules.vlan).map(Vlan::new)
 }
 
@@ -58,17 +60,17 @@ pub fn counts((nic, seen): (&Nic, Snapshot)) -> CardCounts {
 }
 
 impl<H: Host> Hands<'_, H> {
-    /// Tells the switch the VLANs and addresses of the ledger's guests, of the package's, which the ledger of an older release does not have all, and of the boards
+    /// Tells the switch the VLANs and addresses of the cluster state's guests, of the package's, which the cluster state of an older release does not have all, and of the boards
     /// that were heard, if any of that is new.
     pub fn keep_addresses(&mut self, agent: &BoardAgent) {
-        let ledger = agent.node().ledger();
+        let state = agent.node().cluster_state();
         let boards = || agent.stations().map(Mac).filter(|mac| mac.number() != 0);
-        let (index, before) = (ledger.index, self.state.addresses);
+        let (index, before) = (state.index, self.state.addresses);
         let guests = match index == before.index {
             true => before.guests,
             false => {
-                let (owned, listed) = of_guests(ledger);
-                let vlans = vlans(ledger).map(|vlan| vlan.number().into());
+                let (owned, listed) = of_guests(state);
+                let vlans = vlans(state).map(|vlan| vlan.number().into());
                 sum(owned.chain(listed).map(Mac::number).chain(vlans))
             }
         };
@@ -85,11 +87,11 @@ impl<H: Host> Hands<'_, H> {
             return;
         };
         let mut reserved = packed(package);
-        let (owned, listed) = of_guests(ledger);
+        let (owned, listed) = of_guests(state);
         reserved.owned.extend(owned.chain(boards()));
         reserved.listed.extend(listed);
         // A package may be of another day, and close what is open now.
-        reserved.vlans = vlans(ledger).collect();
+        reserved.vlans = vlans(state).collect();
         self.network.reserve_addresses(reserved);
     }
 }

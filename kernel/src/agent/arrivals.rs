@@ -7,10 +7,10 @@ use cluster_proto::agent::Awaiting;
 use cluster_proto::agent::book::Endpoint;
 use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name, claim};
 use cluster_proto::bulk::{Refusal, Seen, Verdict};
-use cluster_proto::ids::{Epoch, Era, GuestId, Micros, MoveId};
-use cluster_proto::ledger::types::Reason;
+use cluster_proto::ids::{Epoch, Era, GuestId, Micros, MigrationId};
 use cluster_proto::node;
 use cluster_proto::service::progress::Step;
+use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
 use super::copy::GuestCopy;
@@ -44,12 +44,12 @@ impl<H: Host> Hands<'_, H> {
                 continue;
             }
             let Name { guest, epoch, id } = name;
-            let is_backup = is_backup(agent.node().ledger(), name);
+            let is_backup = is_backup(agent.node().cluster_state(), name);
             let verdict = match agent.await_guest(now, (guest, epoch, id), self) {
                 Awaiting::Over => Verdict::Refused(Refusal::Unawaited),
                 Awaiting::Here if is_backup || lanes::count().1 < lanes::MAX_ARRIVALS => {
-                    let ledger = agent.node().ledger();
-                    match self.begin_arrival(ledger, key.clone(), from) {
+                    let state = agent.node().cluster_state();
+                    match self.begin_arrival(state, key.clone(), from) {
                         Ok(()) => continue,
                         Err(verdict) => verdict,
                     }
@@ -69,23 +69,23 @@ impl<H: Host> Hands<'_, H> {
 
     fn begin_arrival(
         &mut self,
-        ledger: &BoardLedger,
+        state: &BoardLedger,
         key: Key,
         from: Endpoint,
     ) -> Result<(), Verdict> {
         const NO_ROOM: Verdict = Verdict::Refused(Refusal::NoRoom);
         let guest = key.name().guest;
-        let Some(source) = self.state.describe(ledger, guest) else {
+        let Some(source) = self.state.describe(state, guest) else {
             warn!("guest {guest} is not let in: the ledger's description makes no guest here");
             return Err(NO_ROOM);
         };
         let name = source.guest.name.clone();
         let made = guests::create_for_arrival(source).or_else(|why| {
-            let again = self.state.describe_without_spares(ledger, guest);
+            let again = self.state.describe_without_spares(state, guest);
             guests::create_for_arrival(again.ok_or(why)?)
         });
         match made {
-            Ok(place) if is_backup(ledger, key.name()) => {
+            Ok(place) if is_backup(state, key.name()) => {
                 let slot = guests::find(place).expect("it was just made");
                 let Some(end) = Backup::new(slot, Way::new(place, key, from)) else {
                     warn!("guest {name} is not let in: no memory is left for its checkpoints");
@@ -110,7 +110,7 @@ impl<H: Host> Hands<'_, H> {
                 Ok(())
             }
             // It asks again.
-            Err(why) if why.lacks_room() && is_making_room(ledger) => Err(Verdict::Going),
+            Err(why) if why.lacks_room() && is_making_room(state) => Err(Verdict::Going),
             Err(why) => {
                 warn!("guest {name} is not let in: {why}");
                 Err(NO_ROOM)
@@ -138,7 +138,7 @@ impl<H: Host> Hands<'_, H> {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        id: MoveId,
+        id: MigrationId,
     ) -> Result<(), Reason> {
         let name = Name {
             guest,
@@ -183,13 +183,13 @@ impl<H: Host> Hands<'_, H> {
 }
 
 /// Whether the stream of that name is for a guest's backup.
-fn is_backup(ledger: &BoardLedger, name: Name) -> bool {
-    let backup = ledger.shelter(name.guest).backup;
+fn is_backup(state: &BoardLedger, name: Name) -> bool {
+    let backup = state.protection_state(name.guest).backup;
     backup.is_some_and(|it| it.id == name.id)
 }
 
-/// Whether a place is about to be free: its guest is being taken apart, or it has a backup that the ledger has given up.
-pub(super) fn is_making_room(ledger: &BoardLedger) -> bool {
-    let is_given_up = |(place, name)| lanes::keeps_copy(place) && !is_backup(ledger, name);
+/// Whether a place is about to be free: its guest is being taken apart, or it has a backup that the cluster state has given up.
+pub(super) fn is_making_room(state: &BoardLedger) -> bool {
+    let is_given_up = |(place, name)| lanes::keeps_copy(place) && !is_backup(state, name);
     guests::is_leaving() || lanes::arrivals().any(is_given_up)
 }

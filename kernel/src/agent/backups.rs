@@ -3,7 +3,7 @@
 use cluster_proto::agent::book::{Destination, Endpoint};
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::ids::Era;
-use cluster_proto::ledger::types::Reason;
+use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
 use super::copy::OrderedBackup;

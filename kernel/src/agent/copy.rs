@@ -1,9 +1,9 @@
 //! What the board keeps of each copy of a guest that it has.
 
 use cluster_proto::agent::book::Destination;
-use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MoveId};
-use cluster_proto::ledger::types::{Protection, Reason, Share};
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId};
 use cluster_proto::service::Unsaved;
+use cluster_proto::state::types::{Protection, Reason, Share};
 
 /// A copy of a guest on this board.
 #[derive(Clone, Copy)]
@@ -21,7 +21,7 @@ pub struct GuestCopy {
     /// What it has of the board's cores.
     pub share: Share,
     /// The last time that it was to be saved: the name that a tool gave it, and why it was not, if it was not.
-    pub save: Option<(MoveId, Option<Unsaved>)>,
+    pub save: Option<(MigrationId, Option<Unsaved>)>,
 }
 
 impl GuestCopy {
@@ -43,7 +43,7 @@ impl GuestCopy {
 /// An ordered move.
 #[derive(Clone, Copy)]
 pub struct Ordered {
-    pub id: MoveId,
+    pub id: MigrationId,
     pub to: BoardId,
     pub at: Destination,
     /// How long the guest may be still for it, milliseconds, if that was said.
@@ -53,7 +53,7 @@ pub struct Ordered {
 /// An ordered backup.
 #[derive(Clone, Copy)]
 pub struct OrderedBackup {
-    pub id: MoveId,
+    pub id: MigrationId,
     pub to: BoardId,
     pub at: Destination,
     pub kind: Protection,

@@ -4,11 +4,8 @@ use cluster_proto::agent::Provision;
 use cluster_proto::agent::book::Destination;
 use cluster_proto::agent::{self, Brought, JournalLost};
 use cluster_proto::bulk::frame::Name;
-use cluster_proto::from_manifest::gear_of;
-use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MoveId, ServiceId};
-use cluster_proto::ledger::readiness::Readiness;
-use cluster_proto::ledger::types::Hindrance;
-use cluster_proto::ledger::types::{Digest, Gear, Protection, Reason};
+use cluster_proto::guest_from_manifest::device_spec_of;
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES, WEIGHT_MAX};
 use cluster_proto::node::{Journal, Local};
 use cluster_proto::replication::comparison::Comparison;
@@ -29,6 +26,9 @@ use cluster_proto::service::seal::Seal;
 use cluster_proto::service::silent::{MAX_SILENT, SilentGuest, SilentGuests};
 use cluster_proto::service::volumes::{DiskVolumes, Renewals, VolumeOrder, VolumeState};
 use cluster_proto::service::{Unsaved, Unstarted};
+use cluster_proto::state::readiness::Readiness;
+use cluster_proto::state::types::ReplicaObstacle;
+use cluster_proto::state::types::{DeviceSpec, Digest, Protection, Reason};
 use el2_hyp::gate::Ticks;
 use el2_hyp::guest::Stop;
 use el2_hyp::host::Host;
@@ -101,18 +101,18 @@ impl<H: Host> Hands<'_, H> {
         }
     }
 
-    /// Gives guests of the board's cores what the ledger says.
-    pub fn share_out(&mut self, ledger: &BoardLedger) {
+    /// Gives guests of the board's cores what the cluster state says.
+    pub fn share_out(&mut self, state: &BoardLedger) {
         for (place, copy) in self.state.copies.iter_mut().enumerate() {
             let Some(copy) = copy else { continue };
-            let Some(share) = ledger.guest(copy.guest).map(|guest| &guest.share) else {
+            let Some(share) = state.guest(copy.guest).map(|guest| &guest.share) else {
                 continue;
             };
             if *share == copy.share {
                 continue;
             }
             copy.share = *share;
-            // The ledger has checked the weight, against the same range.
+            // The cluster state has checked the weight, against the same range.
             const { assert!(Weight::MAX == WEIGHT_MAX) };
             queue::set_weight(place, Weight::new(share.weight).unwrap_or(Weight::DEFAULT));
             queue::set_cap(place, Cap::new(share.cap));
@@ -181,14 +181,14 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        arrived: Option<MoveId>,
-        ledger: &BoardLedger,
+        arrived: Option<MigrationId>,
+        state: &BoardLedger,
     ) -> Result<(), Reason> {
         if let Some(id) = arrived {
             return self.let_arrive(guest, epoch, id);
         }
-        if ledger.replicas(guest).is_some()
-            && let Err(why) = replication::prepare(ledger, guest, None)
+        if state.replicas(guest).is_some()
+            && let Err(why) = replication::prepare(state, guest, None)
         {
             warn!("guest {guest} cannot be started: its volumes: {why}");
             return Err(match why.is_absent() {
@@ -196,11 +196,11 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
                 false => Reason::OldVolumes,
             });
         }
-        if !replication::may_count(ledger, guest) {
+        if !replication::may_count(state, guest) {
             warn!("guest {guest} is not started here: another board's copy of its volumes counts");
             return Err(Reason::OldVolumes);
         }
-        let Some(source) = self.state.describe(ledger, guest) else {
+        let Some(source) = self.state.describe(state, guest) else {
             let why = "the ledger's description makes no guest here";
             warn!("guest {guest} cannot be started: {why}");
             self.state.note_start(guest, Some(&why));
@@ -208,7 +208,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         };
         let name = source.guest.name.clone();
         let made = guests::create(source).or_else(|why| {
-            let again = self.state.describe_without_spares(ledger, guest);
+            let again = self.state.describe_without_spares(state, guest);
             guests::create(again.ok_or(why)?)
         });
         match made {
@@ -222,7 +222,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
                 Ok(())
             }
             // A backup may have what it needs, and is about to give way.
-            Err(why) if why.lacks_room() && is_making_room(ledger) => Err(Reason::Busy),
+            Err(why) if why.lacks_room() && is_making_room(state) => Err(Reason::Busy),
             Err(why) => {
                 warn!("guest {name} cannot be started: {why}");
                 self.state.note_start(guest, Some(&why));
@@ -238,7 +238,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        id: MoveId,
+        id: MigrationId,
         to: BoardId,
         at: Destination,
         downtime: Option<u16>,
@@ -258,7 +258,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
 
     fn protect(
         &mut self,
-        (guest, epoch, id): (GuestId, Epoch, MoveId),
+        (guest, epoch, id): (GuestId, Epoch, MigrationId),
         (to, at): (BoardId, Destination),
         kind: Protection,
     ) {
@@ -269,7 +269,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         }
     }
 
-    fn unprotect(&mut self, guest: GuestId, epoch: Epoch, id: MoveId) {
+    fn unprotect(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
         self.abandon_move(guest, epoch, id);
     }
 
@@ -281,9 +281,9 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         progress::of(guest)
     }
 
-    fn gear(&self, guest: GuestId, ledger: &BoardLedger) -> Option<Gear> {
-        let source = self.state.describe(ledger, guest)?;
-        Some(gear_of(&source.guest))
+    fn gear(&self, guest: GuestId, state: &BoardLedger) -> Option<DeviceSpec> {
+        let source = self.state.describe(state, guest)?;
+        Some(device_spec_of(&source.guest))
     }
 
     fn cards(&self, guest: GuestId) -> Option<Cards> {
@@ -378,17 +378,17 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         found.map(|it| it.1.clone()).unwrap_or_default()
     }
 
-    fn volume_readiness(&self, ledger: &BoardLedger, guest: GuestId) -> Readiness {
-        volumes::readiness(ledger, guest)
+    fn volume_readiness(&self, state: &BoardLedger, guest: GuestId) -> Readiness {
+        volumes::readiness(state, guest)
     }
 
     fn provide_replica(
         &mut self,
-        ledger: &BoardLedger,
+        state: &BoardLedger,
         copy: (BoardId, GuestId),
         wish: Provision,
-    ) -> Result<(), Hindrance> {
-        volumes::provide(ledger, copy, wish)
+    ) -> Result<(), ReplicaObstacle> {
+        volumes::provide(state, copy, wish)
     }
 
     fn change_volume(&mut self, order: &VolumeOrder) -> VolumeState {
@@ -418,7 +418,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         }
     }
 
-    fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MoveId) {
+    fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
         if let Some(place) = self.state.place_of(guest, epoch)
             && let Some(copy) = &mut self.state.copies[place]
         {
@@ -438,7 +438,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         }
     }
 
-    fn brought(&self, guest: GuestId, epoch: Epoch, id: MoveId) -> Brought {
+    fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> Brought {
         let epoch = Epoch(epoch.0 - 1);
         lanes::brought(Name { guest, epoch, id })
     }
@@ -447,7 +447,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        id: MoveId,
+        id: MigrationId,
         at: Destination,
     ) -> Option<Unsaved> {
         self.save_guest(Name { guest, epoch, id }, at)

@@ -1,6 +1,6 @@
 //! The board's part in its cluster: the protocol's agent, with the board's hands.
 //!
-//! - here: its life on core 0, which alone runs it. - [`hands`]: what it does to the board. - [`state`]: what it keeps of it, with its [`copy`] of each guest. - [`addresses`]: which are whose. - [`view`]: a guest of the ledger as a board starts it.
+//! - here: its life on core 0, which alone runs it. - [`hands`]: what it does to the board. - [`state`]: what it keeps of it, with its [`copy`] of each guest. - [`addresses`]: which are whose. - [`view`]: a guest of the cluster state as a board starts it.
 //! - [`load`]: how busy the board is. - [`arrivals`], [`departures`]: guests that come and go. - [`saves`]: guests that are saved to files. - [`backups`]: guests that are protected. - [`volumes`]: those that another board has, too.
 //! - [`services`]: the balancer's configuration and reports.
 //!
@@ -26,14 +26,14 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cluster_proto::agent::Agent;
 use cluster_proto::area::{self, Found};
-use cluster_proto::first_ledger::{FirstError, first_ledger};
+use cluster_proto::first_ledger::{InitialStateError, initial_state};
 use cluster_proto::ids::{BoardId, Incarnation};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::{Capacity, Class};
 use cluster_proto::limits;
 use cluster_proto::node::{FrameKey, JournalError, Path, Recall, Setup};
 use cluster_proto::package::Package;
 use cluster_proto::service::time::Source;
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::{Capacity, Class};
 use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::message::Role;
 use el2_hyp::arch::{monitor, timer};
@@ -52,8 +52,8 @@ use crate::queue::MAX_BOARD_GUESTS;
 use crate::{alert, day, guests, info, journal, led, memory, random, smp, upgrade, warn};
 use state::{Hands, State};
 
-/// The ledger of a board.
-pub type BoardLedger = Ledger<{ limits::BOARDS }, { limits::GUESTS }, { limits::VOLUMES }>;
+/// The cluster state of a board.
+pub type BoardLedger = ClusterState<{ limits::BOARDS }, { limits::GUESTS }, { limits::VOLUMES }>;
 type BoardAgent =
     Agent<ClusterKey, { limits::BOARDS }, { limits::GUESTS }, { limits::VOLUMES }, { limits::LOG }>;
 
@@ -170,13 +170,13 @@ fn begin_life(
     agent: &mut BoardAgent,
     setup: &mut Setup,
     package: &Package<'static>,
-) -> Result<u64, FirstError> {
+) -> Result<u64, InitialStateError> {
     let draw = || u64::from_le_bytes(random::draw());
     // Zero is no life.
     (setup.incarnation, setup.seed) = (Incarnation(draw() | 1), draw());
     let mut first = Ok(0);
-    agent.boot(setup, now(), |ledger| {
-        first = first_ledger(package.manifest(), ledger);
+    agent.boot(setup, now(), |state| {
+        first = initial_state(package.manifest(), state);
     });
     first
 }
@@ -325,7 +325,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     hands.begin_moves(agent.node().era());
     hands.begin_backups(agent.node().era());
     hands.drop_arrivals(agent);
-    hands.share_out(agent.node().ledger());
+    hands.share_out(agent.node().cluster_state());
     hands.keep_volumes(agent);
     hands.keep_addresses(agent);
     hands.keep_services(agent);

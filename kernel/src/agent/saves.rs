@@ -1,12 +1,12 @@
-//! Guests that are saved to a tool's file while they run. The ledger has nothing to do with it: a file is no copy that could have effects.
+//! Guests that are saved to a tool's file while they run. The cluster state has nothing to do with it: a file is no copy that could have effects.
 
 use core::net::Ipv4Addr;
 
 use cluster_proto::agent::book::Destination;
 use cluster_proto::bulk::frame::Name;
-use cluster_proto::ids::{Epoch, Era, GuestId, MoveId, Span};
-use cluster_proto::ledger::types::Reason;
+use cluster_proto::ids::{Epoch, Era, GuestId, MigrationId, Span};
 use cluster_proto::service::Unsaved;
+use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
 use super::backups;
@@ -77,7 +77,13 @@ impl<H: Host> Hands<'_, H> {
     }
 
     /// Why a guest was not saved: its tool asks.
-    pub(super) fn note_unsaved(&mut self, guest: GuestId, epoch: Epoch, id: MoveId, why: Unsaved) {
+    pub(super) fn note_unsaved(
+        &mut self,
+        guest: GuestId,
+        epoch: Epoch,
+        id: MigrationId,
+        why: Unsaved,
+    ) {
         if let Some(place) = self.state.place_of(guest, epoch)
             && let Some(copy) = &mut self.state.copies[place]
             && copy.save.is_some_and(|save| save.0 == id)

@@ -3,11 +3,11 @@
 use core::net::Ipv4Addr;
 
 use cluster_proto::ids::{Era, GuestId, Index, Micros, ServiceId, Span};
-use cluster_proto::ledger::types::{HealthCheck, Protocol};
 use cluster_proto::limits;
 use cluster_proto::service::balancing::{
     AnnouncerReport, BackendReport, CheckFailure, LearnedAddresses,
 };
+use cluster_proto::state::types::{HealthCheck, Protocol};
 use el2_hyp::balancer::{
     self, BackendNic, Balancer, Check, Frontend, HEAP_BLOCKS, PortMapping, Service,
 };
@@ -111,26 +111,26 @@ impl<H: Host> Hands<'_, H> {
             self.network.balancer(),
             &mut self.state.balancer,
         );
-        let ledger = node.ledger();
+        let state = node.cluster_state();
         if !sync.is_enabled {
-            if ledger.has_services() && sync.poll_at <= now() {
+            if state.has_services() && sync.poll_at <= now() {
                 sync.enable(balancer);
             }
             return;
         }
         let now = now();
-        let announced = ledger.services().filter(|it| node.announces(it.0, now));
+        let announced = state.services().filter(|it| node.announces(it.0, now));
         let announced = announced.fold(0, |set, (id, _)| set | 1 << id.at());
         let revision = Revision {
             era: node.era(),
-            index: ledger.index,
+            index: state.index,
             announced,
         };
         if sync.configured.replace(revision) != Some(revision) {
             for id in (0..).map(ServiceId).take(limits::SERVICES) {
                 balancer.set_service(
                     id.at(),
-                    describe_service(ledger, id, announced >> id.at() & 1 != 0).as_ref(),
+                    describe_service(state, id, announced >> id.at() & 1 != 0).as_ref(),
                 );
             }
             (sync.poll_at, sync.describe_nics_at) = (now, now);
@@ -145,7 +145,7 @@ impl<H: Host> Hands<'_, H> {
             sync.describe_nics_at = now.after(NIC_INTERVAL);
             for (place, copy) in self.state.copies.iter().enumerate() {
                 if let Some((copy, slot)) = copy.zip(guests::find(place)) {
-                    describe_nics(balancer, ledger, copy.guest, slot);
+                    describe_nics(balancer, state, copy.guest, slot);
                 }
             }
         }
@@ -224,12 +224,12 @@ impl<H: Host> Hands<'_, H> {
     }
 }
 
-fn describe_service(ledger: &BoardLedger, id: ServiceId, is_announced: bool) -> Option<Service> {
-    let service = ledger.service(id)?;
+fn describe_service(state: &BoardLedger, id: ServiceId, is_announced: bool) -> Option<Service> {
+    let service = state.service(id)?;
     let spec = &service.spec;
     let (mut candidates, mut macs) = (0, [Mac([0; 6]); balancer::MAX_BACKENDS]);
     for guest in service.candidates().iter() {
-        if let Some(nic) = ledger.backend_nic(id, guest) {
+        if let Some(nic) = state.backend_nic(id, guest) {
             candidates |= 1 << guest.at();
             macs[guest.at()] = Mac(nic.mac);
         }
@@ -262,7 +262,7 @@ fn describe_service(ledger: &BoardLedger, id: ServiceId, is_announced: bool) -> 
     })
 }
 
-fn describe_nics(balancer: &Balancer, ledger: &BoardLedger, guest: GuestId, slot: &Slot) {
+fn describe_nics(balancer: &Balancer, state: &BoardLedger, guest: GuestId, slot: &Slot) {
     let nics = slot
         .source()
         .guest
@@ -270,13 +270,13 @@ fn describe_nics(balancer: &Balancer, ledger: &BoardLedger, guest: GuestId, slot
         .iter()
         .zip(slot.guest.learned_addresses());
     for (index, ((nic, learned), port)) in nics.zip(slot.ports()).enumerate() {
-        let services = ledger.services().filter(|(id, service)| {
-            (service.candidates() | ledger.backends(*id)).has(guest)
-                && ledger
+        let services = state.services().filter(|(id, service)| {
+            (service.candidates() | state.backends(*id)).has(guest)
+                && state
                     .backend_nic(*id, guest)
                     .is_some_and(|it| it.index == index)
         });
-        let addresses: Vec<Ipv4Addr, MAX_ADDRESSES> = match ledger.nic_address(guest, index) {
+        let addresses: Vec<Ipv4Addr, MAX_ADDRESSES> = match state.nic_address(guest, index) {
             Some(configured) => [configured.address.into()].into(),
             None => learned
                 .iter()

@@ -7,11 +7,11 @@ use core::fmt::Display;
 
 use cluster_proto::bulk::frame::{Name, Secret};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Index};
-use cluster_proto::ledger::types::Digest;
 use cluster_proto::limits::BOARD_GUESTS;
 use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
 use cluster_proto::service::Unstarted;
+use cluster_proto::state::types::Digest;
 use el2_hyp::gate::Authority;
 use el2_hyp::machine::Version;
 use el2_hyp::record::intake::Parts;
@@ -28,7 +28,7 @@ use crate::queue::MAX_BOARD_GUESTS;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Known {
     pub(super) index: Index,
-    /// A sum of the addresses of the boards that were heard, and one of the ledger's.
+    /// A sum of the addresses of the boards that were heard, and one of the cluster state's.
     pub(super) boards: u64,
     pub(super) guests: u64,
 }
@@ -112,22 +112,22 @@ impl State {
         self.secret = Some(Box::new(Secret::new(&key.key, key.cluster)));
     }
 
-    /// A guest of the ledger as this board makes it, none if it cannot.
-    pub(super) fn describe(&self, ledger: &BoardLedger, guest: GuestId) -> Option<Box<Source>> {
-        let found = view::find(self.package.as_ref()?, &self.images, ledger, guest)?;
+    /// A guest of the cluster state as this board makes it, none if it cannot.
+    pub(super) fn describe(&self, state: &BoardLedger, guest: GuestId) -> Option<Box<Source>> {
+        let found = view::find(self.package.as_ref()?, &self.images, state, guest)?;
         Some(Box::new(found))
     }
 
     /// The same, after images have made room that this board keeps only as copies for guests of others. Those that nobody names yet may be on their way to a new guest.
     pub(super) fn describe_without_spares(
         &mut self,
-        ledger: &BoardLedger,
+        state: &BoardLedger,
         guest: GuestId,
     ) -> Option<Box<Source>> {
         let board = BoardId(self.package.as_ref()?.board_number().0);
-        let needed = |digest: &Digest| !ledger.is_spare(digest, board);
+        let needed = |digest: &Digest| !state.is_spare(digest, board);
         self.images.drop_unless(&needed);
-        self.describe(ledger, guest)
+        self.describe(state, guest)
     }
 
     /// Remembers why a guest could not be started here, or that it was.

@@ -1,19 +1,19 @@
-//! What a guest of the ledger is on this board: the package's guest of that name where the ledger still describes the same, else what the ledger says alone.
+//! What a guest of the cluster state is on this board: the package's guest of that name where the cluster state still describes the same, else what the cluster state says alone.
 
-use cluster_proto::from_ledger::{describe, is_packed, without_unagreed};
+use cluster_proto::guest_from_state::{guest_definition, is_packed, strip_uncommitted_rules};
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::{Digest, NO_IMAGE};
 use cluster_proto::manifest::ImageNumber;
 use cluster_proto::package::Package;
+use cluster_proto::state::types::{Digest, NO_IMAGE};
 
 use super::BoardLedger;
 use crate::images::{Images, Source};
 
-/// The guest `id` of the ledger; none if no board could run it, or an image of it is not here.
+/// The guest `id` of the cluster state; none if no board could run it, or an image of it is not here.
 pub fn find(
     package: &Package<'static>,
     images: &Images,
-    ledger: &BoardLedger,
+    state: &BoardLedger,
     id: GuestId,
 ) -> Option<Source> {
     let digest = |number: ImageNumber| {
@@ -21,11 +21,11 @@ pub fn find(
         Some(image.digest.0)
     };
     let mut packed = package.guests().filter_map(Result::ok);
-    if let Some(mut view) = packed.find(|view| is_packed(&view.guest, &digest, ledger, id)) {
-        without_unagreed(&mut view.guest, ledger, id);
+    if let Some(mut view) = packed.find(|view| is_packed(&view.guest, &digest, state, id)) {
+        strip_uncommitted_rules(&mut view.guest, state, id);
         return Some(view.into());
     }
-    let described = describe(ledger, id).ok()?;
+    let described = guest_definition(state, id).ok()?;
     let image = |digest: &Digest| images.find(digest).cloned();
     let kernel = image(&described.kernel)?;
     let initrd = match &described.initrd {

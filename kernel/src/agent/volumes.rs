@@ -1,6 +1,6 @@
-//! Volumes that another board has, too: what the ledger says of them, and what their owners ask of it.
+//! Volumes that another board has, too: what the cluster state says of them, and what their owners ask of it.
 
-use cluster_proto::ledger::types::Reason;
+use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
 use super::BoardAgent;
@@ -20,7 +20,7 @@ impl<H: Host> Hands<'_, H> {
                 secret,
                 place_of: &|guest| self.state.home_of(guest),
             };
-            replication::follow(node.ledger(), &own, &|board| agent.find(board));
+            replication::follow(node.cluster_state(), &own, &|board| agent.find(board));
         }
         for (guest, epoch, change) in replication::questions() {
             agent.ask_for_set(now(), (guest, epoch), change, self);

@@ -18,7 +18,7 @@ use super::{progress, receiver, room};
 use crate::guests::{self, Slot};
 use crate::warn;
 
-/// How long a tool that brings a guest may be silent, microseconds. Of a board's silence the ledger judges.
+/// How long a tool that brings a guest may be silent, microseconds. Of a board's silence the cluster state judges.
 const TOOL_PATIENCE_US: u64 = 3_000_000;
 
 /// A guest that comes.

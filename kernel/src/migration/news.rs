@@ -3,8 +3,8 @@
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::bulk::frame::Name;
-use cluster_proto::ledger::types::Reason;
 use cluster_proto::node::Local;
+use cluster_proto::state::types::Reason;
 use el2_hyp::lock::Mutex;
 use heapless::Deque;
 

@@ -10,7 +10,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use cluster_proto::agent::book::Endpoint;
 use cluster_proto::bulk::CHUNK;
 use cluster_proto::bulk::frame::{Body, Key, Name, Secret};
-use cluster_proto::ids::{Epoch, Era, GuestId, MoveId};
+use cluster_proto::ids::{Epoch, Era, GuestId, MigrationId};
 use el2_hyp::addr::PAGE_SIZE;
 use el2_hyp::arch::monitor;
 use el2_hyp::host::{Host, Network as _};
@@ -62,7 +62,7 @@ pub fn begin(slot: &Slot) -> Result<(), Stays> {
     let name = Name {
         guest: GuestId(0),
         epoch: Epoch(0),
-        id: MoveId(0),
+        id: MigrationId(0),
     };
     let it = Box::new(Packing {
         id: slot.guest.id,

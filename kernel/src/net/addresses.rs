@@ -1,8 +1,8 @@
 //! Whose addresses are whose: what no guest's card may take, and what a description lets a card do.
 
-use cluster_proto::ledger::types::NicAddress;
 use cluster_proto::manifest::{MAX_NIC_MACS, Name, NicRules};
 use cluster_proto::package::Package;
+use cluster_proto::state::types::NicAddress;
 use el2_hyp::device::virtio::net::feature;
 use el2_hyp::frame::{Mac, Vlan};
 use el2_hyp::switch::card_rules::MAX_LISTED;

@@ -29,7 +29,7 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use cluster_proto::agent::book::{Endpoint, Linked};
 use cluster_proto::bulk::frame::claim;
 use cluster_proto::ids::Micros;
-use cluster_proto::manifest::Ipv4Place;
+use cluster_proto::manifest::Ipv4Cidr;
 use cluster_proto::node::Path;
 use cluster_proto::service::is_ask;
 use el2_hyp::arch::timer;
@@ -76,7 +76,7 @@ pub struct Network {
     /// The operator was told that what is for one of the board's networks comes by the other.
     is_crossed: AtomicBool,
     /// The board's place on its network.
-    place: Option<Ipv4Place>,
+    place: Option<Ipv4Cidr>,
     neighbours: Mutex<Neighbours>,
     /// The board as it speaks to itself, for which it needs no address on a network.
     itself: datagram::Own,
@@ -107,7 +107,7 @@ pub struct Addresses {
     /// The Ethernet address, where it is not to be the card's.
     pub mac: Option<Mac>,
     /// The place on an IPv4 network.
-    pub ipv4: Option<Ipv4Place>,
+    pub ipv4: Option<Ipv4Cidr>,
     /// Whether the board belongs to a cluster, whose frames no guest may send.
     pub member: bool,
 }

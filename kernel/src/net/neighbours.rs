@@ -5,7 +5,7 @@
 
 use cluster_proto::agent::book::Endpoint;
 use cluster_proto::limits::BOARDS;
-use cluster_proto::manifest::Ipv4Place;
+use cluster_proto::manifest::Ipv4Cidr;
 use smoltcp::wire::{
     ArpOperation, ArpPacket, ArpRepr, EthernetAddress, EthernetFrame, EthernetProtocol,
     EthernetRepr,
@@ -40,7 +40,7 @@ pub struct Neighbours {
 }
 
 /// Which address's station frames for `to` go to, if that has to be found: its own, or that of the way out of this board's network `place`.
-pub fn next_hop(place: Ipv4Place, to: Endpoint) -> Option<[u8; 4]> {
+pub fn next_hop(place: Ipv4Cidr, to: Endpoint) -> Option<[u8; 4]> {
     let differs = place.address().to_bits() ^ u32::from_be_bytes(to.address);
     let is_near = differs.leading_zeros() >= u32::from(place.prefix());
     match place.gateway() {

@@ -7,13 +7,13 @@ use super::datagram::{self, FRAME_BYTES};
 use super::ntp::Asker;
 use cluster_proto::ids::Micros;
 use cluster_proto::igmp::Reporter;
-use cluster_proto::manifest::Ipv4Place;
+use cluster_proto::manifest::Ipv4Cidr;
 use cluster_proto::node::Path;
 use el2_hyp::lock::Mutex;
 use smoltcp::iface::{Config, Interface, PollIngressSingleResult, SocketSet};
 use smoltcp::phy::{Checksum, Device, DeviceCapabilities, Medium, RxToken, TxToken};
 use smoltcp::time::Instant;
-use smoltcp::wire::{EthernetAddress, HardwareAddress, Ipv4Cidr};
+use smoltcp::wire::{EthernetAddress, HardwareAddress};
 
 /// Frames that wait for the station, and from it.
 const WAITING: usize = 32;
@@ -106,14 +106,14 @@ pub struct Station {
 
 impl Station {
     /// A station with this Ethernet address, at that place.
-    pub fn new(mac: [u8; 6], place: Option<Ipv4Place>, seed: u64) -> Self {
+    pub fn new(mac: [u8; 6], place: Option<Ipv4Cidr>, seed: u64) -> Self {
         let mut config = Config::new(HardwareAddress::Ethernet(EthernetAddress(mac)));
         config.random_seed = seed;
         let wire = &mut Wire(&mut OUTBOX.lock());
         let mut interface = Interface::new(config, wire, Instant::ZERO);
         if let Some(place) = place {
             interface.update_ip_addrs(|addresses| {
-                let own = Ipv4Cidr::new(place.address(), place.prefix());
+                let own = smoltcp::wire::Ipv4Cidr::new(place.address(), place.prefix());
                 addresses.push(own.into()).expect("room for one address");
             });
             // So that switches which look at memberships let the cluster's frames through.

@@ -1,7 +1,7 @@
 //! The end at which a protected guest runs: it stops the guest for checkpoints, sends them, and lets output go when they are safe.
 //!
 //! One checkpoint is under way at a time. If the backup fails, output goes on waiting: the cluster could still give it the guest. Only when the lane is [abandoned](lanes::abandon),
-//! which is when the ledger shows no backup, all of it leaves.
+//! which is when the cluster state shows no backup, all of it leaves.
 
 use alloc::boxed::Box;
 use core::fmt::Display;
@@ -9,9 +9,9 @@ use core::fmt::Display;
 use cluster_proto::bulk::Verdict;
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::ids::Span;
-use cluster_proto::ledger::types::{Protection, Reason};
 use cluster_proto::node::Local;
 use cluster_proto::pace::Pace;
+use cluster_proto::state::types::{Protection, Reason};
 use el2_hyp::arch::timer::{self, microseconds, ticks};
 use el2_hyp::checkpoint::cadence::Demand;
 use el2_hyp::checkpoint::primary::{Primary, Step};

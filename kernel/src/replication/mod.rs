@@ -18,11 +18,11 @@ use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering}
 use cluster_proto::agent::book::{Destination, Endpoint};
 use cluster_proto::bulk::frame::{Secret, claim};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, Span};
-use cluster_proto::ledger::types::{Phase, Replicas, SetChange, Volume, VolumeKind};
 use cluster_proto::limits::BOARD_REPLICAS;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::owner::Other;
 use cluster_proto::service::volumes::Renewals;
+use cluster_proto::state::types::{Phase, Replicas, SetChange, Volume, VolumeKind};
 use el2_hyp::arch::timer;
 use el2_hyp::device::virtio::block::disk::{Operation, Piece, Refused, Tag};
 use el2_hyp::host::{Host, Network as _};
@@ -55,9 +55,9 @@ static DEVICES: [[AtomicU8; VIRTIO_SLOTS as usize]; MAX_BOARD_GUESTS] =
 static CALLED: AtomicBool = AtomicBool::new(false);
 /// When it is to look even if nobody calls, by the counter.
 static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
-/// For which ledger it was told that volumes are missing.
+/// For which cluster state it was told that volumes are missing.
 static TOLD: AtomicU64 = AtomicU64::new(u64::MAX);
-/// For which ledger the sets were brought in line last.
+/// For which cluster state the sets were brought in line last.
 static FOLLOWED: AtomicU64 = AtomicU64::new(u64::MAX);
 
 fn sets() -> &'static [Mutex<Option<Box<Set>>>] {
@@ -193,17 +193,17 @@ pub struct Own<'a> {
     pub place_of: &'a dyn Fn(GuestId) -> Option<usize>,
 }
 
-/// Brings the sets in line with the ledger. `find` knows where boards are.
-pub fn follow(ledger: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Option<Destination>) {
-    if FOLLOWED.swap(ledger.index.0, Ordering::Relaxed) == ledger.index.0 {
+/// Brings the sets in line with the cluster state. `find` knows where boards are.
+pub fn follow(state: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Option<Destination>) {
+    if FOLLOWED.swap(state.index.0, Ordering::Relaxed) == state.index.0 {
         return;
     }
-    // Something is to be looked at again, though the ledger stays as it is.
+    // Something is to be looked at again, though the cluster state stays as it is.
     let mut again = false;
-    for (id, ..) in ledger.guests().filter(|it| !ledger.is_successor(it.0)) {
-        let replicas = ledger.replicas(id);
+    for (id, ..) in state.guests().filter(|it| !state.is_successor(it.0)) {
+        let replicas = state.replicas(id);
         if replicas.is_some_and(|it| it.boards.has(own.board))
-            && let Err(why) = prepare(ledger, id, (own.place_of)(id))
+            && let Err(why) = prepare(state, id, (own.place_of)(id))
         {
             again |= why == NoVolume::Taken;
             let is_yet_to_be_made =
@@ -211,7 +211,7 @@ pub fn follow(ledger: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Opt
             // An order has them for a while, or the set before.
             if why != NoVolume::Taken
                 && !is_yet_to_be_made
-                && TOLD.swap(ledger.index.0, Ordering::Relaxed) != ledger.index.0
+                && TOLD.swap(state.index.0, Ordering::Relaxed) != state.index.0
             {
                 warn!("guest {id}: this board has no replica of its volumes: {why}");
             }
@@ -220,10 +220,10 @@ pub fn follow(ledger: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Opt
     for place in sets() {
         let mut place = place.lock();
         let Some(set) = place.as_mut() else { continue };
-        let is_same = set.has_names(volumes(ledger, set.guest));
-        let is_local = set.has_names(local_volumes(ledger, set.guest, own.board));
-        match known(ledger, own, set.guest, find).filter(|_| is_same) {
-            // That ends first, whatever the ledger says by now. All is looked at again then.
+        let is_same = set.has_names(volumes(state, set.guest));
+        let is_local = set.has_names(local_volumes(state, set.guest, own.board));
+        match known(state, own, set.guest, find).filter(|_| is_same) {
+            // That ends first, whatever the cluster state says by now. All is looked at again then.
             _ if matches!(set.passage, Some(Passage::Parts | Passage::Leaves)) => {}
             None if is_local && set.passage == Some(Passage::Joins) => {}
             Some(known) => {
@@ -233,7 +233,7 @@ pub fn follow(ledger: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Opt
                     .any(|it| it.is_in && known.at(it.board).is_none());
                 set.follow(known);
             }
-            None if is_local && set.part(ledger.epoch(set.guest)) => {}
+            None if is_local && set.part(state.epoch(set.guest)) => {}
             None => set.retire(),
         }
         again |= set.is_retired();
@@ -256,18 +256,18 @@ pub fn look_again() {
     TOLD.store(u64::MAX, Ordering::Relaxed);
 }
 
-/// What a set is to know of the ledger; none if this board is to have no replica of it.
+/// What a set is to know of the cluster state; none if this board is to have no replica of it.
 fn known(
-    ledger: &BoardLedger,
+    state: &BoardLedger,
     own: &Own<'_>,
     id: GuestId,
     find: &dyn Fn(BoardId) -> Option<Destination>,
 ) -> Option<Known> {
     // What waits to take another guest's place has its volumes then.
-    let is_here = |it: &&Replicas| it.boards.has(own.board) && !ledger.is_successor(id);
-    let replicas = ledger.replicas(id).filter(is_here)?;
-    let guest = ledger.guest(id)?;
-    let others = Other::all(ledger, replicas, own.board);
+    let is_here = |it: &&Replicas| it.boards.has(own.board) && !state.is_successor(id);
+    let replicas = state.replicas(id).filter(is_here)?;
+    let guest = state.guest(id)?;
+    let others = Other::all(state, replicas, own.board);
     let endpoint = |other: &Other| {
         let Destination::One(at) = find(other.board)? else {
             return None;
@@ -279,7 +279,7 @@ fn known(
         replicas: replicas.clone(),
         endpoints: others.iter().filter_map(endpoint).collect(),
         others,
-        epoch: ledger.epoch(id),
+        epoch: state.epoch(id),
         owner: (guest.phase != Phase::Unowned).then_some(guest.owner),
         board: own.board,
         incarnation: own.incarnation,
@@ -289,15 +289,15 @@ fn known(
 }
 
 /// The names of a guest's replicated volumes.
-fn volumes(ledger: &BoardLedger, id: GuestId) -> impl Iterator<Item = &str> {
-    ledger.replicated(id).map(|volume| volume.name.as_str())
+fn volumes(state: &BoardLedger, id: GuestId) -> impl Iterator<Item = &str> {
+    state.replicated(id).map(|volume| volume.name.as_str())
 }
 
 /// The names of a guest's local volumes on a board.
-fn local_volumes(ledger: &BoardLedger, id: GuestId, board: BoardId) -> impl Iterator<Item = &str> {
+fn local_volumes(state: &BoardLedger, id: GuestId, board: BoardId) -> impl Iterator<Item = &str> {
     let is_its =
         move |it: &&Volume| (it.guest, it.kind, it.board) == (id, VolumeKind::Local, board);
-    let its = ledger.volumes.iter().flatten().filter(is_its);
+    let its = state.volumes.iter().flatten().filter(is_its);
     its.map(|volume| volume.name.as_str())
 }
 
@@ -305,12 +305,12 @@ fn local_volumes(ledger: &BoardLedger, id: GuestId, board: BoardId) -> impl Iter
 ///
 /// # Errors
 /// [`NoVolume`], `Taken` also while the set of its former volumes still has something under way.
-pub fn prepare(ledger: &BoardLedger, id: GuestId, place: Option<usize>) -> Result<(), NoVolume> {
+pub fn prepare(state: &BoardLedger, id: GuestId, place: Option<usize>) -> Result<(), NoVolume> {
     let mut free = None;
     for (at, place) in SETS.iter().enumerate() {
         match &*place.lock() {
             Some(set) if set.guest == id => {
-                let is_same = set.has_names(volumes(ledger, id)) && !set.is_retired();
+                let is_same = set.has_names(volumes(state, id)) && !set.is_retired();
                 return is_same.then_some(()).ok_or(NoVolume::Taken);
             }
             Some(_) => {}
@@ -328,9 +328,9 @@ pub fn prepare(ledger: &BoardLedger, id: GuestId, place: Option<usize>) -> Resul
         .filter(has_them)
         .and_then(guests::find)
         .map(|it| &it.guest);
-    let set = Set::new(at, id, volumes(ledger, id), guest.map(|it| it.id))?;
+    let set = Set::new(at, id, volumes(state, id), guest.map(|it| it.id))?;
     let extents = set.extents();
-    // It is yet to know what the ledger says.
+    // It is yet to know what the cluster state says.
     FOLLOWED.store(u64::MAX, Ordering::Relaxed);
     *SETS[at].lock() = Some(set);
     for (volume, extent) in (0..).zip(extents) {
@@ -342,11 +342,11 @@ pub fn prepare(ledger: &BoardLedger, id: GuestId, place: Option<usize>) -> Resul
 }
 
 /// Whether a guest could ever get the volumes that were [prepared](prepare) for it on this board. Else it would boot for nothing.
-pub fn may_count(ledger: &BoardLedger, id: GuestId) -> bool {
+pub fn may_count(state: &BoardLedger, id: GuestId) -> bool {
     let mark = |place: &Mutex<Option<Box<Set>>>| {
         Some(place.lock().as_ref().filter(|it| it.guest == id)?.mark())
     };
-    let known = ledger.replicas(id).zip(ledger.guest(id));
+    let known = state.replicas(id).zip(state.guest(id));
     let known = known.zip(sets().iter().find_map(mark));
     known.is_none_or(|((set, guest), mark)| mark.may_count(set, guest.owner))
 }

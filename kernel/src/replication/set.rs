@@ -1,4 +1,4 @@
-//! One guest's replicated volumes on this board, as the ledger has them: it owns them, or follows the board that does.
+//! One guest's replicated volumes on this board, as the cluster state has them: it owns them, or follows the board that does.
 
 pub mod passage;
 mod tell;
@@ -9,8 +9,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use cluster_proto::agent::book::Endpoint;
 use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::{Body, Key, Name, Secret};
-use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MoveId, Span};
-use cluster_proto::ledger::types::{Replicas, SetChange};
+use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MigrationId, Span};
 use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::follower::{Follower, may_follow};
@@ -18,6 +17,7 @@ use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::{self, Others, Owner, Setup};
 use cluster_proto::replication::{Mark, PEERS, Position, Tag};
 use cluster_proto::service::volumes::Renewal;
+use cluster_proto::state::types::{Replicas, SetChange};
 use el2_hyp::device::virtio::block::disk::{self, Operation, Piece, Refused};
 use el2_hyp::volume::{Extent, Sector};
 
@@ -101,7 +101,7 @@ pub struct Set {
     has_told: bool,
     /// What it knows is of another history than what is under way.
     is_foreign: bool,
-    /// The ledger has no such replica on this board any more.
+    /// The cluster state has no such replica on this board any more.
     is_retired: bool,
     /// The disk has failed to write something, in this life of the board.
     has_failed: bool,
@@ -185,13 +185,13 @@ impl Set {
         names.eq(self.store.volumes.iter().map(|it| it.name.as_str()))
     }
 
-    /// Takes in what the ledger says. In another history epochs may begin anew, and nothing is known of where replicas stand.
+    /// Takes in what the cluster state says. In another history epochs may begin anew, and nothing is known of where replicas stand.
     pub fn follow(&mut self, known: Known) {
         self.is_foreign |= self.known.as_ref().is_some_and(|it| it.era != known.era);
         self.known = Some(known);
     }
 
-    /// The ledger has no such replica on this board any more.
+    /// The cluster state has no such replica on this board any more.
     pub fn retire(&mut self) {
         self.is_retired = true;
     }
@@ -299,7 +299,7 @@ impl Set {
                 let none = Key::within(Name {
                     guest: self.guest,
                     epoch: Epoch(0),
-                    id: MoveId(0),
+                    id: MigrationId(0),
                 });
                 let key = self.stream.as_ref().map_or(&none, |it| &it.0);
                 follower.complete(&mut self.store, key, tag, well);
@@ -380,7 +380,7 @@ impl Set {
                         let name = Name {
                             guest: self.guest,
                             epoch: self.epoch,
-                            id: MoveId::of_volumes(
+                            id: MigrationId::of_volumes(
                                 STREAMS.fetch_add(1, Ordering::Relaxed) + 1,
                                 board,
                             ),
@@ -443,7 +443,7 @@ impl Set {
         slot.is_none_or(|slot| slot.guest.is_stopping())
     }
 
-    /// Becomes what the ledger says, as soon as the disk is done with what was under way.
+    /// Becomes what the cluster state says, as soon as the disk is done with what was under way.
     fn take_role(&mut self, now: Micros) {
         let known = self.known.as_ref();
         let known = known.filter(|_| !self.is_retired && !self.is_foreign);

@@ -11,7 +11,7 @@ mod reading;
 
 use core::task::Poll;
 
-use cluster_proto::ids::MoveId;
+use cluster_proto::ids::MigrationId;
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
 use cluster_proto::service::volumes::{VolumeOrder, VolumeState, VolumeTask, VolumeTrouble};
 use el2_hyp::arch::timer;
@@ -181,7 +181,13 @@ impl Job {
             waits: false,
         };
         let (sources, is_saved) = (&job.plan.sources, order.task == VolumeTask::CopyWhenSaved);
-        let keep = || moment::keep(sources, CHUNK_SECTORS, is_saved.then_some(MoveId(order.id)));
+        let keep = || {
+            moment::keep(
+                sources,
+                CHUNK_SECTORS,
+                is_saved.then_some(MigrationId(order.id)),
+            )
+        };
         let begun = job.plan.hold(order.task, disk).and_then(|()| {
             let is_kept = sources.is_empty() || keep().is_some();
             is_kept.then_some(()).ok_or(VolumeTrouble::Busy)
@@ -212,7 +218,7 @@ impl Job {
 
     /// Whether it waits for a guest to be saved.
     fn awaits_moment(&self) -> bool {
-        moment::awaits(MoveId(self.order.id))
+        moment::awaits(MigrationId(self.order.id))
     }
 
     /// How far it is.

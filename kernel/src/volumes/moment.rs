@@ -5,7 +5,7 @@
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use alloc::vec::Vec;
-use cluster_proto::ids::MoveId;
+use cluster_proto::ids::MigrationId;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::MAX_PIECES;
 use el2_hyp::lock::Mutex;
@@ -27,7 +27,7 @@ struct Moment {
     snapshots: Vec<Snapshot>,
     held: Vec<Held>,
     /// It is that at which a guest is saved under this name, and has not come yet.
-    awaited: Option<MoveId>,
+    awaited: Option<MigrationId>,
 }
 
 /// Whether these bytes can be written from a sector on. If not, they are copied soon.
@@ -45,7 +45,7 @@ static MOMENT: Mutex<Option<Moment>> = Mutex::new(None);
 static IS_KEPT: AtomicBool = AtomicBool::new(false);
 
 /// Keeps what these volumes hold now, or when a guest is saved under the name `awaited`, until it is [copied](read), so many sectors at once; none while that is done for others, or without memory.
-pub fn keep(sources: &[Extent], piece: u64, awaited: Option<MoveId>) -> Option<()> {
+pub fn keep(sources: &[Extent], piece: u64, awaited: Option<MigrationId>) -> Option<()> {
     let mut moment = MOMENT.lock();
     if moment.is_some() {
         return None;
@@ -63,13 +63,13 @@ pub fn keep(sources: &[Extent], piece: u64, awaited: Option<MoveId>) -> Option<(
 }
 
 /// Whether volumes are to be kept when a guest is saved under that name.
-pub fn awaits(id: MoveId) -> bool {
+pub fn awaits(id: MigrationId) -> bool {
     let moment = MOMENT.lock();
     moment.as_ref().is_some_and(|it| it.awaited == Some(id))
 }
 
 /// A guest that is saved under that name is still, and its disks have nothing under way.
-pub fn begin(id: MoveId) {
+pub fn begin(id: MigrationId) {
     if let Some(moment) = &mut *MOMENT.lock()
         && moment.awaited.take_if(|it| *it == id).is_some()
     {

@@ -2,10 +2,10 @@
 
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::readiness::Readiness;
-use cluster_proto::ledger::types::{Hindrance, Volume, VolumeKind};
 use cluster_proto::replication::Mark;
 use cluster_proto::service::volumes::{VolumeOrder, VolumeTask};
+use cluster_proto::state::readiness::Readiness;
+use cluster_proto::state::types::{ReplicaObstacle, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use el2_hyp::volume::table::UNIT_SECTORS;
 
@@ -15,12 +15,12 @@ use crate::disk::{BoardDisk, Holder, disk};
 use crate::random;
 
 /// What the disk has of a guest's volumes. One that is being made or filled is not in the table yet.
-pub fn readiness(ledger: &BoardLedger, guest: GuestId) -> Readiness {
+pub fn readiness(state: &BoardLedger, guest: GuestId) -> Readiness {
     let Some(disk) = disk() else {
         return Readiness::Missing;
     };
     let mut is_unused = true;
-    let volumes = ledger.volumes.iter().flatten();
+    let volumes = state.volumes.iter().flatten();
     for volume in volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral) {
         let Some(name) = Label::new(&volume.name).filter(|name| disk.find(name).is_ok()) else {
             return Readiness::Missing;
@@ -40,39 +40,39 @@ pub fn readiness(ledger: &BoardLedger, guest: GuestId) -> Readiness {
 /// # Errors
 /// Why the disk cannot have them.
 pub fn provide(
-    ledger: &BoardLedger,
+    state: &BoardLedger,
     (board, guest): (BoardId, GuestId),
     wish: Provision,
-) -> Result<(), Hindrance> {
+) -> Result<(), ReplicaObstacle> {
     let disk = disk().filter(|it| !it.is_read_only());
     let (disk, mut table) = disk
         .and_then(|it| Some((it, it.table()?)))
-        .ok_or(Hindrance::NoDisk)?;
+        .ok_or(ReplicaObstacle::NoDisk)?;
     if disk.has_failed() {
-        return Err(Hindrance::DiskFailed);
+        return Err(ReplicaObstacle::DiskFailed);
     }
-    let sizes = ledger.replicas(guest).map_or(&[][..], |it| &it.sizes);
+    let sizes = state.replicas(guest).map_or(&[][..], |it| &it.sizes);
     let mut first = None;
-    for (volume, &mib) in ledger.replicated(guest).zip(sizes) {
-        let name = Label::new(&volume.name).ok_or(Hindrance::NameTaken)?;
-        let mut others = ledger.volumes.iter().flatten();
-        let is_anothers = |it: &Volume| it.guest != guest && !ledger.is_successor(it.guest);
+    for (volume, &mib) in state.replicated(guest).zip(sizes) {
+        let name = Label::new(&volume.name).ok_or(ReplicaObstacle::NameTaken)?;
+        let mut others = state.volumes.iter().flatten();
+        let is_anothers = |it: &Volume| it.guest != guest && !state.is_successor(it.guest);
         if others
-            .any(|it| it.name == volume.name && is_anothers(it) && ledger.boards_of(it).has(board))
+            .any(|it| it.name == volume.name && is_anothers(it) && state.boards_of(it).has(board))
         {
-            return Err(Hindrance::NameTaken);
+            return Err(ReplicaObstacle::NameTaken);
         }
         let sectors = u64::from(mib) * UNIT_SECTORS;
         let (task, fits) = match table.find(&name) {
             None => (VolumeTask::Make, table.create(name, sectors, false).is_ok()),
             Some(it) if it.is_read_only() || !may_use(disk, &name, wish) => {
-                return Err(Hindrance::NameTaken);
+                return Err(ReplicaObstacle::NameTaken);
             }
             Some(it) if it.extent().sectors() >= sectors => continue,
             Some(_) => (VolumeTask::Grow, table.grow(&name, sectors).is_ok()),
         };
         if !fits {
-            return Err(Hindrance::NoRoom);
+            return Err(ReplicaObstacle::NoRoom);
         }
         first = first.or(Some((task, &volume.name, mib)));
     }

@@ -3,14 +3,14 @@
 
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, Name, Part, Secret, claim};
 use cluster_proto::bulk::{Chunk, Incoming, MAX_RING, Outgoing, Refusal, Seen, Verdict};
-use cluster_proto::ids::{Epoch, Era, GuestId, Micros, MoveId};
+use cluster_proto::ids::{Epoch, Era, GuestId, Micros, MigrationId};
 use libfuzzer_sys::arbitrary::{self, Arbitrary, Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
 
 const NAME: Name = Name {
     guest: GuestId(1),
     epoch: Epoch(2),
-    id: MoveId(3),
+    id: MigrationId(3),
 };
 
 #[derive(Arbitrary, Debug)]

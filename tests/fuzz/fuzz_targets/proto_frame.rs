@@ -4,9 +4,9 @@
 
 use std::sync::Mutex;
 
-use cluster_proto::ids::{BoardId, Incarnation, Micros, };
-use cluster_proto::ledger::types::{Board, Capacity, Seats};
+use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::node::{Effect, FrameKey, Node, Setup};
+use cluster_proto::state::types::{Board, Capacity, Seats};
 use cluster_proto::wire::auth::{Authenticator, ClusterKey};
 use cluster_proto::wire::codec::{Reader, Wire, Writer};
 use cluster_proto::wire::frame::{self, Envelope, HEADER, Party, Recipient};
@@ -20,17 +20,25 @@ const CLUSTER: u32 = 7;
 const PEER: Incarnation = Incarnation(99);
 
 fn boot(node: &mut Board0) {
-    let setup = Setup { capacity: Capacity::new(1_024, 4), journal: true, ..Setup::new(BoardId(0), FrameKey {
-            key: [3; 32],
-            cluster: CLUSTER,
-        }, (Incarnation(5), 6)) };
-    node.boot(&setup, Micros(1), |ledger| {
+    let setup = Setup {
+        capacity: Capacity::new(1_024, 4),
+        journal: true,
+        ..Setup::new(
+            BoardId(0),
+            FrameKey {
+                key: [3; 32],
+                cluster: CLUSTER,
+            },
+            (Incarnation(5), 6),
+        )
+    };
+    node.boot(&setup, Micros(1), |state| {
         let mut seats = Seats::NONE;
         for at in 0..3u8 {
-            ledger.boards[usize::from(at)] = Some(Board::new(Default::default(), true, false));
+            state.boards[usize::from(at)] = Some(Board::new(Default::default(), true, false));
             seats.add(BoardId(at));
         }
-        ledger.seats = seats;
+        state.seats = seats;
     });
 }
 

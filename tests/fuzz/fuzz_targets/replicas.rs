@@ -4,8 +4,9 @@
 use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::{Body, Key, MAX_WORD, Name, Secret};
 use cluster_proto::bulk::{Seen, Verdict};
-use cluster_proto::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MoveId};
-use cluster_proto::ledger::types::{Replica, Replicas};
+use cluster_proto::ids::{
+    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MigrationId,
+};
 use cluster_proto::replication::changes::{Changes, Regions};
 use cluster_proto::replication::follower::Follower;
 use cluster_proto::replication::order::Run;
@@ -13,6 +14,7 @@ use cluster_proto::replication::owner::{Known, Other, Owner, Setup};
 use cluster_proto::replication::record::Record;
 use cluster_proto::replication::word::{Extension, Standing, Tail, Word};
 use cluster_proto::replication::{Board, Mark, Operation, Position, RING, Tag};
+use cluster_proto::state::types::{Replica, Replicas};
 use libfuzzer_sys::arbitrary::{self, Arbitrary, Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
 
@@ -115,7 +117,7 @@ enum Step<'a> {
     },
     Flush,
     Wait(u16),
-    Ledger {
+    ClusterState {
         generation: u8,
         members: u8,
         boards: u8,
@@ -238,13 +240,18 @@ fn own(steps: &[Step], key: &Key) {
                         sectors: sectors.into(),
                     })
                 });
-                (word.compared[0].number, word.compared[0].blocks) = (compared.0.into(), compared.1);
+                (word.compared[0].number, word.compared[0].blocks) =
+                    (compared.0.into(), compared.1);
                 let extension = (name & 4 != 0).then_some(Extension {
                     turn_number: u32::from(name >> 3),
                     saved: word.flushed,
                 });
                 let room = &mut [0; MAX_WORD];
-                owner.hear(now, from(second), &Body::Word(word.to_extended(extension, room)));
+                owner.hear(
+                    now,
+                    from(second),
+                    &Body::Word(word.to_extended(extension, room)),
+                );
             }
             Step::Seen {
                 second,
@@ -275,18 +282,32 @@ fn own(steps: &[Step], key: &Key) {
             }
             Step::Flush if token % 3 == 1 && owner.has_room() => {
                 token += 1;
-                owner.read_verified(Run { volume: 0, first: 8, sectors: 8 }, token);
+                owner.read_verified(
+                    Run {
+                        volume: 0,
+                        first: 8,
+                        sectors: 8,
+                    },
+                    token,
+                );
             }
             Step::Flush if token % 2 == 1 => {
                 token += 1;
-                owner.mend(Run { volume: 0, first: 0, sectors: 1 + token % 8 }, token);
+                owner.mend(
+                    Run {
+                        volume: 0,
+                        first: 0,
+                        sectors: 1 + token % 8,
+                    },
+                    token,
+                );
             }
             Step::Flush if owner.has_room() => {
                 token += 1;
                 owner.flush(token);
             }
             Step::Wait(time) => now.0 += u64::from(*time) * 100,
-            Step::Ledger {
+            Step::ClusterState {
                 generation,
                 members,
                 boards,
@@ -332,7 +353,7 @@ fuzz_target!(|input: &[u8]| {
         let name = Name {
             guest: GuestId(1),
             epoch: Epoch(2),
-            id: MoveId::of_volumes(1, BoardId(1)),
+            id: MigrationId::of_volumes(1, BoardId(1)),
         };
         let key = Secret::new(&[7; 32], 9).stream(Era::BLANK, name);
         follow(&steps, &key);

@@ -1,9 +1,9 @@
 //! Runs: first a phase of faults that looks for what is unsafe, then a healed world that must become whole.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Operation, Phase, Wanted};
 use cluster_proto::pace::Pace;
 use cluster_proto::placement::{Choice, choose, fits_elsewhere};
+use cluster_proto::state::types::{Operation, Phase, Wanted};
 use cluster_proto::wire::note::Note;
 
 use crate::dice::Dice;
@@ -119,9 +119,9 @@ fn whole(world: &mut World) -> Result<Option<String>, Violation> {
         return Ok(Some("no leader".into()));
     };
     let node = &world.machines[at].node;
-    let ledger = node.ledger();
-    let all_disarmed = ledger.disarmed;
-    if all_disarmed || ledger.boards().any(|(_, board)| board.disarmed) {
+    let state = node.cluster_state();
+    let all_disarmed = state.disarmed;
+    if all_disarmed || state.boards().any(|(_, board)| board.disarmed) {
         for board in 0..world.machines.len() {
             let off = Operation::Disarm {
                 board: BoardId(board as u8),
@@ -139,17 +139,17 @@ fn whole(world: &mut World) -> Result<Option<String>, Violation> {
     }
     for (board, machine) in world.machines.iter().enumerate() {
         let id = BoardId(board as u8);
-        if machine.node.era() != node.era() || machine.node.ledger().index != ledger.index {
+        if machine.node.era() != node.era() || machine.node.cluster_state().index != state.index {
             return Ok(Some(format!("board {board} is behind")));
         }
-        if ledger
+        if state
             .seats
             .memory(id)
             .is_some_and(|memory| memory != machine.node.memory())
         {
             return Ok(Some(format!("board {board} has no seat")));
         }
-        let Some(entry) = ledger.board(id) else {
+        let Some(entry) = state.board(id) else {
             continue;
         };
         if !machine.witness
@@ -175,19 +175,19 @@ fn confirm_return(world: &mut World) -> Result<(), Violation> {
 }
 
 fn guests_whole(world: &World, at: usize) -> Option<String> {
-    let ledger = world.machines[at].node.ledger();
-    for (id, epoch, guest) in ledger.guests() {
+    let state = world.machines[at].node.cluster_state();
+    for (id, epoch, guest) in state.guests() {
         let place = usize::from(guest.owner.0);
         match (guest.wanted, guest.phase) {
             (Wanted::Stopped, Phase::Unowned) => {}
             (Wanted::Running, Phase::Unowned) => {
-                if choose(ledger, id) != Choice::Nowhere {
+                if choose(state, id) != Choice::Nowhere {
                     return Some(format!("guest {id} does not run, but could"));
                 }
             }
             (Wanted::Running, Phase::Running) => {
-                let drained = ledger.board(guest.owner).is_some_and(|board| board.drained);
-                if drained && fits_elsewhere(ledger, id, guest.owner) {
+                let drained = state.board(guest.owner).is_some_and(|board| board.drained);
+                if drained && fits_elsewhere(state, id, guest.owner) {
                     return Some(format!("guest {id} has not left"));
                 }
                 if guest.moving.is_some() {
@@ -205,7 +205,7 @@ fn guests_whole(world: &World, at: usize) -> Option<String> {
         }
     }
     let stray = |machine: &Machine, guest: usize| {
-        let owned = ledger.guest(GuestId(guest as u16)).is_some();
+        let owned = state.guest(GuestId(guest as u16)).is_some();
         machine.arrived[guest].is_some()
             || machine.awaited[guest].is_some()
             || (machine.copies[guest].is_some() && !owned)
@@ -281,7 +281,7 @@ pub fn trace(plan: &[(u64, Act)]) -> String {
         .collect()
 }
 
-/// What every board thinks at the end of a run, and what the last leader's ledger says happened.
+/// What every board thinks at the end of a run, and what the last leader's cluster state says happened.
 #[must_use]
 pub fn post_mortem(seed: u64, cast: &Cast, plan: &Plan) -> String {
     use std::fmt::Write;
@@ -307,8 +307,8 @@ pub fn post_mortem(seed: u64, cast: &Cast, plan: &Plan) -> String {
             node.role(),
             node.leader().map(|leader| leader.0),
             node.commit(),
-            node.ledger().index,
-            node.ledger().tenure(BoardId(board as u8)),
+            node.cluster_state().index,
+            node.cluster_state().tenure(BoardId(board as u8)),
             node.lease().holds(machine.clock.local(world.now)),
             node.config()
                 .iter()
@@ -335,12 +335,13 @@ pub fn post_mortem(seed: u64, cast: &Cast, plan: &Plan) -> String {
             index = index.next();
         }
     }
-    if let Some(newest) = world
-        .machines
-        .iter()
-        .max_by_key(|machine| (machine.node.era().generation, machine.node.ledger().index))
-    {
-        for event in newest.node.ledger().events.iter() {
+    if let Some(newest) = world.machines.iter().max_by_key(|machine| {
+        (
+            machine.node.era().generation,
+            machine.node.cluster_state().index,
+        )
+    }) {
+        for event in newest.node.cluster_state().events.iter() {
             let _ = writeln!(
                 text,
                 "  {:>6} {:9} {:?} board {:?} guest {:?} epoch {}",

@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
-use cluster_proto::ledger::types::{Board, Capacity, Seats};
 use cluster_proto::limits::{GUESTS, LOG, SEATS, VOLUMES};
 use cluster_proto::node::{Effect, FrameKey, Node, Setup, Sink};
 use cluster_proto::pace::Pace;
+use cluster_proto::state::types::{Board, Capacity, Seats};
 use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::frame::Recipient;
 
@@ -257,10 +257,10 @@ fn booted<const B: usize>(board: u8, boards: u8) -> Box<RealNode<B>> {
             (Incarnation(u64::from(board) + 1_000), u64::from(board) + 77),
         )
     };
-    node.boot(&setup, Micros(1), |ledger| {
+    node.boot(&setup, Micros(1), |state| {
         let mut seats = Seats::NONE;
         for at in 0..boards {
-            ledger.boards[usize::from(at)] = Some(Board::new(
+            state.boards[usize::from(at)] = Some(Board::new(
                 format!("board{at}").as_str().try_into().unwrap_or_default(),
                 usize::from(at) < SEATS,
                 false,
@@ -269,7 +269,7 @@ fn booted<const B: usize>(board: u8, boards: u8) -> Box<RealNode<B>> {
                 seats.add(BoardId(at));
             }
         }
-        ledger.seats = seats;
+        state.seats = seats;
     });
     node
 }

@@ -1,4 +1,4 @@
-//! What must hold of guests that move: who has asked for a hand-over stands still until the ledger has answered, and a guest goes on as it was when it
+//! What must hold of guests that move: who has asked for a hand-over stands still until the cluster state has answered, and a guest goes on as it was when it
 //! was stopped.
 
 use std::collections::HashMap;

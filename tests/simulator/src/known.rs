@@ -1,8 +1,8 @@
 //! What a board knows of its cluster's history.
 
 use cluster_proto::ids::{BoardId, Era, Index, Memory, Term};
-use cluster_proto::ledger::types::Seats;
 use cluster_proto::node::Node;
+use cluster_proto::state::types::Seats;
 use cluster_proto::wire::auth::Authenticator;
 
 /// How far a board's log goes, and whom it names as voters.

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MoveId};
-use cluster_proto::ledger::types::{Outcome, Protection, RequestId};
+use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MigrationId};
 use cluster_proto::node::{Effect, Journal, Node, Sink};
+use cluster_proto::state::types::{Outcome, Protection, RequestId};
 use cluster_proto::wire::auth::{Authenticator, LifeKey, TAG};
 use cluster_proto::wire::frame::Recipient;
 
@@ -80,15 +80,15 @@ pub enum Work {
     /// A record for the disk.
     Persist(Journal, Vec<u8>),
     /// Start a copy, from what a move brought or from images.
-    Start(GuestId, Epoch, Option<MoveId>),
+    Start(GuestId, Epoch, Option<MigrationId>),
     /// Move a copy to a board.
-    Move(GuestId, Epoch, MoveId, BoardId),
+    Move(GuestId, Epoch, MigrationId, BoardId),
     /// Keep a copy up to date on a board.
-    Protect(GuestId, MoveId, BoardId, Protection),
+    Protect(GuestId, MigrationId, BoardId, Protection),
     /// Nothing waits for that any more.
-    Unprotect(GuestId, MoveId),
+    Unprotect(GuestId, MigrationId),
     /// A move is off.
-    Abandon(GuestId, MoveId),
+    Abandon(GuestId, MigrationId),
     /// A copy that was stopped for its hand-over stays, in another epoch.
     Renew(GuestId, Epoch, Epoch),
     /// Freeze a copy.
@@ -249,7 +249,7 @@ pub struct Running {
     /// Whether its processors are stopped.
     pub frozen: bool,
     /// The move that is being carried out with it.
-    pub moved: Option<MoveId>,
+    pub moved: Option<MigrationId>,
     /// Whether its processors are stopped for its hand-over.
     pub stopped: bool,
     /// The guest's state: how often it has had effects since it was started from its images.
@@ -281,7 +281,7 @@ pub struct Arrived {
     /// In which epoch.
     pub epoch: Epoch,
     /// Which move.
-    pub id: MoveId,
+    pub id: MigrationId,
     /// The guest's state.
     pub count: u64,
 }

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Index, Memory, Term};
-use cluster_proto::ledger::types::{Decree, Happening, Operation, Phase, Reason, Seats};
 use cluster_proto::node::Counters;
+use cluster_proto::state::types::{Command, EventKind, Operation, Phase, Reason, Seats};
 use cluster_proto::wire::frame::SERVICES_SINCE;
 use cluster_proto::wire::message::Role;
 
@@ -37,8 +37,8 @@ pub(crate) fn violation<T>(property: &'static str, detail: String) -> Result<T, 
 struct History {
     /// Hash of the entry at each index, from `first` on.
     agreed: HashMap<Index, u64>,
-    /// Checksum of the ledger at some indexes.
-    ledgers: HashMap<Index, u64>,
+    /// Checksum of the cluster state at some indexes.
+    cluster_states: HashMap<Index, u64>,
     /// The newest applied index, and whose node has it.
     newest: Index,
     /// The configuration there.
@@ -95,8 +95,8 @@ impl Oracle {
         self.looked[board] = (
             machines[board].life,
             node.era(),
-            node.ledger().index,
-            node.ledger().index,
+            node.cluster_state().index,
+            node.cluster_state().index,
         );
         self.read_back(node);
     }
@@ -180,7 +180,7 @@ impl Oracle {
                     let mut nodes = machines.iter().map(|machine| &machine.node);
                     // Who has joined it and received nothing cannot go on with it.
                     nodes.any(|node| {
-                        let knows = node.ledger().index.0 > 0;
+                        let knows = node.cluster_state().index.0 > 0;
                         knows && (node.memory(), node.era()) == (memory, self.newest_era)
                     })
                 };
@@ -259,12 +259,13 @@ impl Oracle {
         self.one_leader(board, machine)?;
         let era = node.era();
         let (_, seen_era, seen_commit, seen_applied) = self.looked[board];
-        let moved =
-            era != seen_era || node.commit() != seen_commit || node.ledger().index != seen_applied;
+        let moved = era != seen_era
+            || node.commit() != seen_commit
+            || node.cluster_state().index != seen_applied;
         if moved && !era.is_blank() {
             self.history(board, machines, seen_era == era, seen_commit, stats)?;
         }
-        self.looked[board] = (machine.life, era, node.commit(), node.ledger().index);
+        self.looked[board] = (machine.life, era, node.commit(), node.cluster_state().index);
         let known = &mut self.known[board];
         if (known.memory, known.era, known.log_end) != (node.memory(), era, node.log_end()) {
             if known.memory != node.memory() {
@@ -287,7 +288,7 @@ impl Oracle {
             );
         }
         self.announcers.check(board, now, machines, stats)?;
-        if moved && era == self.newest_era && node.ledger().terms.version >= SERVICES_SINCE {
+        if moved && era == self.newest_era && node.cluster_state().terms.version >= SERVICES_SINCE {
             self.groups.check(node, now, stats)?;
         }
         self.moves.look(board, machine, now)?;
@@ -351,39 +352,39 @@ impl Oracle {
             }
             index = index.previous();
         }
-        let ledger = node.ledger();
-        if ledger.index.0 == 0 {
+        let state = node.cluster_state();
+        if state.index.0 == 0 {
             // It is still the package's.
             return Ok(());
         }
-        if ledger.index.0.is_multiple_of(16) || !same_era {
-            let sum = ledger.checksum();
-            if *history.ledgers.entry(ledger.index).or_insert(sum) != sum {
+        if state.index.0.is_multiple_of(16) || !same_era {
+            let sum = state.checksum();
+            if *history.cluster_states.entry(state.index).or_insert(sum) != sum {
                 return violation(
                     "agreement",
                     format!(
                         "board {board} has another ledger at {} of {era:?}",
-                        ledger.index
+                        state.index
                     ),
                 );
             }
         }
-        if ledger.index >= history.newest {
-            history.newest = ledger.index;
-            history.seats = ledger.seats;
+        if state.index >= history.newest {
+            history.newest = state.index;
+            history.seats = state.seats;
             let remember = history.seats.members();
             let remember = remember.filter(|seat| self.alive.get(&seat.2) == Some(&era));
             history.rooted |= remember.count() >= history.seats.majority();
             for (at, owner) in history.owners.iter_mut().enumerate() {
                 let id = GuestId(at as u16);
-                let epoch = ledger.epoch(id);
+                let epoch = state.epoch(id);
                 if epoch < owner.0 {
                     return violation(
                         "epochs grow",
                         format!("guest {id} went from {} to {epoch}", owner.0),
                     );
                 }
-                let owned = ledger
+                let owned = state
                     .guest(id)
                     .filter(|guest| guest.phase != Phase::Unowned);
                 *owner = (epoch, owned.map(|guest| guest.owner));
@@ -491,29 +492,29 @@ pub(crate) fn effective(machine: &Machine, guest: usize, now: u64) -> Option<Epo
     (permit.epoch() == copy.epoch).then_some(copy.epoch)
 }
 
-fn note(decree: &Decree, stats: &mut Stats) {
-    match decree {
-        Decree::Configure { seats, board, .. } => {
+fn note(command: &Command, stats: &mut Stats) {
+    match command {
+        Command::Configure { seats, board, .. } => {
             let given = seats.memory(*board).is_some_and(|memory| memory.0 != 0);
             stats.see(if given { "seat_given" } else { "seat_vacated" });
         }
-        Decree::Join { .. } => stats.see("board_joined"),
-        Decree::Fence { .. } => stats.see("fenced"),
-        Decree::Retire {
+        Command::Join { .. } => stats.see("board_joined"),
+        Command::Fence { .. } => stats.see("fenced"),
+        Command::Retire {
             reason: Reason::Displaced,
             ..
         } => stats.see("guest_displaced"),
-        Decree::Retire {
+        Command::Retire {
             reason: Reason::Drained,
             ..
         } => stats.see("guest_drained"),
-        Decree::Send { .. } => stats.see("drained_live"),
-        Decree::Hand { .. } => stats.see("hand_over"),
-        Decree::Operate {
+        Command::Send { .. } => stats.see("drained_live"),
+        Command::Hand { .. } => stats.see("hand_over"),
+        Command::Operate {
             operation: Operation::CreateGuest { .. },
             ..
         } => stats.see("guest_created"),
-        Decree::Operate {
+        Command::Operate {
             operation: Operation::Dismiss { .. },
             ..
         } => stats.see("board_dismissed"),
@@ -521,64 +522,64 @@ fn note(decree: &Decree, stats: &mut Stats) {
     }
 }
 
-/// What a happening of the ledger is called, for traces.
+/// What a happening of the cluster state is called, for traces.
 #[must_use]
-pub fn name(what: Happening) -> &'static str {
+pub fn name(what: EventKind) -> &'static str {
     match what {
-        Happening::Founded => "founded",
-        Happening::Joined => "joined",
-        Happening::Fenced => "fenced",
-        Happening::Vacated => "vacated",
-        Happening::Seated => "seated",
-        Happening::Owned => "owned",
-        Happening::Ran => "ran",
-        Happening::Leaving => "leaving",
-        Happening::Left => "left",
-        Happening::Scaled => "scaled",
-        Happening::Moving => "moving",
-        Happening::Handed => "handed",
-        Happening::Stayed => "stayed",
-        Happening::Created => "created",
-        Happening::Deleted => "deleted",
-        Happening::Started => "started",
-        Happening::Stopped => "stopped",
-        Happening::Restarted => "restarted",
-        Happening::Drained => "drained",
-        Happening::Undrained => "undrained",
-        Happening::Disarmed => "disarmed",
-        Happening::Armed => "armed",
-        Happening::Admitted => "admitted",
-        Happening::Dismissed => "dismissed",
-        Happening::Revised => "revised",
-        Happening::Replaced => "replaced",
-        Happening::Described => "described",
-        Happening::Balancing => "balancing",
-        Happening::Unbalancing => "unbalancing",
-        Happening::InStep => "in_step",
-        Happening::OutOfStep => "out_of_step",
-        Happening::Forced => "forced",
-        Happening::Relocated => "relocated",
-        Happening::Rebuilding => "rebuilding",
-        Happening::Localized => "localized",
-        Happening::ServiceCreated => "service created",
-        Happening::ServiceChanged => "service changed",
-        Happening::ServiceDeleted => "service deleted",
-        Happening::Announced => "announced",
-        Happening::Healthy => "healthy",
-        Happening::Unhealthy => "unhealthy",
-        Happening::GroupCreated => "group created",
-        Happening::GroupChanged => "group changed",
-        Happening::GroupDeleted => "group deleted",
-        Happening::GroupResized => "group resized",
-        Happening::RollStarted => "roll started",
-        Happening::RollFinished => "roll finished",
-        Happening::MemberAdded => "member added",
-        Happening::MemberRetiring => "member retiring",
-        Happening::MemberRemoved => "member removed",
-        Happening::Protected => "protected",
-        Happening::Unprotected => "unprotected",
-        Happening::Backed => "backed",
-        Happening::Unbacked => "unbacked",
-        Happening::Continued => "continued",
+        EventKind::Founded => "founded",
+        EventKind::Joined => "joined",
+        EventKind::Fenced => "fenced",
+        EventKind::Vacated => "vacated",
+        EventKind::Seated => "seated",
+        EventKind::Owned => "owned",
+        EventKind::Ran => "ran",
+        EventKind::Leaving => "leaving",
+        EventKind::Left => "left",
+        EventKind::Scaled => "scaled",
+        EventKind::Moving => "moving",
+        EventKind::Handed => "handed",
+        EventKind::Stayed => "stayed",
+        EventKind::Created => "created",
+        EventKind::Deleted => "deleted",
+        EventKind::Started => "started",
+        EventKind::Stopped => "stopped",
+        EventKind::Restarted => "restarted",
+        EventKind::Drained => "drained",
+        EventKind::Undrained => "undrained",
+        EventKind::Disarmed => "disarmed",
+        EventKind::Armed => "armed",
+        EventKind::Admitted => "admitted",
+        EventKind::Dismissed => "dismissed",
+        EventKind::Revised => "revised",
+        EventKind::Replaced => "replaced",
+        EventKind::Described => "described",
+        EventKind::Balancing => "balancing",
+        EventKind::Unbalancing => "unbalancing",
+        EventKind::InStep => "in_step",
+        EventKind::OutOfStep => "out_of_step",
+        EventKind::Forced => "forced",
+        EventKind::Relocated => "relocated",
+        EventKind::Rebuilding => "rebuilding",
+        EventKind::Localized => "localized",
+        EventKind::ServiceCreated => "service created",
+        EventKind::ServiceChanged => "service changed",
+        EventKind::ServiceDeleted => "service deleted",
+        EventKind::Announced => "announced",
+        EventKind::Healthy => "healthy",
+        EventKind::Unhealthy => "unhealthy",
+        EventKind::GroupCreated => "group created",
+        EventKind::GroupChanged => "group changed",
+        EventKind::GroupDeleted => "group deleted",
+        EventKind::GroupResized => "group resized",
+        EventKind::RollStarted => "roll started",
+        EventKind::RollFinished => "roll finished",
+        EventKind::MemberAdded => "member added",
+        EventKind::MemberRetiring => "member retiring",
+        EventKind::MemberRemoved => "member removed",
+        EventKind::Protected => "protected",
+        EventKind::Unprotected => "unprotected",
+        EventKind::Backed => "backed",
+        EventKind::Unbacked => "unbacked",
+        EventKind::Continued => "continued",
     }
 }

@@ -1,8 +1,8 @@
 //! What goes wrong in a run, decided before it begins, so that a failing run can be shrunk by leaving things out.
 
-use cluster_proto::ids::{BoardId, GuestId, MoveId};
-use cluster_proto::ledger::types::{Operation, Protection, Wanted};
+use cluster_proto::ids::{BoardId, GuestId, MigrationId};
 use cluster_proto::pace::{PATIENCE_MS_MAX, Pace};
+use cluster_proto::state::types::{Operation, Protection, Wanted};
 
 use crate::dice::Dice;
 use crate::machine::{BOARDS, GUESTS};
@@ -259,7 +259,7 @@ pub fn restores(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
             let to = BoardId(dice.pick(boards) as u8);
             let restore = Operation::Restore {
                 guest,
-                id: MoveId::of_file(dice.roll()),
+                id: MigrationId::of_file(dice.roll()),
                 class: cast.class(if cast.mixed { dice.pick(2) } else { 0 }),
                 to: dice.chance(300_000).then_some(to),
             };
@@ -447,7 +447,7 @@ pub fn reform_well(world: &mut World) -> Result<(), Violation> {
         machine.on && machine.paused_until <= world.now
     };
     let seated = |world: &World, board: usize| {
-        let seats = &world.machines[board].node.ledger().seats;
+        let seats = &world.machines[board].node.cluster_state().seats;
         seats.memory(BoardId(board as u8)).is_some()
     };
     let best = (0..world.machines.len())

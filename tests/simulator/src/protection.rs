@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use cluster_proto::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Index, MoveId, Tenure};
-use cluster_proto::ledger::types::{Backup, Decree, Origin, Phase, Protection};
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Index, MigrationId, Tenure};
 use cluster_proto::placement::choose_backup;
+use cluster_proto::state::types::{Backup, Command, Origin, Phase, Protection};
 
 use crate::handover::EFFECTS;
 use crate::machine::{GUESTS, Machine, SimNode};
@@ -16,7 +16,7 @@ use crate::oracle::{Violation, effective, violation};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gate {
     /// By which order.
-    pub id: MoveId,
+    pub id: MigrationId,
     /// Up to which state output may leave; none: all may.
     pub cleared: Option<u64>,
     /// How many checkpoints were acknowledged.
@@ -33,7 +33,7 @@ pub struct Standby {
     /// In which epoch.
     pub epoch: Epoch,
     /// By which order.
-    pub id: MoveId,
+    pub id: MigrationId,
     /// What the operator was promised.
     pub wanted: Protection,
     /// What has come and is not applied.
@@ -63,7 +63,7 @@ struct Ready {
 pub struct Outputs {
     /// For each beginning of a guest, the newest state of which output has left.
     heard: BTreeMap<u64, u64>,
-    /// The newest ledger that any board has had, and its ready backups.
+    /// The newest cluster state that any board has had, and its ready backups.
     newest: (Era, Index),
     ready: [Option<Ready>; GUESTS],
 }
@@ -79,7 +79,8 @@ impl Outputs {
     ) -> Result<(), Violation> {
         let machine = &machines[board];
         let node = &*machine.node;
-        if node.era() == era && (self.newest.0 != era || node.ledger().index > self.newest.1) {
+        if node.era() == era && (self.newest.0 != era || node.cluster_state().index > self.newest.1)
+        {
             self.follow(node)?;
         }
         for guest in 0..GUESTS {
@@ -128,22 +129,22 @@ impl Outputs {
         Ok(())
     }
 
-    /// A node has a newer ledger than any had. Where the owner's fence is the only news, a ready backup has the guest now.
+    /// A node has a newer cluster state than any had. Where the owner's fence is the only news, a ready backup has the guest now.
     fn follow(&mut self, node: &SimNode) -> Result<(), Violation> {
-        let ledger = node.ledger();
-        let (era, before) = std::mem::replace(&mut self.newest, (node.era(), ledger.index));
+        let state = node.cluster_state();
+        let (era, before) = std::mem::replace(&mut self.newest, (node.era(), state.index));
         let is_only_fenced = |ready: &Ready| {
-            let mut news = (before.0 + 1..=ledger.index.0).map(|at| node.entry(Index(at)));
+            let mut news = (before.0 + 1..=state.index.0).map(|at| node.entry(Index(at)));
             era == node.era()
-                && ledger.tenure(ready.owner.0) != ready.owner.1
+                && state.tenure(ready.owner.0) != ready.owner.1
                 && news.all(|entry| match entry.map(|it| &it.decree) {
-                    Some(Decree::Fence { board, .. }) => *board == ready.owner.0,
-                    Some(Decree::Begin {} | Decree::Configure { .. }) => true,
+                    Some(Command::Fence { board, .. }) => *board == ready.owner.0,
+                    Some(Command::Begin {} | Command::Configure { .. }) => true,
                     _ => false,
                 })
         };
         for (id, ready) in (0..).map(GuestId).zip(&mut self.ready) {
-            let guest = ledger.guest(id);
+            let guest = state.guest(id);
             if let Some(Ready { backup, .. }) = ready.filter(is_only_fenced) {
                 let goes_on = (
                     Phase::Starting,
@@ -157,7 +158,7 @@ impl Outputs {
                     );
                 }
             }
-            let backup = ledger.shelter(id).backup.filter(|it| it.ready);
+            let backup = state.protection_state(id).backup.filter(|it| it.ready);
             *ready = backup.zip(guest).map(|(backup, it)| Ready {
                 backup,
                 owner: (it.owner, it.tenure),
@@ -169,20 +170,20 @@ impl Outputs {
 
 /// What is amiss with backups in a cluster whose guests are all in their places, if anything is.
 pub(crate) fn unprotected(machines: &[Machine], leader: usize) -> Option<String> {
-    let ledger = machines[leader].node.ledger();
-    ledger.guests().find_map(|(id, _, guest)| {
+    let state = machines[leader].node.cluster_state();
+    state.guests().find_map(|(id, _, guest)| {
         let mut gates = machines.iter().filter_map(|it| it.copies[id.at()]?.gate);
         let kept = machines
             .iter()
             .filter_map(|it| Some((it.node.board(), it.standbys[id.at()]?.id)));
-        let wants_one = ledger.is_protected(id) && guest.phase == Phase::Running;
-        let has_room = wants_one && choose_backup(ledger, id, BoardSet(0)).is_some();
-        let backup = ledger.shelter(id).backup;
+        let wants_one = state.is_protected(id) && guest.phase == Phase::Running;
+        let has_room = wants_one && choose_backup(state, id, BoardSet(0)).is_some();
+        let backup = state.protection_state(id).backup;
         let is_well = match backup {
             None => !has_room && gates.next().is_none(),
             Some(backup) => {
                 let is_to_leave =
-                    has_room && ledger.board(backup.board).is_some_and(|it| it.drained);
+                    has_room && state.board(backup.board).is_some_and(|it| it.drained);
                 backup.ready
                     && !is_to_leave
                     && gates.any(|it| it.id == backup.id && !it.is_given_up)
@@ -192,7 +193,7 @@ pub(crate) fn unprotected(machines: &[Machine], leader: usize) -> Option<String>
         (!is_well || !is_kept).then(|| {
             format!(
                 "guest {id} is not protected as it should be: {:?}",
-                ledger.shelter(id)
+                state.protection_state(id)
             )
         })
     })

@@ -1,8 +1,8 @@
 //! Guests that fail again and again: a pause before each new try, which is forgotten when they have run for long, and which the loss of a board never brings.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::{Operation, Phase, Wanted};
 use cluster_proto::limits::{BACKOFF_MAX, STEADY};
+use cluster_proto::state::types::{Operation, Phase, Wanted};
 use simulator::campaign::design;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -26,7 +26,7 @@ fn cluster(seed: u64) -> Result<World, Violation> {
 /// How often the guest failed, where it is, and whether it runs, as the leader has it.
 fn guest(world: &World) -> Option<(u8, usize, bool)> {
     let node = &world.machines[leader(world)?].node;
-    let guest = node.ledger().guest(GUEST)?;
+    let guest = node.cluster_state().guest(GUEST)?;
     let runs = guest.phase == Phase::Running;
     Some((guest.failures, guest.owner.at(), runs))
 }
@@ -82,7 +82,8 @@ fn what_failed_is_forgotten_when_a_guest_has_run_for_long() -> Result<(), Violat
     world.run_to(world.now + STEADY.0 / 2 + 1_000_000)?;
     assert_eq!(guest(&world).map(|guest| guest.0), Some(0));
     // It is said once.
-    let index = |world: &World| leader(world).map(|at| world.machines[at].node.ledger().index);
+    let index =
+        |world: &World| leader(world).map(|at| world.machines[at].node.cluster_state().index);
     let before = index(&world);
     world.run_to(world.now + 2 * STEADY.0)?;
     assert_eq!(index(&world), before);
@@ -94,7 +95,7 @@ fn a_guest_that_cannot_start_pauses_however_often_it_has_failed() -> Result<(), 
     let mut world = cluster(1)?;
     world.start_fails = 1_000_000;
     world.crash_guest(GUEST.at())?;
-    // More often than the ledger can count.
+    // More often than the cluster state can count.
     let often = u64::from(u8::MAX) + 10;
     world.run_to(world.now + often * BACKOFF_MAX.0)?;
     assert_eq!(guest(&world).map(|guest| guest.0), Some(u8::MAX));

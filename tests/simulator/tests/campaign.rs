@@ -28,7 +28,7 @@ fn many_steps_hold_every_property() {
     );
 }
 
-/// Runs that met what hundreds of millions of steps had not: a removed board that founds a cluster beside another; a witness whose ledger does not know yet that it was let
+/// Runs that met what hundreds of millions of steps had not: a removed board that founds a cluster beside another; a witness whose cluster state does not know yet that it was let
 /// in again; a restored copy on a board that wakes too late; a reform that did not wait for a voter whose seat stood in the log alone.
 #[test]
 fn what_was_rare_holds() {

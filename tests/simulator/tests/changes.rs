@@ -1,8 +1,8 @@
 //! Boards come to a cluster that runs, and leave it for good. Guests run on, and who votes follows when all are packed anew.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::ledger::types::Operation;
 use cluster_proto::pace::Pace;
+use cluster_proto::state::types::Operation;
 use simulator::campaign::until_whole;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -53,7 +53,7 @@ fn pack_anew(
     world.run_to(world.now + 2_000_000)
 }
 
-/// The boards that have a seat, by the leader's ledger.
+/// The boards that have a seat, by the leader's cluster state.
 fn voters(world: &World) -> Vec<u8> {
     let leads = leader(world).expect("it is whole");
     let seats = world.machines[leads].node.config();
@@ -91,7 +91,7 @@ fn a_new_board_needs_its_package_alone_and_votes_when_all_are_packed_so() {
         assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
         let leads = leader(&world).expect("it is whole");
         for board in [3, 4].map(BoardId) {
-            let entry = world.machines[leads].node.ledger().board(board);
+            let entry = world.machines[leads].node.cluster_state().board(board);
             assert!(entry.is_some_and(|it| it.tenure.0 != 0), "seed {seed}");
         }
         assert_eq!(voters(&world), [0, 1, 2], "seed {seed}");
@@ -110,11 +110,16 @@ fn a_board_that_is_removed_has_no_vote_when_all_are_packed_so() {
         let board = BoardId(4);
         let edition = 9;
         let follow = Operation::Follow { edition };
-        let entry =
-            |world: &World, leads: usize| world.machines[leads].node.ledger().board(board).cloned();
+        let entry = |world: &World, leads: usize| {
+            world.machines[leads]
+                .node
+                .cluster_state()
+                .board(board)
+                .cloned()
+        };
         let steps = (|| {
             order(&mut world, &follow, |world, leads| {
-                world.machines[leads].node.ledger().terms.edition == edition
+                world.machines[leads].node.cluster_state().terms.edition == edition
             })?;
             let drain = Operation::Drain {
                 board,

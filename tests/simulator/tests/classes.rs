@@ -1,7 +1,7 @@
 //! How guests leave a drained board where others are of another class, as in an upgrade to an image that does not read what older ones send.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Guest, Operation, Origin, Phase};
+use cluster_proto::state::types::{Guest, Operation, Origin, Phase};
 use simulator::campaign::design;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -11,7 +11,10 @@ use simulator::world::World;
 const BOUND: u64 = 2_000_000;
 
 fn guest(world: &World, id: GuestId) -> Option<&Guest> {
-    world.machines[leader(world)?].node.ledger().guest(id)
+    world.machines[leader(world)?]
+        .node
+        .cluster_state()
+        .guest(id)
 }
 
 #[test]
@@ -43,7 +46,9 @@ fn a_guest_is_stopped_only_for_a_board_that_cannot_take_it_while_it_runs() -> Re
             "seed {seed}: {guest:?}"
         );
         let class = |board: BoardId| world.cast.class(board.at());
-        let live = class(drained).misses(&class(guest.owner)).is_none();
+        let live = class(drained)
+            .incompatibility(&class(guest.owner))
+            .is_none();
         assert_eq!(
             live,
             matches!(guest.origin, Origin::Arrived { .. }),

@@ -1,8 +1,8 @@
 //! Founding a cluster anew and going on with one that somebody remembers exclude each other, also where some do not hear others; and neither waits for who is no more.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::ledger::types::Operation;
 use cluster_proto::pace::Pace;
+use cluster_proto::state::types::Operation;
 use cluster_proto::wire::message::Role;
 use simulator::campaign::until_whole;
 use simulator::machine::Disk;
@@ -65,7 +65,7 @@ fn remove(world: &mut World, board: usize) -> Result<(), Violation> {
     let board = BoardId(board as u8);
     let follow = Operation::Follow { edition: NEWER };
     order(world, &follow, |world, leads| {
-        world.machines[leads].node.ledger().terms.edition == NEWER
+        world.machines[leads].node.cluster_state().terms.edition == NEWER
     })?;
     let drain = Operation::Drain {
         board,
@@ -73,11 +73,15 @@ fn remove(world: &mut World, board: usize) -> Result<(), Violation> {
         downtime: None,
     };
     order(world, &drain, |world, leads| {
-        let ledger = world.machines[leads].node.ledger();
-        ledger.guests().all(|it| it.2.owner != board)
+        let state = world.machines[leads].node.cluster_state();
+        state.guests().all(|it| it.2.owner != board)
     })?;
     order(world, &Operation::Dismiss { board }, |world, leads| {
-        world.machines[leads].node.ledger().board(board).is_none()
+        world.machines[leads]
+            .node
+            .cluster_state()
+            .board(board)
+            .is_none()
     })?;
     world.run_to(world.now + 3_000_000)
 }
@@ -96,7 +100,7 @@ fn a_removed_board_founds_nothing_beside_the_one_that_remembers() {
         }
         assert_eq!(world.run_to(world.now + 5_000_000), Ok(()), "seed {seed}");
         let leads = leader(&world).expect("it has returned");
-        let edition = world.machines[leads].node.ledger().terms.edition;
+        let edition = world.machines[leads].node.cluster_state().terms.edition;
         assert_eq!(edition, NEWER, "seed {seed}: what was remembered counts");
     }
 }
@@ -272,7 +276,7 @@ fn who_remembers_forgets_nothing_for_a_founding_that_it_noted_once() {
         (0..6).for_each(|board| world.boot(board));
         world.run_to(world.now + 15_000_000).unwrap();
         let leads = leader(&world).expect("it has returned");
-        let edition = world.machines[leads].node.ledger().terms.edition;
+        let edition = world.machines[leads].node.cluster_state().terms.edition;
         assert_eq!(edition, NEWER, "seed {seed}: what was agreed is there");
     }
     assert!(met > 0, "it was never met");

@@ -1,6 +1,6 @@
 //! A cable that loses some of what a board sends, to everybody at once: nobody takes the board for dead, and no guest is started anew.
 
-use cluster_proto::ledger::types::Operation;
+use cluster_proto::state::types::Operation;
 use simulator::dice::Dice;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -19,7 +19,7 @@ const LOSES: u64 = 3_600_000_000;
 /// The term, and the epoch of each guest.
 fn history(world: &World) -> (u64, Vec<u64>) {
     let node = &world.machines[leader(world).expect("a leader")].node;
-    let epochs = node.ledger().guests().map(|(_, epoch, _)| epoch.0);
+    let epochs = node.cluster_state().guests().map(|(_, epoch, _)| epoch.0);
     (node.term().0, epochs.collect())
 }
 

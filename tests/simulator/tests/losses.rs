@@ -1,7 +1,7 @@
 //! Five voters lose two boards one after another, and for good: the guests go on on the other three.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::ledger::types::Phase;
+use cluster_proto::state::types::Phase;
 use simulator::campaign::design;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -16,9 +16,9 @@ fn all_run(world: &World) -> bool {
     let Some(at) = leader(world) else {
         return false;
     };
-    let ledger = world.machines[at].node.ledger();
-    ledger.guests().count() == 3
-        && ledger.guests().all(|(id, epoch, guest)| {
+    let state = world.machines[at].node.cluster_state();
+    state.guests().count() == 3
+        && state.guests().all(|(id, epoch, guest)| {
             let machine = &world.machines[guest.owner.at()];
             let copy = machine.copies[id.at()];
             guest.phase == Phase::Running
@@ -61,8 +61,8 @@ fn lose_two(seed: u64) -> Result<(), Violation> {
     world.run_to(world.now + 5_000_000)?;
     assert!(all_run(&world), "seed {seed}: it did not stay whole");
     let node = &world.machines[leader(&world).unwrap_or(0)].node;
-    assert_eq!(node.ledger().tenure(BoardId(first as u8)).0, 0);
-    assert_eq!(node.ledger().tenure(BoardId(second as u8)).0, 0);
+    assert_eq!(node.cluster_state().tenure(BoardId(first as u8)).0, 0);
+    assert_eq!(node.cluster_state().tenure(BoardId(second as u8)).0, 0);
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! A guest moves, and at each step of its move something goes wrong: a loss, a cut, a pause, another order. At each step, not only by chance.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Happening, Operation, Phase, Wanted};
+use cluster_proto::state::types::{EventKind, Operation, Phase, Wanted};
 use simulator::campaign::heal;
 use simulator::handover::EFFECTS;
 use simulator::machine::BOARDS;
@@ -73,9 +73,9 @@ impl Scene {
     /// Three boards, of which one is told to move a guest.
     fn new(seed: u64, mutation: Option<cluster_proto::node::Mutation>) -> Result<Self, Violation> {
         let (world, leader) = three_boards(seed, mutation)?;
-        let ledger = world.machines[leader].node.ledger();
-        let guest = ledger.guest(GUEST).expect("the manifest has it");
-        let (source, other) = (guest.owner.at(), ledger.guest(GuestId(1)));
+        let state = world.machines[leader].node.cluster_state();
+        let guest = state.guest(GUEST).expect("the manifest has it");
+        let (source, other) = (guest.owner.at(), state.guest(GuestId(1)));
         // The two guests stay apart, so that only the third board can take it.
         let other = other.expect("the manifest has it").owner.at();
         let destination = 3 - source - other;
@@ -114,13 +114,13 @@ impl Scene {
     fn stage(&self) -> impl PartialEq + use<> {
         let of = |board: usize| {
             let machine = &self.world.machines[board];
-            let (node, ledger) = (&machine.node, machine.node.ledger());
-            let guest = ledger
+            let (node, state) = (&machine.node, machine.node.cluster_state());
+            let guest = state
                 .guest(GUEST)
                 .map(|guest| (guest.owner, guest.phase, guest.moving.clone()));
             let copy = machine.copies[GUEST.at()];
             (
-                (guest, ledger.epoch(GUEST), node.log_end()),
+                (guest, state.epoch(GUEST), node.log_end()),
                 (node.copy(GUEST), node.is_handing_over(GUEST)),
                 copy.map(|copy| (copy.epoch, copy.stopped, copy.moved)),
                 machine.arrived[GUEST.at()].is_some(),
@@ -134,15 +134,15 @@ impl Scene {
         let Some(leader) = leader(&self.world) else {
             return false;
         };
-        let ledger = self.world.machines[leader].node.ledger();
-        let guest = ledger.guest(GUEST).expect("nobody deletes it");
+        let state = self.world.machines[leader].node.cluster_state();
+        let guest = state.guest(GUEST).expect("nobody deletes it");
         let machine = &self.world.machines[guest.owner.at()];
         let copy = machine.copies[GUEST.at()];
         let permit = machine
             .node
             .permit(GUEST, machine.clock.local(self.world.now));
         let live = copy.is_some_and(|copy| !copy.frozen && !copy.stopped)
-            && permit.is_some_and(|permit| permit.epoch() == ledger.epoch(GUEST));
+            && permit.is_some_and(|permit| permit.epoch() == state.epoch(GUEST));
         guest.phase == Phase::Running && guest.moving.is_none() && live && machine.on
     }
 
@@ -219,9 +219,9 @@ impl Scene {
         heal(&mut self.world)?;
         assert!(self.runs(), "{trouble:?}: it does not run in the end");
         let leader = leader(&self.world).expect("a whole cluster has one");
-        let ledger = self.world.machines[leader].node.ledger();
-        let left = |what: Happening| what == Happening::Left;
-        let mut lost = ledger
+        let state = self.world.machines[leader].node.cluster_state();
+        let left = |what: EventKind| what == EventKind::Left;
+        let mut lost = state
             .events
             .iter()
             .filter(|event| left(event.what) && event.guest == Some(GUEST))

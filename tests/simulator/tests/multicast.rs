@@ -46,7 +46,7 @@ fn boards_that_never_had_multicast_find_and_replace_one_another() {
         assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
 
         let leads = leader(&world).expect("it is whole");
-        let guest = world.machines[leads].node.ledger().guest(GuestId(0));
+        let guest = world.machines[leads].node.cluster_state().guest(GuestId(0));
         let owner = usize::from(guest.expect("a guest").owner.0);
         let died = world.now;
         world.crash(owner);
@@ -71,7 +71,7 @@ fn a_switch_that_cuts_the_group_costs_nobody_anything() {
         world.run_to(5_000_000 + seed * 1_000).expect("safe");
         let state = |world: &World| {
             let node = &world.machines[leader(world).expect("a leader")].node;
-            let epochs = node.ledger().guests().map(|(_, epoch, _)| epoch.0);
+            let epochs = node.cluster_state().guests().map(|(_, epoch, _)| epoch.0);
             let freezes = world.machines.iter().map(|it| it.node.counters().freezes);
             (node.term(), epochs.sum::<u64>(), freezes.sum::<u64>())
         };

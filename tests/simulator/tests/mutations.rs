@@ -1,7 +1,7 @@
 //! Each deliberate fault breaks one rule on which a proof rests. The simulator must see every one of them.
 
-use cluster_proto::ledger::types::Operation;
 use cluster_proto::node::Mutation;
+use cluster_proto::state::types::Operation;
 use simulator::campaign::{design, run};
 use simulator::oracle::Violation;
 use simulator::plan::{Act, Plan};

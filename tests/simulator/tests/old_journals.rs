@@ -2,10 +2,10 @@
 //! back, and the cluster comes up by itself. That a mere power cut drops no journal is checked in every run.
 
 use cluster_proto::ids::Memory;
-use cluster_proto::ledger::types::{Operation, Reason};
 use cluster_proto::limits::RECOVERY_TIMEOUT;
 use cluster_proto::node::Mutation;
 use cluster_proto::pace::Pace;
+use cluster_proto::state::types::{Operation, Reason};
 use cluster_proto::wire::message::Role;
 use simulator::campaign::{design, heal, until_whole};
 use simulator::dice::Dice;
@@ -102,13 +102,13 @@ impl Trio {
         let leads = leader(&self.world).expect("one leads");
         self.world
             .order(leads, Operation::Follow { edition: NEWER })?;
-        self.until(|world| world.machines[leads].node.ledger().terms.edition == NEWER)
+        self.until(|world| world.machines[leads].node.cluster_state().terms.edition == NEWER)
     }
 
     /// Ends all faults. The cluster becomes whole, and has the mark.
     fn finish(&mut self) -> Result<(), Violation> {
         heal(&mut self.world)?;
-        let edition = self.world.machines[0].node.ledger().terms.edition;
+        let edition = self.world.machines[0].node.cluster_state().terms.edition;
         demand(edition == NEWER, "the state does not go back")
     }
 }
@@ -214,7 +214,7 @@ fn survivors_are_not_fenced_for_the_time_without_a_majority() {
         (1..4).for_each(|step| world.crash((leads + step) % 5));
         world.run_to(world.now + 3_000_000).unwrap();
         heal(&mut world).unwrap();
-        let mut events = world.machines[leads].node.ledger().events.iter();
+        let mut events = world.machines[leads].node.cluster_state().events.iter();
         assert!(
             events.all(|it| it.reason != Reason::Leaseless),
             "seed {seed}"
@@ -308,7 +308,8 @@ fn two_histories_become_one_and_that_is_seen() {
         trio.world.boot(trio.lagging);
         trio.wait(PAST_TIMEOUT)?;
         heal(&mut trio.world)?;
-        let [a, b, c] = [0, 1, 2].map(|board| trio.world.machines[board].node.ledger().checksum());
+        let [a, b, c] =
+            [0, 1, 2].map(|board| trio.world.machines[board].node.cluster_state().checksum());
         demand(a == b && b == c, "all have one state")
     };
     play(scene, &[Mutation::TermsUnskipped]);

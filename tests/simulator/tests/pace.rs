@@ -33,7 +33,7 @@ fn packed_anew(seed: u64, leases: &[u16]) -> Result<Vec<u16>, Violation> {
         }
         world.run_to(world.now + SETTLED)?;
         let leader = leader(&world).expect("a whole cluster has a leader");
-        let terms = &world.machines[leader].node.ledger().terms;
+        let terms = &world.machines[leader].node.cluster_state().terms;
         assert_eq!(terms.lease_ms, terms.promise_ms, "seed {seed}");
         had.push(terms.lease_ms);
     }

@@ -1,7 +1,7 @@
 //! Where guests are started and moved to while a board is away that nobody is to replace.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{GuestSpec, Operation, Origin, Phase};
+use cluster_proto::state::types::{GuestSpec, Operation, Origin, Phase};
 use simulator::campaign::design;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -26,10 +26,10 @@ fn cluster(boards: u8, witness: bool, seed: u64) -> Result<World, Violation> {
 
 /// The owner of a guest, and whether it runs there.
 fn place(world: &World, guest: GuestId) -> Option<(usize, bool)> {
-    let ledger = world.machines[leader(world)?].node.ledger();
-    let entry = ledger.guest(guest)?;
+    let state = world.machines[leader(world)?].node.cluster_state();
+    let entry = state.guest(guest)?;
     let machine = &world.machines[entry.owner.at()];
-    let copy = machine.copies[guest.at()].filter(|copy| copy.epoch == ledger.epoch(guest));
+    let copy = machine.copies[guest.at()].filter(|copy| copy.epoch == state.epoch(guest));
     let runs = entry.phase == Phase::Running && machine.on && copy.is_some();
     (entry.phase != Phase::Unowned).then_some((entry.owner.at(), runs))
 }
@@ -204,8 +204,8 @@ fn a_guest_with_more_cpus_than_any_board_has_cores_runs() -> Result<(), Violatio
         let left = runs_within(BOUND, &mut world, WIDE, |board| board != second)?;
         assert!(left, "seed {seed}");
         let leads = leader(&world).expect("there is a leader");
-        let ledger = world.machines[leads].node.ledger();
-        let guest = ledger.guest(GuestId(WIDE)).expect("it is there");
+        let state = world.machines[leads].node.cluster_state();
+        let guest = state.guest(GuestId(WIDE)).expect("it is there");
         assert!(
             matches!(guest.origin, Origin::Arrived { .. }),
             "seed {seed}: {guest:?}"

@@ -1,8 +1,8 @@
 //! Guests with a backup: losses and orders at each step, and among all other faults.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Backup, Guest, Operation, Protection};
 use cluster_proto::pace::Pace;
+use cluster_proto::state::types::{Backup, Guest, Operation, Protection};
 use simulator::campaign::{design, heal, run, until_whole};
 use simulator::dice::Dice;
 use simulator::oracle::Violation;
@@ -46,7 +46,7 @@ fn leading(world: &World) -> usize {
 pub fn guest(world: &World) -> &Guest {
     world.machines[leading(world)]
         .node
-        .ledger()
+        .cluster_state()
         .guest(GUEST)
         .expect("nobody deletes it")
 }
@@ -54,8 +54,8 @@ pub fn guest(world: &World) -> &Guest {
 fn backup(world: &World) -> Option<Backup> {
     world.machines[leading(world)]
         .node
-        .ledger()
-        .shelter(GUEST)
+        .cluster_state()
+        .protection_state(GUEST)
         .backup
 }
 
@@ -138,7 +138,7 @@ fn steps<T: PartialEq>(mut world: World, span: u64, sees: impl Fn(&World) -> T) 
 fn progress(world: &World) -> impl PartialEq + use<> {
     let each = world.machines.iter().map(|it| {
         (
-            it.node.ledger().index,
+            it.node.cluster_state().index,
             it.copies[0].map(|copy| copy.gate),
             it.standbys[0],
         )
@@ -275,7 +275,7 @@ fn a_move_that_is_cancelled_at_any_step_leaves_a_backup_that_works() {
             (
                 it.arrived[0],
                 it.node.is_handing_over(GUEST),
-                it.node.ledger().epoch(GUEST),
+                it.node.cluster_state().epoch(GUEST),
             )
         })
         .collect()

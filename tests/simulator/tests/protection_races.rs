@@ -1,12 +1,12 @@
 //! What races the fence of a protected guest's owner, and the deliberate faults that such races show.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::ledger::types::{
-    Happening, Operation, Phase, Reason, Volume, VolumeKind, Wanted,
-};
 use cluster_proto::node::Mutation;
 use cluster_proto::pace::Pace;
 use cluster_proto::replication::fault::{self, Fault};
+use cluster_proto::state::types::{
+    EventKind, Operation, Phase, Reason, Volume, VolumeKind, Wanted,
+};
 use simulator::campaign::heal;
 use simulator::world::{Slip, World};
 
@@ -108,9 +108,9 @@ fn the_first_of_two_fences_takes_no_backup_that_the_second_needs() -> Held {
         world.crash(other);
         world.crash(owner);
         world.run_to(world.now + 2 * SECOND)?;
-        let mut events = world.machines[kept].node.ledger().events.iter();
+        let mut events = world.machines[kept].node.cluster_state().events.iter();
         assert!(
-            events.any(|it| it.what == Happening::Continued),
+            events.any(|it| it.what == EventKind::Continued),
             "seed {seed}"
         );
     }
@@ -162,6 +162,6 @@ fn output_before_the_backup_is_agreed_to_be_gone_is_seen() {
 #[test]
 fn a_backup_that_is_out_of_step_is_seen() {
     let fault = Fault(Some(fault::Mutation::BackupOutOfStep));
-    let result = race(|it| it.ledger_fault = fault, shrinks);
+    let result = race(|it| it.cluster_state_fault = fault, shrinks);
     assert_eq!(result.map_err(|it| it.property), Err("one moment"));
 }

@@ -1,7 +1,7 @@
 //! Mistakes of an operator that long runs found, each of which once made two histories: the boards refuse them now.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::ledger::types::Operation;
+use cluster_proto::state::types::Operation;
 use simulator::campaign::{design, run};
 use simulator::plan::{Act, Plan};
 use simulator::stats::Stats;

@@ -1,9 +1,9 @@
 //! A stopped guest goes on from a file, and at each step of that something goes wrong. Whatever it is: in the end it runs as one copy and is wanted, or it is stopped as
 //! it was, and can go on from its file again.
 
-use cluster_proto::ids::{BoardId, GuestId, MoveId};
-use cluster_proto::ledger::types::{
-    Class, Event, Guest, Happening, Operation, Origin, Phase, Reason, Wanted,
+use cluster_proto::ids::{BoardId, GuestId, MigrationId};
+use cluster_proto::state::types::{
+    Class, Event, EventKind, Guest, Operation, Origin, Phase, Reason, Wanted,
 };
 use simulator::campaign::heal;
 use simulator::oracle::Violation;
@@ -68,7 +68,10 @@ impl Scene {
     /// Three boards, of which one is to take a guest in that was stopped.
     fn new(seed: u64) -> Result<Self, Violation> {
         let (world, leader) = three_boards(seed, None)?;
-        let neighbour = world.machines[leader].node.ledger().guest(GuestId(1));
+        let neighbour = world.machines[leader]
+            .node
+            .cluster_state()
+            .guest(GuestId(1));
         // The two guests stay apart.
         let neighbour = neighbour.expect("the manifest has it").owner.at();
         let owner = (neighbour + 1 + seed as usize % 2) % 3;
@@ -89,7 +92,7 @@ impl Scene {
         self.orders += 1;
         self.order(Operation::Restore {
             guest: GUEST,
-            id: MoveId::of_file(self.orders),
+            id: MigrationId::of_file(self.orders),
             class: Class::NONE,
             to: to.map(|board| BoardId(board as u8)),
         })
@@ -114,7 +117,7 @@ impl Scene {
     /// What whoever leads, or led last, knows of the guest.
     fn guest(&self) -> Guest {
         let at = leader(&self.world).unwrap_or(self.leader);
-        let guest = self.world.machines[at].node.ledger().guest(GUEST);
+        let guest = self.world.machines[at].node.cluster_state().guest(GUEST);
         guest.expect("nobody deletes it").clone()
     }
 
@@ -122,11 +125,11 @@ impl Scene {
     fn stage(&self) -> impl PartialEq + use<> {
         let of = |board: usize| {
             let machine = &self.world.machines[board];
-            let (node, ledger) = (&machine.node, machine.node.ledger());
-            let guest = ledger.guest(GUEST);
+            let (node, state) = (&machine.node, machine.node.cluster_state());
+            let guest = state.guest(GUEST);
             let guest = guest.map(|it| (it.owner, it.phase, it.wanted, it.origin.clone()));
             (
-                (guest, ledger.epoch(GUEST), node.log_end()),
+                (guest, state.epoch(GUEST), node.log_end()),
                 node.copy(GUEST),
                 machine.copies[GUEST.at()].map(|copy| copy.epoch),
                 machine.awaited[GUEST.at()],
@@ -161,10 +164,10 @@ impl Scene {
     /// Whether it has gone on from the file that was ordered last.
     fn has_run(&self) -> bool {
         let at = leader(&self.world).unwrap_or(self.leader);
-        let events = || self.world.machines[at].node.ledger().events.iter();
+        let events = || self.world.machines[at].node.cluster_state().events.iter();
         let restored = events().filter(|event| event.reason == Reason::Restored);
         restored.last().is_some_and(|restored| {
-            let ran = |event: &Event| event.what == Happening::Ran;
+            let ran = |event: &Event| event.what == EventKind::Ran;
             let same = |event: &Event| (event.guest, event.epoch) == (Some(GUEST), restored.epoch);
             events().any(|event| ran(event) && same(event))
         })

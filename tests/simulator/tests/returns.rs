@@ -1,8 +1,8 @@
 //! Power fails: whoever remembers, forgets or is away, the cluster is whole soon after its last voter is back, and nobody helps it.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::ledger::types::Operation;
 use cluster_proto::pace::Pace;
+use cluster_proto::state::types::Operation;
 use simulator::campaign::{design, until_whole};
 use simulator::plan::leader;
 use simulator::world::{Cast, World};
@@ -281,7 +281,7 @@ fn nobody_remembers_and_the_newest_description_counts() {
         let whole = until_whole(&mut world, WITHIN);
         assert_eq!(whole, Ok(()), "{newest:b}");
         let leader = leader(&world).unwrap();
-        let guests = world.machines[leader].node.ledger().guests().count();
+        let guests = world.machines[leader].node.cluster_state().guests().count();
         assert_eq!(guests, 3, "{newest:b}");
     }
 }
@@ -300,13 +300,13 @@ fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
         if leader(&world) == Some(witness) {
             continue;
         }
-        let on = !world.machines[0].node.ledger().terms.balances;
+        let on = !world.machines[0].node.cluster_state().terms.balances;
         world.order(0, Operation::Balance { on }).unwrap();
         world.order(0, Operation::Dismiss { board }).unwrap();
         let memory = world.machines[witness].node.memory();
         let has_seat = |world: &World| {
-            let ledger = world.machines[witness].node.ledger();
-            ledger.seats.votes(board, memory)
+            let state = world.machines[witness].node.cluster_state();
+            state.seats.votes(board, memory)
         };
         let until = world.now + WITHIN;
         for seated in [false, true] {
@@ -318,7 +318,7 @@ fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
         (0..3).for_each(|board| world.crash(board));
         world.boot(witness);
         let node = &world.machines[witness].node;
-        if node.ledger().board(board).is_some() || !node.config().votes(board, memory) {
+        if node.cluster_state().board(board).is_some() || !node.config().votes(board, memory) {
             continue;
         }
         met += 1;
@@ -326,7 +326,7 @@ fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
         world.run_to(world.now + AWAY).unwrap();
         (0..3).for_each(|board| world.boot(board));
         assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
-        let kept = world.machines[0].node.ledger().terms.balances;
+        let kept = world.machines[0].node.cluster_state().terms.balances;
         assert_eq!(kept, on, "seed {seed}: an order was forgotten");
     }
     assert!(met > 10, "it was met {met} times");

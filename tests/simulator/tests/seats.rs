@@ -40,12 +40,16 @@ fn steps(seed: u64) -> Vec<usize> {
     for event in 1.. {
         world.next_event().expect("nothing has gone wrong");
         let (node, newcomer) = (&world.machines[leads].node, &world.machines[back].node);
-        let next = Some((*node.config(), node.ledger().seats));
+        let next = Some((*node.config(), node.cluster_state().seats));
         if next != stage {
             (stage, _) = (next, steps.push(event));
         }
         let board = newcomer.board();
-        if newcomer.ledger().seats.votes(board, newcomer.memory()) {
+        if newcomer
+            .cluster_state()
+            .seats
+            .votes(board, newcomer.memory())
+        {
             return steps;
         }
     }

@@ -2,9 +2,9 @@
 //! return by itself beside the living cluster.
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::ledger::types::Operation;
 use cluster_proto::node::Mutation;
 use cluster_proto::pace::Pace;
+use cluster_proto::state::types::Operation;
 use cluster_proto::wire::note::Note;
 use simulator::campaign::{heal, until_whole};
 use simulator::oracle::Violation;
@@ -57,7 +57,7 @@ fn move_seats(world: &mut World) -> Result<(), Violation> {
     world.run_to(world.now + 4_000_000)?;
     // The board that is cut off may still take itself for the leader until here.
     order(world, &Operation::Follow { edition: 2 }, |world, leads| {
-        world.machines[leads].node.ledger().terms.edition == 2
+        world.machines[leads].node.cluster_state().terms.edition == 2
     })?;
     for board in (0..3).map(BoardId) {
         let (on, downtime) = (true, None);
@@ -71,14 +71,18 @@ fn move_seats(world: &mut World) -> Result<(), Violation> {
             |world, leads| {
                 world.machines[leads]
                     .node
-                    .ledger()
+                    .cluster_state()
                     .owned_by(board)
                     .next()
                     .is_none()
             },
         )?;
         order(world, &Operation::Dismiss { board }, |world, leads| {
-            world.machines[leads].node.ledger().board(board).is_none()
+            world.machines[leads]
+                .node
+                .cluster_state()
+                .board(board)
+                .is_none()
         })?;
         world.run_to(world.now + 3_000_000)?;
     }

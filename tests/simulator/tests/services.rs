@@ -1,8 +1,8 @@
 //! Services and groups: the campaign, the deliberate faults that it must find, and sequences too rare for chance.
 
 use cluster_proto::ids::{GuestSet, ServiceId};
-use cluster_proto::ledger::types::{Group, GroupSpec, Operation};
 use cluster_proto::node::Mutation;
+use cluster_proto::state::types::{Group, GroupSpec, Operation};
 use simulator::campaign::{heal, run};
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -86,7 +86,7 @@ impl Cluster {
     fn group(&self) -> &Group {
         self.0.machines[self.leader()]
             .node
-            .ledger()
+            .cluster_state()
             .group(GROUP)
             .expect("the group")
     }
@@ -94,7 +94,7 @@ impl Cluster {
     fn healthy(&self) -> GuestSet {
         self.0.machines[self.leader()]
             .node
-            .ledger()
+            .cluster_state()
             .service(SERVICE)
             .expect("the service")
             .healthy

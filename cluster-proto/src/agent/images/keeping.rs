@@ -6,12 +6,12 @@ use heapless::Vec;
 
 use super::super::{Agent, Hands};
 use crate::ids::{BoardId, BoardSet, Micros, Span};
-use crate::ledger::types::{Digest, Operation, second};
 use crate::limits::IMAGES_PER_GUEST;
 use crate::service::{IMAGE_MAX, Unwanted};
+use crate::state::types::{Digest, Operation, fetched_marker};
 use crate::wire::auth::Authenticator;
 
-/// Between two looks at the ledger's images, of which each is at one.
+/// Between two looks at the cluster state's images, of which each is at one.
 const LOOK: Span = Span::millis(100);
 /// What a tool has brought is kept for so long after it was last heard with an image: it may be about to have a guest made of it.
 const AWAITED: Span = Span::millis(10_000);
@@ -57,31 +57,31 @@ impl Given {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    /// Looks at one of the ledger's images: lets go of it if no guest needs it any more, corrects what is said there of this board, and fetches it if this board is to keep a copy for
+    /// Looks at one of the cluster state's images: lets go of it if no guest needs it any more, corrects what is said there of this board, and fetches it if this board is to keep a copy for
     /// guests of others.
     pub(in crate::agent) fn look_at_image<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
         let (due, at) = self.images.look;
-        let (ledger, board) = (self.node.ledger(), self.node.board());
-        if self.now < due || ledger.tenure(board).0 == 0 || self.node.leader().is_none() {
+        let (state, board) = (self.node.cluster_state(), self.node.board());
+        if self.now < due || state.tenure(board).0 == 0 || self.node.leader().is_none() {
             return;
         }
-        let found = ledger.images.get(at).map(|image| image.digest);
+        let found = state.images.get(at).map(|image| image.digest);
         let next = if found.is_some() { at + 1 } else { 0 };
         self.images.look = (self.now.after(LOOK), next);
         let Some(digest) = found else {
             return;
         };
-        if !ledger.names_image(&digest)
+        if !state.names_image(&digest)
             && hands.is_fetched(&digest)
             && !self.images.given.are_awaited(self.now)
         {
             hands.drop_images(&|other| *other != digest);
         }
         self.announce(&digest, hands);
-        let ledger = self.node.ledger();
+        let state = self.node.cluster_state();
         if self.images.wanted.is_none()
             && !hands.has_image(&digest)
-            && ledger.next_keeper(&digest) == Some(board)
+            && state.next_holder(&digest) == Some(board)
         {
             // If it cannot be had now, there is another look.
             let _ = self.want_image(&digest, true, hands);
@@ -101,14 +101,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if hands.begin_image(digest, length) {
             return Ok(());
         }
-        let (ledger, board) = (self.node.ledger(), self.node.board());
+        let (state, board) = (self.node.cluster_state(), self.node.board());
         let awaited = |digest: &Digest| self.images.given.awaits(digest, self.now);
-        hands.drop_images(&|digest| ledger.names_image(digest) || awaited(digest));
+        hands.drop_images(&|digest| state.names_image(digest) || awaited(digest));
         if hands.begin_image(digest, length) {
             return Ok(());
         }
         if !spare {
-            hands.drop_images(&|digest| !ledger.is_spare(digest, board) || awaited(digest));
+            hands.drop_images(&|digest| !state.is_spare(digest, board) || awaited(digest));
             if hands.begin_image(digest, length) {
                 return Ok(());
             }
@@ -116,13 +116,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Err(Unwanted::NoRoom)
     }
 
-    /// Has it agreed whether this board holds an image, and whether it took memory for it, if the ledger says otherwise.
+    /// Has it agreed whether this board holds an image, and whether it took memory for it, if the cluster state says otherwise.
     pub(super) fn announce<H: Hands<B, G, D>>(&mut self, digest: &Digest, hands: &mut H) {
         let (board, length) = (self.node.board(), hands.image_length(digest));
         let known = self.known(digest).map_or(BoardSet(0), |image| image.held);
         // In this order, so that nobody takes it for one of the package meanwhile.
         let notes = [
-            (second(board), hands.is_fetched(digest)),
+            (fetched_marker(board), hands.is_fetched(digest)),
             (board, length.is_some()),
         ];
         for (board, holds) in notes {

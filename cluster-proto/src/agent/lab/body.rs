@@ -6,15 +6,15 @@ use std::vec::Vec;
 use super::{B, D, G};
 use crate::agent::book::Destination;
 use crate::agent::{Brought, Guests, Hands, Provision};
-use crate::ids::{BoardId, Epoch, GuestId, Micros, MoveId, ServiceId};
-use crate::ledger::Ledger;
-use crate::ledger::readiness::Readiness;
-use crate::ledger::types::{Digest, Hindrance, Reason};
+use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use crate::node::{Journal, Local};
 use crate::service::Unsaved;
 use crate::service::balancing::BackendReport;
 use crate::service::fetch::Store;
 use crate::service::load::Totals;
+use crate::state::ClusterState;
+use crate::state::readiness::Readiness;
+use crate::state::types::{Digest, Reason, ReplicaObstacle};
 
 /// What a board's guests do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,16 +39,16 @@ pub struct Body {
     pub is_busy: bool,
     pub typed: Vec<u8>,
     /// Moves that are under way from here, and what moves have brought.
-    pub moves: BTreeMap<GuestId, (Epoch, MoveId, BoardId)>,
-    pub arrived: BTreeMap<GuestId, MoveId>,
+    pub moves: BTreeMap<GuestId, (Epoch, MigrationId, BoardId)>,
+    pub arrived: BTreeMap<GuestId, MigrationId>,
     /// What a tool has brought.
-    pub brought: BTreeMap<GuestId, (MoveId, Brought)>,
+    pub brought: BTreeMap<GuestId, (MigrationId, Brought)>,
     /// What it has counted of its load.
     pub totals: Option<Totals>,
     /// What a tool wants saved.
-    pub saves: Vec<(GuestId, Epoch, MoveId, Destination)>,
+    pub saves: Vec<(GuestId, Epoch, MigrationId, Destination)>,
     /// Why its disk can keep no replica, and what was asked of it last.
-    pub hindrance: Option<Hindrance>,
+    pub obstacle: Option<ReplicaObstacle>,
     pub provision: Option<Provision>,
     /// What its disk has of any guest's volumes; `None`: all.
     pub readiness: Option<Readiness>,
@@ -90,10 +90,10 @@ impl Guests<B, G, D> for Body {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        arrived: Option<MoveId>,
-        ledger: &Ledger<B, G, D>,
+        arrived: Option<MigrationId>,
+        state: &ClusterState<B, G, D>,
     ) -> Result<(), Reason> {
-        let spec = &ledger.guest(guest).expect("it is in the ledger").spec;
+        let spec = &state.guest(guest).expect("it is in the ledger").spec;
         assert!(
             arrived.is_some() || self.has_image(&spec.kernel),
             "a guest starts from images that are here"
@@ -121,7 +121,7 @@ impl Guests<B, G, D> for Body {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        id: MoveId,
+        id: MigrationId,
         to: BoardId,
         at: Destination,
         _: Option<u16>,
@@ -131,26 +131,26 @@ impl Guests<B, G, D> for Body {
         let before = self.moves.insert(guest, (epoch, id, to));
         assert!(before.is_none(), "one move of a guest");
     }
-    fn volume_readiness(&self, _: &Ledger<B, G, D>, _: GuestId) -> Readiness {
+    fn volume_readiness(&self, _: &ClusterState<B, G, D>, _: GuestId) -> Readiness {
         self.readiness.unwrap_or(Readiness::Ready)
     }
     fn provide_replica(
         &mut self,
-        _: &Ledger<B, G, D>,
+        _: &ClusterState<B, G, D>,
         _: (BoardId, GuestId),
         wish: Provision,
-    ) -> Result<(), Hindrance> {
+    ) -> Result<(), ReplicaObstacle> {
         self.provision = Some(wish);
-        self.hindrance.map_or(Ok(()), Err)
+        self.obstacle.map_or(Ok(()), Err)
     }
     fn totals(&self) -> Option<Totals> {
         self.totals.clone()
     }
-    fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MoveId) {
+    fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
         let order = self.moves.remove(&guest).expect("a move");
         assert_eq!((order.0, order.1), (epoch, id));
     }
-    fn brought(&self, guest: GuestId, _: Epoch, id: MoveId) -> Brought {
+    fn brought(&self, guest: GuestId, _: Epoch, id: MigrationId) -> Brought {
         let here = self.brought.get(&guest).filter(|brought| brought.0 == id);
         here.map_or(Brought::Nothing, |brought| brought.1)
     }
@@ -158,7 +158,7 @@ impl Guests<B, G, D> for Body {
         &mut self,
         guest: GuestId,
         epoch: Epoch,
-        id: MoveId,
+        id: MigrationId,
         at: Destination,
     ) -> Option<Unsaved> {
         let copy = self.copies.get(&guest).filter(|copy| copy.epoch == epoch);

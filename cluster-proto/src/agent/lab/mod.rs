@@ -11,12 +11,12 @@ use super::Agent;
 use super::book::{Destination, Endpoint};
 use crate::client::{Client, Question, Reply};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros, Span};
-use crate::ledger::Ledger;
-use crate::ledger::types::{
-    Board, Capacity, Digest, GuestSpec, Image, Name, Operation, Outcome, Phase,
-};
 use crate::node::{FrameKey, Path, Setup};
 use crate::service::{Parcel, Unwanted};
+use crate::state::ClusterState;
+use crate::state::types::{
+    Board, Capacity, Digest, GuestSpec, Image, Name, Operation, Outcome, Phase,
+};
 use crate::wire::auth::ClusterKey;
 use crate::wire::codec::Writer;
 use crate::wire::frame::MAX_BODY;
@@ -69,7 +69,7 @@ pub struct Lab {
     /// A board whose frames do not come to another one.
     pub unheard: Option<(usize, usize)>,
     /// Adds to the first cluster state of boards that boot from now on.
-    pub configure: fn(&mut Ledger<B, G, D>),
+    pub configure: fn(&mut ClusterState<B, G, D>),
 }
 
 pub fn image_of(seed: u8, length: usize) -> (Digest, Vec<u8>) {
@@ -88,7 +88,7 @@ pub fn spec(name: &str, kernel: Digest) -> GuestSpec {
 }
 
 impl Lab {
-    /// Three boards; the ledger has one guest, whose kernel is on boards `held`.
+    /// Three boards; the cluster state has one guest, whose kernel is on boards `held`.
     pub fn new(held: &[usize]) -> Self {
         let everything = BoardSet(0b111);
         let mut lab = Self {
@@ -139,9 +139,9 @@ impl Lab {
             )
         };
         let held = BoardSet(held.iter().fold(0, |set, board| set | 1 << board));
-        self.agents[board].boot(&setup, Micros(self.now), |ledger| {
+        self.agents[board].boot(&setup, Micros(self.now), |state| {
             for at in 0..3 {
-                ledger.boards[at] = Some(Board {
+                state.boards[at] = Some(Board {
                     capacity: setup.capacity.clone(),
                     ..Board::new(
                         Name::try_from(["one", "two", "three"][at]).expect("short"),
@@ -149,21 +149,21 @@ impl Lab {
                         false,
                     )
                 });
-                assert!(ledger.seats.add(BoardId(at as u8)));
+                assert!(state.seats.add(BoardId(at as u8)));
             }
             let image = Image {
                 digest: kernel,
                 size: 50_000,
                 held,
             };
-            ledger.images.push(image).expect("room");
+            state.images.push(image).expect("room");
             let mut web = spec("web", kernel);
             if !held.has(BoardId(0)) {
                 // It is to run where its image is not.
                 web.allowed = BoardSet(1);
             }
-            ledger.create_guest(&web).expect("room");
-            (self.configure)(ledger);
+            state.create_guest(&web).expect("room");
+            (self.configure)(state);
         });
     }
 
@@ -312,9 +312,9 @@ impl Lab {
 
     pub fn owner(&self) -> Option<usize> {
         let guest = GuestId(0);
-        let ledger =
+        let state =
             (0..3).find(|board| !self.off.contains(board) && self.agents[*board].node().leads());
-        let guest = self.agents[ledger?].node().ledger().guest(guest)?;
+        let guest = self.agents[state?].node().cluster_state().guest(guest)?;
         (guest.phase == Phase::Running).then_some(usize::from(guest.owner.0))
     }
 

@@ -117,7 +117,7 @@ pub enum ConnectionError {
     WrongAnswer,
 }
 
-/// The cluster as the ledger has it.
+/// The cluster as the cluster state has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct View {

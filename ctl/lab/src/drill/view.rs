@@ -1,6 +1,6 @@
 //! Looks at a lab's cluster as an operator's tool does, for a trace and for scripts: who leads, who owns a guest.
 //!
-//! All boards are asked at once what they say of themselves. The leader is whoever says so in the newest term; the ledger is read from the board that
+//! All boards are asked at once what they say of themselves. The leader is whoever says so in the newest term; the cluster state is read from the board that
 //! knows most of it, and only when it has grown.
 
 use std::fs;
@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use cluster_proto::client::{Client, Question, Reply, gather};
 use cluster_proto::ids::{BoardId, BoardSet, Era, Micros, Term};
-use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::types::{Phase, Protection};
 use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::{Phase, Protection};
 use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
 use cluster_proto::wire::message::{Role, Status};
 use hearth_common::wire::{PORT, Wire};
-use hearth_pack::{FullLedger, secret};
+use hearth_pack::{FullClusterState, secret};
 use lab_clock::Instant;
 
 use super::trace::View;
@@ -28,9 +28,9 @@ use crate::LabWire;
 pub const LOOK: Duration = Duration::from_millis(50);
 /// How long boards are waited for that may be off. On a machine that has much else to do an answer takes some milliseconds.
 const PATIENCE: Duration = Duration::from_millis(60);
-/// How long a page of the ledger is waited for, from a board that has just answered.
+/// How long a page of the cluster state is waited for, from a board that has just answered.
 const PAGE: Duration = Duration::from_millis(500);
-/// Pages of a ledger that are asked for before it is given up: it changes faster than it can be read.
+/// Pages of a cluster state that are asked for before it is given up: it changes faster than it can be read.
 const MAX_PAGES: usize = 200;
 /// How long the lookup of a name waits for a cluster that is still starting.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,10 +60,10 @@ pub struct Viewer {
     wire: LabWire,
     began: Instant,
     boards: Vec<Place>,
-    ledger: Box<FullLedger>,
-    /// The history that the ledger belongs to.
+    cluster_state: Box<FullClusterState>,
+    /// The history that the cluster state belongs to.
     era: Era,
-    /// Whether the last look found a leader, and the ledger was as new as any board's.
+    /// Whether the last look found a leader, and the cluster state was as new as any board's.
     is_current: bool,
 }
 
@@ -125,7 +125,7 @@ impl Viewer {
             keys,
             began: Instant::now(),
             boards,
-            ledger: Box::new(FullLedger::new()),
+            cluster_state: Box::new(FullClusterState::new()),
             era: Era::BLANK,
             is_current: false,
         }))
@@ -154,28 +154,32 @@ impl Viewer {
         };
         let (era, commit) = (status.era, status.commit);
         // A cluster that was founded anew begins to count anew.
-        if (self.era != era || self.ledger.index < commit)
-            && self.read_ledger(*knows, status.speaks)?
+        if (self.era != era || self.cluster_state.index < commit)
+            && self.read_cluster_state(*knows, status.speaks)?
         {
             self.era = era;
             self.follow_numbers()?;
         }
         let view = self.view(&heard, guest);
-        self.is_current = view.leader.is_some() && self.era == era && self.ledger.index >= commit;
+        self.is_current =
+            view.leader.is_some() && self.era == era && self.cluster_state.index >= commit;
         Ok(Some(view))
     }
 
     /// Whether the guest was to be protected at the last look.
     pub fn is_protected(&self, guest: &str) -> bool {
-        let found = self.ledger.guests().find(|it| it.2.spec.name == guest);
-        found.is_some_and(|it| self.ledger.shelter(it.0).wanted != Protection::None)
+        let found = self
+            .cluster_state
+            .guests()
+            .find(|it| it.2.spec.name == guest);
+        found.is_some_and(|it| self.cluster_state.protection_state(it.0).wanted != Protection::None)
     }
 
     /// The configured address of the guest or service with this name, if the cluster has one and answers.
     pub fn address_of(&mut self, name: &str) -> Option<Ipv4Addr> {
         let has_members = |view: View| Ok((!view.members.is_empty()).then_some(()));
         self.look_for(name, LOOKUP_TIMEOUT, has_members).ok()?;
-        let state = &self.ledger;
+        let state = &self.cluster_state;
         let address = match state.guests().find(|it| it.2.spec.name == name) {
             Some((guest, ..)) => state.nic_addresses(guest).iter().flatten().next()?.address,
             None => state.service(state.service_named(name)?)?.spec.address,
@@ -185,7 +189,7 @@ impl Viewer {
 
     /// A board that was replaced has the name and address of the former one, and a number of its own.
     fn follow_numbers(&mut self) -> Result<(), String> {
-        for (id, board) in self.ledger.boards() {
+        for (id, board) in self.cluster_state.boards() {
             let known = self.boards.iter().any(|it| it.id == id);
             let mut places = self.boards.iter_mut();
             if let Some(place) = places.find(|it| !known && it.name == board.name.as_str()) {
@@ -237,7 +241,7 @@ impl Viewer {
             let mut leaders = heard.iter().filter(newest).filter_map(|it| it.1.leader);
             leaders.find(|leader| !is_asked(*leader))
         };
-        let places = self.ledger.guests.iter();
+        let places = self.cluster_state.guests.iter();
         let place = places.into_iter().find(|place| {
             let found = place.guest.as_ref();
             found.is_some_and(|found| found.spec.name.as_str() == guest)
@@ -261,15 +265,18 @@ impl Viewer {
                 Phase::Running => ("running".into(), self.name(guest.owner)),
                 Phase::Leaving => ("leaving".into(), self.name(guest.owner)),
             };
-        } else if let Some(service) = self.ledger.service_named(guest) {
+        } else if let Some(service) = self.cluster_state.service_named(guest) {
             view.owner = self
-                .ledger
+                .cluster_state
                 .announcer(service)
                 .and_then(|board| self.name(board));
             view.phase = view.owner.as_ref().map_or("unowned", |_| "running").into();
-            view.healthy = self.ledger.service(service).map(|it| it.healthy.len());
+            view.healthy = self
+                .cluster_state
+                .service(service)
+                .map(|it| it.healthy.len());
         }
-        for (at, board) in self.ledger.boards.iter().enumerate() {
+        for (at, board) in self.cluster_state.boards.iter().enumerate() {
             if board.as_ref().is_some_and(|board| board.tenure.0 != 0) {
                 // There are BOARDS of them.
                 view.members.extend(self.name(BoardId(at as u8)));
@@ -280,7 +287,7 @@ impl Viewer {
 
     fn name(&self, board: BoardId) -> Option<String> {
         // A board that came later is in no package of the first ones.
-        if let Some(known) = self.ledger.board(board) {
+        if let Some(known) = self.cluster_state.board(board) {
             return Some(known.name.to_string());
         }
         let found = self.boards.iter().find(|it| it.id == board);
@@ -305,12 +312,12 @@ impl Viewer {
         Ok(heard)
     }
 
-    /// Reads the ledger, page by page; says whether it is read. If that is not to be had now, it stays as it was, or becomes whole with the next look.
-    fn read_ledger(&mut self, from: BoardId, speaks: u8) -> Result<bool, String> {
+    /// Reads the cluster state, page by page; says whether it is read. If that is not to be had now, it stays as it was, or becomes whole with the next look.
+    fn read_cluster_state(&mut self, from: BoardId, speaks: u8) -> Result<bool, String> {
         let Some(at) = self.boards.iter().position(|it| it.id == from) else {
             return Ok(false);
         };
-        let mut ledger = Box::new(FullLedger::new());
+        let mut state = Box::new(FullClusterState::new());
         let mut next = Cursor::START;
         for _ in 0..MAX_PAGES {
             let question = match speaks >= SERVICES_SINCE {
@@ -326,14 +333,14 @@ impl Viewer {
             while read.is_none() && Instant::now() < until {
                 self.turn(until, |_, reply| {
                     if let Reply::Page(head, page) = reply {
-                        read = Some(gather(&mut ledger, &head, page));
+                        read = Some(gather(&mut state, &head, page));
                     }
                 })?;
             }
             match read {
                 Some(Some(cursor)) => next = cursor,
                 Some(None) => {
-                    self.ledger = ledger;
+                    self.cluster_state = state;
                     return Ok(true);
                 }
                 None => return Ok(false),

@@ -1,12 +1,12 @@
-//! What makes boards a cluster: the key, witnesses, where guests may run, and that the ledger holds it all.
+//! What makes boards a cluster: the key, witnesses, where guests may run, and that the cluster state holds it all.
 
-use cluster_proto::first_ledger::first_ledger;
+use cluster_proto::first_ledger::initial_state;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::{Backing, ReplicaRules};
 use cluster_proto::package::Package;
 
 use super::*;
-use crate::ledger::FullLedger;
+use crate::ledger::FullClusterState;
 
 /// Two boards, a witness, and a guest with these lines.
 fn two_boards(guest: &str) -> String {
@@ -52,8 +52,8 @@ fn a_cluster_can_begin_without_guests() {
     let archive = fs::read(packed.package).unwrap();
     let package = Package::parse(&archive).unwrap();
     assert_eq!(package.manifest().guests().count(), 0);
-    let mut ledger = FullLedger::new();
-    assert!(first_ledger(package.manifest(), &mut ledger).is_ok());
+    let mut state = FullClusterState::new();
+    assert!(initial_state(package.manifest(), &mut state).is_ok());
 }
 
 #[test]
@@ -110,15 +110,15 @@ fn a_witness_is_packed_without_images() {
     let archive = fs::read(folder.path().join("boot.cpio")).unwrap();
     let package = Package::parse(&archive).unwrap();
     assert!(package.board().witness && package.board_number().0 == 2);
-    let mut ledger = Box::new(FullLedger::new());
-    let witness = first_ledger(package.manifest(), &mut ledger).unwrap();
-    assert_eq!(ledger.seats.iter().count(), 3);
-    assert!(ledger.board(BoardId(2)).unwrap().witness);
+    let mut state = Box::new(FullClusterState::new());
+    let witness = initial_state(package.manifest(), &mut state).unwrap();
+    assert_eq!(state.seats.iter().count(), 3);
+    assert!(state.board(BoardId(2)).unwrap().witness);
     // Boards and witness begin alike.
     pack(&folder, &two_boards(""), Some("beta")).unwrap();
     let archive = fs::read(folder.path().join("boot.cpio")).unwrap();
     let package = Package::parse(&archive).unwrap();
-    let board = first_ledger(package.manifest(), &mut Box::new(FullLedger::new()));
+    let board = initial_state(package.manifest(), &mut Box::new(FullClusterState::new()));
     assert_eq!(board, Ok(witness));
 }
 
@@ -185,25 +185,25 @@ fn a_volume_is_kept_on_two_boards() {
     let guest = package.manifest().guests().next().unwrap();
     let backing = &guest.disks[0].backing;
     assert!(matches!(backing, Backing::Replicated { volume, .. } if volume.as_str() == "data"));
-    let mut ledger = Box::new(FullLedger::new());
-    first_ledger(package.manifest(), &mut ledger).unwrap();
-    let replicas = ledger.replicas(GuestId(0)).unwrap();
+    let mut state = Box::new(FullClusterState::new());
+    initial_state(package.manifest(), &mut state).unwrap();
+    let replicas = state.replicas(GuestId(0)).unwrap();
     assert_eq!((replicas.boards.0, replicas.first), (0b11, BoardId(1)));
-    assert_eq!(replicas.rules, ReplicaRules::USUAL);
+    assert_eq!(replicas.rules, ReplicaRules::DEFAULT);
     // What one disk says counts for all.
     let other = disk.replace("data", "logs");
     let text = format!("{disk}\nmin_copies = 2\npatience = 30\n{other}\nreplace_after = 0");
     pack(&folder, &two_boards(&text), Some("alpha")).unwrap();
     let archive = fs::read(folder.path().join("boot.cpio")).unwrap();
-    let mut ledger = Box::new(FullLedger::new());
-    first_ledger(Package::parse(&archive).unwrap().manifest(), &mut ledger).unwrap();
+    let mut state = Box::new(FullClusterState::new());
+    initial_state(Package::parse(&archive).unwrap().manifest(), &mut state).unwrap();
     let rules = ReplicaRules {
         copies: 2,
         min_copies: 2,
         patience_s: 30,
         replace_after_s: 0,
     };
-    assert_eq!(ledger.replicas(GuestId(0)).unwrap().rules, rules);
+    assert_eq!(state.replicas(GuestId(0)).unwrap().rules, rules);
     // One copy is what every volume has.
     let text = two_boards(&disk.replace('2', "1"));
     pack(&folder, &text, Some("alpha")).unwrap();

@@ -321,10 +321,10 @@ fn what_a_card_may_do_is_packed_and_shown() {
         (guest.nics[0].rules.clone(), packed.to_string(), archive)
     };
     let (plain, _, archive) = rules("");
-    assert!(plain.is_usual());
+    assert!(plain.is_default());
     let (usual, _, same) = rules("macs = []\nxdp = false");
     assert!(
-        usual.is_usual() && same == archive,
+        usual.is_default() && same == archive,
         "nothing new, no other bytes"
     );
     let (any, shown, _) = rules("macs = 'any'\nmulticast = 5000\nxdp = true");

@@ -1,10 +1,10 @@
 //! Addresses, groups and services: what reaches the first cluster state, and where mistakes are reported.
 
-use cluster_proto::first_ledger::first_ledger;
-use cluster_proto::from_ledger::{describe, without_unagreed};
+use cluster_proto::first_ledger::initial_state;
+use cluster_proto::guest_from_state::{guest_definition, strip_uncommitted_rules};
 use cluster_proto::ids::{GroupId, GuestId, GuestSet, ServiceId};
-use cluster_proto::ledger::types::SERVICE_MAC_PREFIX;
 use cluster_proto::manifest::HEAD_BYTES;
+use cluster_proto::state::types::SERVICE_MAC_PREFIX;
 
 use super::*;
 
@@ -55,18 +55,18 @@ to = ['db']
 sticky = true
 ";
 
-fn first_state(text: &str) -> Box<FullLedger> {
+fn first_state(text: &str) -> Box<FullClusterState> {
     let folder = folder();
     pack(&folder, text, Some("alpha")).unwrap();
     let (plan, _) = whole(&folder.path().join("cluster.toml")).unwrap();
-    plan.first_ledger().unwrap()
+    plan.first_cluster_state().unwrap()
 }
 
 #[test]
 fn a_cluster_begins_with_its_addresses_members_and_services() {
     let state = first_state(CLUSTER);
     let addresses = |id| {
-        let guest = describe(&state, id).unwrap().guest;
+        let guest = guest_definition(&state, id).unwrap().guest;
         let all = guest.nics.iter().flat_map(|it| &it.address);
         all.map(|it| format!("{} {}", guest.name, address_text(it)))
             .collect::<Vec<_>>()
@@ -109,9 +109,11 @@ fn groups_and_services_are_listed() {
 
 #[test]
 fn the_cluster_states_address_overrides_the_packages() {
-    let mut packed = describe(&first_state(CLUSTER), GuestId(0)).unwrap().guest;
+    let mut packed = guest_definition(&first_state(CLUSTER), GuestId(0))
+        .unwrap()
+        .guest;
     let changed = first_state(&CLUSTER.replace("10.7.0.11/24", "10.7.0.12/24"));
-    without_unagreed(&mut packed, &changed, GuestId(0));
+    strip_uncommitted_rules(&mut packed, &changed, GuestId(0));
     assert_eq!(
         packed.nics[0].address.as_ref().unwrap().address,
         [10, 7, 0, 12]
@@ -160,7 +162,7 @@ fn a_resealed_manifest_with_any_bit_changed_is_refused_or_usable() {
     let folder = folder();
     pack(&folder, CLUSTER, Some("alpha")).unwrap();
     let sound = manifest(&folder.path().join("cluster.toml"), "alpha").unwrap();
-    let (mut state, mut refused) = (Box::new(FullLedger::new()), 0);
+    let (mut state, mut refused) = (Box::new(FullClusterState::new()), 0);
     for bit in HEAD_BYTES * 8..sound.len() * 8 {
         let mut bytes = sound.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -172,7 +174,7 @@ fn a_resealed_manifest_with_any_bit_changed_is_refused_or_usable() {
         };
         assert!(Balancing::of(&view).to_string().starts_with("group "));
         state.clear();
-        if first_ledger(&view, &mut state).is_ok() {
+        if initial_state(&view, &mut state).is_ok() {
             assert_eq!(state.services().count(), view.services().count());
         }
     }

@@ -1,10 +1,10 @@
-//! What a description wants otherwise than the cluster is: worked out from two ledgers, the one that runs and the one with which a cluster of that description would begin.
+//! What a description wants otherwise than the cluster is: worked out from two cluster states, the one that runs and the one with which a cluster of that description would begin.
 
 use cluster_proto::ids::{BoardId, GroupId, GuestId, ServiceId};
-use cluster_proto::ledger::types::{
-    Digest, Gear, Guest, Manager, Protection, ReplicaRules, Wanted,
+use cluster_proto::state::types::{
+    DeviceSpec, Digest, Guest, Manager, Protection, ReplicaRules, Wanted,
 };
-use hearth_pack::{FullLedger, protect};
+use hearth_pack::{FullClusterState, protect};
 
 use super::groups::GroupChanges;
 use super::machine::Machine;
@@ -97,19 +97,21 @@ pub struct Change {
 
 /// What the description wants.
 pub struct Goal<'a> {
-    /// The ledger with which it begins.
-    pub ledger: &'a FullLedger,
-    /// Of each of its guests what it was called before, and what it has beyond its description in the ledger.
-    pub guests: Vec<(Option<String>, Gear)>,
+    /// The cluster state with which it begins.
+    pub cluster_state: &'a FullClusterState,
+    /// Of each of its guests what it was called before, and what it has beyond its description in the cluster state.
+    pub guests: Vec<(Option<String>, DeviceSpec)>,
 }
 
-/// All changes, in the order in which they are made. `geared` says what a guest of the cluster has beyond its description, where the ledger does not.
+/// All changes, in the order in which they are made. `geared` says what a guest of the cluster has beyond its description, where the cluster state does not.
 pub fn changes(
-    now: &FullLedger,
+    now: &FullClusterState,
     goal: &Goal<'_>,
-    geared: &dyn Fn(GuestId) -> Option<Gear>,
+    geared: &dyn Fn(GuestId) -> Option<DeviceSpec>,
 ) -> Vec<Change> {
-    let left = now.boards().filter(|it| goal.ledger.board(it.0).is_none());
+    let left = now
+        .boards()
+        .filter(|it| goal.cluster_state.board(it.0).is_none());
     let left = left.map(|(board, it)| Change {
         step: Step::Dismiss { board },
         name: it.name.to_string(),
@@ -120,14 +122,14 @@ pub fn changes(
     });
     // Another board takes its name, which has to be free for that.
     let is_replaced = |gone: &Change| {
-        goal.ledger
+        goal.cluster_state
             .boards()
             .any(|it| it.1.name == gone.name.as_str())
     };
     let (mut all, left): (Vec<_>, Vec<_>) = left.partition(is_replaced);
-    all.extend(new_boards(now, goal.ledger));
+    all.extend(new_boards(now, goal.cluster_state));
     let mut kept = KeptGuests::new();
-    for ((id, _, wanted), (former, gear)) in goal.ledger.guests().zip(&goal.guests) {
+    for ((id, _, wanted), (former, device_spec)) in goal.cluster_state.guests().zip(&goal.guests) {
         let names = [Some(wanted.spec.name.as_str()), former.as_deref()];
         let known = names.into_iter().flatten().find_map(|name| find(now, name));
         let Some((guest, has)) = known else {
@@ -139,34 +141,34 @@ pub fn changes(
             continue;
         };
         kept.insert(guest, wanted.spec.name.to_string());
-        let gear_now = now.gear(guest).cloned().or_else(|| geared(guest));
-        let gear_now = gear_now.unwrap_or_else(|| gear.clone());
+        let device_spec_now = now.device_spec(guest).cloned().or_else(|| geared(guest));
+        let device_spec_now = device_spec_now.unwrap_or_else(|| device_spec.clone());
         let present = Machine {
             state: now,
             id: guest,
             spec: &has.spec,
-            gear: &gear_now,
+            device_spec: &device_spec_now,
         };
         let configured = Machine {
-            state: goal.ledger,
+            state: goal.cluster_state,
             id,
             spec: &wanted.spec,
-            gear,
+            device_spec,
         };
         all.extend(at_once(&present, &configured));
-        let kind = goal.ledger.shelter(id).wanted;
+        let kind = goal.cluster_state.protection_state(id).wanted;
         let mut protection = protection(now, (guest, &wanted.spec.name), kind);
         // It follows the guest's new volumes if its present ones do not allow it.
         let allows = |id| against(now, id, kind).is_none();
         all.extend(
             protection.take_if(|_| allows(guest) && now.successor(guest).is_none_or(allows)),
         );
-        let rules = goal.ledger.replicas(id).map(|it| it.rules);
+        let rules = goal.cluster_state.replicas(id).map(|it| it.rules);
         all.extend(rules.and_then(|rules| other_rules(now, (guest, &wanted.spec.name), rules)));
         all.extend(at_next_start(&present, &configured));
         all.extend(protection);
     }
-    let groups = GroupChanges::between(now, goal.ledger);
+    let groups = GroupChanges::between(now, goal.cluster_state);
     let new = all.iter().find(|it| it.step == Step::Create);
     let gone = removed_guests(now, &kept, new.map(|it| it.name.as_str()));
     // What an interrupted command left behind has a name that this one may need.
@@ -174,14 +176,14 @@ pub fn changes(
         gone.into_iter().partition(|it| it.name.ends_with(NEXT));
     all.splice(..0, leftovers);
     all.extend(groups.set);
-    all.extend(services::removed(now, goal.ledger));
+    all.extend(services::removed(now, goal.cluster_state));
     // New members are judged by the new health checks, and back ends leave their services before they are removed.
-    all.extend(services::changed(now, goal.ledger, &kept));
+    all.extend(services::changed(now, goal.cluster_state, &kept));
     all.extend(groups.rolls);
     all.extend(groups.removed);
     all.extend(gone);
     all.extend(left);
-    let lease_ms = (now.terms.lease_ms, goal.ledger.terms.lease_ms);
+    let lease_ms = (now.terms.lease_ms, goal.cluster_state.terms.lease_ms);
     all.extend(differ("patience", lease_ms).map(|patience| Change {
         step: Step::Pack,
         name: "cluster".into(),
@@ -191,7 +193,7 @@ pub fn changes(
 }
 
 /// The file's guests that it no longer has. `new` is the name of one that it adds.
-fn removed_guests(now: &FullLedger, kept: &KeptGuests, new: Option<&str>) -> Vec<Change> {
+fn removed_guests(now: &FullClusterState, kept: &KeptGuests, new: Option<&str>) -> Vec<Change> {
     let is_gone =
         |id| is_standalone(now, id) && now.manager(id) == Manager::File && !kept.contains_key(&id);
     let change = |guest, name: &str| {
@@ -215,7 +217,7 @@ fn removed_guests(now: &FullLedger, kept: &KeptGuests, new: Option<&str>) -> Vec
     gone.map(|it| change(it.0, &it.2.spec.name)).collect()
 }
 
-fn new_boards(now: &FullLedger, goal: &FullLedger) -> Vec<Change> {
+fn new_boards(now: &FullClusterState, goal: &FullClusterState) -> Vec<Change> {
     let mut all = Vec::new();
     for (board, wanted) in goal.boards() {
         let (name, role) = (
@@ -240,13 +242,13 @@ fn new_boards(now: &FullLedger, goal: &FullLedger) -> Vec<Change> {
 }
 
 /// Whether a guest could be a `[[guest]]`: it belongs to no group, and does not wait to take another's place.
-pub fn is_standalone(state: &FullLedger, id: GuestId) -> bool {
+pub fn is_standalone(state: &FullClusterState, id: GuestId) -> bool {
     !state.is_successor(id) && !state.is_template(id) && state.group_of(id).is_none()
 }
 
 /// The [standalone](is_standalone) guest of that name.
-pub fn find<'a>(ledger: &'a FullLedger, name: &str) -> Option<(GuestId, &'a Guest)> {
-    let mut guests = ledger.guests().filter(|it| is_standalone(ledger, it.0));
+pub fn find<'a>(state: &'a FullClusterState, name: &str) -> Option<(GuestId, &'a Guest)> {
+    let mut guests = state.guests().filter(|it| is_standalone(state, it.0));
     let found = guests.find(|it| it.2.spec.name == name)?;
     Some((found.0, found.2))
 }
@@ -260,11 +262,11 @@ pub fn differ<T: PartialEq + std::fmt::Display>(
 }
 
 fn protection(
-    now: &FullLedger,
+    now: &FullClusterState,
     (guest, name): (GuestId, &str),
     wanted: Protection,
 ) -> Option<Change> {
-    let has = now.shelter(guest).wanted;
+    let has = now.protection_state(guest).wanted;
     let says = differ("protect", (protect::name(has), protect::name(wanted)))?;
     Some(Change {
         step: Step::Protect { guest, wanted },
@@ -274,7 +276,7 @@ fn protection(
 }
 
 fn other_rules(
-    now: &FullLedger,
+    now: &FullClusterState,
     (guest, name): (GuestId, &str),
     rules: ReplicaRules,
 ) -> Option<Change> {
@@ -319,7 +321,7 @@ fn at_once(present: &Machine<'_>, configured: &Machine<'_>) -> Option<Change> {
 
 fn at_next_start(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change> {
     let (now, guest) = (present.state, present.id);
-    let home = |board| now.present_home(guest, board);
+    let home = |board| now.current_home(guest, board);
     let says = present.device_differences(wanted, &home);
     let name = wanted.spec.name.to_string();
     let waits = now.successor(guest);
@@ -331,7 +333,9 @@ fn at_next_start(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change> 
         });
     }
     let same = |by: &GuestId| {
-        let heir = now.gear(*by).and_then(|gear| Machine::of(now, *by, gear));
+        let heir = now
+            .device_spec(*by)
+            .and_then(|device_spec| Machine::of(now, *by, device_spec));
         heir.is_some_and(|heir| heir.device_differences(wanted, &home).is_empty())
     };
     Some(Change {
@@ -347,7 +351,7 @@ fn at_next_start(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change> 
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::BoardSet;
-    use cluster_proto::ledger::types::{Board, GuestSpec};
+    use cluster_proto::state::types::{Board, GuestSpec};
 
     use super::*;
     use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
@@ -356,12 +360,17 @@ mod tests {
     fn said(now: &Scene, goal: &Scene, former: Option<&str>) -> Vec<String> {
         let guests = goal.0.ledger.guests();
         let guests = guests
-            .map(|_| (former.map(String::from), Gear::PLAIN))
+            .map(|_| (former.map(String::from), DeviceSpec::PLAIN))
             .collect();
-        let ledger = &goal.0.ledger;
-        let all = changes(&now.0.ledger, &Goal { ledger, guests }, &|_| {
-            Some(Gear::PLAIN)
-        });
+        let state = &goal.0.ledger;
+        let all = changes(
+            &now.0.ledger,
+            &Goal {
+                cluster_state: state,
+                guests,
+            },
+            &|_| Some(DeviceSpec::PLAIN),
+        );
         all.into_iter().map(|change| change.text).collect()
     }
 

@@ -1,10 +1,10 @@
 //! What `hearth apply` checks about volumes before it changes anything.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::VolumeKind;
-use cluster_proto::placement::held_by_volume;
+use cluster_proto::placement::pinned_by_volume;
+use cluster_proto::state::types::VolumeKind;
 use hearth_common::report::Failure;
-use hearth_pack::FullLedger;
+use hearth_pack::FullClusterState;
 
 use super::changes::{Change, Step, find};
 use crate::cluster::session::Look;
@@ -15,24 +15,28 @@ use crate::cluster::{protect, replicas};
 /// That a guest's local volumes are on another board than its description says, where that matters: they are to get a
 /// second copy, or others beside them. That board.
 fn moved_home(
-    now: &FullLedger,
+    now: &FullClusterState,
     guest: GuestId,
-    wanted: &FullLedger,
+    wanted: &FullClusterState,
     id: GuestId,
 ) -> Option<BoardId> {
-    let home = held_by_volume(now, guest)?;
+    let home = pinned_by_volume(now, guest)?;
     let (has, wants) = (names_of(now, guest), names_of(wanted, id));
     let (kept, new): (Vec<_>, Vec<_>) = wants.iter().partition(|it| has.contains(it));
-    let is_wrong = match (wanted.replicas(id), held_by_volume(wanted, id)) {
+    let is_wrong = match (wanted.replicas(id), pinned_by_volume(wanted, id)) {
         (Some(set), _) => set.first != home,
-        (None, Some(board)) => !new.is_empty() && now.present_home(guest, board) != board,
+        (None, Some(board)) => !new.is_empty() && now.current_home(guest, board) != board,
         (None, None) => false,
     };
     (is_wrong && !kept.is_empty()).then_some(home)
 }
 
 /// Whether each guest finds all of its data on the boards that its volumes are to be on.
-pub fn data_for_all(look: &Look, wanted: &FullLedger, found: &[Change]) -> Result<(), Failure> {
+pub fn data_for_all(
+    look: &Look,
+    wanted: &FullClusterState,
+    found: &[Change],
+) -> Result<(), Failure> {
     for Change { step, name, .. } in found {
         let Step::Replace { guest, .. } = step else {
             continue;
@@ -50,7 +54,7 @@ pub fn data_for_all(look: &Look, wanted: &FullLedger, found: &[Change]) -> Resul
         else {
             continue;
         };
-        let holder = id.and_then(|it| held_by_volume(wanted, it));
+        let holder = id.and_then(|it| pinned_by_volume(wanted, it));
         // Until it starts anew, the copy that is to stay could fall behind.
         if holder.is_some() && look.is_owned(*guest) {
             return Err(Failure::Trouble(format!(

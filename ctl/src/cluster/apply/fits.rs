@@ -1,10 +1,10 @@
 //! Whether the guests that a description has start anew will find a board: else they would be stopped, and start nowhere.
 
 use cluster_proto::ids::{BoardSet, GuestId};
-use cluster_proto::ledger::types::{Image, Phase, Wanted};
 use cluster_proto::placement::{Choice, choose, verdict};
+use cluster_proto::state::types::{Image, Phase, Wanted};
 use hearth_common::report::Failure;
-use hearth_pack::FullLedger;
+use hearth_pack::FullClusterState;
 
 use super::changes::{Change, Step, find};
 use super::groups;
@@ -16,7 +16,7 @@ use crate::cluster::session::Look;
 /// What keeps the first guest for which there is no board from each.
 pub fn all_fit(
     look: &Look,
-    wanted: &FullLedger,
+    wanted: &FullClusterState,
     found: &[Change],
     restart: bool,
 ) -> Result<(), Failure> {
@@ -69,17 +69,17 @@ pub fn all_fit(
     Ok(())
 }
 
-fn remove(ledger: &mut FullLedger, guest: GuestId) {
-    ledger.guests[guest.at()].guest = None;
-    for volume in &mut ledger.volumes {
+fn remove(state: &mut FullClusterState, guest: GuestId) {
+    state.guests[guest.at()].guest = None;
+    for volume in &mut state.volumes {
         *volume = volume.take().filter(|it| it.guest != guest);
     }
 }
 
 /// Makes a guest as it is described, without an owner if it is to start. Which it is, and whether it is stopped for that.
 fn describe(
-    all: &mut FullLedger,
-    wanted: &FullLedger,
+    all: &mut FullClusterState,
+    wanted: &FullClusterState,
     (name, step): (&str, &Step),
     restart: bool,
 ) -> Option<(GuestId, bool)> {
@@ -114,9 +114,9 @@ fn describe(
 }
 
 /// Gives a guest to a board, if there is one for it.
-fn place(look: &Look, ledger: &mut FullLedger, id: GuestId) -> Result<(), Failure> {
-    let choice = choose(ledger, id);
-    let Some(guest) = &mut ledger.guests[id.at()].guest else {
+fn place(look: &Look, state: &mut FullClusterState, id: GuestId) -> Result<(), Failure> {
+    let choice = choose(state, id);
+    let Some(guest) = &mut state.guests[id.at()].guest else {
         return Ok(());
     };
     match choice {
@@ -125,9 +125,9 @@ fn place(look: &Look, ledger: &mut FullLedger, id: GuestId) -> Result<(), Failur
         Choice::Displace(..) => {}
         Choice::Nowhere => {
             let name = guest.spec.name.clone();
-            let boards = ledger.boards().filter(|it| !it.1.witness);
+            let boards = state.boards().filter(|it| !it.1.witness);
             let why = boards.map(|(board, _)| {
-                let verdict = verdict(ledger, id, board);
+                let verdict = verdict(state, id, board);
                 format!("\n  {}", look.judgement(board, &verdict))
             });
             return Err(Failure::Trouble(format!(

@@ -1,11 +1,11 @@
 //! How the configuration's groups differ from the cluster's.
 
-use cluster_proto::from_manifest::usual_gear;
+use cluster_proto::guest_from_manifest::default_device_spec;
 use cluster_proto::ids::{GroupId, GuestId};
-use cluster_proto::ledger::types::{Gear, Group, GroupSpec, Manager, Operation, Template};
+use cluster_proto::state::types::{DeviceSpec, Group, GroupSpec, Manager, Operation, Template};
 use hearth_common::report::Failure;
 use hearth_pack::parse::{GroupSize, Ipv4Range};
-use hearth_pack::{FullLedger, options_text, protect};
+use hearth_pack::{FullClusterState, options_text, protect};
 
 use super::changes::{Change, Step, differ};
 use super::machine::Machine;
@@ -23,7 +23,7 @@ pub struct GroupChanges {
 }
 
 impl GroupChanges {
-    pub fn between(now: &FullLedger, goal: &FullLedger) -> Self {
+    pub fn between(now: &FullClusterState, goal: &FullClusterState) -> Self {
         let mut all = Self::default();
         goal.groups().for_each(|it| all.compare(now, goal, it.1));
         for (group, old) in now.groups() {
@@ -42,7 +42,7 @@ impl GroupChanges {
         all
     }
 
-    fn compare(&mut self, now: &FullLedger, goal: &FullLedger, new: &Group) {
+    fn compare(&mut self, now: &FullClusterState, goal: &FullClusterState, new: &Group) {
         let present = now
             .groups()
             .find(|it| it.1.spec.name == new.spec.name && !it.1.deleting);
@@ -97,7 +97,7 @@ fn change(step: Step, group: &Group, rest: &str) -> Change {
 }
 
 /// The group of that name.
-pub fn named<'a>(state: &'a FullLedger, name: &str) -> Option<&'a Group> {
+pub fn named<'a>(state: &'a FullClusterState, name: &str) -> Option<&'a Group> {
     state.group(state.group_named(name)?)
 }
 
@@ -114,15 +114,17 @@ fn addresses(spec: &GroupSpec) -> String {
 
 /// How two templates differ. Members copy everything when they are made, so every difference outdates them.
 fn template_differences(
-    now: &FullLedger,
+    now: &FullClusterState,
     old: GuestId,
-    goal: &FullLedger,
+    goal: &FullClusterState,
     new: GuestId,
 ) -> Vec<String> {
-    let protection = |state: &FullLedger, id| protect::name(state.shelter(id).wanted);
+    let protection =
+        |state: &FullClusterState, id| protect::name(state.protection_state(id).wanted);
     let protection = differ("protect", (protection(now, old), protection(goal, new)));
-    let (old_gear, new_gear) = (gear(now, old), gear(goal, new));
-    let machines = Machine::of(now, old, &old_gear).zip(Machine::of(goal, new, &new_gear));
+    let (old_device_spec, new_device_spec) = (device_spec(now, old), device_spec(goal, new));
+    let machines =
+        Machine::of(now, old, &old_device_spec).zip(Machine::of(goal, new, &new_device_spec));
     let Some((old, new)) = machines else {
         return Vec::new();
     };
@@ -132,12 +134,12 @@ fn template_differences(
     says
 }
 
-fn gear(state: &FullLedger, id: GuestId) -> Gear {
+fn device_spec(state: &FullClusterState, id: GuestId) -> DeviceSpec {
     let volumes = state.volumes.iter().flatten().filter(|it| it.guest == id);
     state
-        .gear(id)
+        .device_spec(id)
         .cloned()
-        .unwrap_or_else(|| usual_gear(volumes))
+        .unwrap_or_else(|| default_device_spec(volumes))
 }
 
 /// The operation that changes `group`, or creates one. `template` is a guest that was made to become its template.

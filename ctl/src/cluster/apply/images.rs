@@ -1,8 +1,8 @@
 //! Uploads lost images again, and warns of those that a power cut would lose.
 
-use cluster_proto::ledger::types::{Digest, Image};
+use cluster_proto::state::types::{Digest, Image};
 use hearth_common::report::Failure;
-use hearth_pack::{FullLedger, GuestFiles, Plan};
+use hearth_pack::{FullClusterState, GuestFiles, Plan};
 
 use super::changes::{Change, Step};
 use crate::cluster::create::upload_images;
@@ -10,7 +10,7 @@ use crate::cluster::lost_images::is_held;
 use crate::cluster::session::Session;
 
 /// An upload for each image of the configuration that the cluster state needs and no board holds.
-pub fn lost(now: &FullLedger, plan: &Plan) -> Vec<Change> {
+pub fn lost(now: &FullClusterState, plan: &Plan) -> Vec<Change> {
     let (mut changes, mut seen) = (Vec::new(), Vec::new());
     for (machine, files) in (0..).map_while(|at| plan.files(at)).enumerate() {
         for found in files.all() {
@@ -47,10 +47,15 @@ pub fn upload(
 }
 
 /// What to do about images that have been uploaded since `before` and are in no board's package, if there are any.
-pub fn unpackaged(before: &FullLedger, now: &FullLedger) -> Option<String> {
+pub fn unpackaged(before: &FullClusterState, now: &FullClusterState) -> Option<String> {
     const ADVICE: &str = "the uploaded images are only in the boards' memory: \
                           `hearth upgrade` makes them survive a power cut";
-    let is_packaged = |image: &Image| image.holders().iter().any(|board| image.takes(board) == 0);
+    let is_packaged = |image: &Image| {
+        image
+            .holders()
+            .iter()
+            .any(|board| image.memory_mib(board) == 0)
+    };
     let mut uploaded = now
         .images
         .iter()

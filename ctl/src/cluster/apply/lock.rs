@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cluster_proto::ids::GuestId;
 use hearth_common::report::Failure;
-use hearth_pack::{FullLedger, Lock, tell};
+use hearth_pack::{FullClusterState, Lock, tell};
 
 use super::changes::find;
 use crate::cluster::session::Look;
@@ -26,21 +26,21 @@ pub fn kept_or_rebuilt(description: &Path, look: &Look) -> Result<Lock, Failure>
     if let Some(lock) = kept(description)? {
         return Ok(lock);
     }
-    let ledger = &look.ledger;
-    let last = ledger.boards().map(|it| it.0.at()).max();
-    let names = ledger.boards[..=last.unwrap_or(0)].iter();
+    let state = &look.ledger;
+    let last = state.boards().map(|it| it.0.at()).max();
+    let names = state.boards[..=last.unwrap_or(0)].iter();
     let names = names.map(|it| it.as_ref().map(|it| it.name.to_string()));
     let mut lock = Lock {
-        edition: ledger.terms.edition,
+        edition: state.terms.edition,
         boards: names.map(Option::unwrap_or_default).collect(),
         ..Lock::read(description)?.unwrap_or_default()
     };
-    for (id, _, guest) in ledger
+    for (id, _, guest) in state
         .guests()
-        .filter(|it| !ledger.is_successor(it.0) && ledger.group_of(it.0).is_none())
+        .filter(|it| !state.is_successor(it.0) && state.group_of(it.0).is_none())
     {
-        let newest = ledger.successor(id).unwrap_or(id);
-        lock.pin(&guest.spec.name, &addresses(ledger, newest));
+        let newest = state.successor(id).unwrap_or(id);
+        lock.pin(&guest.spec.name, &addresses(state, newest));
     }
     lock.write(description)?;
     tell([format!(
@@ -54,7 +54,11 @@ pub fn kept_or_rebuilt(description: &Path, look: &Look) -> Result<Lock, Failure>
 ///
 /// # Errors
 /// Which guest, and how to get the lock back.
-pub fn refuse_if_lost(description: &Path, look: &Look, goal: &FullLedger) -> Result<(), Failure> {
+pub fn refuse_if_lost(
+    description: &Path,
+    look: &Look,
+    goal: &FullClusterState,
+) -> Result<(), Failure> {
     if kept(description)?.is_some() {
         return Ok(());
     }
@@ -72,9 +76,9 @@ pub fn refuse_if_lost(description: &Path, look: &Look, goal: &FullLedger) -> Res
 }
 
 /// The Ethernet addresses of a guest's NICs, in their order.
-pub fn addresses(ledger: &FullLedger, id: GuestId) -> Vec<[u8; 6]> {
-    let first = ledger.guest(id).map(|it| it.spec.mac);
-    let others = ledger.gear(id).into_iter().flat_map(|it| &it.cards);
+pub fn addresses(state: &FullClusterState, id: GuestId) -> Vec<[u8; 6]> {
+    let first = state.guest(id).map(|it| it.spec.mac);
+    let others = state.device_spec(id).into_iter().flat_map(|it| &it.cards);
     let all = first.into_iter().chain(others.copied());
     all.filter(|it| *it != [0; 6]).collect()
 }

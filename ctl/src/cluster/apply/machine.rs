@@ -1,28 +1,32 @@
 //! How two versions of a guest, or of a group's template, differ.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Gear, GuestSpec, Volume, VolumeKind};
 use cluster_proto::manifest::MAX_NICS;
-use hearth_pack::{FullLedger, address_text, written};
+use cluster_proto::state::types::{DeviceSpec, GuestSpec, Volume, VolumeKind};
+use hearth_pack::{FullClusterState, address_text, written};
 
 use super::changes::differ;
 
 /// A guest in the cluster's state, or in the one that the configuration would begin with.
 pub struct Machine<'a> {
-    pub state: &'a FullLedger,
+    pub state: &'a FullClusterState,
     pub id: GuestId,
     pub spec: &'a GuestSpec,
-    pub gear: &'a Gear,
+    pub device_spec: &'a DeviceSpec,
 }
 
 impl<'a> Machine<'a> {
-    pub fn of(state: &'a FullLedger, id: GuestId, gear: &'a Gear) -> Option<Self> {
+    pub fn of(
+        state: &'a FullClusterState,
+        id: GuestId,
+        device_spec: &'a DeviceSpec,
+    ) -> Option<Self> {
         let spec = &state.guest(id)?.spec;
         Some(Self {
             state,
             id,
             spec,
-            gear,
+            device_spec,
         })
     }
 
@@ -58,16 +62,23 @@ impl<'a> Machine<'a> {
         home: &dyn Fn(BoardId) -> BoardId,
     ) -> Vec<String> {
         let (old, new) = (self.spec, wanted.spec);
-        let (old_gear, gear) = (self.gear, wanted.gear);
+        let (old_device_spec, device_spec) = (self.device_spec, wanted.device_spec);
         let mib = |spec: &GuestSpec| format!("{} MiB", spec.memory_mib);
         let another = |differs: bool, what: &str| differs.then(|| what.to_string());
         let nics = self.macs() != wanted.macs();
-        let rules = old_gear.rules != gear.rules;
-        let disks = self.volumes(home) != wanted.volumes(home) || old_gear.disks != gear.disks;
+        let rules = old_device_spec.rules != device_spec.rules;
+        let disks = self.volumes(home) != wanted.volumes(home)
+            || old_device_spec.disks != device_spec.disks;
         // A guest's network and its mounts may depend on these, so the plan names them.
-        let serials = |gear: &Gear| gear.disks.iter().map(|it| it.serial.to_string()).collect();
+        let serials = |device_spec: &DeviceSpec| {
+            device_spec
+                .disks
+                .iter()
+                .map(|it| it.serial.to_string())
+                .collect()
+        };
         let macs = replaced("address", self.macs(), wanted.macs());
-        let serials = replaced("serial", serials(old_gear), serials(gear));
+        let serials = replaced("serial", serials(old_device_spec), serials(device_spec));
         let says = [
             differ("memory", (mib(old), mib(new))),
             differ("vCPUs", (old.vcpus, new.vcpus)),
@@ -79,9 +90,12 @@ impl<'a> Machine<'a> {
             another(disks, &format!("other disks{serials}")),
             differ(
                 "virtio console",
-                (old_gear.virtio_console, gear.virtio_console),
+                (old_device_spec.virtio_console, device_spec.virtio_console),
             ),
-            differ("random numbers", (old_gear.entropy, gear.entropy)),
+            differ(
+                "random numbers",
+                (old_device_spec.entropy, device_spec.entropy),
+            ),
         ];
         let addresses =
             (0..MAX_NICS).map(|nic| differ("address", (self.address(nic), wanted.address(nic))));
@@ -90,7 +104,7 @@ impl<'a> Machine<'a> {
 
     /// Its NICs' MAC addresses. A template's are blank: members get their own, so only their number matters.
     fn macs(&self) -> Vec<String> {
-        let all = [&self.spec.mac].into_iter().chain(&self.gear.cards);
+        let all = [&self.spec.mac].into_iter().chain(&self.device_spec.cards);
         let text = |mac| match self.state.is_template(self.id) {
             true => String::new(),
             false => written(mac),

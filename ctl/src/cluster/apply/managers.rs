@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use cluster_proto::ledger::types::Manager;
-use hearth_pack::{FullLedger, Plan};
+use cluster_proto::state::types::Manager;
+use hearth_pack::{FullClusterState, Plan};
 use serde::Serialize;
 
 use super::changes::is_standalone;
@@ -46,7 +46,7 @@ pub fn adoption(manager: Manager) -> Option<String> {
 }
 
 /// Everything that `apply` leaves alone. A group stands for its members.
-pub fn unmanaged(now: &FullLedger, plan: &Plan) -> Vec<Unmanaged> {
+pub fn unmanaged(now: &FullClusterState, plan: &Plan) -> Vec<Unmanaged> {
     let mut all = Vec::new();
     let mut list = |kind, name: &str, manager, is_named: bool| {
         if manager != Manager::File && !is_named {

@@ -22,14 +22,14 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_proto::from_manifest::gear_of;
+use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Guest, Phase, Wanted};
+use cluster_proto::state::types::{Guest, Phase, Wanted};
 use cluster_proto::wire::frame::VERSION_6;
 use cluster_proto::wire::message::Status;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
-use hearth_pack::{self as pack, FullLedger, Plan, Size};
+use hearth_pack::{self as pack, FullClusterState, Plan, Size};
 use serde::Serialize;
 
 use super::agreed::{Question, confirmed};
@@ -186,7 +186,7 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
 fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<Answer, Failure> {
     let (mut plan, mut lock) = pack::whole(&reach.cluster)?;
     let look = session.look()?;
-    let wanted = plan.first_ledger().map_err(Failure::Trouble)?;
+    let wanted = plan.first_cluster_state().map_err(Failure::Trouble)?;
     let mut found = compare(session, &look, &plan, &wanted)?;
     let kept = lock.clone();
     // No board has a longer lease than that any more.
@@ -309,7 +309,7 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
 }
 
 /// The volumes of all guests of the configuration.
-fn configured(look: &Look, plan: &Plan, wanted: &FullLedger) -> Vec<Configured> {
+fn configured(look: &Look, plan: &Plan, wanted: &FullClusterState) -> Vec<Configured> {
     let mut all = Vec::new();
     for ((place, ..), planned) in wanted.guests().zip(&plan.guests) {
         let names = [Some(&planned.guest.name), planned.former.as_ref()];
@@ -389,7 +389,7 @@ fn boards_where(session: &Session, look: &Look, is_so: impl Fn(&Status) -> bool)
 }
 
 /// Which boards begin from another description than this one, should the cluster lose all memory.
-fn packed_before(session: &Session, look: &Look, wanted: &FullLedger) -> Option<String> {
+fn packed_before(session: &Session, look: &Look, wanted: &FullClusterState) -> Option<String> {
     let manifest = wanted.package_digest();
     let older = boards_where(session, look, |status| status.manifest != manifest)?;
     Some(format!(
@@ -430,29 +430,29 @@ fn misplaced(look: &Look) -> Vec<String> {
     guests.filter(|it| is_misplaced(it)).map(told).collect()
 }
 
-/// What `plan`, whose cluster begins with the ledger `wanted`, wants otherwise than the cluster is.
+/// What `plan`, whose cluster begins with the cluster state `wanted`, wants otherwise than the cluster is.
 fn compare(
     session: &mut Session,
     look: &Look,
     plan: &Plan,
-    wanted: &FullLedger,
+    wanted: &FullClusterState,
 ) -> Result<Vec<Change>, Failure> {
     let guests = plan.guests.iter().map(|planned| {
         let former = planned.former.as_ref().map(ToString::to_string);
-        (former, gear_of(&planned.guest))
+        (former, device_spec_of(&planned.guest))
     });
     let goal = Goal {
-        ledger: wanted,
+        cluster_state: wanted,
         guests: guests.collect(),
     };
     let mut geared = std::collections::HashMap::new();
     for (guest, _, _) in look
         .ledger
         .guests()
-        .filter(|it| look.ledger.gear(it.0).is_none() && is_standalone(&look.ledger, it.0))
+        .filter(|it| look.ledger.device_spec(it.0).is_none() && is_standalone(&look.ledger, it.0))
     {
-        if let Some(gear) = session.gear(look.source, guest)? {
-            geared.insert(guest, gear);
+        if let Some(device_spec) = session.device_spec(look.source, guest)? {
+            geared.insert(guest, device_spec);
         }
     }
     Ok(changes(&look.ledger, &goal, &|guest| {

@@ -2,12 +2,12 @@
 //! changes. That also orders the plan: a step that needs what a later one frees moves behind it.
 
 use cluster_proto::ids::{GroupId, GuestId};
-use cluster_proto::ledger::types::{Backends, Operation, Phase, Protection, Wanted};
 use cluster_proto::limits::{GROUPS, SERVICE_MEMORY_MIB, SERVICES};
 use cluster_proto::placement::lacks_service_memory;
+use cluster_proto::state::types::{Backends, Operation, Phase, Protection, Wanted};
 use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_common::report::Failure;
-use hearth_pack::{AddressMap, Claim, FullLedger, GuestFiles, Plan, has_port};
+use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, Plan, has_port};
 
 use super::changes::{Change, Step, find};
 use super::steps::not_described;
@@ -25,7 +25,7 @@ use crate::cluster::volumes::provision::refusal;
 pub fn rehearsed(
     look: &Look,
     plan: &Plan,
-    wanted: &FullLedger,
+    wanted: &FullClusterState,
     found: Vec<Change>,
     restart: bool,
 ) -> Result<Vec<Change>, Failure> {
@@ -53,10 +53,10 @@ pub fn rehearsed(
 /// The cluster as it would be after some steps.
 #[derive(Clone)]
 struct Rehearsal<'a> {
-    state: Box<FullLedger>,
+    state: Box<FullClusterState>,
     plan: &'a Plan,
     /// The state with which a cluster of that plan begins.
-    wanted: &'a FullLedger,
+    wanted: &'a FullClusterState,
     restart: bool,
 }
 

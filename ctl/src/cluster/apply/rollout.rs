@@ -1,9 +1,9 @@
 //! The steps for groups and services, and the waits that keep services up while their back ends change.
 
 use cluster_proto::ids::{GroupId, GuestId, ServiceId};
-use cluster_proto::ledger::types::{Group, Operation};
+use cluster_proto::state::types::{Group, Operation};
 use hearth_common::report::Failure;
-use hearth_pack::FullLedger;
+use hearth_pack::FullClusterState;
 
 use super::changes::Step;
 use super::steps::{Carrying, not_described, unfinished};
@@ -107,7 +107,7 @@ impl Carrying<'_> {
 
     /// Waits until each service whose health check has changed since `before` has a back end that passes it. This comes
     /// after all steps, since only restarted guests or new members may be able to.
-    pub(super) fn confirm_checks(&mut self, before: &FullLedger) -> Result<(), Failure> {
+    pub(super) fn confirm_checks(&mut self, before: &FullClusterState) -> Result<(), Failure> {
         let changed = self.changes.iter().filter(|it| it.step == Step::SetService);
         let specs = changed.filter_map(|it| services::named(self.wanted, &it.name));
         let mut failures = Vec::new();

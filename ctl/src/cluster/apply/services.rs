@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::{Backends, Manager, Operation, ServiceSpec};
+use cluster_proto::state::types::{Backends, Manager, Operation, ServiceSpec};
 use hearth_pack::parse::port_text;
-use hearth_pack::{FullLedger, check_text};
+use hearth_pack::{FullClusterState, check_text};
 
 use super::changes::{Change, Step, differ, find};
 use super::managers::adoption;
@@ -15,7 +15,7 @@ use super::managers::adoption;
 pub type KeptGuests = HashMap<GuestId, String>;
 
 /// The file's services that it no longer has.
-pub fn removed(now: &FullLedger, goal: &FullLedger) -> Vec<Change> {
+pub fn removed(now: &FullClusterState, goal: &FullClusterState) -> Vec<Change> {
     let gone = now.services().filter(|(_, it)| {
         it.spec.manager == Manager::File && goal.service_named(&it.spec.name).is_none()
     });
@@ -32,7 +32,7 @@ pub fn removed(now: &FullLedger, goal: &FullLedger) -> Vec<Change> {
 }
 
 /// The services that are new or configured differently.
-pub fn changed(now: &FullLedger, goal: &FullLedger, kept: &KeptGuests) -> Vec<Change> {
+pub fn changed(now: &FullClusterState, goal: &FullClusterState, kept: &KeptGuests) -> Vec<Change> {
     let change = |new: &ServiceSpec| {
         let (name, to) = (&new.name, backends(goal, new, &KeptGuests::new()));
         let text = match named(now, name) {
@@ -70,7 +70,7 @@ pub fn changed(now: &FullLedger, goal: &FullLedger, kept: &KeptGuests) -> Vec<Ch
 }
 
 /// The service of that name.
-pub fn named<'a>(state: &'a FullLedger, name: &str) -> Option<&'a ServiceSpec> {
+pub fn named<'a>(state: &'a FullClusterState, name: &str) -> Option<&'a ServiceSpec> {
     Some(&state.service(state.service_named(name)?)?.spec)
 }
 
@@ -92,7 +92,7 @@ fn ports(spec: &ServiceSpec) -> String {
 }
 
 /// A service's back ends in words, sorted. Guests have their new names, so that renaming one changes no service.
-fn backends(state: &FullLedger, spec: &ServiceSpec, kept: &KeptGuests) -> String {
+fn backends(state: &FullClusterState, spec: &ServiceSpec, kept: &KeptGuests) -> String {
     match spec.backends {
         Backends::Group { group } => format!(
             "group:{}",
@@ -113,7 +113,7 @@ fn backends(state: &FullLedger, spec: &ServiceSpec, kept: &KeptGuests) -> String
 }
 
 /// The operation that gives the cluster the service `name` of `goal`; none while it lacks a back end.
-pub fn operation(now: &FullLedger, goal: &FullLedger, name: &str) -> Option<Operation> {
+pub fn operation(now: &FullClusterState, goal: &FullClusterState, name: &str) -> Option<Operation> {
     let mut spec = named(goal, name)?.clone();
     match &mut spec.backends {
         Backends::Group { group } => *group = now.group_named(&goal.group(*group)?.spec.name)?,

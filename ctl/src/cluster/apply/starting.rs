@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::{Image, Phase, Wanted};
 use cluster_proto::placement::{Choice, choose};
 use cluster_proto::service::Parcel;
+use cluster_proto::state::types::{Image, Phase, Wanted};
 use hearth_common::report::Failure;
 use hearth_pack::Size;
 use lab_clock::Instant;
@@ -77,13 +77,13 @@ enum State {
 
 /// None if it runs, or is not to.
 fn state(look: &Look, id: GuestId) -> Option<State> {
-    let ledger = &look.ledger;
-    let guest = ledger.guest(id)?;
-    let waits = ledger.successor(id).is_some();
+    let state = &look.ledger;
+    let guest = state.guest(id)?;
+    let waits = state.successor(id).is_some();
     if !waits && (guest.wanted == Wanted::Stopped || guest.phase == Phase::Running) {
         return None;
     }
-    let boards = ledger.boards().filter(|it| !it.1.witness).count();
+    let boards = state.boards().filter(|it| !it.1.witness).count();
     Some(match guest.phase {
         _ if waits => State::Starts,
         _ if usize::from(guest.failures) >= boards.max(FAILURES) => State::Fails(format!(
@@ -91,7 +91,7 @@ fn state(look: &Look, id: GuestId) -> Option<State> {
             guest.failures,
             words::reason(guest.reason)
         )),
-        Phase::Unowned if choose(ledger, id) == Choice::Nowhere => {
+        Phase::Unowned if choose(state, id) == Choice::Nowhere => {
             State::Nowhere(guest_trouble(look, id, guest).unwrap_or_default())
         }
         Phase::Unowned if let Some(waits) = replicas::before_placement(look, id) => {
@@ -99,10 +99,10 @@ fn state(look: &Look, id: GuestId) -> Option<State> {
         }
         Phase::Starting => {
             let missing = |digest| {
-                let mut known = ledger.images.iter();
+                let mut known = state.images.iter();
                 known.find(|it| it.digest == digest && !it.held.has(guest.owner))
             };
-            let missing = ledger.images_of(id).find_map(|digest| missing(*digest));
+            let missing = state.images_of(id).find_map(|digest| missing(*digest));
             missing.map_or(State::Starts, |image| State::Lacks(image.clone()))
         }
         _ => State::Starts,
@@ -143,13 +143,13 @@ fn fetching(
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::BoardSet;
-    use cluster_proto::ledger::types::{Observation, Reason};
+    use cluster_proto::state::types::{Observation, Reason};
 
     use super::*;
     use crate::cluster::scene::{ALPHA, BETA, Scene, WEB};
 
     fn fail(scene: &mut Scene, reason: Reason) {
-        scene.decree(cluster_proto::ledger::types::Decree::Place {
+        scene.decree(cluster_proto::state::types::Command::Place {
             guest: WEB,
             epoch: scene.0.ledger.epoch(WEB),
             board: BETA,

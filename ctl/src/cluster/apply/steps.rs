@@ -5,10 +5,10 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Manager, Operation, ReplicaRules, Wanted};
+use cluster_proto::state::types::{Manager, Operation, ReplicaRules, Wanted};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
-use hearth_pack::{FullLedger, Plan};
+use hearth_pack::{FullClusterState, Plan};
 use lab_clock::Instant;
 
 use super::changes::{Change, Step, find};
@@ -23,15 +23,15 @@ use crate::cluster::volumes::provision::Growth;
 
 /// What a guest is called that waits to take another's place. No guest of a description has a dot in its name.
 pub const NEXT: &str = ".next";
-/// The longest name that the ledger holds, bytes.
+/// The longest name that the cluster state holds, bytes.
 const NAME_BYTES: usize = 63;
 
 /// Changes under way.
 pub struct Carrying<'a> {
     pub session: &'a mut Session,
     pub plan: &'a Plan,
-    /// The ledger with which a cluster of that plan begins.
-    pub wanted: &'a FullLedger,
+    /// The cluster state with which a cluster of that plan begins.
+    pub wanted: &'a FullClusterState,
     pub edition: u32,
     pub restart: bool,
     pub changes: &'a [Change],
@@ -78,7 +78,7 @@ impl Carrying<'_> {
             }
             Step::Create => {
                 let guest = self.create(self.place(name)?, Purpose::Stopped)?;
-                // So the ledger knows what its description wants.
+                // So the cluster state knows what its description wants.
                 self.revise(guest, name)
             }
             Step::Revise { guest } => self.revise(guest, name),

@@ -1,6 +1,6 @@
 //! Which events are shown, and in which words.
 
-use cluster_proto::ledger::types::{Decree, Limits, Operation, Wanted};
+use cluster_proto::state::types::{CapLimits, Command, Operation, Wanted};
 
 use super::super::scene::{BETA, GAMMA, Scene, WEB};
 use super::*;
@@ -25,7 +25,7 @@ fn event(index: u64, text: &str) -> Told {
     }
 }
 
-/// Events with these times, of decrees from 1 on.
+/// Events with these times, of log entries from 1 on.
 fn at(times: &[Option<u64>]) -> Vec<Told> {
     let told = |(index, at): (u64, &Option<u64>)| Told {
         at: *at,
@@ -80,7 +80,7 @@ fn only_what_is_new_is_shown_and_has_a_time() {
     let (a, b, c) = (event(1, "a"), event(1, "b"), event(2, "c"));
     let first = follower.take(era(1), vec![a.clone()], None);
     assert_eq!((first.len(), &first[0]), (1, &a));
-    // Another one of the same decree.
+    // Another one of the same log entry.
     let next = follower.take(era(1), vec![a.clone(), b.clone()], Some(7));
     assert_eq!(
         (next.len(), next[0].seen, &next[0].text),
@@ -133,10 +133,10 @@ fn each_step_of_scaling_names_the_cap() {
     };
     scene.order(scale(60));
     let (least, most) = (50, 100);
-    let limits = Some(Limits { least, most });
+    let limits = Some(CapLimits { least, most });
     scene.order(Operation::Limit { guest: WEB, limits });
     let (guest, epoch, cap) = (WEB, scene.0.ledger.epoch(WEB), 90);
-    scene.decree(Decree::Cap { guest, epoch, cap });
+    scene.decree(Command::Cap { guest, epoch, cap });
     scene.order(scale(0));
     let events = told(&scene.0);
     let lines: Vec<_> = events[before..].iter().map(|it| it.text.as_str()).collect();
@@ -199,7 +199,7 @@ fn a_lost_backup_is_told_from_lost_memory() {
         let last = scene.0.ledger.events.iter().last().unwrap().clone();
         text(
             &Event {
-                what: Happening::Unbacked,
+                what: EventKind::Unbacked,
                 reason,
                 ..last
             },
@@ -218,7 +218,7 @@ fn a_lost_backup_is_told_from_lost_memory() {
 #[test]
 fn only_an_ordered_reform_is_put_down_to_an_operator() {
     let mut event = Scene::new().0.ledger.events.iter().last().unwrap().clone();
-    event.what = Happening::Founded;
+    event.what = EventKind::Founded;
     let mut said = |reason| {
         event.reason = reason;
         text(&event, Some("alpha"), None)

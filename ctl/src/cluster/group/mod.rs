@@ -12,7 +12,7 @@ pub mod text;
 pub mod view;
 
 use clap::{ArgGroup, Args, value_parser};
-use cluster_proto::ledger::types::Name;
+use cluster_proto::state::types::Name;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::parse::{self, GroupSize, Ipv4Range};

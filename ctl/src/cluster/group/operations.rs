@@ -1,12 +1,12 @@
 //! Plans changes of groups. A plan has passed every check, and nothing has changed yet.
 
-use cluster_proto::from_manifest::usual_gear;
+use cluster_proto::guest_from_manifest::default_device_spec;
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
-use cluster_proto::ledger::types::{
+use cluster_proto::limits::{GROUP_NAME_BYTES, GROUPS};
+use cluster_proto::state::types::{
     Backends, Group, GroupSpec, GuestSpec, Manager, Name, NicAddress, Operation, Template,
     VolumeKind, Wanted,
 };
-use cluster_proto::limits::{GROUP_NAME_BYTES, GROUPS};
 use hearth_common::report::Failure;
 use hearth_pack::parse::{GroupSize, Ipv4Range};
 use hearth_pack::{AddressMap, Claim, DEFAULT_BUSY_PERCENT, Outline};
@@ -221,8 +221,8 @@ impl Planner<'_> {
     }
 
     fn check_new(&self) -> Result<(), String> {
-        let (ledger, name) = (&self.look.ledger, self.request.name.as_str());
-        if ledger.groups().count() == GROUPS {
+        let (state, name) = (&self.look.ledger, self.request.name.as_str());
+        if state.groups().count() == GROUPS {
             return Err(format!(
                 "a cluster has at most {GROUPS} groups: delete one first"
             ));
@@ -255,11 +255,11 @@ impl Planner<'_> {
 
     /// Checks that copies of `model` have a NIC for each service of the group.
     fn check_serves(&self, group: GroupId, model: GuestId) -> Result<(), String> {
-        let ledger = &self.look.ledger;
-        let mut using = ledger
+        let state = &self.look.ledger;
+        let mut using = state
             .services()
             .filter(|it| it.1.spec.backends == Backends::Group { group });
-        match using.find(|it| ledger.backend_nic(it.0, model).is_none()) {
+        match using.find(|it| state.backend_nic(it.0, model).is_none()) {
             Some((_, service)) => Err(format!(
                 "guest {} has no {}, so its copies could not serve {}",
                 self.look.guest_name(model),
@@ -317,9 +317,9 @@ fn settings(spec: &GroupSpec) -> String {
 
 /// Whether copies of one guest would be like those of the other.
 fn are_alike(look: &Look, one: GuestId, other: GuestId) -> bool {
-    let ledger = &look.ledger;
+    let state = &look.ledger;
     let inherited = |id| {
-        let guest = ledger.guest(id)?;
+        let guest = state.guest(id)?;
         let spec = GuestSpec {
             name: Name::new(),
             mac: [0; 6],
@@ -327,33 +327,33 @@ fn are_alike(look: &Look, one: GuestId, other: GuestId) -> bool {
             ..guest.spec.clone()
         };
         let volumes = || {
-            ledger
+            state
                 .volumes
                 .iter()
                 .flatten()
                 .filter(move |it| it.guest == id)
         };
-        let mut gear = ledger
-            .gear(id)
+        let mut device_spec = state
+            .device_spec(id)
             .cloned()
-            .unwrap_or_else(|| usual_gear(volumes()));
-        gear.cards.clear();
+            .unwrap_or_else(|| default_device_spec(volumes()));
+        device_spec.cards.clear();
         let disks: Vec<_> = volumes()
             .map(|it| (it.kind, it.size_mib, it.image))
             .collect();
         let scheduling = (
             guest.share,
-            ledger.limits(id),
-            ledger.is_to_stay(id),
-            ledger.prefer_apart(id),
+            state.limits(id),
+            state.is_to_stay(id),
+            state.prefer_apart(id),
         );
         Some((
             spec,
-            gear,
+            device_spec,
             disks,
-            ledger.nics(id).count(),
+            state.nics(id).count(),
             scheduling,
-            ledger.shelter(id).wanted,
+            state.protection_state(id).wanted,
         ))
     };
     inherited(one) == inherited(other)

@@ -1,7 +1,7 @@
 //! Judges whether a group's rolling restart is stuck. The cluster itself never gives up on one.
 
 use cluster_proto::ids::{GroupId, GuestId};
-use cluster_proto::ledger::types::Happening;
+use cluster_proto::state::types::EventKind;
 
 use crate::cluster::events::happened_at;
 use crate::cluster::session::Look;
@@ -44,7 +44,7 @@ pub fn why_stuck(look: &Look, id: GroupId, obstacle: Option<&str>, now_ms: u64) 
 /// oldest one that is left.
 fn added_at(look: &Look, member: GuestId) -> Option<u64> {
     let events = || look.ledger.events.iter();
-    let added = events().filter(|it| it.what == Happening::MemberAdded && it.guest == Some(member));
+    let added = events().filter(|it| it.what == EventKind::MemberAdded && it.guest == Some(member));
     match added.last() {
         Some(event) => happened_at(look, event.index),
         None => events().find_map(|it| happened_at(look, it.index)),

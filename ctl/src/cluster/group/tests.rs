@@ -1,8 +1,8 @@
 //! Judgements that depend on time or on an earlier state, which the tests against boards cannot arrange.
 
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
-use cluster_proto::ledger::clock::Mark;
-use cluster_proto::ledger::types::{
+use cluster_proto::state::timestamps::LogTimestamp;
+use cluster_proto::state::types::{
     Backends, GroupSpec, HealthCheck, Manager, Operation, ServiceSpec, Template, Wanted,
 };
 use hearth_pack::parse;
@@ -18,8 +18,8 @@ const MINUTE_MS: u64 = 60_000;
 /// A group whose only member runs, and is a healthy back end.
 fn serving() -> (Scene, GuestId) {
     let mut scene = Scene::new();
-    let ledger = &mut scene.0.ledger;
-    ledger.guests[WEB.at()].guest.as_mut().unwrap().spec.mac = [2; 6];
+    let state = &mut scene.0.ledger;
+    state.guests[WEB.at()].guest.as_mut().unwrap().spec.mac = [2; 6];
     let group = GroupSpec {
         name: "app".try_into().unwrap(),
         min: 1,
@@ -28,7 +28,7 @@ fn serving() -> (Scene, GuestId) {
         addresses: None,
         manager: Manager::Command,
     };
-    ledger
+    state
         .create_group(&group, Template::Copy { guest: WEB })
         .unwrap();
     let service = ServiceSpec {
@@ -42,7 +42,7 @@ fn serving() -> (Scene, GuestId) {
         check: HealthCheck::Tcp { port: 80 },
         manager: Manager::Command,
     };
-    ledger.create_service(&service).unwrap();
+    state.create_service(&service).unwrap();
     let member = scene.0.guest_called("app-1").unwrap();
     scene.place(member, BETA);
     scene.0.ledger.services[0].as_mut().unwrap().healthy = GuestSet::of(member);
@@ -57,7 +57,7 @@ fn a_roll_is_stuck_when_its_new_member_takes_too_long_or_keeps_failing() {
         all: true,
     });
     let (index, at) = (scene.0.ledger.index, 1_900_000_000_000);
-    scene.0.ledger.marks.push(Mark { index, at });
+    scene.0.ledger.marks.push(LogTimestamp { index, at });
     let after = |scene: &Scene, minutes| why_stuck(&scene.0, APP, None, at + minutes * MINUTE_MS);
     assert_eq!(after(&scene, 4), None);
     assert_eq!(

@@ -3,9 +3,9 @@
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::{BoardId, GroupId, GuestId};
-use cluster_proto::ledger::types::{Backends, Group, GroupObstacle, Phase, Wanted};
 use cluster_proto::limits::GUESTS;
 use cluster_proto::service::load::BoardLoad;
+use cluster_proto::state::types::{Backends, Group, GroupObstacle, Phase, Wanted};
 use hearth_common::report::Failure;
 use hearth_pack::parse::Ipv4Range;
 use serde::Serialize;
@@ -286,13 +286,13 @@ fn obstacle(look: &Look, id: GroupId, group: &Group) -> Option<String> {
 }
 
 fn busy_percent(sources: &Sources<'_>, id: GroupId) -> Option<f64> {
-    let ledger = &sources.look.ledger;
+    let state = &sources.look.ledger;
     let busy = |member| {
-        let guest = ledger.guest(member)?;
+        let guest = state.guest(member)?;
         let board = sources.loads.iter().find(|it| it.0 == guest.owner)?;
         let load = board.1.guest(member)?;
         Some(load::percent(load.used.saturating_add(load.waited)) / f64::from(guest.spec.vcpus))
     };
-    let each: Vec<_> = ledger.ready_members(id).iter().filter_map(busy).collect();
+    let each: Vec<_> = state.ready_members(id).iter().filter_map(busy).collect();
     (!each.is_empty()).then(|| each.iter().sum::<f64>() / each.len() as f64)
 }

@@ -2,8 +2,8 @@
 //!
 //! Of a board that does not answer there is only that. What it counted vanishes, and its guests' too, until another board has them.
 
-use cluster_proto::ledger::types::Phase;
 use cluster_proto::service::load::Counts;
+use cluster_proto::state::types::Phase;
 use el2_hyp::switch::counters::LOSSES;
 
 use super::text::{Kind, Page};

@@ -205,7 +205,7 @@ fn tell(look: &Look, watched: &Watched, stage: Stage, after: Option<Duration>) -
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::ledger::types::{Observation, Operation, Reason, Wanted};
+    use cluster_proto::state::types::{Observation, Operation, Reason, Wanted};
 
     use super::*;
     use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};

@@ -1,4 +1,4 @@
-//! `hearth migrate`: moves a guest to another board while it runs. [`stage`] tells from the ledger how a move stands, [`progress`] how it goes and what it costs the guest, [`follow`] is one
+//! `hearth migrate`: moves a guest to another board while it runs. [`stage`] tells from the cluster state how a move stands, [`progress`] how it goes and what it costs the guest, [`follow`] is one
 //! from the order to its end.
 
 mod follow;
@@ -8,9 +8,9 @@ pub mod stage;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Operation, Outcome};
 use cluster_proto::limits::{DOWNTIME_MS_MAX, DOWNTIME_MS_MIN};
-use cluster_proto::placement::held_by_volume;
+use cluster_proto::placement::pinned_by_volume;
+use cluster_proto::state::types::{Operation, Outcome};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use lab_clock::Instant;
@@ -97,7 +97,7 @@ fn migrate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failu
         to,
         downtime: arguments.downtime,
     };
-    if held_by_volume(&look.ledger, guest).is_some() {
+    if pinned_by_volume(&look.ledger, guest).is_some() {
         return copies::move_along(session, &look, (guest, to), |session, to| {
             let (look, order) = (
                 session.look()?,

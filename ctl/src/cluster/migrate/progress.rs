@@ -152,7 +152,7 @@ fn tenths(value: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::ids::{Epoch, MoveId};
+    use cluster_proto::ids::{Epoch, MigrationId};
 
     use super::*;
     use crate::cluster::scene::{GAMMA, Scene, WEB};
@@ -168,7 +168,7 @@ mod tests {
             stop_us: 40,
             rest_us: 5_290,
             hand_over_us: 1_730,
-            ..Progress::new(MoveId(7), Epoch(1), step)
+            ..Progress::new(MigrationId(7), Epoch(1), step)
         }
     }
 
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(downtime.ms, 7.06);
         assert_eq!(Downtime::of(&source, &told(Step::Whole)), None);
         let other = Progress {
-            id: MoveId(8),
+            id: MigrationId(8),
             ..destination
         };
         assert_eq!(Downtime::of(&source, &other), None);

@@ -1,10 +1,8 @@
-//! A guest's move, as the ledger tells it: how far it is, and why one cannot be.
+//! A guest's move, as the cluster state tells it: how far it is, and why one cannot be.
 
-use cluster_proto::ids::{BoardId, Epoch, GuestId, Index, MoveId};
-use cluster_proto::ledger::types::{
-    Denied, Event, Guest, Happening, Origin, Phase, Reason, Wanted,
-};
-use cluster_proto::placement::{Verdict, choose_live, held_by_volume, verdict, verdict_live};
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Index, MigrationId};
+use cluster_proto::placement::{Verdict, choose_live, pinned_by_volume, verdict, verdict_live};
+use cluster_proto::state::types::{Denied, Event, EventKind, Guest, Origin, Phase, Reason, Wanted};
 
 use super::super::session::Look;
 use super::super::words;
@@ -27,7 +25,7 @@ pub struct Watched {
     /// In which epoch the guest moves.
     epoch: Epoch,
     /// Which move, once it was seen.
-    id: Option<MoveId>,
+    id: Option<MigrationId>,
     /// It is newer than this.
     since: Index,
 }
@@ -77,7 +75,7 @@ impl Watched {
     }
 
     /// Whether it is that one.
-    pub fn is(&self, id: MoveId) -> bool {
+    pub fn is(&self, id: MigrationId) -> bool {
         self.id == Some(id)
     }
 
@@ -113,8 +111,8 @@ impl Watched {
             }
         }
         // More than the move has happened since.
-        let handed = self.has(look, Happening::Handed);
-        if handed && self.has(look, Happening::Ran) {
+        let handed = self.has(look, EventKind::Handed);
+        if handed && self.has(look, EventKind::Ran) {
             return Stage::Moved;
         }
         Stage::Ended {
@@ -128,7 +126,7 @@ impl Watched {
         let at = if handed { self.next() } else { self.epoch };
         let mut events = look.ledger.events.iter();
         let left = events.find(|event| {
-            matches!(event.what, Happening::Leaving | Happening::Left)
+            matches!(event.what, EventKind::Leaving | EventKind::Left)
                 && (event.guest, event.epoch) == (Some(self.guest), at)
         });
         left.map(|event| event.reason)
@@ -138,7 +136,7 @@ impl Watched {
     fn learn(&mut self, look: &Look, guest: &Guest) {
         let now = look.ledger.epoch(self.guest);
         let ordered = |event: &&Event| {
-            event.what == Happening::Moving
+            event.what == EventKind::Moving
                 && event.guest == Some(self.guest)
                 && event.index > self.since
         };
@@ -146,7 +144,8 @@ impl Watched {
             Some(order) => Some((order.id, order.to, now)),
             None => {
                 let newest = look.ledger.events.iter().filter(ordered).last();
-                newest.and_then(|event| Some((MoveId(event.index.0), event.board?, event.epoch)))
+                newest
+                    .and_then(|event| Some((MigrationId(event.index.0), event.board?, event.epoch)))
             }
         };
         if let Some((id, to, epoch)) = found {
@@ -158,7 +157,7 @@ impl Watched {
     }
 
     /// Whether that happened to the guest in the epoch after the move.
-    fn has(&self, look: &Look, what: Happening) -> bool {
+    fn has(&self, look: &Look, what: EventKind) -> bool {
         let mut events = look.ledger.events.iter();
         events.any(|event| {
             (event.what, event.guest, event.epoch) == (what, Some(self.guest), self.next())
@@ -179,7 +178,7 @@ pub fn refusal(look: &Look, id: GuestId, to: Option<BoardId>, why: Denied) -> St
             "{name} is on {on} already; without --to it moves to the board that suits it best"
         ),
         Denied::LocalVolume => {
-            let holder = held_by_volume(&look.ledger, id).map_or(on, |at| look.board_name(at));
+            let holder = pinned_by_volume(&look.ledger, id).map_or(on, |at| look.board_name(at));
             format!(
                 "a local volume of {name} is on {holder}: it runs there or nowhere. If {holder} is to be switched off, shut {name} down first (`hearth guest stop {name}`)"
             )
@@ -275,7 +274,7 @@ fn no_board(look: &Look, id: GuestId, guest: &Guest, to: Option<BoardId>) -> Str
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::{BoardSet, Tenure};
-    use cluster_proto::ledger::types::{Operation, Volume, VolumeKind};
+    use cluster_proto::state::types::{Operation, Volume, VolumeKind};
 
     use super::*;
     use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};

@@ -56,7 +56,7 @@ pub fn ask(
     look: &Look,
     only: Option<BoardId>,
 ) -> Result<Vec<(GuestId, Measured)>, Failure> {
-    let has_backup = |id| look.ledger.shelter(id).backup.is_some();
+    let has_backup = |id| look.ledger.protection_state(id).backup.is_some();
     if !look.ledger.guests().any(|it| has_backup(it.0)) {
         return Ok(Vec::new());
     }

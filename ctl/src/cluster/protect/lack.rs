@@ -1,9 +1,9 @@
 //! Why a guest that is to be protected has no backup that is ready, and what to do.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{Phase, Protection, Reason};
 use cluster_proto::limits::BOARD_BACKUPS;
 use cluster_proto::placement::{Choice, Verdict, choose, choose_backup, verdict_live};
+use cluster_proto::state::types::{Phase, Protection, Reason};
 
 use crate::cluster::session::Look;
 use crate::cluster::words;
@@ -27,22 +27,22 @@ enum Lack {
 }
 
 fn lack(look: &Look, id: GuestId) -> Option<Lack> {
-    let ledger = &look.ledger;
-    let (guest, shelter) = (ledger.guest(id)?, ledger.shelter(id));
-    let neighbours = ledger.owned_by(guest.owner);
+    let state = &look.ledger;
+    let (guest, shelter) = (state.guest(id)?, state.protection_state(id));
+    let neighbours = state.owned_by(guest.owner);
     let backed = neighbours
-        .filter(|it| ledger.shelter(it.0).backup.is_some())
+        .filter(|it| state.protection_state(it.0).backup.is_some())
         .count();
     Some(match shelter.backup {
         _ if shelter.wanted == Protection::None => return None,
         Some(backup) if backup.ready => return None,
         Some(backup) => Lack::FirstCopy(backup.board),
-        None if let Some(why) = super::against(ledger, id, shelter.wanted) => Lack::Volumes(why),
+        None if let Some(why) = super::against(state, id, shelter.wanted) => Lack::Volumes(why),
         None if guest.phase != Phase::Running => Lack::NotRunning(guest.phase),
         None if guest.moving.is_some() => Lack::Moving,
         None if backed >= BOARD_BACKUPS => Lack::Limit(guest.owner),
         None => {
-            choose_backup(ledger, id, BoardSet(0)).map_or(Lack::NoBoard(guest.owner), Lack::Named)
+            choose_backup(state, id, BoardSet(0)).map_or(Lack::NoBoard(guest.owner), Lack::Named)
         }
     })
 }
@@ -82,13 +82,13 @@ pub fn troubles(look: &Look, lasting: bool) -> impl Iterator<Item = String> {
 
 /// The backups that are still to be made when a drained board has no guests any more.
 pub fn after_drain(look: &Look, board: BoardId) -> impl Iterator<Item = String> {
-    let ledger = &look.ledger;
-    let can_leave = move |id: &GuestId| choose_backup(ledger, *id, BoardSet(board.bit())).is_some();
-    let here = ledger
-        .backed_by(board)
+    let state = &look.ledger;
+    let can_leave = move |id: &GuestId| choose_backup(state, *id, BoardSet(board.bit())).is_some();
+    let here = state
+        .standbys_on(board)
         .filter(can_leave)
         .map(|id| format!("the backup of {}", look.guest_name(id)));
-    let copied = ledger.guests().filter(|it| {
+    let copied = state.guests().filter(|it| {
         // A guest that has just migrated is `Starting` until its new board reports, and gets its standby only then.
         let is_coming = matches!(
             lack(look, it.0),
@@ -107,7 +107,7 @@ pub fn lasts(look: &Look, id: GuestId) -> bool {
     };
     match lack(look, id) {
         Some(Lack::Volumes(_) | Lack::Limit(_)) => true,
-        Some(_) if look.ledger.shelter(id).lapses >= MAX_LAPSES => true,
+        Some(_) if look.ledger.protection_state(id).lapses >= MAX_LAPSES => true,
         Some(Lack::NoBoard(own)) => !others(look, own).any(is_renewed),
         Some(Lack::NotRunning(Phase::Unowned)) => {
             let fails = look.ledger.guest(id).is_some_and(|it| it.failures > 0);
@@ -136,7 +136,7 @@ pub fn notes(look: &Look, id: GuestId) -> Vec<String> {
         }
         Some(_) => Vec::new(),
     };
-    let shelter = look.ledger.shelter(id);
+    let shelter = look.ledger.protection_state(id);
     if shelter.lapse != Reason::None {
         let why = words::lapse(shelter.lapse);
         notes.push(format!("its last backup was given up: {why}"));
@@ -163,13 +163,13 @@ fn obstacle(look: &Look, id: GuestId, board: BoardId) -> String {
         Verdict::NoReplica(_) if has_replica(look, id, board) => {
             format!("{name} can be the backup when its copy of the guest's volumes is in step")
         }
-        Verdict::Fits { .. } if look.ledger.backed_by(board).count() >= BOARD_BACKUPS => {
+        Verdict::Fits { .. } if look.ledger.standbys_on(board).count() >= BOARD_BACKUPS => {
             format!("{name} is the backup of {BOARD_BACKUPS} guests, as many as a board can be")
         }
         Verdict::Fits { .. } => {
             let kept = look
                 .ledger
-                .backed_by(board)
+                .standbys_on(board)
                 .filter_map(|id| look.ledger.guest(id));
             let kept: String = kept
                 .map(|it| {
@@ -187,7 +187,7 @@ fn obstacle(look: &Look, id: GuestId, board: BoardId) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::ledger::types::Decree;
+    use cluster_proto::state::types::Command;
 
     use super::*;
     use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
@@ -247,7 +247,7 @@ mod tests {
             scene.place(guest, ALPHA);
             scene.0.ledger.outfits[guest.at()].shelter.wanted = Protection::Memory;
             let (epoch, tenure) = (scene.0.ledger.epoch(guest), scene.0.ledger.tenure(BETA));
-            scene.decree(Decree::Back {
+            scene.decree(Command::Back {
                 guest,
                 epoch,
                 to: BETA,

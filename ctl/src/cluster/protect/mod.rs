@@ -10,12 +10,12 @@ use std::fmt;
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::{Operation, Protection, Wanted};
-use cluster_proto::placement::held_by_volume;
+use cluster_proto::placement::pinned_by_volume;
+use cluster_proto::state::types::{Operation, Protection, Wanted};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Line;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
-use hearth_pack::{FullLedger, protect};
+use hearth_pack::{FullClusterState, protect};
 use lab_clock::Instant;
 use serde::Serialize;
 
@@ -102,12 +102,12 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
 
 /// Why a guest's volumes do not allow that protection, and what to do.
 pub fn against(
-    ledger: &FullLedger,
+    state: &FullClusterState,
     guest: GuestId,
     wanted: Protection,
 ) -> Option<(&'static str, &'static str)> {
-    let has_local = held_by_volume(ledger, guest).is_some();
-    protect::against(wanted, has_local, ledger.replicas(guest).is_some())
+    let has_local = pinned_by_volume(state, guest).is_some();
+    protect::against(wanted, has_local, state.replicas(guest).is_some())
 }
 
 fn change(
@@ -129,7 +129,7 @@ fn change(
         )));
     }
     // An order that changes nothing would still shut boards of the last release out.
-    if [wanted, look.ledger.shelter(guest).wanted] != [Protection::None; 2] {
+    if [wanted, look.ledger.protection_state(guest).wanted] != [Protection::None; 2] {
         order(session, Operation::Protect { guest, wanted })?;
     }
     let (interrupt, line, begun) = (Interrupt::catch()?, Line::default(), Instant::now());
@@ -140,7 +140,7 @@ fn change(
             .ledger
             .guest(guest)
             .ok_or_else(|| look.no_guest(name))?;
-        let shelter = look.ledger.shelter(guest);
+        let shelter = look.ledger.protection_state(guest);
         let mut told = tell(session, &look, guest)?;
         let needs_none = wanted == Protection::None || known.wanted == Wanted::Stopped;
         if arguments.no_wait || needs_none {

@@ -1,7 +1,7 @@
 //! How a guest's protection is: what is agreed, and what its board measures.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::Protection;
+use cluster_proto::state::types::Protection;
 use hearth_common::report::Failure;
 use hearth_pack::{Size, protect};
 use serde::Serialize;
@@ -33,9 +33,9 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// As far as the ledger knows.
+    /// As far as the cluster state knows.
     pub fn of(look: &Look, id: GuestId) -> Self {
-        let shelter = look.ledger.shelter(id);
+        let shelter = look.ledger.protection_state(id);
         let owner = look
             .ledger
             .guest(id)

@@ -1,8 +1,8 @@
 //! Why a guest is not placed yet although nothing has failed: its volumes are not there, or their boards.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::readiness::{VolumeWait, keeps_volumes, volume_wait};
-use cluster_proto::ledger::types::VolumeKind;
+use cluster_proto::state::readiness::{VolumeWait, keeps_volumes, volume_wait};
+use cluster_proto::state::types::VolumeKind;
 
 use super::super::session::Look;
 use super::super::words::listed;
@@ -10,16 +10,16 @@ use super::is_in;
 
 /// What the leader waits for before it places a guest without an owner, by the rule that it uses itself.
 pub fn before_placement(look: &Look, id: GuestId) -> Option<String> {
-    let ledger = &look.ledger;
-    let boards = ledger.board_set().iter();
-    let keepers = boards.filter(|it| keeps_volumes(ledger, id, *it) && ledger.has_data_on(id, *it));
+    let state = &look.ledger;
+    let boards = state.board_set().iter();
+    let keepers = boards.filter(|it| keeps_volumes(state, id, *it) && state.has_data_on(id, *it));
     let (inside, outside): (Vec<_>, Vec<_>) = keepers.partition(|it| is_in(look, *it));
     if inside.is_empty() {
         let is_new = |board: &BoardId| !has_been_in(look, *board);
         let are_new = !outside.is_empty() && outside.iter().all(is_new);
         return are_new.then(|| to_join(look, &outside));
     }
-    let wait = |board: &BoardId| volume_wait(ledger, id, *board, &|it| look.volume_report(it));
+    let wait = |board: &BoardId| volume_wait(state, id, *board, &|it| look.volume_report(it));
     let waits: Vec<_> = inside.iter().map(wait).collect::<Option<_>>()?;
     let mut lacking = Vec::new();
     for wait in waits {
@@ -83,7 +83,7 @@ fn for_volumes(look: &Look, id: GuestId, lacking: &[BoardId]) -> String {
 #[cfg(test)]
 mod tests {
     use cluster_proto::ids::{Incarnation, Tenure};
-    use cluster_proto::ledger::readiness::{Readiness, VolumeReport};
+    use cluster_proto::state::readiness::{Readiness, VolumeReport};
     use cluster_proto::wire::note::Note;
 
     use super::super::super::scene::{ALPHA, BETA, Scene, WEB};
@@ -96,7 +96,7 @@ mod tests {
         let mut scene = Scene::new();
         scene.replicate();
         let guest = scene.0.ledger.guests[WEB.at()].guest.as_mut().unwrap();
-        guest.phase = cluster_proto::ledger::types::Phase::Unowned;
+        guest.phase = cluster_proto::state::types::Phase::Unowned;
         scene.pack([1; 3]);
         scene.0.leader = Some(ALPHA);
         for (said, readiness) in scene.0.reports.iter_mut().flatten().zip(readiness) {

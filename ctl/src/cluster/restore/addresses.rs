@@ -5,13 +5,13 @@
 use std::path::Path;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::{Operation, Volume, VolumeKind, Wanted};
+use cluster_proto::state::types::{Operation, Volume, VolumeKind, Wanted};
 use hearth_common::report::Failure;
 use hearth_pack::written;
 
 use crate::cluster::apply::lock::{addresses, kept_or_rebuilt};
 use crate::cluster::apply::successor_name;
-use crate::cluster::fitting::gear;
+use crate::cluster::fitting::device_spec;
 use crate::cluster::orders::order;
 use crate::cluster::session::{Look, Session};
 use crate::cluster::volumes::provision::refusal;
@@ -21,13 +21,10 @@ use crate::cluster::volumes::provision::refusal;
 /// # Errors
 /// Another guest has one of them: the file is probably that guest's. Or a group's member would need others.
 pub fn plan(look: &Look, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<String>, Failure> {
-    let (ledger, name) = (&look.ledger, look.guest_name(id));
-    let newest = ledger.successor(id).unwrap_or(id);
-    for (other, ..) in ledger.guests().filter(|it| it.0 != id && it.0 != newest) {
-        if let Some(taken) = addresses(ledger, other)
-            .iter()
-            .find(|it| saved.contains(it))
-        {
+    let (state, name) = (&look.ledger, look.guest_name(id));
+    let newest = state.successor(id).unwrap_or(id);
+    for (other, ..) in state.guests().filter(|it| it.0 != id && it.0 != newest) {
+        if let Some(taken) = addresses(state, other).iter().find(|it| saved.contains(it)) {
             return Err(refusal(format!(
                 "the saved guest has the Ethernet address {}, which is that of {}, not of {name}: it is not the same guest",
                 written(taken),
@@ -35,14 +32,14 @@ pub fn plan(look: &Look, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<String>, 
             )));
         }
     }
-    let pairs = addresses(ledger, newest).into_iter().zip(saved);
+    let pairs = addresses(state, newest).into_iter().zip(saved);
     let changed = pairs.filter(|(now, saved)| now != *saved);
     let line = |(now, saved): ([u8; 6], &[u8; 6])| {
         let (now, saved) = (written(&now), written(saved));
         format!("guest {name} takes the Ethernet address that it was saved with: {now} -> {saved}")
     };
     let lines: Vec<_> = changed.map(line).collect();
-    if !lines.is_empty() && ledger.group_of(id).is_some() {
+    if !lines.is_empty() && state.group_of(id).is_some() {
         return Err(refusal(format!(
             "{name} is a group's member, and cannot take the saved guest's Ethernet addresses: restore the file to a \
              [[guest]] with the group's keys"
@@ -107,7 +104,7 @@ fn replace(
     }
     let unknown =
         || Failure::Trouble("no board tells which devices the guest has: try again".into());
-    let mut gear = gear(session, look, guest)?.ok_or_else(unknown)?;
+    let mut gear = device_spec(session, look, guest)?.ok_or_else(unknown)?;
     gear.cards = addresses.iter().copied().collect();
     order(session, Operation::Equip { guest: by, gear })?;
     let configured = look.ledger.nic_addresses(guest);

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-use cluster_proto::ledger::types::Name;
 use cluster_proto::manifest::MAX_DISKS;
+use cluster_proto::state::types::Name;
 use cluster_proto::wire::codec::{Reader, Wire as _, Writer};
 use el2_hyp::record::checksum::carry_on;
 

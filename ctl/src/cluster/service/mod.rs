@@ -9,8 +9,8 @@ pub mod text;
 pub mod view;
 
 use clap::{Args, Subcommand, value_parser};
-use cluster_proto::ledger::types::{CheckPath, Name, ServicePort};
 use cluster_proto::manifest::VLAN_MAX;
+use cluster_proto::state::types::{CheckPath, Name, ServicePort};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::parse::{self, Endpoint};

@@ -3,11 +3,11 @@
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::{GuestId, GuestSet};
-use cluster_proto::ledger::types::{
-    Backends, CheckPath, HealthCheck, Manager, Name, Operation, ServicePort, ServiceSpec,
-};
 use cluster_proto::limits::{SERVICE_MEMORY_MIB, SERVICE_PORTS, SERVICES};
 use cluster_proto::placement::lacks_service_memory;
+use cluster_proto::state::types::{
+    Backends, CheckPath, HealthCheck, Manager, Name, Operation, ServicePort, ServiceSpec,
+};
 use hearth_common::report::Failure;
 use hearth_pack::{AddressMap, Claim, Outline, has_port, parse};
 

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use cluster_proto::ids::{Index, ServiceId};
-use cluster_proto::ledger::types::{HealthCheck, Service};
+use cluster_proto::state::types::{HealthCheck, Service};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
-use hearth_pack::{FullLedger, check_text};
+use hearth_pack::{FullClusterState, check_text};
 
 use super::view::{BackendView, Reports};
 use crate::cluster::orders::{Waited, wait_asking};
@@ -15,7 +15,7 @@ use crate::cluster::session::{Look, Session};
 
 /// A service that had healthy back ends, and gets another check.
 pub struct Recheck<'a> {
-    before: &'a FullLedger,
+    before: &'a FullClusterState,
     id: ServiceId,
     old: &'a Service,
     check: &'a HealthCheck,
@@ -27,7 +27,7 @@ pub struct Recheck<'a> {
 
 impl<'a> Recheck<'a> {
     /// `None` if the service is new, keeps its check, or had no healthy back end `before`.
-    pub fn of(before: &'a FullLedger, name: &str, check: &'a HealthCheck) -> Option<Self> {
+    pub fn of(before: &'a FullClusterState, name: &str, check: &'a HealthCheck) -> Option<Self> {
         let id = before.service_named(name)?;
         let old = before.service(id)?;
         (old.spec.check != *check && !old.healthy.is_empty()).then_some(Self {

@@ -3,11 +3,11 @@
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, ServiceId};
-use cluster_proto::ledger::types::{
-    Backends, HealthCheck, Phase, Protocol, Service, ServicePort, Wanted,
-};
 use cluster_proto::service::Parcel;
 use cluster_proto::service::balancing::{BackendReport, CheckFailure, ServiceReport};
+use cluster_proto::state::types::{
+    Backends, HealthCheck, Phase, Protocol, Service, ServicePort, Wanted,
+};
 use cluster_proto::wire::codec::whole;
 use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_common::report::Failure;
@@ -149,12 +149,12 @@ impl Reports {
     /// # Errors
     /// The network is broken.
     pub fn ask(session: &mut Session, look: &Look) -> Result<Self, Failure> {
-        let ledger = &look.ledger;
+        let cluster_state = &look.ledger;
         let mut services = Vec::new();
-        for (service, state) in ledger.services() {
-            let guests = ledger.backends(service) | state.draining;
+        for (service, state) in cluster_state.services() {
+            let guests = cluster_state.backends(service) | state.draining;
             let owners = guests.iter().filter_map(|guest| look.owner(guest));
-            let boards: BoardSet = owners.chain(ledger.announcer(service)).collect();
+            let boards: BoardSet = owners.chain(cluster_state.announcer(service)).collect();
             for board in boards.iter().filter(|it| look.speaks(*it, SERVICES_SINCE)) {
                 let report =
                     session.told(board, &Parcel::AskService { service }, |it| match it {
@@ -212,11 +212,11 @@ impl ServiceView {
     }
 
     fn of(look: &Look, reports: &Reports, id: ServiceId, service: &Service) -> Self {
-        let (ledger, spec) = (&look.ledger, &service.spec);
-        let guests = look.in_name_order(ledger.backends(id) | service.draining);
+        let (cluster_state, spec) = (&look.ledger, &service.spec);
+        let guests = look.in_name_order(cluster_state.backends(id) | service.draining);
         let backend = |guest| BackendView::of(look, reports, id, guest);
         let backends: Vec<_> = guests.into_iter().filter_map(backend).collect();
-        let announcer = ledger.announcer(id);
+        let announcer = cluster_state.announcer(id);
         let announced = announcer.and_then(|board| reports.of_board(id, board)?.announcer.as_ref());
         let conflict = announced.and_then(|it| it.conflict);
         let state = if announcer.is_none() {
@@ -291,15 +291,15 @@ impl BackendView {
         id: ServiceId,
         guest: GuestId,
     ) -> Option<Self> {
-        let ledger = &look.ledger;
-        let (service, known) = (ledger.service(id)?, ledger.guest(guest)?);
+        let cluster_state = &look.ledger;
+        let (service, known) = (cluster_state.service(id)?, cluster_state.guest(guest)?);
         let (nic, report) = (
-            ledger.backend_nic(id, guest),
+            cluster_state.backend_nic(id, guest),
             reports.of_backend(look, id, guest),
         );
         let is_cut_off = look
             .owner(guest)
-            .is_some_and(|it| ledger.unreachable.has(it));
+            .is_some_and(|it| cluster_state.unreachable.has(it));
         let failure = match nic {
             Some(_) if is_cut_off => Some((
                 "unreachable",
@@ -336,7 +336,7 @@ impl BackendView {
             accepted: report.map(|it| it.accepted),
             expected: known.wanted == Wanted::Running
                 && !is_retiring
-                && ledger.backends(id).has(guest),
+                && cluster_state.backends(id).has(guest),
         })
     }
 

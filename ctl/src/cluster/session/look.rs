@@ -1,24 +1,24 @@
-//! How a cluster is at one moment: what its boards say, which of them is believed, and the ledger that this one has.
+//! How a cluster is at one moment: what its boards say, which of them is believed, and the cluster state that this one has.
 
 use std::time::Duration;
 
 use cluster_proto::client::{Question, gather};
 use cluster_proto::ids::{BoardId, Era, GuestId};
-use cluster_proto::ledger::page::Cursor;
-use cluster_proto::ledger::readiness::VolumeReport;
-use cluster_proto::ledger::types::{Happening, Phase};
 use cluster_proto::service::progress::Progress;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::readiness::VolumeReport;
+use cluster_proto::state::types::{EventKind, Phase};
 use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
 use cluster_proto::wire::message::{Echo, Role, Status};
 use cluster_proto::wire::note::Note;
 use hearth_common::report::Failure;
-use hearth_pack::FullLedger;
+use hearth_pack::FullClusterState;
 use lab_clock::Instant;
 
 use super::super::clock::SPOKEN_SINCE;
 use super::{Got, PATIENCE, Session};
 
-/// How often a ledger is begun to be read that moves on while it is read.
+/// How often a cluster state is begun to be read that moves on while it is read.
 const LEDGER_TRIES: usize = 50;
 /// Boards are told the time of day again after so long.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
@@ -37,10 +37,10 @@ pub struct Report {
 /// What a cluster looks like at one moment.
 pub struct Look {
     /// What is agreed, as `source` knows it.
-    pub ledger: Box<FullLedger>,
+    pub ledger: Box<FullClusterState>,
     /// In which history.
     pub era: Era,
-    /// Whose ledger it is: the leader's, if it answers.
+    /// Whose cluster state it is: the leader's, if it answers.
     pub source: BoardId,
     /// Who leads, if anybody does.
     pub leader: Option<BoardId>,
@@ -83,9 +83,9 @@ impl Look {
             .is_some_and(|it| it.status.speaks >= version)
     }
 
-    /// Whether a guest came to its board by going on from its backup there, as far as the ledger remembers.
+    /// Whether a guest came to its board by going on from its backup there, as far as the cluster state remembers.
     pub fn has_survived(&self, guest: GuestId) -> bool {
-        let survived = (Happening::Continued, Some(guest), self.ledger.epoch(guest));
+        let survived = (EventKind::Continued, Some(guest), self.ledger.epoch(guest));
         let mut events = self.ledger.events.iter();
         events.any(|it| (it.what, it.guest, it.epoch) == survived)
     }
@@ -131,7 +131,7 @@ impl Session {
         Ok(reports)
     }
 
-    /// Asks everybody, and reads the ledger of the leader, or of whoever knows most.
+    /// Asks everybody, and reads the cluster state of the leader, or of whoever knows most.
     ///
     /// # Errors
     /// Nobody answers.
@@ -144,12 +144,12 @@ impl Session {
             self.tell_time(&reports)?;
             self.tell_at = Instant::now() + TELL_AGAIN;
         }
-        let (era, ledger) = self.ledger_from(source)?;
+        let (era, state) = self.ledger_from(source)?;
         // Whom it hears has to be as new as what is agreed.
         if let Some(report) = self.peers(source)? {
             reports[source.at()] = Some(report);
         }
-        let moving = ledger.guests().filter_map(|(guest, _, it)| {
+        let moving = state.guests().filter_map(|(guest, _, it)| {
             let order = it.moving.as_ref()?;
             Some((guest, order.id, it.owner))
         });
@@ -164,7 +164,7 @@ impl Session {
             // A description has at most 16.
             let board = BoardId(at as u8);
             let speaks = report.as_ref().map_or(0, |report| report.status.speaks);
-            if speaks >= SPOKEN_SINCE && ledger.owned_by(board).next().is_some() {
+            if speaks >= SPOKEN_SINCE && state.owned_by(board).next().is_some() {
                 asleep |= self.asleep(board)?;
             }
         }
@@ -172,7 +172,7 @@ impl Session {
             asleep,
             package: self.outline.lock.package(),
             moves,
-            ledger,
+            ledger: state,
             era,
             source,
             leader,
@@ -180,12 +180,12 @@ impl Session {
         })
     }
 
-    /// The ledger, as that board knows it.
-    fn ledger_from(&mut self, board: BoardId) -> Result<(Era, Box<FullLedger>), Failure> {
+    /// The cluster state, as that board knows it.
+    fn ledger_from(&mut self, board: BoardId) -> Result<(Era, Box<FullClusterState>), Failure> {
         // Whoever was asked last is asked first.
         let report = self.peers(board)?;
         let speaks = report.map_or(0, |report| report.status.speaks);
-        let mut ledger = Box::new(FullLedger::new());
+        let mut state = Box::new(FullClusterState::new());
         let mut from = Cursor::START;
         let mut begun = 0;
         while begun < LEDGER_TRIES {
@@ -201,9 +201,9 @@ impl Session {
             let Some(Got::Page(head, page)) = self.ask(question, PATIENCE)? else {
                 return Err(self.nobody_answers());
             };
-            match gather(&mut ledger, &head, &page) {
+            match gather(&mut state, &head, &page) {
                 Some(next) => from = next,
-                None => return Ok((head.era, ledger)),
+                None => return Ok((head.era, state)),
             }
         }
         Err(Failure::Trouble(
@@ -212,7 +212,7 @@ impl Session {
     }
 }
 
-/// Whose ledger is to be believed, and who leads: the leader of the newest term, or else whoever knows most.
+/// Whose cluster state is to be believed, and who leads: the leader of the newest term, or else whoever knows most.
 fn best_source(reports: &[Option<Report>]) -> Option<(BoardId, Option<BoardId>)> {
     // A description has at most 16.
     let numbered = reports.iter().enumerate();

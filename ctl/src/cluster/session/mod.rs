@@ -10,10 +10,10 @@ use std::time::Duration;
 use cluster_proto::bulk::{MAX_RING, frame as stream};
 use cluster_proto::client::{Client, Question, Reply};
 use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, Micros};
-use cluster_proto::ledger::types::{Gear, Operation, Outcome};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::Parcel;
 use cluster_proto::service::progress::Progress;
+use cluster_proto::state::types::{DeviceSpec, Operation, Outcome};
 use cluster_proto::wire::auth::{Authenticator as _, ClusterKey};
 use cluster_proto::wire::codec::{Reader, Wire as _, Writer};
 use cluster_proto::wire::frame::MAX_BODY;
@@ -264,15 +264,20 @@ impl Session {
         Ok(told?.flatten())
     }
 
-    /// What a guest has beyond its description in the ledger, as that board would start it; nothing if it does not tell.
+    /// What a guest has beyond its description in the cluster state, as that board would start it; nothing if it does not tell.
     ///
     /// # Errors
     /// The way there is broken.
-    pub fn gear(&mut self, board: BoardId, guest: GuestId) -> Result<Option<Gear>, Failure> {
+    pub fn device_spec(
+        &mut self,
+        board: BoardId,
+        guest: GuestId,
+    ) -> Result<Option<DeviceSpec>, Failure> {
         let told = self.told(board, &Parcel::AskGear { guest }, |parcel| match parcel {
-            Parcel::Geared { guest: of, gear } if of == guest => {
-                Some(Gear::get(&mut Reader::new(gear)).ok())
-            }
+            Parcel::Geared {
+                guest: of,
+                gear: device_spec,
+            } if of == guest => Some(DeviceSpec::get(&mut Reader::new(device_spec)).ok()),
             _ => None,
         });
         Ok(told?.flatten())

@@ -5,10 +5,10 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_proto::ledger::types::Digest;
 use cluster_proto::service::Parcel;
 use cluster_proto::service::card::{CardState, CardStep, Trouble};
 use cluster_proto::service::seal::Seal;
+use cluster_proto::state::types::Digest;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;

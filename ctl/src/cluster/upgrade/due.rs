@@ -3,7 +3,7 @@
 use std::fmt;
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::placement::{absorbs, fits_elsewhere, held_by_volume};
+use cluster_proto::placement::{absorbs, fits_elsewhere, pinned_by_volume};
 use cluster_proto::service::Parcel;
 use hearth_common::report::Failure;
 use serde::Serialize;
@@ -158,7 +158,7 @@ fn without_place(look: &Look, board: BoardId) -> Option<String> {
     let name = look.board_name(board);
     for (id, _, guest) in look.ledger.owned_by(board) {
         let guest = &guest.spec.name;
-        if held_by_volume(&look.ledger, id).is_some() {
+        if pinned_by_volume(&look.ledger, id).is_some() {
             return Some(format!(
                 "guest {guest} has a local volume on {name}, and does not leave it by itself: `hearth volume copies` gives it a second copy; or `hearth guest stop {guest}` first, and start it again afterwards"
             ));

@@ -108,7 +108,7 @@ fn upgrade(
 ) -> Result<Answer, Failure> {
     let reach = &arguments.reach;
     let (plan, _) = pack::whole(&reach.cluster)?;
-    let described = plan.first_ledger().map_err(Failure::Trouble)?;
+    let described = plan.first_cluster_state().map_err(Failure::Trouble)?;
     let look = session.look()?;
     super::apply::lock::refuse_if_lost(&reach.cluster, &look, &described)?;
     let only = arguments.board.as_deref().map(|name| session.board(name));

@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::Read as _;
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::ledger::types::{Volume, VolumeKind};
+use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
-use hearth_pack::{FullLedger, digest, tell};
+use hearth_pack::{FullClusterState, digest, tell};
 
 use super::carry_out::Task;
 use super::provision::{Configured, Survey, real_guest, refusal};
@@ -56,10 +56,10 @@ impl<'a> Survey<'a> {
 
     /// A further replicated volume goes where the guest's others are, which may have moved since it was created.
     fn inherited_boards(&self, volume: &Configured) -> Option<BoardSet> {
-        let (ledger, id) = (&self.look.ledger, volume.id?);
-        let keeps_one = ledger.replicated(id).any(|it| !self.is_released(it));
+        let (state, id) = (&self.look.ledger, volume.id?);
+        let keeps_one = state.replicated(id).any(|it| !self.is_released(it));
         let inherits = keeps_one && volume.kind == VolumeKind::Replicated;
-        ledger.replicas(id).filter(|_| inherits).map(|it| it.boards)
+        state.replicas(id).filter(|_| inherits).map(|it| it.boards)
     }
 
     /// One guest gives a volume up, and another one gets it.
@@ -69,10 +69,10 @@ impl<'a> Survey<'a> {
         former: &Volume,
         boards: BoardSet,
     ) -> Result<BoardSet, Failure> {
-        let (name, guest, ledger) = (&volume.name, &volume.guest, &self.look.ledger);
-        let from = self.look.guest_name(real_guest(ledger, former.guest));
-        let existing = self.size_and_place(ledger.boards_of(former), name);
-        if ledger.boards_of(former) != boards {
+        let (name, guest, state) = (&volume.name, &volume.guest, &self.look.ledger);
+        let from = self.look.guest_name(real_guest(state, former.guest));
+        let existing = self.size_and_place(state.boards_of(former), name);
+        if state.boards_of(former) != boards {
             return Err(refusal(format!(
                 "guest {guest} would have the volume {name} on {}, but guest {from} keeps it elsewhere ({existing}). If both are the same guest, write `was = \"{from}\"`; otherwise give {guest} the same `board` and `copies`",
                 board_names(self.look, boards)
@@ -86,13 +86,13 @@ impl<'a> Survey<'a> {
 
     /// The volumes of that name that other guests have on any of `boards`.
     pub(super) fn other_users(&self, volume: &Configured, boards: BoardSet) -> Vec<&'a Volume> {
-        let ledger = &self.look.ledger;
+        let state = &self.look.ledger;
         let is_others = |it: &&Volume| {
             it.name == volume.name.as_str()
-                && Some(real_guest(ledger, it.guest)) != volume.id
-                && !(ledger.boards_of(it) & boards).is_empty()
+                && Some(real_guest(state, it.guest)) != volume.id
+                && !(state.boards_of(it) & boards).is_empty()
         };
-        ledger.volumes.iter().flatten().filter(is_others).collect()
+        state.volumes.iter().flatten().filter(is_others).collect()
     }
 
     /// Refuses a volume that another guest keeps on one of `boards`, unless both only read it.
@@ -101,15 +101,15 @@ impl<'a> Survey<'a> {
         volume: &Configured,
         boards: BoardSet,
     ) -> Result<(), Failure> {
-        let (name, ledger) = (&volume.name, &self.look.ledger);
-        let can_share = |other: &Volume| volume.read_only && is_read_only(ledger, other);
+        let (name, state) = (&volume.name, &self.look.ledger);
+        let can_share = |other: &Volume| volume.read_only && is_read_only(state, other);
         let mut users = self.other_users(volume, boards).into_iter();
         match users.find(|it| !self.is_released(it) && !can_share(it)) {
             None => Ok(()),
             Some(other) => Err(refusal(format!(
                 "the volume {name} ({}) belongs to guest {}: give guest {} a `volume` of another name",
-                self.size_and_place(ledger.boards_of(other), name),
-                self.look.guest_name(real_guest(ledger, other.guest)),
+                self.size_and_place(state.boards_of(other), name),
+                self.look.guest_name(real_guest(state, other.guest)),
                 volume.guest
             ))),
         }
@@ -183,10 +183,11 @@ impl<'a> Survey<'a> {
 }
 
 /// Whether a guest only reads a volume. Its disks are in the order of its volumes.
-fn is_read_only(ledger: &FullLedger, volume: &Volume) -> bool {
-    let volumes = ledger.volumes.iter().flatten();
+fn is_read_only(state: &FullClusterState, volume: &Volume) -> bool {
+    let volumes = state.volumes.iter().flatten();
     let mut its = volumes.filter(|it| it.guest == volume.guest);
     let disk = its.position(|it| it == volume);
-    let gear = ledger.gear(volume.guest).zip(disk);
-    gear.is_some_and(|(gear, at)| gear.disks.get(at).is_some_and(|it| it.read_only))
+    let device_spec = state.device_spec(volume.guest).zip(disk);
+    device_spec
+        .is_some_and(|(device_spec, at)| device_spec.disks.get(at).is_some_and(|it| it.read_only))
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Phase, VolumeKind, Wanted};
+use cluster_proto::state::types::{Phase, VolumeKind, Wanted};
 use el2_hyp::volume::Label;
 use hearth_common::report::{Answer, Failure};
 use hearth_common::whole::{not_there, write_whole};

@@ -4,9 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::Phase;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::service::Parcel;
+use cluster_proto::state::types::Phase;
 use el2_hyp::volume::Label;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;

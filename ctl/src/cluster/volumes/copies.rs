@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Operation, Phase, Protection};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::placement::{Verdict, verdict_live};
+use cluster_proto::state::types::{Operation, Phase, Protection};
 use el2_hyp::volume::Label;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
@@ -108,7 +108,7 @@ fn keep_one(
     is_agreed: bool,
 ) -> Result<bool, Failure> {
     let (owner, its) = (owner(look, guest)?, look.guest_name(guest));
-    if look.ledger.shelter(guest).wanted != Protection::None {
+    if look.ledger.protection_state(guest).wanted != Protection::None {
         return Err(Failure::Trouble(format!(
             "{its} is protected, and its backup needs another copy: `hearth protect {its} --off` comes first"
         )));

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::ledger::types::VolumeKind;
+use cluster_proto::state::types::VolumeKind;
 use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
 use hearth_pack::DiskImage;

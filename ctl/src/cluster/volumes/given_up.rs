@@ -1,8 +1,8 @@
 //! The room of a copy that was given up is given back, but never while that copy may be the last one.
 
 use cluster_proto::ids::{BoardSet, GuestId};
-use cluster_proto::ledger::types::Phase;
-use cluster_proto::placement::held_by_volume;
+use cluster_proto::placement::pinned_by_volume;
+use cluster_proto::state::types::Phase;
 use hearth_common::report::Failure;
 use hearth_pack::tell;
 
@@ -12,7 +12,7 @@ use super::{clear_up, names_of};
 
 /// Removes a guest's volumes from those of `boards` that are not to have them any more.
 ///
-/// The ledger takes a board for sound until it is fenced. So one that has all data has to say itself that it is there, after the order.
+/// The cluster state takes a board for sound until it is fenced. So one that has all data has to say itself that it is there, after the order.
 ///
 /// # Errors
 /// Nobody answers.
@@ -21,7 +21,7 @@ pub fn remove_given_up(
     guest: GuestId,
     boards: BoardSet,
 ) -> Result<(), Failure> {
-    // Only a ledger that has the order says whose copies stay: the guest may have gone to another board meanwhile.
+    // Only a cluster state that has the order says whose copies stay: the guest may have gone to another board meanwhile.
     let look = session.look()?;
     let names = names_of(&look.ledger, guest);
     let asked: Vec<_> = with_all_data(&look, guest).iter().collect();
@@ -45,14 +45,14 @@ pub fn remove_given_up(
     Ok(())
 }
 
-/// The boards of which the ledger knows that they have all of a guest's data.
+/// The boards of which the cluster state knows that they have all of a guest's data.
 fn with_all_data(look: &Look, id: GuestId) -> BoardSet {
     match look.ledger.replicas(id) {
         Some(known) => known.members() & look.ledger.with_data(id),
         None => {
             let guest = look.ledger.guest(id);
             let owner = guest.filter(|it| it.phase == Phase::Running);
-            let holder = held_by_volume(&look.ledger, id).into_iter();
+            let holder = pinned_by_volume(&look.ledger, id).into_iter();
             (holder.filter(|board| owner.is_some_and(|it| it.owner == *board))).collect()
         }
     }

@@ -24,12 +24,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{Guest, Operation, Phase, Reason, VolumeKind, Wanted};
+use cluster_proto::state::types::{Guest, Operation, Phase, Reason, VolumeKind, Wanted};
 use el2_hyp::volume::Label;
 use el2_hyp::volume::table::MAX_VOLUMES;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, Failure};
-use hearth_pack::{DiskImage, FullLedger, Size, tell};
+use hearth_pack::{DiskImage, FullClusterState, Size, tell};
 use lab_clock::Instant;
 use serde::Serialize;
 
@@ -283,8 +283,8 @@ fn choose(
 }
 
 /// A guest's volumes on boards' disks, in the order of its disks.
-pub fn names_of(ledger: &FullLedger, guest: GuestId) -> Vec<Label> {
-    let volumes = ledger.volumes.iter().flatten();
+pub fn names_of(state: &FullClusterState, guest: GuestId) -> Vec<Label> {
+    let volumes = state.volumes.iter().flatten();
     let its = volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral);
     its.filter_map(|it| Label::new(&it.name)).collect()
 }
@@ -319,10 +319,10 @@ pub fn with_sizes(session: &mut Session, look: &Look, guest: GuestId) -> Result<
 }
 
 /// The boards that have a guest's volumes, or are to.
-pub fn boards_of(ledger: &FullLedger, guest: GuestId) -> BoardSet {
-    let volumes = ledger.volumes.iter().flatten();
+pub fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
+    let volumes = state.volumes.iter().flatten();
     let its = volumes.filter(|it| it.guest == guest);
-    its.flat_map(|it| ledger.boards_of(it).iter()).collect()
+    its.flat_map(|it| state.boards_of(it).iter()).collect()
 }
 
 /// The names of these boards, as "alpha and beta".
@@ -401,10 +401,10 @@ fn silent(look: &Look, board: BoardId) -> Failure {
 }
 
 /// On which boards guests want a volume of that name.
-fn expected(ledger: &FullLedger, name: &str) -> Vec<BoardId> {
-    let volumes = ledger.volumes.iter().flatten();
+fn expected(state: &FullClusterState, name: &str) -> Vec<BoardId> {
+    let volumes = state.volumes.iter().flatten();
     let its = volumes.filter(|it| it.name == name);
-    let boards = its.flat_map(|it| ledger.boards_of(it).iter());
+    let boards = its.flat_map(|it| state.boards_of(it).iter());
     let mut boards: Vec<_> = boards.collect();
     boards.sort_unstable();
     boards.dedup();

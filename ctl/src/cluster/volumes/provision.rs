@@ -5,12 +5,12 @@
 //! volumes that a guest does not have yet.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::ledger::types::{Happening, Manager, Volume, VolumeKind};
 use cluster_proto::limits::EVENTS;
 use cluster_proto::manifest::{self, Backing};
+use cluster_proto::state::types::{EventKind, Manager, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
-use hearth_pack::{FullLedger, NewVolume, Size};
+use hearth_pack::{FullClusterState, NewVolume, Size};
 
 use super::super::session::{Look, Session};
 use super::disks::{Disk, disks};
@@ -37,7 +37,7 @@ pub struct Configured {
 impl Configured {
     /// The volumes of `guest`, which is `place` in the cluster state `goal`, and `id` in the running cluster.
     pub fn of(
-        (goal, place): (&FullLedger, GuestId),
+        (goal, place): (&FullClusterState, GuestId),
         id: Option<GuestId>,
         guest: &manifest::Guest,
         sources: &[NewVolume],
@@ -233,11 +233,11 @@ impl Survey<'_> {
 
     /// Checks a volume that its guest has already, and returns the boards where it must be.
     fn keep(&mut self, volume: &Configured, present: &Volume) -> Result<BoardSet, Failure> {
-        let (ledger, name) = (&self.look.ledger, &volume.name);
-        let boards = ledger.boards_of(present);
+        let (state, name) = (&self.look.ledger, &volume.name);
+        let boards = state.boards_of(present);
         match (present.kind, volume.kind) {
             (VolumeKind::Local, VolumeKind::Local) => {
-                let home = ledger.present_home(present.guest, volume.home);
+                let home = state.current_home(present.guest, volume.home);
                 if home != present.board {
                     return self.switch_board(volume, present, home);
                 }
@@ -301,16 +301,16 @@ impl Survey<'_> {
         boards: BoardSet,
         present: Option<&Volume>,
     ) -> Result<(), Failure> {
-        let (ledger, name) = (&self.look.ledger, &volume.name);
+        let (state, name) = (&self.look.ledger, &volume.name);
         let (holders, silent) = (self.holders(boards, name), self.silent(boards));
         let lacking = boards - holders - silent;
-        let set = present.and_then(|it| ledger.replicas(it.guest));
+        let set = present.and_then(|it| state.replicas(it.guest));
         let is_in_use = set.is_some_and(|it| !it.in_sync.is_empty());
         // A cluster state that is older than a move of the volume names the board that it has left.
         if present.is_some() && !lacking.is_empty() && (holders.is_empty() || !is_in_use) {
             self.refuse_strays(volume, boards)?;
         }
-        let is_lost = present.is_some_and(|it| may_have_run(ledger, it.guest));
+        let is_lost = present.is_some_and(|it| may_have_run(state, it.guest));
         let holder = holders.iter().next();
         let origin = match (holder, &volume.source.image) {
             (Some(_), _) if is_in_use => Some(Origin::Owner),
@@ -417,15 +417,15 @@ impl Survey<'_> {
 
     /// Says what becomes of the volumes that no guest has afterwards.
     fn note_released(&mut self) {
-        let ledger = &self.look.ledger;
-        for volume in ledger.volumes.iter().flatten() {
+        let state = &self.look.ledger;
+        for volume in state.volumes.iter().flatten() {
             let Some(name) = Label::new(&volume.name) else {
                 continue;
             };
-            let boards = self.holders(ledger.boards_of(volume), &name);
+            let boards = self.holders(state.boards_of(volume), &name);
             let takes = |it: &Configured| it.name == name && !(it.boards & boards).is_empty();
             let is_unused = self.is_released(volume) && !self.configured.iter().any(takes);
-            if is_unused && !boards.is_empty() && !ledger.is_successor(volume.guest) {
+            if is_unused && !boards.is_empty() && !state.is_successor(volume.guest) {
                 let text = format!(
                     "guest {} gives it up; it is kept ({}) until `hearth volume remove {name}`",
                     self.look.guest_name(volume.guest),
@@ -443,37 +443,37 @@ pub fn refusal(why: impl std::fmt::Display) -> Failure {
 }
 
 /// A guest's volume of that name on boards' disks.
-fn volume_of<'a>(ledger: &'a FullLedger, guest: GuestId, name: &Label) -> Option<&'a Volume> {
-    let mut volumes = ledger.volumes.iter().flatten();
+fn volume_of<'a>(state: &'a FullClusterState, guest: GuestId, name: &Label) -> Option<&'a Volume> {
+    let mut volumes = state.volumes.iter().flatten();
     volumes.find(|it| {
         it.guest == guest && it.kind != VolumeKind::Ephemeral && it.name == name.as_str()
     })
 }
 
 /// The guest whose pending change `id` is, or else `id` itself.
-pub(super) fn real_guest(ledger: &FullLedger, id: GuestId) -> GuestId {
-    let mut guests = ledger.guests().map(|it| it.0);
-    let predecessor = guests.find(|it| ledger.successor(*it) == Some(id));
+pub(super) fn real_guest(state: &FullClusterState, id: GuestId) -> GuestId {
+    let mut guests = state.guests().map(|it| it.0);
+    let predecessor = guests.find(|it| state.successor(*it) == Some(id));
     predecessor.unwrap_or(id)
 }
 
 /// False only if the cluster state proves that a guest has never run, and so has never written to its volumes.
-fn may_have_run(ledger: &FullLedger, guest: GuestId) -> bool {
-    if ledger.replicas(guest).is_some_and(|it| it.generation != 0) {
+fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
+    if state.replicas(guest).is_some_and(|it| it.generation != 0) {
         return true;
     }
-    let events = ledger.events.iter().filter(|it| it.guest == Some(guest));
-    let telling = events.filter(|it| matches!(it.what, Happening::Ran | Happening::Created));
+    let events = state.events.iter().filter(|it| it.guest == Some(guest));
+    let telling = events.filter(|it| matches!(it.what, EventKind::Ran | EventKind::Created));
     match telling.last() {
-        Some(event) => event.what == Happening::Ran,
+        Some(event) => event.what == EventKind::Ran,
         // A full event log has dropped its oldest entries.
-        None => ledger.epoch(guest).0 != 0 && ledger.events.len() == EVENTS,
+        None => state.epoch(guest).0 != 0 && state.events.len() == EVENTS,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::ledger::types::Operation;
+    use cluster_proto::state::types::Operation;
 
     use super::super::super::scene::{Scene, WEB};
     use super::*;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use cluster_proto::ids::{BoardId, GuestId, MoveId};
-use cluster_proto::ledger::types::{Class, Operation};
+use cluster_proto::ids::{BoardId, GuestId, MigrationId};
 use cluster_proto::placement::{Verdict, verdict_in_class};
 use cluster_proto::service::volumes::{MAX_ORDER, VolumeTrouble};
+use cluster_proto::state::types::{Class, Operation};
 use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
 use hearth_pack::{DiskImage, Size};
@@ -46,7 +46,7 @@ fn no_room(disk: &Disk, bytes: u64, what: &str) -> Result<(), Failure> {
 pub struct Aside {
     board: BoardId,
     name: Label,
-    id: MoveId,
+    id: MigrationId,
     /// The guest's volumes, and their bytes.
     volumes: Vec<(Label, u64)>,
 }
@@ -60,7 +60,7 @@ impl Aside {
         session: &mut Session,
         look: &Look,
         guest: GuestId,
-        (board, id): (BoardId, MoveId),
+        (board, id): (BoardId, MigrationId),
     ) -> Result<Option<Self>, Failure> {
         let names = names_of(&look.ledger, guest);
         let Some(first) = names.first() else {

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::ledger::types::Manager;
 use cluster_proto::placement::unwanted_neighbours;
+use cluster_proto::state::types::Manager;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
@@ -70,9 +70,9 @@ pub fn unknown(look: &Look, name: &str) -> Failure {
 
 /// Notes on a guest's group, services and soft anti-affinity.
 pub fn guest_notes(look: &Look, reports: &Reports, id: GuestId) -> Vec<String> {
-    let (ledger, name) = (&look.ledger, look.guest_name(id));
+    let (state, name) = (&look.ledger, look.guest_name(id));
     let mut notes = Vec::new();
-    if let Some(group) = ledger.group_of(id).and_then(|it| ledger.group(it)) {
+    if let Some(group) = state.group_of(id).and_then(|it| state.group(it)) {
         let outlook = if group.retiring.has(id) {
             "which deletes it when it has finished its connections"
         } else if group.replacing.has(id) {
@@ -86,8 +86,8 @@ pub fn guest_notes(look: &Look, reports: &Reports, id: GuestId) -> Vec<String> {
             "it is a member of group {}, {outlook}",
             group.spec.name
         ));
-    } else if ledger.manager(id) != Manager::File {
-        notes.push(words::managed_by(words::manager(ledger.manager(id))));
+    } else if state.manager(id) != Manager::File {
+        notes.push(words::managed_by(words::manager(state.manager(id))));
     }
     for service in ServiceView::all(look, reports) {
         let backend = service.backends.iter().find(|it| it.guest == name);
@@ -101,7 +101,7 @@ pub fn guest_notes(look: &Look, reports: &Reports, id: GuestId) -> Vec<String> {
     }
     if let Some(board) = look.owner(id) {
         let peers = look
-            .in_name_order(unwanted_neighbours(ledger, id, board))
+            .in_name_order(unwanted_neighbours(state, id, board))
             .into_iter();
         notes.extend(peers.map(|it| {
             format!(

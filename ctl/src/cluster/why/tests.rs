@@ -1,6 +1,6 @@
 //! What `hearth why` says.
 
-use cluster_proto::ledger::types::{Operation, Reason};
+use cluster_proto::state::types::{Operation, Reason};
 
 use super::super::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
 use super::*;

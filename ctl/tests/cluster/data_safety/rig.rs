@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use cluster_proto::ledger::types::{Class, Manager, Phase, Service, VolumeKind, Wanted};
+use cluster_proto::state::types::{Class, Manager, Phase, Service, VolumeKind, Wanted};
 use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::record::{Decoder, Section};
 use nix::sys::signal::{Signal, kill};

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 /// One interrupt's causes that were raised, and how often a guest took one. Two raised while a processor is late
 /// may come as one or as two, since whether the first was taken before the second is not known.
 #[derive(Clone, Copy, Default)]
-struct Ledger {
+struct ClusterState {
     /// Raised since the guest last took it.
     owed: bool,
     raised: u32,
@@ -48,9 +48,9 @@ fn a_step() -> impl Strategy<Value = Step> {
 /// A guest of four processors, edges 40 to 47 and SGIs 0 to 2, and who is owed what.
 struct Rehearsal {
     machine: Machine,
-    edges: [Ledger; 8],
+    edges: [ClusterState; 8],
     /// By receiver, SGI and, for GICv2, sender.
-    sgis: [[[Ledger; 4]; 3]; 4],
+    sgis: [[[ClusterState; 4]; 3]; 4],
 }
 
 impl Rehearsal {
@@ -81,9 +81,9 @@ impl Rehearsal {
     fn step(&mut self, step: &Step) {
         match *step {
             Step::Edge(number) => {
-                let ledger = &mut self.edges[number as usize - 40];
-                ledger.owed = true;
-                ledger.raised += 1;
+                let state = &mut self.edges[number as usize - 40];
+                state.owed = true;
+                state.raised += 1;
                 self.machine.due |= self.machine.vgic.pulse(intid(number), vcpu(0));
             }
             Step::Send { from, to, sgi } => {
@@ -92,9 +92,9 @@ impl Rehearsal {
                 } else {
                     0
                 };
-                let ledger = &mut self.sgis[to][sgi as usize][sender];
-                ledger.owed = true;
-                ledger.raised += 1;
+                let state = &mut self.sgis[to][sgi as usize][sender];
+                state.owed = true;
+                state.raised += 1;
                 let told = self.machine.vgic.send_sgi(
                     vcpu(from),
                     super::super::VcpuMask::one(vcpu(to)),
@@ -174,17 +174,17 @@ impl Rehearsal {
 
     fn take(&mut self, of: usize, taken: Intid, source: usize) {
         let number = taken.number() as usize;
-        let ledger = if number < 16 {
+        let state = if number < 16 {
             &mut self.sgis[of][number][source]
         } else {
             &mut self.edges[number - 40]
         };
-        ledger.taken += 1;
+        state.taken += 1;
         assert!(
-            ledger.taken <= ledger.raised,
+            state.taken <= state.raised,
             "{taken:?} came more often than it was raised"
         );
-        ledger.owed = false;
+        state.owed = false;
     }
 
     fn check(&self) {
@@ -242,8 +242,8 @@ proptest! {
         }
         rehearsal.drain();
         let sgis = rehearsal.sgis.iter().flatten().flatten();
-        for ledger in rehearsal.edges.iter().chain(sgis) {
-            prop_assert!(!ledger.owed, "raised and never taken");
+        for state in rehearsal.edges.iter().chain(sgis) {
+            prop_assert!(!state.owed, "raised and never taken");
         }
     }
 

@@ -6,7 +6,7 @@
 use alloc::boxed::Box;
 
 use cluster_proto::ids::{BoardSet, Epoch};
-use cluster_proto::ledger::types::{Replica, Replicas};
+use cluster_proto::state::types::{Replica, Replicas};
 use el2_hyp::host::Host;
 use el2_hyp::lock::Mutex;
 
@@ -27,7 +27,7 @@ pub enum Passage {
 }
 
 impl Set {
-    /// The ledger has its volumes on this board alone, for the guest of that epoch. Whether that one has them of this set, and has to be given them.
+    /// The cluster state has its volumes on this board alone, for the guest of that epoch. Whether that one has them of this set, and has to be given them.
     pub fn part(&mut self, epoch: Epoch) -> bool {
         let is_owner = |it: &&mut super::Known| it.epoch == epoch && it.owner == Some(it.board);
         let known = self.known.as_mut().filter(is_owner);

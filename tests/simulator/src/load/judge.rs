@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use cluster_proto::balance::Rule;
 use cluster_proto::ids::{BoardId, GuestId, Micros, Span};
-use cluster_proto::ledger::types::{Reason, Share};
 use cluster_proto::service::load::BoardLoad;
 use cluster_proto::shares::{keeps_promises, share_of};
+use cluster_proto::state::types::{Reason, Share};
 
 use super::{BOARDS, GUESTS, Places};
 

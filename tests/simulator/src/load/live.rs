@@ -1,13 +1,13 @@
-//! A week, lived step by step: boards tell how busy they are, the cluster decides, and its ledger follows.
+//! A week, lived step by step: boards tell how busy they are, the cluster decides, and its cluster state follows.
 
 use std::ops::AddAssign;
 
-use cluster_proto::balance::{Rule, Steering};
+use cluster_proto::balance::{Controller, Rule};
 use cluster_proto::contention::CORE;
-use cluster_proto::ids::{BoardId, GuestId, Micros, MoveId, Term};
-use cluster_proto::ledger::types::{Decree, Entry, Observation, Reason};
+use cluster_proto::ids::{BoardId, GuestId, Micros, MigrationId, Term};
 use cluster_proto::service::load::BoardLoad;
 use cluster_proto::service::time::FIRST_MS;
+use cluster_proto::state::types::{Command, Entry, Observation, Reason};
 
 use super::judge::{Judge, Violation};
 use super::trouble::{Liar, Troubles};
@@ -72,12 +72,12 @@ pub(super) struct Living<'w> {
     week: &'w Week,
     way: Way,
     pub places: Places,
-    pub steering: Box<Steering<BOARDS, GUESTS>>,
+    pub steering: Box<Controller<BOARDS, GUESTS>>,
     pub judge: Judge,
     /// What boards have said last, and when.
     told: [Option<(Micros, BoardLoad)>; BOARDS],
     /// The move that is under way for each guest, and since which step.
-    under_way: [(MoveId, usize); GUESTS],
+    under_way: [(MigrationId, usize); GUESTS],
     made: [Vec<Made>; GUESTS],
     outcome: Outcome,
     now: Micros,
@@ -90,10 +90,10 @@ impl Week {
             week: self,
             way,
             places: self.places(),
-            steering: Box::new(Steering::NEW),
+            steering: Box::new(Controller::NEW),
             judge: Judge::default(),
             told: [const { None }; BOARDS],
-            under_way: [(MoveId(0), 0); GUESTS],
+            under_way: [(MigrationId(0), 0); GUESTS],
             made: [const { Vec::new() }; GUESTS],
             outcome: Outcome::default(),
             now: Micros(0),
@@ -144,21 +144,27 @@ fn unix_ms(now: Micros) -> u64 {
 }
 
 impl Living<'_> {
-    /// A leader begins, who knows the ledger alone.
+    /// A leader begins, who knows the cluster state alone.
     pub fn lead(&mut self, now: Micros) {
         self.steering.begin(now, Some(unix_ms(now)), &self.places);
         self.steering.balancer.broken = self.way.broken;
     }
 
-    /// Carries a decree out, and has a moment agreed after what happened by it.
-    pub fn apply(&mut self, decree: Decree) {
+    /// Carries a log entry out, and has a moment agreed after what happened by it.
+    pub fn apply(&mut self, command: Command) {
         let term = Term(1);
         let index = self.places.index.next();
-        self.places.apply(index, &Entry { term, decree });
+        self.places.apply(
+            index,
+            &Entry {
+                term,
+                decree: command,
+            },
+        );
         let newest = self.places.events.iter().last();
         if newest.is_some_and(|event| event.index == index) {
             let at = unix_ms(self.now);
-            self.apply(Decree::Clock { at });
+            self.apply(Command::Clock { at });
         }
     }
 
@@ -167,20 +173,20 @@ impl Living<'_> {
         let told = (0..).map(BoardId).zip(&self.told);
         let told =
             told.filter_map(|(board, told)| Some((board, told.as_ref()?.0, &told.as_ref()?.1)));
-        self.steering.hear(now, &self.places, told);
-        let Some(decree) = self.steering.next(now, &self.places, all_vote) else {
+        self.steering.observe(now, &self.places, told);
+        let Some(command) = self.steering.next(now, &self.places, all_vote) else {
             return;
         };
-        if let Decree::Cap { guest, cap, .. } = decree {
+        if let Command::Cap { guest, cap, .. } = command {
             self.outcome.scaled += 1;
             let judged = self.judge.check_cap(now, &self.places, (guest, cap));
             self.outcome.violation = judged.err();
         }
-        let Decree::Relieve {
+        let Command::Relieve {
             guest, to, reason, ..
-        } = decree
+        } = command
         else {
-            return self.apply(decree);
+            return self.apply(command);
         };
         self.judge.all_vote = all_vote;
         let from = self.places.guest(guest).expect("a guest").owner;
@@ -191,7 +197,7 @@ impl Living<'_> {
         if reason == Reason::Balanced {
             self.count(step, guest, [from, to]);
         }
-        self.apply(decree);
+        self.apply(command);
         let goes = self
             .places
             .guest(guest)
@@ -234,10 +240,10 @@ impl Living<'_> {
             if fail {
                 let (id, reason) = (order.id, Reason::NotConverged);
                 let seen = Observation::Stays { id, reason };
-                self.apply(Decree::Observe { guest, epoch, seen });
+                self.apply(Command::Observe { guest, epoch, seen });
                 continue;
             }
-            self.apply(Decree::Hand {
+            self.apply(Command::Hand {
                 guest,
                 epoch,
                 complete: Some(order.id),
@@ -250,6 +256,6 @@ impl Living<'_> {
     /// A guest's owner says that it runs.
     pub fn runs(&mut self, guest: GuestId) {
         let (epoch, seen) = (self.places.epoch(guest), Observation::Running {});
-        self.apply(Decree::Observe { guest, epoch, seen });
+        self.apply(Command::Observe { guest, epoch, seen });
     }
 }

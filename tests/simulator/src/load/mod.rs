@@ -9,11 +9,11 @@ mod trouble;
 
 use cluster_proto::contention::{CORE, Demand, contention};
 use cluster_proto::ids::{BoardId, GuestId, Incarnation, Tenure};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::{Board, Capacity, GuestSpec, Phase};
 use cluster_proto::placement::{Choice, choose};
 use cluster_proto::service::load::{BoardLoad, GuestLoad, PERIOD};
 use cluster_proto::shares::share_of;
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::{Board, Capacity, GuestSpec, Phase};
 
 use crate::dice::Dice;
 pub use judge::Violation;
@@ -31,7 +31,7 @@ const COPY: f64 = 0.02;
 
 const BOARDS: usize = 8;
 const GUESTS: usize = 32;
-type Places = Ledger<BOARDS, GUESTS, 1>;
+type Places = ClusterState<BOARDS, GUESTS, 1>;
 
 /// How a guest's need of cores changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! What does not go well in a week, and who does not tell the truth.
 
 use cluster_proto::ids::{BoardId, GuestId, Incarnation, Micros};
-use cluster_proto::ledger::types::{Decree, Limits, Operation, Phase, Reason, RequestId};
 use cluster_proto::placement::{Choice, choose, choose_live};
 use cluster_proto::service::load::BoardLoad;
+use cluster_proto::state::types::{CapLimits, Command, Operation, Phase, Reason, RequestId};
 
 use super::live::Living;
 use super::{HOUR, STEP};
@@ -48,14 +48,14 @@ impl Troubles {
             let place = &mut living.places.guests[guest.at()].guest;
             let place = place.as_mut().expect("a guest");
             let all = place.spec.vcpus * 100;
-            let outfit = &mut living.places.outfits[guest.at()];
+            let extensions = &mut living.places.outfits[guest.at()];
             match guest.at() % 8 {
-                0 => outfit.stay = true,
+                0 => extensions.stay = true,
                 1 | 2 => place.share.cap = all / 2,
                 3 => {
                     let (least, most) = (50, all);
                     place.share.cap = least;
-                    outfit.limits = Some(Limits { least, most });
+                    extensions.limits = Some(CapLimits { least, most });
                 }
                 _ => {}
             }
@@ -125,7 +125,7 @@ impl Troubles {
             }
             1 => {
                 let (tenure, reason) = (living.places.tenure(board), Reason::Silent);
-                living.apply(Decree::Fence {
+                living.apply(Command::Fence {
                     board,
                     tenure,
                     reason,
@@ -169,7 +169,7 @@ fn end(living: &mut Living<'_>, trouble: Trouble) {
         }
         Trouble::Away(board) => {
             let entry = living.places.board(board).expect("a board");
-            let join = Decree::Join {
+            let join = Command::Join {
                 board,
                 incarnation: Incarnation(entry.incarnation.0 + 1),
                 after: living.places.index,
@@ -188,7 +188,7 @@ fn order(living: &mut Living<'_>, operation: Operation) {
         operator: 1,
         request: living.places.index.0,
     };
-    living.apply(Decree::Operate { id, operation });
+    living.apply(Command::Operate { id, operation });
 }
 
 /// An operator moves a guest, if it can be moved.
@@ -229,7 +229,7 @@ fn leave(living: &mut Living<'_>, now: Micros, board: BoardId) {
         return;
     };
     let reason = Reason::Drained;
-    living.apply(Decree::Send {
+    living.apply(Command::Send {
         guest,
         epoch: living.places.epoch(guest),
         to,
@@ -248,7 +248,7 @@ fn place_all(living: &mut Living<'_>) {
         let Choice::Board(board) = choose(&living.places, guest) else {
             continue;
         };
-        living.apply(Decree::Place {
+        living.apply(Command::Place {
             guest,
             epoch: living.places.epoch(guest),
             board,

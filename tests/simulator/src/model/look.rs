@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId};
-use cluster_proto::ledger::types::Phase;
+use cluster_proto::state::types::Phase;
 use cluster_proto::wire::message::Role;
 
 use super::{GUESTS, Situation, VOTERS};
@@ -91,16 +91,16 @@ impl Situation {
         let id = GuestId(guest as u16);
         for other in others {
             let station = &self.stations[other];
-            let ledger = station.node.ledger();
+            let state = station.node.cluster_state();
             if station.on
                 && station.node.era() == self.stations[board].node.era()
-                && ledger.epoch(id) >= epoch
+                && state.epoch(id) >= epoch
             {
-                let owner = ledger
+                let owner = state
                     .guest(id)
                     .filter(|guest| guest.phase != Phase::Unowned)
                     .map(|guest| guest.owner);
-                if ledger.epoch(id) > epoch || owner != Some(BoardId(board as u8)) {
+                if state.epoch(id) > epoch || owner != Some(BoardId(board as u8)) {
                     self.violation = Some("ownership");
                 }
             }

@@ -9,8 +9,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation};
-use cluster_proto::ledger::types::{Board, Capacity, Seats};
 use cluster_proto::node::{FrameKey, Node, Setup};
+use cluster_proto::state::types::{Board, Capacity, Seats};
 
 use crate::machine::{Clock, Disk, QuickTag};
 use crate::world::World;
@@ -173,19 +173,19 @@ impl Situation {
             )
         };
         let node = Arc::make_mut(&mut station.node);
-        node.boot(&setup, local, |ledger| {
+        node.boot(&setup, local, |state| {
             let mut seats = Seats::NONE;
             for at in 0..VOTERS {
-                ledger.boards[at] = Some(Board::new(
+                state.boards[at] = Some(Board::new(
                     heapless::String::new(),
                     true,
                     scope.witness && at == VOTERS - 1,
                 ));
                 seats.add(BoardId(at as u8));
             }
-            ledger.seats = seats;
+            state.seats = seats;
             for guest in 0..GUESTS as u8 {
-                let made = ledger.create_guest(&World::spec(guest));
+                let made = state.create_guest(&World::spec(guest));
                 assert!(made.is_ok(), "the model's guests fit");
             }
         });

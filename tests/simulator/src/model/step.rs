@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Micros};
-use cluster_proto::ledger::types::{Operation, Reason, RequestId};
 use cluster_proto::node::{Effect, Local};
+use cluster_proto::state::types::{Operation, Reason, RequestId};
 use cluster_proto::wire::frame::{Party, Recipient};
 
 use crate::known::Known;

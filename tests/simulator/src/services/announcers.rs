@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::Micros;
-use cluster_proto::ledger::types::ServiceSpec;
+use cluster_proto::state::types::ServiceSpec;
 
-use super::ClusterState;
+use super::SimState;
 use crate::machine::{BOARDS, Machine};
 use crate::oracle::{Violation, violation};
 use crate::stats::Stats;
@@ -58,12 +58,12 @@ impl Announcers {
         let Machine {
             node, clock, life, ..
         } = &machines[board];
-        if !node.ledger().has_services() {
+        if !node.cluster_state().has_services() {
             return Ok(());
         }
         let local = clock.local(now);
         for (id, service) in node
-            .ledger()
+            .cluster_state()
             .services()
             .filter(|it| node.announces(it.0, local))
         {
@@ -91,7 +91,7 @@ impl Announcers {
 }
 
 /// What is wrong with the announcers of a healed cluster, if anything.
-pub(super) fn unsettled(world: &World, state: &ClusterState) -> Option<String> {
+pub(super) fn unsettled(world: &World, state: &SimState) -> Option<String> {
     let mut announcers = BTreeMap::new();
     for (id, service) in state.services() {
         let announces = |it: &Machine| it.node.announces(id, it.clock.local(world.now));

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use cluster_proto::balance::group_scaler::SHRINK_DELAY;
 use cluster_proto::ids::{BoardSet, Era, GroupId, GuestSet};
-use cluster_proto::ledger::types::{
-    Backends, Decree, Group, GroupObstacle, HealthCheck, Operation, Phase, ServiceChange, Wanted,
-};
 use cluster_proto::limits::GROUPS;
 use cluster_proto::placement::fits_except;
 use cluster_proto::service::load::{PERIOD, STALE};
+use cluster_proto::state::types::{
+    Backends, Command, Group, GroupObstacle, HealthCheck, Operation, Phase, ServiceChange, Wanted,
+};
 
-use super::ClusterState;
+use super::SimState;
 use crate::machine::{GUESTS, SimNode};
 use crate::oracle::{Violation, violation};
 use crate::stats::Stats;
@@ -31,7 +31,7 @@ struct Resize {
 pub struct Groups {
     era: Era,
     /// The newest cluster state. A node may apply several entries in one step, so they are replayed on this copy.
-    state: Box<ClusterState>,
+    state: Box<SimState>,
     /// Each group's last resize since an operator changed it.
     resizes: [Option<Resize>; GROUPS],
     /// From when on all samples show the present demand.
@@ -50,7 +50,7 @@ impl Groups {
         now: u64,
         stats: &mut Stats,
     ) -> Result<(), Violation> {
-        while self.era != node.era() || self.state.index < node.ledger().index {
+        while self.era != node.era() || self.state.index < node.cluster_state().index {
             let index = self.state.index.next();
             if let Some(entry) = node.entry(index).filter(|_| self.era == node.era()) {
                 let before = self.state.clone();
@@ -61,7 +61,7 @@ impl Groups {
                     check_retirements(&before, &self.state, &entry.decree, id, stats)?;
                 }
             } else {
-                (*self.state).clone_from(node.ledger());
+                (*self.state).clone_from(node.cluster_state());
                 (self.era, self.resizes) = (node.era(), [None; GROUPS]);
             }
         }
@@ -70,7 +70,7 @@ impl Groups {
 
     fn check_resize(
         &mut self,
-        before: &ClusterState,
+        before: &SimState,
         id: GroupId,
         now: u64,
         stats: &mut Stats,
@@ -104,7 +104,7 @@ impl Groups {
 }
 
 /// The members on which clients can rely. No simulated guest has a NIC in a VLAN.
-fn serving(state: &ClusterState, id: GroupId, group: &Group) -> GuestSet {
+fn serving(state: &SimState, id: GroupId, group: &Group) -> GuestSet {
     let services = || {
         state.services().map(|it| it.1).filter(|it| {
             it.spec.backends == Backends::Group { group: id } && it.spec.vlan.is_none()
@@ -120,7 +120,7 @@ fn serving(state: &ClusterState, id: GroupId, group: &Group) -> GuestSet {
 }
 
 /// True if a further member would have a slot, an address and a board.
-fn can_surge(state: &ClusterState, group: &Group) -> bool {
+fn can_surge(state: &SimState, group: &Group) -> bool {
     let range = group.spec.addresses.as_ref();
     state.guests().count() < GUESTS
         && range.is_none_or(|it| group.members.len() < it.count.into())
@@ -128,17 +128,17 @@ fn can_surge(state: &ClusterState, group: &Group) -> bool {
 }
 
 /// The guests that a log entry itself takes out of service. Their group loses nothing by retiring them.
-fn taken_down(state: &ClusterState, decree: &Decree) -> GuestSet {
-    match *decree {
-        Decree::Retire { guest, .. }
-        | Decree::Operate {
+fn taken_down(state: &SimState, command: &Command) -> GuestSet {
+    match *command {
+        Command::Retire { guest, .. }
+        | Command::Operate {
             operation: Operation::Restart { guest } | Operation::Want { guest, .. },
             ..
         }
-        | Decree::Service {
+        | Command::Service {
             change: ServiceChange::Backend { guest, .. },
         } => GuestSet::of(guest),
-        Decree::Service {
+        Command::Service {
             change: ServiceChange::Unreachable { boards },
         } => boards
             .iter()
@@ -151,9 +151,9 @@ fn taken_down(state: &ClusterState, decree: &Decree) -> GuestSet {
 
 /// A member that serves retires only if enough others do: the group's size, or one less if it is replaced in place.
 fn check_retirements(
-    before: &ClusterState,
-    after: &ClusterState,
-    decree: &Decree,
+    before: &SimState,
+    after: &SimState,
+    command: &Command,
     id: GroupId,
     stats: &mut Stats,
 ) -> Result<(), Violation> {
@@ -175,7 +175,7 @@ fn check_retirements(
             format!("entry {} added a member to {new:?}", after.index),
         );
     }
-    if ((serving(before, id, old) & new.retiring) - taken_down(before, decree)).is_empty() {
+    if ((serving(before, id, old) & new.retiring) - taken_down(before, command)).is_empty() {
         return Ok(());
     }
     match usize::from(new.size).saturating_sub(serving(after, id, new).len()) {
@@ -191,7 +191,7 @@ fn check_retirements(
     Ok(())
 }
 
-fn check_state(state: &ClusterState) -> Result<(), Violation> {
+fn check_state(state: &SimState) -> Result<(), Violation> {
     for (_, group) in state.groups() {
         let is_allowed = group.deleting || (group.spec.min..=group.spec.max).contains(&group.size);
         if !is_allowed
@@ -221,7 +221,7 @@ fn check_state(state: &ClusterState) -> Result<(), Violation> {
 }
 
 /// What groups and back ends of a healed cluster have yet to do, if anything.
-pub(super) fn unsettled(state: &ClusterState) -> Option<String> {
+pub(super) fn unsettled(state: &SimState) -> Option<String> {
     for (id, group) in state.groups() {
         let is_stopped = |member| {
             state

@@ -6,7 +6,7 @@ pub mod announcers;
 pub mod groups;
 pub mod plan;
 
-use cluster_proto::ledger::Ledger;
+use cluster_proto::state::ClusterState;
 
 use crate::campaign::{Failure, full_design, run_and_shrink};
 use crate::dice::Dice;
@@ -16,7 +16,7 @@ use crate::plan::{Plan, leader};
 use crate::stats::Stats;
 use crate::world::{Cast, Workload, World};
 
-type ClusterState = Ledger<BOARDS, GUESTS, VOLUMES>;
+type SimState = ClusterState<BOARDS, GUESTS, VOLUMES>;
 
 /// What a long campaign must have seen.
 pub const RARE: &[&str] = &[
@@ -83,6 +83,6 @@ fn unsettled(world: &World) -> Option<String> {
     let Some(leader) = leader(world) else {
         return Some("no leader".into());
     };
-    let state = world.machines[leader].node.ledger();
+    let state = world.machines[leader].node.cluster_state();
     announcers::unsettled(world, state).or_else(|| groups::unsettled(state))
 }

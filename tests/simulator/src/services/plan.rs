@@ -1,7 +1,7 @@
 //! What operators and clients do to services and groups while a run's faults happen.
 
 use cluster_proto::ids::{BoardId, BoardSet, GroupId, GuestId, GuestSet, ServiceId};
-use cluster_proto::ledger::types::{
+use cluster_proto::state::types::{
     AddressRange, Backends, GroupSpec, HealthCheck, Manager, NicAddress, Operation, Protocol,
     SERVICE_MAC_PREFIX, ServicePort, ServiceSpec, Template, Wanted,
 };

@@ -1,15 +1,15 @@
-//! A board of that world: its disk, and what it is to the guest's volumes, as the ledger that it knows says.
+//! A board of that world: its disk, and what it is to the guest's volumes, as the cluster state that it knows says.
 
 use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name, Secret, claim};
-use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation, Micros, MoveId};
-use cluster_proto::ledger::types::{Guest, Phase, SetChange};
+use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation, Micros, MigrationId};
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::follower::{Follower, may_follow};
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::{Known, Other, Owner, Setup, Unfit};
 use cluster_proto::replication::repair::ReadOutcome;
 use cluster_proto::replication::{Position, SECTOR, Swept};
+use cluster_proto::state::types::{Guest, Phase, SetChange};
 
 use super::checksums::BLOCK_SECTORS;
 use super::disk::{Disk, number};
@@ -51,7 +51,7 @@ pub struct Board {
     pub incarnation: Incarnation,
     /// It has power.
     pub is_up: bool,
-    /// Which ledger it knows.
+    /// Which cluster state it knows.
     pub sees: usize,
     /// What it has as the owner,
     pub owner: Option<Running>,
@@ -136,7 +136,7 @@ impl Board {
     }
 
     /// A frame has come; what it answers.
-    pub fn receive(&mut self, now: Micros, ledger: &Agreed, bytes: &[u8]) -> Frames {
+    pub fn receive(&mut self, now: Micros, state: &Agreed, bytes: &[u8]) -> Frames {
         let Some((name, chunk)) = claim(bytes) else {
             return Vec::new();
         };
@@ -146,12 +146,12 @@ impl Board {
             }
             return Vec::new();
         }
-        let guest = ledger.guest(GUEST).filter(|it| it.phase != Phase::Unowned);
+        let guest = state.guest(GUEST).filter(|it| it.phase != Phase::Unowned);
         let owner = guest.map(|it| it.owner).filter(|it| *it != self.id);
         let (Some(owner), Some((follower, stream))) = (owner, &mut self.follower) else {
             return Vec::new();
         };
-        if name.epoch != ledger.epoch(GUEST) || !follower.has_room() {
+        if name.epoch != state.epoch(GUEST) || !follower.has_room() {
             return Vec::new();
         }
         if chunk == Some(0) && may_follow(self.id, name, stream.as_ref().map(|it| it.0.name())) {
@@ -177,7 +177,7 @@ impl Board {
         frames
     }
 
-    /// Goes on with everything. `known` is the ledger that it knows.
+    /// Goes on with everything. `known` is the cluster state that it knows.
     pub fn turn(&mut self, now: Micros, known: &Agreed, dice: &mut Dice) -> Turn {
         let mut turn = Turn::default();
         self.disk.clock = now;
@@ -189,7 +189,7 @@ impl Board {
                 let none = Key::within(Name {
                     guest: GUEST,
                     epoch: Epoch(0),
-                    id: MoveId(0),
+                    id: MigrationId(0),
                 });
                 let key = key.as_ref().map_or(&none, |it| &it.0);
                 follower.complete(&mut self.disk, key, tag, well);
@@ -206,21 +206,21 @@ impl Board {
     }
 
     /// An owner's turn.
-    fn run(&mut self, now: Micros, ledger: &Agreed, dice: &mut Dice, turn: &mut Turn) {
-        let Some(replicas) = ledger.replicas(GUEST) else {
+    fn run(&mut self, now: Micros, state: &Agreed, dice: &mut Dice, turn: &mut Turn) {
+        let Some(replicas) = state.replicas(GUEST) else {
             return;
         };
         let Some(owner) = &mut self.owner else {
             return;
         };
-        let others = &Other::all(ledger, replicas, self.id);
+        let others = &Other::all(state, replicas, self.id);
         for other in others {
             if owner.it.wants_link(other.board) {
                 owner.streams += 1;
                 let name = Name {
                     guest: GUEST,
                     epoch: owner.epoch,
-                    id: MoveId::of_volumes(owner.streams, other.board),
+                    id: MigrationId::of_volumes(owner.streams, other.board),
                 };
                 let stream = (
                     self.secret.stream(Era::BLANK, name),
@@ -263,15 +263,15 @@ impl Board {
         }
     }
 
-    /// Becomes what the ledger says, as soon as the disk has what was under way.
-    fn take_role(&mut self, now: Micros, ledger: &Agreed, dice: &mut Dice, turn: &mut Turn) {
+    /// Becomes what the cluster state says, as soon as the disk has what was under way.
+    fn take_role(&mut self, now: Micros, state: &Agreed, dice: &mut Dice, turn: &mut Turn) {
         let id = self.id;
-        let epoch = ledger.epoch(GUEST);
-        let entry = ledger.board(id);
-        let is_own = ledger.guest(GUEST).is_some_and(|guest| {
+        let epoch = state.epoch(GUEST);
+        let entry = state.board(id);
+        let is_own = state.guest(GUEST).is_some_and(|guest| {
             guest.owner == id
                 && matches!(guest.phase, Phase::Starting | Phase::Running)
-                && guest.tenure == ledger.tenure(id)
+                && guest.tenure == state.tenure(id)
                 && entry.is_some_and(|it| it.incarnation == self.incarnation)
         });
         if let Some(owner) = &mut self.owner
@@ -286,7 +286,7 @@ impl Board {
             self.owner = None;
         }
         let is_to_stop = |guest: &Guest| guest.owner == id && guest.phase == Phase::Leaving;
-        if self.owner.is_none() && ledger.guest(GUEST).is_some_and(is_to_stop) {
+        if self.owner.is_none() && state.guest(GUEST).is_some_and(is_to_stop) {
             // It was to stop before it could start.
             turn.ended = Some(epoch);
         }

@@ -1,7 +1,7 @@
 //! What the cluster's leader does for the guest and its boards. It is always there, and knows everything that is agreed.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::ledger::types::{Capacity, Decree, Phase, Reason, Replica};
+use cluster_proto::state::types::{Capacity, Command, Phase, Reason, Replica};
 
 use super::world::{GUEST, World};
 
@@ -12,7 +12,7 @@ impl World {
         let tenure = self.newest().tenure(board);
         let reason = Reason::Leaseless;
         self.boards[at].is_frozen = true;
-        self.decree(Decree::Fence {
+        self.decree(Command::Fence {
             board,
             tenure,
             reason,
@@ -23,14 +23,14 @@ impl World {
     pub fn fence_gone(&mut self, board: BoardId) {
         let tenure = self.newest().tenure(board);
         let reason = Reason::Silent;
-        self.decree(Decree::Fence {
+        self.decree(Command::Fence {
             board,
             tenure,
             reason,
         });
     }
 
-    /// What a leader does, on the newest ledger.
+    /// What a leader does, on the newest cluster state.
     pub fn lead(&mut self) {
         for at in 0..self.boards.len() {
             let id = self.boards[at].id;
@@ -39,14 +39,14 @@ impl World {
             let (tenure, is_same) = (entry.tenure, entry.incarnation == board.incarnation);
             if tenure.0 != 0 && !(board.is_up && is_same) && is_noticed {
                 let reason = Reason::Silent;
-                self.decree(Decree::Fence {
+                self.decree(Command::Fence {
                     board: id,
                     tenure,
                     reason,
                 });
             } else if tenure.0 == 0 && board.is_up && board.owner.is_none() && is_noticed {
                 let (incarnation, after) = (board.incarnation, self.newest().index);
-                self.decree(Decree::Join {
+                self.decree(Command::Join {
                     board: id,
                     incarnation,
                     after,
@@ -67,14 +67,14 @@ impl World {
 
     /// Has the guest start, on that board if any would do.
     fn start(&mut self, first: usize) {
-        let ledger = self.newest();
+        let state = self.newest();
         // A member whose board is about to join is waited for, unless another one is sound: it may not have restarted.
-        let set = ledger.replicas(GUEST).expect("it has some");
+        let set = state.replicas(GUEST).expect("it has some");
         let is_away = |board: BoardId| {
             let own = &self.boards[self.place(board)];
             let its = set.on(board);
-            let is_any_sound = set.in_sync.iter().any(|it| ledger.is_sound(it));
-            ledger.tenure(board).0 == 0
+            let is_any_sound = set.in_sync.iter().any(|it| state.is_intact(it));
+            state.tenure(board).0 == 0
                 && own.is_up
                 && its.is_some_and(|it| it.incarnation == own.incarnation || !is_any_sound)
         };
@@ -83,17 +83,17 @@ impl World {
         }
         let choice = (first..first + self.boards.len())
             .map(|at| self.boards[at % self.boards.len()].id)
-            .find(|board| ledger.has_data_on(GUEST, *board) && ledger.tenure(*board).0 != 0);
+            .find(|board| state.has_data_on(GUEST, *board) && state.tenure(*board).0 != 0);
         let Some(board) = choice else { return };
-        // This follows from what has happened, and not from what the ledger makes of it.
+        // This follows from what has happened, and not from what the cluster state makes of it.
         let has_all = |it: &Replica| {
             let own = &self.boards[self.place(it.board)];
             own.is_up && own.incarnation == it.incarnation
         };
         let is_weak = !set.in_sync.iter().any(has_all);
-        let (epoch, tenure) = (ledger.epoch(GUEST), ledger.tenure(board));
+        let (epoch, tenure) = (state.epoch(GUEST), state.tenure(board));
         self.is_weak |= is_weak;
-        self.decree(Decree::Place {
+        self.decree(Command::Place {
             guest: GUEST,
             epoch,
             board,

@@ -1,7 +1,7 @@
-//! Replicated volumes: a guest that relies on what it was told, while two or three boards with a copy of its volumes, their disks, the network and the ledger go through everything
+//! Replicated volumes: a guest that relies on what it was told, while two or three boards with a copy of its volumes, their disks, the network and the cluster state go through everything
 //! that may happen to them (`docs/replication.md`).
 //!
-//! [`world`] has time, the network, the ledger and the guest's course; [`leader`] decides where the guest runs, and
+//! [`world`] has time, the network, the cluster state and the guest's course; [`leader`] decides where the guest runs, and
 //! [`operator`] where its copies are; [`board`] is a board around the engine; [`disk`] its disk, with its [`checksums`]
 //! and its [`damage`]; [`guest`] what the guest was told; [`scenes`] what goes wrong. Here is a run: first
 //! [strikes](Strike), then a healed world, in which all replicas have to become the same.
@@ -17,8 +17,8 @@ pub mod scenes;
 pub mod world;
 
 use cluster_proto::ids::Micros;
-use cluster_proto::ledger::types::Operation;
 use cluster_proto::replication::fault::{Fault, Mutation};
+use cluster_proto::state::types::Operation;
 
 use crate::oracle::{Violation, violation};
 use crate::stats::Stats;

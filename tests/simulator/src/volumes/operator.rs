@@ -1,7 +1,7 @@
 //! What an operator does to boards, disks and copies, and when the cluster can be expected to get over that by itself.
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::ledger::types::Operation;
+use cluster_proto::state::types::Operation;
 
 use super::board::Board;
 use super::disk::Disk;

@@ -1,13 +1,13 @@
 //! What goes wrong in a run: scenes that lead to where one rule matters, and then anything. A scene strikes the first two boards, or all three.
 
 use cluster_proto::ids::Span;
-use cluster_proto::ledger::types::ReplicaRules;
+use cluster_proto::state::types::ReplicaRules;
 
 use super::{Plan, Strike, Strikes};
 use crate::dice::Dice;
 
 /// How long an owner waits for a board that is not heard.
-const PATIENCE: Span = ReplicaRules::USUAL.patience();
+const PATIENCE: Span = ReplicaRules::DEFAULT.patience();
 /// Strikes of a run, at most, beside those of its scene.
 const STRIKES: u64 = 16;
 /// How seldom guests write. With a lazy one replicas are often level when something strikes, and a life takes little time.
@@ -47,7 +47,7 @@ fn any_strike_with_all_boards(dice: &mut Dice, broken: usize) -> Strike {
     }
 }
 
-/// A board is lost and let in again by a ledger that is slow, and goes in the middle of that; so does the other one.
+/// A board is lost and let in again by a cluster state that is slow, and goes in the middle of that; so does the other one.
 #[must_use]
 pub fn late_questions(dice: &mut Dice) -> Strikes {
     let at = dice.pick(2);
@@ -138,7 +138,7 @@ pub fn unheard(dice: &mut Dice) -> Strikes {
     ]
 }
 
-/// A board goes on alone, and is lost while its disk has yet to say so; then the ledger is lost, too.
+/// A board goes on alone, and is lost while its disk has yet to say so; then the cluster state is lost, too.
 #[must_use]
 pub fn unmarked(dice: &mut Dice) -> Strikes {
     let at = dice.pick(2);
@@ -193,7 +193,7 @@ pub fn uneven(dice: &mut Dice) -> Strikes {
     ]
 }
 
-/// Of three boards one is lost, and then a second one, while the slow disk of the third has yet to say that the first is out. The second is given up, and the ledger is lost.
+/// Of three boards one is lost, and then a second one, while the slow disk of the third has yet to say that the first is out. The second is given up, and the cluster state is lost.
 #[must_use]
 pub fn third_unmarked(dice: &mut Dice) -> Strikes {
     let [first, second, third] = three(dice);

@@ -1,18 +1,18 @@
-//! Boards of which two or three have a guest's volumes, a network between these, and the ledger that they see later than it is agreed.
+//! Boards of which two or three have a guest's volumes, a network between these, and the cluster state that they see later than it is agreed.
 
 use cluster_proto::bulk::frame::{Name, claim};
-use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MoveId, Term};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::{
-    Decree, Entry, GuestSpec, Observation, Operation, Origin, Phase, Reason, Replica, ReplicaRules,
-    Replicas, RequestId, SetChange, Volume, VolumeKind,
-};
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MigrationId, Term};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::mend::Mend;
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::Unfit;
 use cluster_proto::replication::{PIECE, SECTOR};
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::{
+    Command, Entry, GuestSpec, Observation, Operation, Origin, Phase, Reason, Replica,
+    ReplicaRules, Replicas, RequestId, SetChange, Volume, VolumeKind,
+};
 
 use super::Plan;
 use super::board::{Board, Frames, MENDED, Turn};
@@ -36,8 +36,8 @@ const UNREADABLE: u64 = 200;
 pub const GUEST: GuestId = GuestId(0);
 /// A board without a replica.
 pub const WITHOUT: BoardId = BoardId(2 * REPLICAS as u8);
-/// The ledger that is agreed.
-pub type Agreed = Ledger<{ 2 * REPLICAS + 1 }, 1, 4>;
+/// The cluster state that is agreed.
+pub type Agreed = ClusterState<{ 2 * REPLICAS + 1 }, 1, 4>;
 
 /// The least time between two steps, and the most, in microseconds.
 const STEP: u64 = 100;
@@ -198,7 +198,7 @@ impl World {
         board.at() % self.boards.len()
     }
 
-    /// The boards that are to have a replica, by the ledger. One fewer than there are while the last has to do without.
+    /// The boards that are to have a replica, by the cluster state. One fewer than there are while the last has to do without.
     pub(super) fn keepers(&self) -> BoardSet {
         self.newest().replicas(GUEST).expect("it has some").boards
     }
@@ -215,7 +215,7 @@ impl World {
             operator: 1,
             request: self.ledgers.len() as u64,
         };
-        self.decree(Decree::Operate { id, operation });
+        self.decree(Command::Operate { id, operation });
     }
 
     /// An operator changes how the volumes are kept.
@@ -229,17 +229,23 @@ impl World {
     }
 
     /// Something is agreed.
-    pub fn decree(&mut self, decree: Decree) {
+    pub fn decree(&mut self, command: Command) {
         let mut next = self.newest().clone();
         let term = Term(1);
         if self.told.is_some() {
-            self.tell(format!("{decree:?}"));
+            self.tell(format!("{command:?}"));
         }
-        next.apply(next.index.next(), &Entry { term, decree });
+        next.apply(
+            next.index.next(),
+            &Entry {
+                term,
+                decree: command,
+            },
+        );
         self.agree(next);
     }
 
-    /// The next ledger.
+    /// The next cluster state.
     pub fn agree(&mut self, next: Agreed) {
         if self.told.is_some() && next.replicas(GUEST) != self.newest().replicas(GUEST) {
             self.tell(format!("  {:?}", next.replicas(GUEST)));
@@ -271,7 +277,7 @@ impl World {
         let is_sound = |it: &Replica| {
             let board = &self.boards[self.place(it.board)];
             let is_same = board.id == it.board && board.incarnation == it.incarnation;
-            self.newest().is_sound(it) && board.is_up && is_same
+            self.newest().is_intact(it) && board.is_up && is_same
         };
         // One that is to stop sends nothing more: the next one compares.
         let guest = self.newest().guest(GUEST);
@@ -354,7 +360,7 @@ impl World {
             && let Some(at) = self.questions.iter().position(|it| it.0 <= self.now)
         {
             let (_, epoch, change) = self.questions.swap_remove(at);
-            self.decree(Decree::Observe {
+            self.decree(Command::Observe {
                 guest: GUEST,
                 epoch,
                 seen: Observation::Replicated { change },
@@ -502,7 +508,7 @@ impl World {
         }
         if let Some((epoch, reason)) = gone {
             let seen = Observation::Gone { reason };
-            self.decree(Decree::Observe {
+            self.decree(Command::Observe {
                 guest: GUEST,
                 epoch,
                 seen,
@@ -519,9 +525,9 @@ impl World {
     }
 
     /// The guest stands still, since it moves: when nothing is under way at its volumes another board is to have it.
-    fn hand_over(&mut self, id: MoveId) {
+    fn hand_over(&mut self, id: MigrationId) {
         if self.guest.is_at_rest() {
-            self.decree(Decree::Hand {
+            self.decree(Command::Hand {
                 guest: GUEST,
                 epoch: self.newest().epoch(GUEST),
                 complete: Some(id),
@@ -562,7 +568,7 @@ impl World {
                 self.guest.start(&board.disk, is_weak)?;
             }
             let epoch = owner.epoch;
-            self.decree(Decree::Observe {
+            self.decree(Command::Observe {
                 guest: GUEST,
                 epoch,
                 seen: Observation::Running {},

@@ -1,11 +1,11 @@
 //! What happens to boards from outside: power, sleep, orders.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation};
-use cluster_proto::ledger::Ledger;
-use cluster_proto::ledger::types::{
+use cluster_proto::node::{FrameKey, Local, Recall, Setup};
+use cluster_proto::state::ClusterState;
+use cluster_proto::state::types::{
     Board, Capacity, GuestSpec, Operation, Reason, RequestId, Seats, Volume, VolumeKind,
 };
-use cluster_proto::node::{FrameKey, Local, Recall, Setup};
 
 use super::{Cast, Happening, World};
 use crate::machine::{BOARDS, GUESTS, VOLUMES};
@@ -26,12 +26,12 @@ fn key(number: u8) -> FrameKey {
 pub(super) const REFORMER: u64 = 2;
 
 impl World {
-    fn first_ledger(cast: &Cast, ledger: &mut Ledger<BOARDS, GUESTS, VOLUMES>) {
+    fn first_cluster_state(cast: &Cast, state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>) {
         let mut seats = Seats::NONE;
         for at in 0..cast.boards {
             let witness = cast.witness && at + 1 == cast.boards;
             let votes = !(cast.seatless && at + 1 == cast.boards);
-            ledger.boards[usize::from(at)] = Some(Board::new(
+            state.boards[usize::from(at)] = Some(Board::new(
                 format!("board{at}").as_str().try_into().unwrap_or_default(),
                 votes,
                 witness,
@@ -40,10 +40,10 @@ impl World {
                 seats.add(BoardId(at));
             }
         }
-        ledger.seats = seats;
+        state.seats = seats;
         for at in 0..cast.guests {
             let spec = Self::spec(at);
-            let made = ledger.create_guest(&spec);
+            let made = state.create_guest(&spec);
             assert!(made.is_ok(), "the manifest's guests fit");
         }
         if cast.guests > 3 {
@@ -56,7 +56,7 @@ impl World {
                 image: [0; 32],
             };
             assert!(
-                ledger.create_volume(&volume).is_ok(),
+                state.create_volume(&volume).is_ok(),
                 "the manifest's volume fits"
             );
         }
@@ -108,9 +108,9 @@ impl World {
             ..self.cast.clone()
         };
         let memory = machine.node.memory();
-        let first = |ledger: &mut Ledger<BOARDS, GUESTS, VOLUMES>| {
-            Self::first_ledger(&cast, ledger);
-            ledger.fault = self.ledger_fault;
+        let first = |state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>| {
+            Self::first_cluster_state(&cast, state);
+            state.fault = self.cluster_state_fault;
         };
         machine.node.boot(&setup, local, first);
         if let Some(disk) = &mut machine.disk {

@@ -1,9 +1,9 @@
 //! How boards keep a backup up to date: a stop, the checkpoint in two halves, and the backup's word that it has both. Each step may meet a board that is off, asleep
 //! or cut off.
 
-use cluster_proto::ids::{BoardId, GuestId, MoveId};
-use cluster_proto::ledger::types::{Protection, Reason, Replica, SetChange};
+use cluster_proto::ids::{BoardId, GuestId, MigrationId};
 use cluster_proto::node::{Arrival, Local};
+use cluster_proto::state::types::{Protection, Reason, Replica, SetChange};
 
 use super::{Happening, World};
 use crate::oracle::{Violation, violation};
@@ -62,7 +62,7 @@ impl World {
         &mut self,
         board: usize,
         guest: GuestId,
-        (id, to): (MoveId, BoardId),
+        (id, to): (MigrationId, BoardId),
         wanted: Protection,
     ) -> Result<(), Violation> {
         let machine = &mut self.machines[board];
@@ -109,7 +109,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn unprotect(&mut self, board: usize, guest: GuestId, id: MoveId) {
+    pub(super) fn unprotect(&mut self, board: usize, guest: GuestId, id: MigrationId) {
         if let Some(copy) = &mut self.machines[board].copies[guest.at()] {
             copy.gate.take_if(|it| it.id == id);
         }
@@ -145,7 +145,7 @@ impl World {
     ) -> Result<(), Violation> {
         let machine = &self.machines[board];
         let Some((copy, known)) =
-            machine.copies[guest.at()].zip(machine.node.ledger().replicas(guest))
+            machine.copies[guest.at()].zip(machine.node.cluster_state().replicas(guest))
         else {
             return Ok(());
         };
@@ -171,7 +171,7 @@ impl World {
         &mut self,
         board: usize,
         guest: GuestId,
-        id: MoveId,
+        id: MigrationId,
     ) -> Result<Option<u64>, Violation> {
         let machine = &mut self.machines[board];
         let Some(mut standby) = machine.standbys[guest.at()].take_if(|it| it.id == id) else {
@@ -181,7 +181,7 @@ impl World {
             standby.apply();
         }
         self.oracle.outputs.may_go_on(guest.at(), &standby)?;
-        let replicas = machine.node.ledger().replicas(guest);
+        let replicas = machine.node.cluster_state().replicas(guest);
         if replicas.is_some_and(|it| it.on(machine.node.board()).is_none()) {
             return violation(
                 "one moment",
@@ -297,7 +297,7 @@ impl World {
         let (node, slot) = (&machine.node, &mut machine.standbys[guest.at()]);
         let is_awaited = node.era() == blank.era
             && node.arrival(guest, blank.epoch, blank.id) == Arrival::Awaited;
-        let is_started = slot.is_none() && node.ledger().epoch(guest) != blank.epoch;
+        let is_started = slot.is_none() && node.cluster_state().epoch(guest) != blank.epoch;
         if !is_awaited || is_started {
             return false;
         }

@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
-use cluster_proto::ids::{Epoch, GuestId, Micros, MoveId};
-use cluster_proto::ledger::types::{Class, Outcome, Reason};
+use cluster_proto::ids::{Epoch, GuestId, Micros, MigrationId};
 use cluster_proto::node::Local;
 use cluster_proto::pace::Pace;
 use cluster_proto::replication::fault::Fault;
+use cluster_proto::state::types::{Class, Outcome, Reason};
 
 use crate::dice::Dice;
 use crate::machine::{BOARDS, Clock, GUESTS, Machine, Running, Tray, Work};
@@ -154,8 +154,8 @@ pub struct World {
     pub restore_fails: u32,
     /// The deliberate fault that boards make with checkpoints.
     pub slip: Option<Slip>,
-    /// That of their ledgers, from their next boot on.
-    pub ledger_fault: Fault,
+    /// That of their cluster states, from their next boot on.
+    pub cluster_state_fault: Fault,
     /// Whether a property that does not hold ends the run. It is off for runs that break an assumption on purpose.
     pub is_judged: bool,
     /// Who looks.
@@ -214,7 +214,7 @@ impl World {
             move_fails: 0,
             restore_fails: 0,
             slip: None,
-            ledger_fault: Fault::NONE,
+            cluster_state_fault: Fault::NONE,
             is_judged: true,
             oracle: Oracle::default(),
             stats: Stats::default(),
@@ -473,7 +473,7 @@ impl World {
         board: usize,
         guest: GuestId,
         epoch: Epoch,
-        arrived: Option<MoveId>,
+        arrived: Option<MigrationId>,
     ) -> Result<(), Violation> {
         let verdict = self.oracle.start(board, guest, epoch, &self.machines);
         self.judge(verdict)?;

@@ -1,9 +1,9 @@
 //! How boards carry moves out: rounds of copying, a short stop, what is left, and the destination's word that it has all. Each step may meet a board that is
 //! off, asleep or cut off.
 
-use cluster_proto::ids::{BoardId, Epoch, GuestId, MoveId};
-use cluster_proto::ledger::types::Reason;
+use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
 use cluster_proto::node::{Arrival, Local};
+use cluster_proto::state::types::Reason;
 
 use super::{Happening, World};
 use crate::machine::Arrived;
@@ -43,7 +43,7 @@ pub(super) struct Transfer {
     to: usize,
     guest: GuestId,
     epoch: Epoch,
-    id: MoveId,
+    id: MigrationId,
     step: Step,
     tries: u32,
 }
@@ -54,7 +54,7 @@ impl World {
         board: usize,
         guest: GuestId,
         epoch: Epoch,
-        (id, to): (MoveId, BoardId),
+        (id, to): (MigrationId, BoardId),
     ) {
         let Some(copy) = &mut self.machines[board].copies[guest.at()] else {
             // It ended by itself, and the node is about to hear of it.
@@ -119,7 +119,7 @@ impl World {
         self.transfer(transfer)
     }
 
-    pub(super) fn abandon(&mut self, board: usize, guest: GuestId, id: MoveId) {
+    pub(super) fn abandon(&mut self, board: usize, guest: GuestId, id: MigrationId) {
         if let Some(copy) = &mut self.machines[board].copies[guest.at()]
             && copy.moved == Some(id)
         {
@@ -151,7 +151,7 @@ impl World {
         &mut self,
         board: usize,
         guest: GuestId,
-        (epoch, id): (Epoch, MoveId),
+        (epoch, id): (Epoch, MigrationId),
     ) -> Result<u64, Violation> {
         let arrived = self.machines[board].arrived[guest.at()].take();
         let is_it = |arrived: &Arrived| arrived.id == id && arrived.epoch.0 + 1 == epoch.0;
@@ -208,7 +208,7 @@ impl World {
         Ok(())
     }
 
-    /// Before it has asked, the source gives up by itself; after that, the ledger decides.
+    /// Before it has asked, the source gives up by itself; after that, the cluster state decides.
     fn change_mind(&mut self, transfer: Transfer) -> Result<(), Violation> {
         let node = &self.machines[transfer.from].node;
         if !node.is_handing_over(transfer.guest) {

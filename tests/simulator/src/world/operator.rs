@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use cluster_proto::client::{Client, Question, Reply};
 use cluster_proto::ids::{BoardId, BoardSet, Micros};
-use cluster_proto::ledger::types::{Operation, Outcome};
+use cluster_proto::state::types::{Operation, Outcome};
 use cluster_proto::wire::frame::{Party, Recipient};
 
 use super::{Happening, World};

@@ -1,8 +1,8 @@
 //! How a board takes a guest in from a file: it is told to start it, and waits for the tool that brings it.
 
 use cluster_proto::ids::{Epoch, GuestId};
-use cluster_proto::ledger::types::Reason;
 use cluster_proto::node::Local;
+use cluster_proto::state::types::Reason;
 
 use super::{Happening, World};
 use crate::oracle::Violation;

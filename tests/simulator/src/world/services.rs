@@ -102,11 +102,11 @@ impl World {
     fn report_backends(&mut self, board: usize, workload: Workload) -> Result<(), Violation> {
         let running = self.running_on(board);
         for id in ServiceId::all() {
-            let ledger = self.machines[board].node.ledger();
-            let Some(service) = ledger.service(id) else {
+            let state = self.machines[board].node.cluster_state();
+            let Some(service) = state.service(id) else {
                 continue;
             };
-            for guest in (running & (ledger.backends(id) | service.draining)).iter() {
+            for guest in (running & (state.backends(id) | service.draining)).iter() {
                 let report = BackendReport {
                     verdict: self
                         .has_booted(guest)
@@ -147,10 +147,11 @@ impl World {
             let (at, load) = view.heard[from.at()].as_ref()?;
             (now - at < STALE.0).then_some(load)
         };
-        let Some(resize) =
-            view.scaling
-                .observe(machine.clock.local(now), machine.node.ledger(), recent)
-        else {
+        let Some(resize) = view.scaling.observe(
+            machine.clock.local(now),
+            machine.node.cluster_state(),
+            recent,
+        ) else {
             return Ok(());
         };
         self.enter(board, |node, now, tray| {
@@ -161,11 +162,11 @@ impl World {
 
     /// The members of a group that serve share its demand evenly.
     fn measure_load(&mut self, board: usize, workload: Workload) -> BoardLoad {
-        let ledger = self.machines[board].node.ledger();
+        let state = self.machines[board].node.cluster_state();
         let booted = GuestSet::ALL.filter(|it| it.at() < GUESTS && self.has_booted(it));
-        let serving = |group: GroupId| ledger.ready_members(group) & booted;
+        let serving = |group: GroupId| state.ready_members(group) & booted;
         let guests = self.running_on(board).iter().map(|guest| {
-            let share = match ledger.group_of(guest).map(serving) {
+            let share = match state.group_of(guest).map(serving) {
                 _ if !booted.has(guest) => SATURATED,
                 Some(serving) if serving.has(guest) => workload.demand / serving.len() as u64,
                 _ => 0,

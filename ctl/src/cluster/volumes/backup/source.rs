@@ -1,7 +1,7 @@
 //! Which board's copy of a volume a snapshot or an export reads.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::ledger::types::{Phase, Replicas, VolumeKind};
+use cluster_proto::state::types::{Phase, Replicas, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
 use hearth_pack::tell;

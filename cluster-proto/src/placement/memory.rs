@@ -1,0 +1,105 @@
+//! What a board's guests and their images take of its memory.
+//!
+//! Images of a board's package lie beside the memory that it has for guests; others are fetched into that, and stay while a guest there needs them. A copy that a
+//! board keeps for others makes room when that is needed, and is not counted, unless it is the only one.
+
+use crate::ids::{BoardId, BoardSet, GuestId};
+use crate::limits::SERVICE_MEMORY_MIB;
+use crate::state::ClusterState;
+use crate::state::records::Digest;
+
+/// Guests by their place.
+pub(super) type Guests<const G: usize> = [bool; G];
+
+/// Those that need room on a board: its own, and those that are being moved there.
+pub(super) fn guests_on<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    board: BoardId,
+) -> Guests<G> {
+    let mut guests = [false; G];
+    for (id, _, _) in state.bound_to(board) {
+        guests[id.at()] = true;
+    }
+    guests
+}
+
+/// The one of them with which guest `id` is not to share a board, if there is one.
+pub(crate) fn anti_affinity_conflict<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    id: GuestId,
+    board: BoardId,
+) -> Option<GuestId> {
+    let group = Some(state.guest(id)?.spec.apart).filter(|it| *it != 0)?;
+    let mut there = state.bound_to(board);
+    let other = there.find(|other| other.0 != id && other.2.spec.apart == group);
+    other.map(|other| other.0)
+}
+
+/// What is counted of a board's memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Accounting {
+    /// Guests and the images that they need.
+    All,
+    /// Guests alone, as boards of version 5 do.
+    Guests,
+}
+
+/// Memory that these guests take of a board when they are there, in MiB, with what services take of every board.
+pub(super) fn used_mib<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    board: BoardId,
+    guests: &Guests<G>,
+    counts: Accounting,
+) -> u32 {
+    let images = match counts {
+        Accounting::All => images_mib(state, board, guests),
+        Accounting::Guests => 0,
+    };
+    let there = state.guests().filter(|(id, ..)| guests[id.at()]);
+    let services = if state.has_services() {
+        SERVICE_MEMORY_MIB
+    } else {
+        0
+    };
+    there.fold(images.saturating_add(services), |sum, (_, _, guest)| {
+        sum.saturating_add(guest.spec.memory_mib)
+    })
+}
+
+/// Memory that a board takes for images while these guests are there, in MiB.
+fn images_mib<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    board: BoardId,
+    guests: &Guests<G>,
+) -> u32 {
+    let needed = |digest: &Digest| {
+        // G is a small capacity, far below 65,536.
+        let mut there = (0..G).filter(|at| guests[*at]).map(|at| GuestId(at as u16));
+        there.any(|guest| state.images_of(guest).any(|image| image == digest))
+    };
+    let is_last = |digest: &Digest| {
+        state.copies(digest) == BoardSet(board.bit()) && state.names_image(digest)
+    };
+    let all = state
+        .images
+        .iter()
+        .map(|image| (image, image.memory_mib(board)));
+    let taken =
+        all.filter(|(image, mib)| *mib > 0 && (needed(&image.digest) || is_last(&image.digest)));
+    taken.fold(0, |sum, (_, mib)| sum.saturating_add(mib))
+}
+
+/// What a board has left for guests, in MiB.
+#[must_use]
+pub fn free_mib<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    board: BoardId,
+) -> u32 {
+    let all = state.board(board).map_or(0, |it| it.capacity.memory_mib);
+    all.saturating_sub(used_mib(
+        state,
+        board,
+        &guests_on(state, board),
+        Accounting::All,
+    ))
+}

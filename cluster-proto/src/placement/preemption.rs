@@ -1,0 +1,82 @@
+//! Whose place a guest of higher priority takes.
+
+use super::memory::{Accounting, Guests, guests_on, used_mib};
+use super::{hard_constraint, others_on, shares_cores};
+use crate::ids::{BoardId, BoardSet, GuestId};
+use crate::limits::BOARD_GUESTS;
+use crate::state::ClusterState;
+use crate::state::records::{Board, Guest};
+
+/// The board on which the fewest guests of lower priority would have to go, with cores enough if there are several, and the one of them with the lowest priority. A guest that is
+/// kept apart counts as one that must go.
+pub(super) fn displace<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    id: GuestId,
+    away: BoardSet,
+) -> Option<(BoardId, GuestId)> {
+    let guest = state.guest(id)?;
+    let mut best: Option<((usize, bool), BoardId, GuestId)> = None;
+    for (board, _) in state.boards().filter(|(board, _)| !away.has(*board)) {
+        let Ok(entry) = hard_constraint(state, id, guest, board) else {
+            continue;
+        };
+        let Some((count, first)) = victims(state, id, guest, board, entry) else {
+            continue;
+        };
+        let rank = (count, shares_cores(state, id, board).is_some());
+        if best.is_none_or(|(least, ..)| rank < least) {
+            best = Some((rank, board, first));
+        }
+    }
+    best.map(|(_, board, first)| (board, first))
+}
+
+/// How many guests must leave `board` for `guest`, lowest priority first, and the first of them. Nothing if that is not enough.
+fn victims<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    id: GuestId,
+    guest: &Guest,
+    board: BoardId,
+    entry: &Board,
+) -> Option<(usize, GuestId)> {
+    let must = |other: &Guest| guest.spec.apart != 0 && other.spec.apart == guest.spec.apart;
+    let lower = |other: &Guest| other.spec.priority < guest.spec.priority;
+    let others = || state.owned_by(board).filter(move |other| other.0 != id);
+    // One that is still on its way cannot be told to leave.
+    let arrives = |other: &Guest| other.owner != board;
+    let mut bound = state.bound_to(board).filter(|other| other.0 != id);
+    if bound.any(|(_, _, other)| must(other) && (!lower(other) || arrives(other))) {
+        return None;
+    }
+    let forced = others().filter(|(_, _, other)| must(other));
+    let places = others_on(state, id, board);
+    let mut guests = guests_on(state, board);
+    guests[id.at()] = true;
+    let is_enough = |guests: &Guests<G>, gone: usize| {
+        used_mib(state, board, guests, Accounting::All) <= entry.capacity.memory_mib
+            && places.saturating_sub(gone) < BOARD_GUESTS
+    };
+    let (mut count, mut first) = (0, None);
+    for (other_id, _, _) in forced {
+        guests[other_id.at()] = false;
+        count += 1;
+        first = first.or(Some(other_id));
+    }
+    for priority in 0..guest.spec.priority {
+        for (other_id, _, _) in
+            others().filter(|(_, _, other)| other.spec.priority == priority && !must(other))
+        {
+            if is_enough(&guests, count) {
+                break;
+            }
+            guests[other_id.at()] = false;
+            count += 1;
+            first = first.or(Some(other_id));
+        }
+    }
+    if is_enough(&guests, count) {
+        first.map(|first| (count, first))
+    } else {
+        None
+    }
+}

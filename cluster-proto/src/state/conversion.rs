@@ -1,0 +1,150 @@
+//! The volumes of a guest that runs get a second copy, or lose it. That is also how local volumes move with their guest (`docs/replication.md`).
+
+use super::ClusterState;
+use super::events::EventKind;
+use super::records::{Denied, Phase, Volume, VolumeKind};
+use super::replicas::Replicas;
+use crate::ids::{BoardId, BoardSet, GuestId};
+use crate::placement::pinned_by_volume;
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// Where the local volumes are that a description of this guest has on `board`: they may have moved with it since.
+    #[must_use]
+    pub fn current_home(&self, id: GuestId, board: BoardId) -> BoardId {
+        let described = self.outfits.get(id.at()).and_then(|it| it.described_home);
+        let moved = pinned_by_volume(self, id).filter(|_| described == Some(board));
+        moved.unwrap_or(board)
+    }
+
+    /// The boards whose disks have a volume for its guest, or are to.
+    #[must_use]
+    pub fn boards_of(&self, volume: &Volume) -> BoardSet {
+        match volume.kind {
+            VolumeKind::Ephemeral => BoardSet(0),
+            VolumeKind::Replicated => self
+                .replicas(volume.guest)
+                .map_or(BoardSet(0), |it| it.boards),
+            VolumeKind::Local => {
+                let mut guests = self.guests().map(|it| it.0);
+                let former = guests.find(|id| self.successor(*id) == Some(volume.guest));
+                let former = former.filter(|id| self.share_a_volume(*id, volume.guest));
+                BoardSet(
+                    former
+                        .map_or(volume.board, |id| self.current_home(id, volume.board))
+                        .bit(),
+                )
+            }
+        }
+    }
+
+    /// Whether two guests have a local volume of the same name.
+    fn share_a_volume(&self, one: GuestId, other: GuestId) -> bool {
+        let names = |guest| {
+            let volumes = self.volumes.iter().flatten();
+            let local = volumes.filter(move |it| it.guest == guest && it.kind == VolumeKind::Local);
+            local.map(|it| &it.name)
+        };
+        names(one).any(|name| names(other).any(|it| it == name))
+    }
+
+    /// Has the local volumes of a guest that runs kept on another board, too. What its own board has counts, whatever the other one has.
+    ///
+    /// # Errors
+    /// `NotRunning`, `Invalid` unless it has local volumes and may write to all of them, `NoBoard` for a board that may not have them, `Capacity`.
+    pub(super) fn replicate(&mut self, id: GuestId, to: BoardId) -> Result<u16, Denied> {
+        let owner = self.settled_owner(id)?;
+        let is_local = |it: &&Volume| it.guest == id && it.kind == VolumeKind::Local;
+        let disks = self
+            .device_spec(id)
+            .map_or(&[][..], |device_spec| &device_spec.disks);
+        let mut volumes = self.volumes.iter().flatten().filter(|it| it.guest == id);
+        let is_only_read = disks.iter().any(|disk| {
+            let volume = volumes.next();
+            disk.read_only && volume.as_ref().is_none_or(is_local)
+        });
+        if pinned_by_volume(self, id) != Some(owner) || self.replicas(id).is_some() || is_only_read
+        {
+            return Err(Denied::Invalid);
+        }
+        if to == owner || !self.may_host(id, to, owner) {
+            return Err(Denied::NoBoard);
+        }
+        if !self.has_replica_slot(owner) || !self.has_replica_slot(to) {
+            return Err(Denied::Capacity);
+        }
+        let extensions = &mut self.outfits[id.at()];
+        extensions.replicas = Replicas {
+            boards: [owner, to].into_iter().collect(),
+            first: owner,
+            forced: true,
+            ..Replicas::NONE
+        };
+        let home = extensions.described_home.take().unwrap_or(owner);
+        self.convert(id, (VolumeKind::Local, VolumeKind::Replicated), home);
+        self.record_operator_event(EventKind::Relocated, Some(to), Some(id));
+        Ok(id.0)
+    }
+
+    /// Has the replicated volumes of a guest that runs kept on its board alone. The other copies leave the set by this log entry.
+    ///
+    /// # Errors
+    /// `NotRunning`, `Moving`, `Invalid` for a guest without such volumes, `LocalVolume` for one that is protected, `NoData` unless its board is known to have everything.
+    pub(super) fn localize(&mut self, id: GuestId) -> Result<u16, Denied> {
+        let owner = self.settled_owner(id)?;
+        let described = self.replicated(id).next().ok_or(Denied::Invalid)?.board;
+        if !self.protection_allows(id, VolumeKind::Local) {
+            return Err(Denied::LocalVolume);
+        }
+        let counts = |it: &Replicas| it.forced && it.first == owner;
+        if !self.in_step(id).has(owner) && !self.replicas(id).is_some_and(counts) {
+            return Err(Denied::NoData);
+        }
+        let extensions = &mut self.outfits[id.at()];
+        extensions.replicas = Replicas::NONE;
+        extensions.described_home = Some(described).filter(|it| *it != owner);
+        self.convert(id, (VolumeKind::Replicated, VolumeKind::Local), owner);
+        self.record_operator_event(EventKind::Localized, Some(owner), Some(id));
+        Ok(id.0)
+    }
+
+    /// Whether `by`, in the place of `id`, could be left with a copy that lacks something: it has a local volume that is a replicated one of `id`. While that runs, any copy can fall behind.
+    pub(super) fn may_lose_data(&self, id: GuestId, by: GuestId) -> bool {
+        let has_ended = self.guest(id).is_some_and(|it| it.phase == Phase::Unowned);
+        self.volumes.iter().flatten().any(|local| {
+            (local.guest, local.kind) == (by, VolumeKind::Local)
+                && self.replicated(id).any(|it| it.name == local.name)
+                && !(has_ended && self.has_data_on(id, local.board))
+        })
+    }
+
+    /// The board of a guest that runs and does not move. One with a successor stays as it is: that was made for its volumes as they are.
+    fn settled_owner(&self, id: GuestId) -> Result<BoardId, Denied> {
+        let guest = self.guest(id).ok_or(Denied::Unknown)?;
+        if self.successor(id).is_some() {
+            return Err(Denied::Invalid);
+        }
+        match (guest.phase, &guest.moving) {
+            (Phase::Running, None) => Ok(guest.owner),
+            (Phase::Running, Some(_)) => Err(Denied::Moving),
+            _ => Err(Denied::NotRunning),
+        }
+    }
+
+    fn convert(&mut self, id: GuestId, (from, to): (VolumeKind, VolumeKind), board: BoardId) {
+        let volumes = self.volumes.iter_mut().flatten();
+        for volume in volumes.filter(|it| it.guest == id && it.kind == from) {
+            (volume.kind, volume.board) = (to, board);
+        }
+    }
+
+    /// The local volumes of `by`, which takes the place of `id`, are where those of `id` have moved to, if it has one of them and is described with the same board. That board, then.
+    pub(super) fn inherit_home(&mut self, id: GuestId, by: GuestId) -> Option<BoardId> {
+        let described = pinned_by_volume(self, by)?;
+        let home = self.current_home(id, described);
+        if home == described || !self.share_a_volume(id, by) {
+            return None;
+        }
+        self.convert(by, (VolumeKind::Local, VolumeKind::Local), home);
+        Some(described)
+    }
+}

@@ -1,0 +1,349 @@
+//! What the cluster state remembers of what happened.
+
+use super::ClusterState;
+use super::records::{Name, Reason, Wanted};
+use crate::ids::{BoardId, Epoch, GroupId, GuestId, Index, ServiceId};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice};
+use crate::wire::frame::VERSION_6;
+
+choice! {
+    /// What happened. An operator's order has a kind of its own, unless what follows from it at once tells as much: a move, and a guest that goes on from a file. A guest's
+    /// volumes are noted with the guest, and images not at all: they would push out what is worth remembering.
+    EventKind {
+        /// A cluster was founded.
+        Founded = 0,
+        /// A board was let in.
+        Joined = 1,
+        /// A board's tenure was ended.
+        Fenced = 2,
+        /// A seat was emptied.
+        Vacated = 3,
+        /// A seat was given to a memory.
+        Seated = 4,
+        /// A guest was given an owner.
+        Owned = 5,
+        /// A guest runs.
+        Ran = 6,
+        /// A guest is to leave its owner.
+        Leaving = 7,
+        /// A guest has left its owner.
+        Left = 8,
+        /// An operator gave a guest another share of its board.
+        Scaled = 9,
+        /// A guest is to be moved to a board while it runs.
+        Moving = 10,
+        /// A guest was handed over to a board, which goes on with the copy that arrived.
+        Handed = 11,
+        /// A move was given up, and the guest stays with its owner.
+        Stayed = 12,
+        /// An operator made a guest.
+        Created = 13,
+        /// An operator removed a guest.
+        Deleted = 14,
+        /// An operator wants a guest to run.
+        Started = 15,
+        /// An operator wants a guest not to run.
+        Stopped = 16,
+        /// An operator wants a guest started afresh.
+        Restarted = 17,
+        /// An operator has guests leave a board.
+        Drained = 18,
+        /// An operator lets guests come back to a board.
+        Undrained = 19,
+        /// An operator turned failover off, from a board or everywhere.
+        Disarmed = 20,
+        /// An operator turned failover on, from a board or everywhere.
+        Armed = 21,
+        /// A board or witness was made known, or given another name. This and what follows is known since version 6.
+        Admitted = 22,
+        /// A board or witness was removed.
+        Dismissed = 23,
+        /// An operator described a guest anew.
+        Revised = 24,
+        /// A guest that had ended was replaced by what an operator had described for it.
+        Replaced = 25,
+        /// An operator had another edition of the description carried out.
+        Described = 26,
+        /// An operator has guests leave boards by themselves that are short of cores.
+        Balancing = 27,
+        /// An operator has guests stay where they are.
+        Unbalancing = 28,
+        /// A guest's replicated volumes are in step on a board.
+        InStep = 29,
+        /// A guest goes on without the replica of its volumes on a board.
+        OutOfStep = 30,
+        /// An operator has a guest go on from the replica on a board, whatever others may have.
+        Forced = 31,
+        /// An operator has a guest's replicated volumes kept on a board, instead of another one.
+        Relocated = 32,
+        /// An operator wants a guest to outlive its board.
+        Protected = 33,
+        /// An operator does not want that any more.
+        Unprotected = 34,
+        /// A guest can go on at a board, its backup, if its own is lost.
+        Backed = 35,
+        /// A guest's backup was given up. Directly before `Left` it says that the guest's memory is lost: with a fence's reason there was no backup to go on, with `StartFailed` the backup could not.
+        Unbacked = 36,
+        /// A guest whose board was lost goes on at its backup.
+        Continued = 37,
+        /// A board gets a copy of a guest's volumes by itself, since one is lost.
+        Rebuilding = 38,
+        /// An operator has a guest's volumes kept on its board alone.
+        Localized = 39,
+        /// A service was created. This and what follows is known since version 7.
+        ServiceCreated = 40,
+        /// A service was changed.
+        ServiceChanged = 41,
+        /// A service was deleted.
+        ServiceDeleted = 42,
+        /// A board was given a service's address.
+        Announced = 43,
+        /// A guest passes a service's health check.
+        Healthy = 44,
+        /// A guest fails a service's health check.
+        Unhealthy = 45,
+        /// A group was created.
+        GroupCreated = 46,
+        /// A group was changed.
+        GroupChanged = 47,
+        /// A group was deleted.
+        GroupDeleted = 48,
+        /// A group's load has changed its size.
+        GroupResized = 49,
+        /// A group begins to replace members.
+        RollStarted = 50,
+        /// The last member that a group had to replace is gone.
+        RollFinished = 51,
+        /// A group created a guest.
+        MemberAdded = 52,
+        /// A guest finishes its connections before its group removes it.
+        MemberRetiring = 53,
+        /// A group removed a guest.
+        MemberRemoved = 54,
+    }
+}
+
+impl EventKind {
+    /// Whether boards and tools of that version know it.
+    pub(super) fn is_known(self, version: u8) -> bool {
+        match version {
+            ..VERSION_6 => (self as u8) < Self::Admitted as u8,
+            VERSION_6 => (self as u8) < Self::ServiceCreated as u8,
+            _ => true,
+        }
+    }
+
+    /// What wanting a guest to run or not is noted as.
+    pub(super) fn want(wanted: Wanted) -> Self {
+        match wanted {
+            Wanted::Running => Self::Started,
+            Wanted::Stopped => Self::Stopped,
+        }
+    }
+
+    /// What draining a board, or no longer, is noted as.
+    pub(super) fn drain(on: bool) -> Self {
+        if on { Self::Drained } else { Self::Undrained }
+    }
+
+    /// What having a cluster balance itself, or no longer, is noted as.
+    pub(super) fn balance(on: bool) -> Self {
+        if on {
+            Self::Balancing
+        } else {
+            Self::Unbalancing
+        }
+    }
+
+    /// What turning failover off, or on again, is noted as.
+    pub(super) fn disarm(on: bool) -> Self {
+        if on { Self::Disarmed } else { Self::Armed }
+    }
+}
+
+/// One line of the cluster state's event log.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Event {
+    /// The log entry that made it happen.
+    pub index: Index,
+    /// What.
+    pub what: EventKind,
+    /// Why.
+    pub reason: Reason,
+    /// To which board, if to one.
+    pub board: Option<BoardId>,
+    /// To which guest, if to one.
+    pub guest: Option<GuestId>,
+    /// The name of that guest, or else of the service, group or removed board. Its slot may be another's by now.
+    pub name: Name,
+    /// In which ownership epoch.
+    pub epoch: Epoch,
+    /// The cap that the guest has since then, if it was given another share, percent of one core; zero for as much as there is. Known since version 6.
+    pub cap: Option<u16>,
+    /// The service that it concerns; [`ClusterState::service_name_of`] gives its name. Known since version 7.
+    pub service: Option<ServiceId>,
+    /// The size that the group should have since then, if it concerns a group. Known since version 7.
+    pub size: Option<u8>,
+}
+
+impl Event {
+    /// What boards and tools of that version are told.
+    pub(super) fn for_version(&self, version: u8) -> Self {
+        Self {
+            reason: self.reason.for_version(version),
+            cap: self.cap.filter(|_| version >= 6),
+            ..self.clone()
+        }
+    }
+}
+
+/// It ends with the cap, where there is one. So it has to be the last of what it is written to.
+impl Wire for Event {
+    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+        self.index.put(to)?;
+        self.what.put(to)?;
+        self.reason.put(to)?;
+        self.board.put(to)?;
+        self.guest.put(to)?;
+        self.name.put(to)?;
+        self.epoch.put(to)?;
+        if !self.what.is_known(VERSION_6) {
+            self.service.put(to)?;
+            self.size.put(to)?;
+        }
+        self.cap.map_or(Ok(()), |cap| cap.put(to))
+    }
+
+    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (index, what) = (Wire::get(from)?, EventKind::get(from)?);
+        let is_old = what.is_known(VERSION_6);
+        Ok(Self {
+            index,
+            what,
+            reason: Wire::get(from)?,
+            board: Wire::get(from)?,
+            guest: Wire::get(from)?,
+            name: Wire::get(from)?,
+            epoch: Wire::get(from)?,
+            service: if is_old { None } else { Wire::get(from)? },
+            size: if is_old { None } else { Wire::get(from)? },
+            cap: match from.left() {
+                0 => None,
+                _ => Some(Wire::get(from)?),
+            },
+        })
+    }
+}
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// Notes what happened to a board, or to a guest there.
+    pub(crate) fn record_event(
+        &mut self,
+        what: EventKind,
+        reason: Reason,
+        board: BoardId,
+        guest: Option<GuestId>,
+    ) {
+        self.events
+            .push(self.event(what, reason, Some(board), guest));
+    }
+
+    /// Notes what an operator ordered for a board, for a guest wherever it is, or for all of them.
+    pub(super) fn record_operator_event(
+        &mut self,
+        what: EventKind,
+        board: Option<BoardId>,
+        guest: Option<GuestId>,
+    ) {
+        self.events
+            .push(self.event(what, Reason::Operator, board, guest));
+    }
+
+    /// Notes what an operator did to a service, or that `board` got its address.
+    pub(super) fn record_service_event(
+        &mut self,
+        what: EventKind,
+        id: ServiceId,
+        board: Option<BoardId>,
+    ) {
+        let Some(service) = self.service(id) else {
+            return;
+        };
+        let reason = board.map_or(Reason::Operator, |_| Reason::None);
+        self.record_if_bootstrapped(Event {
+            name: service.spec.name.clone(),
+            service: Some(id),
+            ..self.event(what, reason, board, None)
+        });
+    }
+
+    pub(super) fn record_health_event(&mut self, what: EventKind, id: ServiceId, guest: GuestId) {
+        self.events.push(Event {
+            service: Some(id),
+            ..self.event(what, Reason::None, None, Some(guest))
+        });
+    }
+
+    pub(super) fn record_group_event(&mut self, what: EventKind, reason: Reason, id: GroupId) {
+        let Some(group) = self.group(id) else {
+            return;
+        };
+        self.record_if_bootstrapped(Event {
+            name: group.spec.name.clone(),
+            size: Some(group.size),
+            ..self.event(what, reason, None, None)
+        });
+    }
+
+    pub(super) fn record_member_event(&mut self, what: EventKind, guest: GuestId) {
+        self.record_if_bootstrapped(self.event(what, Reason::None, None, Some(guest)));
+    }
+
+    /// What a first cluster state is made of has not happened.
+    fn record_if_bootstrapped(&mut self, event: Event) {
+        if self.index.0 != 0 {
+            self.events.push(event);
+        }
+    }
+
+    /// The name of the service that one of this cluster state's events concerns, even if it was deleted since.
+    #[must_use]
+    pub fn service_name_of(&self, event: &Event) -> Option<&Name> {
+        let id = event.service?;
+        // A deletion is newer than the event, so it is remembered for at least as long.
+        let mut later = self.events.iter().filter(|it| it.index >= event.index);
+        match later.find(|it| it.what == EventKind::ServiceDeleted && it.service == Some(id)) {
+            Some(deletion) => Some(&deletion.name),
+            None => self.service(id).map(|it| &it.spec.name),
+        }
+    }
+
+    fn event(
+        &self,
+        what: EventKind,
+        reason: Reason,
+        board: Option<BoardId>,
+        guest: Option<GuestId>,
+    ) -> Event {
+        let known = guest.and_then(|guest| self.guest(guest));
+        // Boards that do not know it would have another cluster state.
+        let is_scaled = what == EventKind::Scaled && self.terms.version >= VERSION_6;
+        let cap = known.filter(|_| is_scaled).map(|known| known.share.cap);
+        Event {
+            cap,
+            service: None,
+            size: None,
+            index: self.index,
+            what,
+            reason,
+            board,
+            guest,
+            name: match (known, board.and_then(|board| self.board(board))) {
+                (Some(known), _) => known.spec.name.clone(),
+                (None, Some(board)) if what == EventKind::Dismissed => board.name.clone(),
+                _ => Name::new(),
+            },
+            epoch: guest.map_or(Epoch(0), |guest| self.epoch(guest)),
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! The replicated state: boards, guests, volumes, images, events, and who votes.
+//!
+//! [`types`] and [`terms`] say what there is and [`class`] what tells boards apart, [`command`] in which steps it changes, [`apply`] how each changes it, [`events`] what it
+//! remembers of that and [`timestamps`] when it was, [`page`] how it travels. The cluster state is a pure function of
+//! its first state and the log entries; it knows no clock.
+//!
+//! After every log entry, `reconcile` brings the `backends` and `announcers` of `services`, and `groups`, up to date.
+
+mod addresses;
+mod announcers;
+pub mod apply;
+mod backends;
+mod balancing;
+mod boards;
+pub mod class;
+pub mod command;
+mod conversion;
+pub mod events;
+mod fence;
+mod groups;
+pub(crate) mod images;
+mod migration;
+pub(crate) mod operation;
+mod options;
+pub mod page;
+mod page_v7;
+mod protection;
+pub mod readiness;
+mod reconcile;
+pub(crate) mod records;
+mod replica_policy;
+mod replicas;
+mod restore;
+mod seats;
+mod services;
+pub mod settings;
+pub mod timestamps;
+pub mod types;
+mod updates;
+mod volumes;
+
+use heapless::Vec;
+pub use images::Images;
+
+use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
+use crate::limits::{ANSWERS, EVENTS, GROUPS, SERVICES};
+use crate::replication::fault::Fault;
+use announcers::Announcement;
+use events::Event;
+use groups::Group;
+use options::GuestOptions;
+use records::{Board, CompletedRequest, Guest, Phase, RequestId, Volume};
+use seats::Seats;
+use services::Service;
+use settings::{ClusterSettings, GuestExtensions};
+use timestamps::LogTimestamp;
+
+/// A guest's place. The epoch outlives the guest, so that a place used again never repeats one.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct GuestEntry {
+    /// The newest ownership epoch.
+    pub epoch: Epoch,
+    /// The guest, if the place is taken.
+    pub guest: Option<Guest>,
+}
+
+/// The cluster state: `B` boards, `G` guests and [`IMAGES_PER_GUEST`](crate::limits::IMAGES_PER_GUEST) times as many images, `D` volumes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
+    /// The newest log entry in it.
+    pub index: Index,
+    /// That log entry's term.
+    pub term: Term,
+    /// Who votes, as far as it is applied.
+    pub seats: Seats,
+    /// Where that was decreed.
+    pub seats_at: Index,
+    /// Whether failover is off everywhere.
+    pub disarmed: bool,
+    /// The boards, by number; numbers may be unused.
+    pub boards: [Option<Board>; B],
+    /// The guests, by place.
+    pub guests: [GuestEntry; G],
+    /// The volumes, by place.
+    pub volumes: [Option<Volume>; D],
+    /// The images.
+    pub images: Images<G>,
+    /// What happened, the oldest overwritten first.
+    pub events: Ring<Event, EVENTS>,
+    /// Which commands were carried out.
+    pub answers: Ring<CompletedRequest, ANSWERS>,
+    /// When things happened. Boards that know version 5 only have none.
+    pub marks: Ring<LogTimestamp, EVENTS>,
+    /// What all boards have to know.
+    pub terms: ClusterSettings,
+    /// What guests have beyond their descriptions, by place.
+    pub outfits: [GuestExtensions; G],
+    /// Guests' addresses, managers and soft anti-affinity, by slot.
+    pub options: [GuestOptions; G],
+    /// The services, by slot.
+    pub services: [Option<Service>; SERVICES],
+    /// Which board has each service address.
+    pub announcements: Vec<Announcement, SERVICES>,
+    /// The boards that clients cannot reach, as the leader last found while there was a service.
+    pub unreachable: BoardSet,
+    /// The groups, by slot.
+    pub groups: [Option<Group>; GROUPS],
+    /// Which deliberate fault to make with replicated volumes: no part of what is agreed.
+    pub fault: Fault,
+}
+
+/// The newest `N` of a sequence.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Ring<T, const N: usize> {
+    items: Vec<T, N>,
+    /// Where the oldest stands once it is full.
+    oldest: usize,
+}
+
+impl<T, const N: usize> Ring<T, N> {
+    /// None yet.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self {
+            items: Vec::new(),
+            oldest: 0,
+        }
+    }
+
+    /// Adds one, in the place of the oldest when there is no other.
+    pub fn push(&mut self, item: T) {
+        if let Err(item) = self.items.push(item)
+            && let Some(slot) = self.items.get_mut(self.oldest)
+        {
+            *slot = item;
+            self.oldest = (self.oldest + 1) % N;
+        }
+    }
+
+    fn clear(&mut self) {
+        self.items.clear();
+        self.oldest = 0;
+    }
+
+    /// From the oldest to the newest.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        let (newer, older) = self.items.split_at(self.oldest.min(self.items.len()));
+        older.iter().chain(newer)
+    }
+
+    /// How many.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    /// Whether there is none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+}
+
+impl<T, const N: usize> Default for Ring<T, N> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    const NO_BOARD: Option<Board> = None;
+    const NO_GUEST: GuestEntry = GuestEntry {
+        epoch: Epoch(0),
+        guest: None,
+    };
+    const NO_VOLUME: Option<Volume> = None;
+
+    /// An empty cluster state, before any log entry.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self {
+            index: Index(0),
+            term: Term(0),
+            seats: Seats::NONE,
+            seats_at: Index(0),
+            disarmed: false,
+            boards: [Self::NO_BOARD; B],
+            guests: [Self::NO_GUEST; G],
+            volumes: [Self::NO_VOLUME; D],
+            images: Images::new(),
+            events: Ring::new(),
+            answers: Ring::new(),
+            marks: Ring::new(),
+            terms: ClusterSettings::FIRST,
+            outfits: [const { GuestExtensions::NONE }; G],
+            options: [const { GuestOptions::NONE }; G],
+            services: [const { None }; SERVICES],
+            announcements: Vec::new(),
+            unreachable: BoardSet(0),
+            groups: [const { None }; GROUPS],
+            fault: Fault::NONE,
+        }
+    }
+
+    /// Empties it where it stands, without a second copy on the stack.
+    pub fn clear(&mut self) {
+        self.index = Index(0);
+        self.term = Term(0);
+        self.seats = Seats::NONE;
+        self.seats_at = Index(0);
+        self.disarmed = false;
+        self.boards.fill(None);
+        for slot in &mut self.guests {
+            *slot = Self::NO_GUEST;
+        }
+        self.volumes.fill(None);
+        self.images.clear();
+        self.events.clear();
+        self.answers.clear();
+        self.marks.clear();
+        self.terms = ClusterSettings::FIRST;
+        self.outfits.fill(GuestExtensions::NONE);
+        self.options.fill(GuestOptions::NONE);
+        self.services.fill(None);
+        self.announcements.clear();
+        self.unreachable = BoardSet(0);
+        self.groups.fill(None);
+    }
+
+    /// The board `board`, if there is one.
+    #[must_use]
+    pub fn board(&self, board: BoardId) -> Option<&Board> {
+        self.boards.get(board.at())?.as_ref()
+    }
+
+    /// The guest `guest`, if there is one.
+    #[must_use]
+    pub fn guest(&self, guest: GuestId) -> Option<&Guest> {
+        self.guests.get(guest.at())?.guest.as_ref()
+    }
+
+    /// The newest ownership epoch of the place `guest`.
+    #[must_use]
+    pub fn epoch(&self, guest: GuestId) -> Epoch {
+        self.guests
+            .get(guest.at())
+            .map_or(Epoch(0), |slot| slot.epoch)
+    }
+
+    /// The tenure of `board`; zero while it is out.
+    #[must_use]
+    pub fn tenure(&self, board: BoardId) -> Tenure {
+        self.board(board).map_or(Tenure(0), |board| board.tenure)
+    }
+
+    /// The boards, with their numbers.
+    pub fn boards(&self) -> impl Iterator<Item = (BoardId, &Board)> {
+        // B is at most 64.
+        self.boards
+            .iter()
+            .enumerate()
+            .filter_map(|(at, board)| Some((BoardId(at as u8), board.as_ref()?)))
+    }
+
+    /// The numbers of all its boards.
+    #[must_use]
+    pub fn board_set(&self) -> BoardSet {
+        self.boards().map(|it| it.0).collect()
+    }
+
+    /// The guests, with their places and epochs.
+    pub fn guests(&self) -> impl Iterator<Item = (GuestId, Epoch, &Guest)> {
+        // G is a small capacity, far below 65,536.
+        self.guests
+            .iter()
+            .enumerate()
+            .filter_map(|(at, slot)| Some((GuestId(at as u16), slot.epoch, slot.guest.as_ref()?)))
+    }
+
+    /// The guests that `board` owns.
+    pub fn owned_by(&self, board: BoardId) -> impl Iterator<Item = (GuestId, Epoch, &Guest)> {
+        self.guests()
+            .filter(move |(_, _, guest)| guest.phase != Phase::Unowned && guest.owner == board)
+    }
+
+    /// The guests that need room on `board`: those that it owns and those that are being moved there.
+    pub fn bound_to(&self, board: BoardId) -> impl Iterator<Item = (GuestId, Epoch, &Guest)> {
+        self.guests().filter(move |(_, _, guest)| {
+            let arrives = guest.moving.as_ref().is_some_and(|order| order.to == board);
+            arrives || (guest.phase != Phase::Unowned && guest.owner == board)
+        })
+    }
+
+    /// What became of a command, if it is remembered.
+    #[must_use]
+    pub fn answer(&self, id: &RequestId) -> Option<&CompletedRequest> {
+        self.answers
+            .items
+            .iter()
+            .find(|answered| answered.id == *id)
+    }
+}
+
+impl<const B: usize, const G: usize, const D: usize> Default for ClusterState<B, G, D> {
+    fn default() -> Self {
+        Self::new()
+    }
+}

@@ -1,0 +1,94 @@
+//! What the cluster state records about a guest since version 7: its addresses, its manager and soft anti-affinity.
+
+use super::ClusterState;
+use super::addresses::NicAddresses;
+use super::records::Denied;
+use crate::ids::GuestId;
+use crate::wire::codec::{choice, record};
+use crate::wire::frame::SERVICES_SINCE;
+
+choice! {
+    /// Who manages a guest, service or group. A manager removes only its own.
+    Manager {
+        /// The configuration file.
+        File = 0,
+        /// A group, of which the guest is a member or the template.
+        Group = 1,
+        /// An operator's command.
+        Command = 2,
+        /// A client of the API.
+        Api = 3,
+        /// A Kubernetes controller.
+        Kubernetes = 4,
+    }
+}
+
+record! {
+    /// A guest's settings that came with version 7.
+    GuestOptions {
+        /// The configured addresses of its NICs.
+        addresses: NicAddresses,
+        /// Guests with the same number other than zero run on different boards where possible.
+        prefer_apart: u8,
+        /// Who manages it.
+        manager: Manager,
+    }
+}
+
+impl GuestOptions {
+    /// Those of a guest of which nothing is recorded.
+    pub const NONE: Self = Self {
+        addresses: NicAddresses::new(),
+        prefer_apart: 0,
+        manager: Manager::File,
+    };
+}
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// Who manages a guest.
+    #[must_use]
+    pub fn manager(&self, id: GuestId) -> Manager {
+        self.options
+            .get(id.at())
+            .map_or(Manager::File, |it| it.manager)
+    }
+
+    /// A guest's soft anti-affinity set; zero for none.
+    #[must_use]
+    pub fn prefer_apart(&self, id: GuestId) -> u8 {
+        self.options.get(id.at()).map_or(0, |it| it.prefer_apart)
+    }
+
+    /// Puts a guest in a soft anti-affinity set, or with zero in none.
+    ///
+    /// # Errors
+    /// `Unknown` if there is no such guest.
+    pub fn set_prefer_apart(&mut self, id: GuestId, set: u8) -> Result<u16, Denied> {
+        self.options_mut(id)?.prefer_apart = set;
+        Ok(id.0)
+    }
+
+    pub(super) fn set_manager(&mut self, id: GuestId, manager: Manager) -> Result<u16, Denied> {
+        if manager == Manager::Group || self.belongs_to_group(id) {
+            return Err(Denied::Invalid);
+        }
+        self.options_mut(id)?.manager = manager;
+        Ok(id.0)
+    }
+
+    /// True for a group's members and its template.
+    pub(super) fn belongs_to_group(&self, id: GuestId) -> bool {
+        self.manager(id) == Manager::Group
+    }
+
+    pub(super) fn options_mut(&mut self, id: GuestId) -> Result<&mut GuestOptions, Denied> {
+        self.guest(id).ok_or(Denied::Unknown)?;
+        self.require_version_7();
+        Ok(&mut self.options[id.at()])
+    }
+
+    /// Keeps older boards out from here on: they would lose what is about to be recorded.
+    pub(super) fn require_version_7(&mut self) {
+        self.terms.version = self.terms.version.max(SERVICES_SINCE);
+    }
+}

@@ -1,0 +1,99 @@
+//! The items of a snapshot that came with version 7. They stand in the head's section, from [`FIRST_ITEM`] on.
+
+use super::ClusterState;
+use super::addresses::NicAddress;
+use super::announcers::Announcement;
+use super::groups::Group;
+use super::options::GuestOptions;
+use super::page::put_unless;
+use super::services::{Backends, Service};
+use crate::ids::BoardSet;
+use crate::limits::{GROUPS, SERVICES};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
+
+/// Beyond all items of version 6, so that the numbers do not depend on the capacity for guests.
+pub(super) const FIRST_ITEM: u16 = 0x8000;
+
+const UNREACHABLE: usize = FIRST_ITEM as usize;
+const FIRST_ANNOUNCEMENT: usize = UNREACHABLE + 1;
+const FIRST_SERVICE: usize = FIRST_ANNOUNCEMENT + SERVICES;
+const FIRST_GROUP: usize = FIRST_SERVICE + SERVICES;
+pub(super) const FIRST_OPTIONS: usize = FIRST_GROUP + GROUPS;
+
+fn put_some<T: Wire>(value: Option<&T>, to: &mut Writer<'_>) -> Result<(), Full> {
+    value.map_or(Ok(()), |value| value.put(to))
+}
+
+fn get_valid<T: Wire>(
+    from: &mut Reader<'_>,
+    is_valid: impl FnOnce(&T) -> bool,
+) -> Result<T, Malformed> {
+    Some(T::get(from)?).filter(is_valid).ok_or(Malformed::Range)
+}
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    pub(super) fn put_v7_item(&self, item: usize, to: &mut Writer<'_>) -> Result<(), Full> {
+        match item {
+            ..FIRST_ANNOUNCEMENT => put_unless(Some(&self.unreachable), &BoardSet(0), to),
+            FIRST_ANNOUNCEMENT..FIRST_SERVICE => {
+                put_some(self.announcements.get(item - FIRST_ANNOUNCEMENT), to)
+            }
+            FIRST_SERVICE..FIRST_GROUP => {
+                put_some(self.services[item - FIRST_SERVICE].as_ref(), to)
+            }
+            FIRST_GROUP..FIRST_OPTIONS => put_some(self.groups[item - FIRST_GROUP].as_ref(), to),
+            FIRST_OPTIONS.. => put_unless(
+                self.options.get(item - FIRST_OPTIONS),
+                &GuestOptions::NONE,
+                to,
+            ),
+        }
+    }
+
+    /// Checks each item by itself. References between items are never trusted, since pages arrive one by one.
+    pub(super) fn read_v7_item(
+        &mut self,
+        item: usize,
+        from: &mut Reader<'_>,
+    ) -> Result<(), Malformed> {
+        match item {
+            ..FIRST_ANNOUNCEMENT => self.unreachable = Wire::get(from)?,
+            FIRST_ANNOUNCEMENT..FIRST_SERVICE => {
+                let announcement = get_valid(from, |new: &Announcement| {
+                    let mut known = self.announcements.iter();
+                    new.board.at() < B
+                        && known.all(|it| (it.address, it.vlan) != (new.address, new.vlan))
+                })?;
+                self.announcements
+                    .push(announcement)
+                    .map_err(|_| Malformed::Range)?;
+            }
+            FIRST_SERVICE..FIRST_GROUP => {
+                self.services[item - FIRST_SERVICE] =
+                    Some(get_valid(from, Self::is_valid_service)?);
+            }
+            FIRST_GROUP..FIRST_OPTIONS => {
+                self.groups[item - FIRST_GROUP] =
+                    Some(get_valid(from, |it: &Group| it.is_valid(G))?);
+            }
+            FIRST_OPTIONS.. => {
+                let slot = self.options.get_mut(item - FIRST_OPTIONS);
+                let is_valid =
+                    |it: &GuestOptions| it.addresses.iter().flatten().all(NicAddress::is_valid);
+                *slot.ok_or(Malformed::Range)? = get_valid(from, is_valid)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_valid_service(service: &Service) -> bool {
+        let backends_fit = match service.spec.backends {
+            Backends::Guests { guests } => guests.iter().all(|it| it.at() < G),
+            Backends::Group { group } => group.at() < GROUPS,
+        };
+        service.spec.is_valid()
+            && backends_fit
+            && service.candidates().iter().all(|it| it.at() < G)
+            && (service.healthy & service.draining).is_empty()
+    }
+}

@@ -1,0 +1,133 @@
+//! What the cluster itself changes about services and groups, and what follows for them from every log entry.
+
+use super::ClusterState;
+use super::backends::BackendChange;
+use crate::ids::{BoardId, BoardSet, Epoch, GroupId, GuestId, Index, ServiceId};
+use crate::wire::codec::tagged;
+use crate::wire::frame::SERVICES_SINCE;
+
+tagged! {
+    /// A fact about services or groups that a board has established. One that is out of date changes nothing.
+    #[derive(Copy)]
+    ServiceChange {
+        /// A back end's health has changed, or it has drained.
+        0 => Backend {
+            /// The service.
+            service: ServiceId,
+            /// The service's revision at that time.
+            revision: Index,
+            /// The back end.
+            guest: GuestId,
+            /// Its ownership epoch at that time.
+            epoch: Epoch,
+            /// What has changed.
+            change: BackendChange,
+        },
+        /// A board has stopped announcing the addresses that were revoked from it.
+        1 => Released {
+            /// The board.
+            board: BoardId,
+            /// The newest revocation that it has applied.
+            applied: Index,
+        },
+        /// Clients cannot reach these boards, although they are in.
+        2 => Unreachable {
+            /// Those that are cut off from the guests' network, or disarmed and away.
+            boards: BoardSet,
+        },
+        /// A group's load calls for another size.
+        3 => Resize {
+            /// The group.
+            group: GroupId,
+            /// The size at which the load was measured.
+            from: u8,
+            /// The new size.
+            to: u8,
+        },
+        /// A member without a health check has run for [`WARM_UP_S`](crate::limits::WARM_UP_S).
+        4 => Warm {
+            /// The member.
+            guest: GuestId,
+            /// Its ownership epoch at that time.
+            epoch: Epoch,
+        },
+    }
+}
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// False while nothing of version 7 has been used, so that such a cluster does not pay for it.
+    pub(crate) fn is_version_7(&self) -> bool {
+        self.terms.version >= SERVICES_SINCE
+    }
+
+    /// True if applying `change` would alter the cluster state.
+    pub(crate) fn is_altered_by(&self, change: ServiceChange) -> bool {
+        match change {
+            ServiceChange::Backend {
+                service,
+                revision,
+                guest,
+                epoch,
+                change,
+            } => {
+                self.service(service)
+                    .is_some_and(|it| it.revision == revision)
+                    && self.epoch(guest) == epoch
+                    && self.alters_backend(service, guest, change)
+            }
+            ServiceChange::Released { board, applied } => self
+                .announcements
+                .iter()
+                .any(|it| it.is_released_by(board, applied)),
+            ServiceChange::Unreachable { boards } => {
+                self.has_services() && boards != self.unreachable
+            }
+            ServiceChange::Resize { group, from, to } => self.group(group).is_some_and(|it| {
+                it.size == from
+                    && to != from
+                    && !it.deleting
+                    && (it.spec.min..=it.spec.max).contains(&to)
+            }),
+            ServiceChange::Warm { guest, epoch } => {
+                self.epoch(guest) == epoch && self.warming_members().has(guest)
+            }
+        }
+    }
+
+    pub(super) fn apply_service_change(&mut self, change: ServiceChange) {
+        if !self.is_altered_by(change) {
+            return;
+        }
+        match change {
+            ServiceChange::Backend {
+                service,
+                guest,
+                change,
+                ..
+            } => self.change_backend(service, guest, change),
+            ServiceChange::Released { board, applied } => {
+                self.announcements
+                    .retain(|it| !it.is_released_by(board, applied));
+            }
+            ServiceChange::Unreachable { boards } => self.unreachable = boards,
+            ServiceChange::Resize { group, to, .. } => self.resize_group(group, to),
+            ServiceChange::Warm { guest, .. } => {
+                if let Some(group) = self.group_of(guest).and_then(|id| self.group_mut(id)) {
+                    group.warm.set(guest, true);
+                }
+            }
+        }
+    }
+
+    /// Brings back ends, groups and announcers in line with the rest of the cluster state.
+    pub(super) fn reconcile(&mut self) {
+        if !self.is_version_7() {
+            return;
+        }
+        self.reconcile_backends();
+        for id in GroupId::all() {
+            self.reconcile_group(id);
+        }
+        self.reconcile_announcers();
+    }
+}

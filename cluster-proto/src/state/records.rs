@@ -1,0 +1,469 @@
+//! Boards, guests, volumes and what became of operators' commands, as the cluster state has them.
+
+use heapless::String;
+
+use super::class::Class;
+use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Index, MigrationId, Tenure};
+use crate::wire::codec::{choice, record, tagged};
+use crate::wire::frame::SERVICES_SINCE;
+
+/// A name of a board, guest or volume: at most 63 bytes of UTF-8, as in a manifest.
+pub type Name = String<{ crate::manifest::Name::MAX_BYTES }, u8>;
+/// A guest's kernel command line: at most 1,024 bytes of UTF-8, as in a manifest.
+pub type CommandLine = String<{ crate::manifest::CommandLine::MAX_BYTES }, u16>;
+/// The SHA-256 of an image. The cluster state only compares it.
+pub type Digest = [u8; 32];
+/// Where a digest is all zeros, there is no image.
+pub const NO_IMAGE: Digest = [0; 32];
+
+record! {
+    /// What a board has for guests.
+    Capacity {
+        /// Memory in MiB.
+        memory_mib: u32,
+        /// Cores.
+        cores: u16,
+        /// What its guests find there, and do not leave while they run.
+        class: Class,
+    }
+}
+
+impl Capacity {
+    /// That of a voter that runs no guests.
+    pub const NONE: Self = Self::new(0, 0);
+
+    /// So much memory, in MiB, and so many cores, of no [class](Class::NONE).
+    #[must_use]
+    pub const fn new(memory_mib: u32, cores: u16) -> Self {
+        Self {
+            memory_mib,
+            cores,
+            class: Class::NONE,
+        }
+    }
+}
+
+record! {
+    /// A board as the package describes it and the cluster knows it.
+    Board {
+        /// Its name.
+        name: Name,
+        /// Whether it takes part in votes.
+        votes: bool,
+        /// Whether it only votes, and runs no guest.
+        witness: bool,
+        /// Whether guests are to leave it.
+        drained: bool,
+        /// How long a guest may be still that leaves it because it is drained, milliseconds; none: as boards see fit.
+        downtime: Option<u16>,
+        /// Whether nobody takes its guests over while it is away (maintenance).
+        disarmed: bool,
+        /// Its life, the last that was let in.
+        incarnation: Incarnation,
+        /// Its present tenure; zero while it is out.
+        tenure: Tenure,
+        /// Where its last tenure was ended.
+        fenced_at: Index,
+        /// What it said that it has, when it was let in.
+        capacity: Capacity,
+    }
+}
+
+impl Board {
+    /// One that was never in, and says what it has when it is let in.
+    #[must_use]
+    pub const fn new(name: Name, votes: bool, witness: bool) -> Self {
+        Self {
+            name,
+            votes,
+            witness,
+            drained: false,
+            downtime: None,
+            disarmed: false,
+            incarnation: Incarnation(0),
+            tenure: Tenure(0),
+            fenced_at: Index(0),
+            capacity: Capacity::NONE,
+        }
+    }
+}
+
+choice! {
+    /// What the operator wants of a guest.
+    Wanted {
+        /// To run.
+        Running = 0,
+        /// Not to run.
+        Stopped = 1,
+    }
+}
+
+choice! {
+    /// How far a guest's present owner is.
+    Phase {
+        /// It has no owner.
+        Unowned = 0,
+        /// Its owner was told to start it.
+        Starting = 1,
+        /// Its owner says that it runs.
+        Running = 2,
+        /// Its owner is to destroy it and report.
+        Leaving = 3,
+    }
+}
+
+record! {
+    /// A guest as the operator describes it.
+    GuestSpec {
+        /// Its name, unique in the cluster.
+        name: Name,
+        /// The memory that it takes of a board, in MiB.
+        memory_mib: u32,
+        /// Its vCPUs.
+        vcpus: u16,
+        /// Higher goes first, and may displace lower.
+        priority: u8,
+        /// Guests of one group other than zero never share a board.
+        apart: u8,
+        /// The boards that it may run on; empty for all.
+        allowed: BoardSet,
+        /// Whether it is started in the beginning.
+        wanted: Wanted,
+        /// The MAC address of its first network card; zeros for none.
+        mac: [u8; 6],
+        /// Its kernel.
+        kernel: Digest,
+        /// Its initial RAM disk; zeros for none.
+        initrd: Digest,
+        /// Its kernel's command line.
+        command_line: CommandLine,
+    }
+}
+
+impl GuestSpec {
+    /// One that is to run on any board, with a single vCPU, the lowest priority, no network card and no images.
+    #[must_use]
+    pub const fn new(name: Name, memory_mib: u32) -> Self {
+        Self {
+            name,
+            memory_mib,
+            vcpus: 1,
+            priority: 1,
+            apart: 0,
+            allowed: BoardSet(0),
+            wanted: Wanted::Running,
+            mac: [0; 6],
+            kernel: NO_IMAGE,
+            initrd: NO_IMAGE,
+            command_line: CommandLine::new(),
+        }
+    }
+}
+
+tagged! {
+    /// How the present owner came by its copy in the present epoch.
+    Origin {
+        /// It starts the guest from its images.
+        0 => Fresh {},
+        /// The owner before handed it over; it goes on from the copy that this move brought.
+        1 => Arrived {
+            /// Which move.
+            id: MigrationId,
+        },
+        /// The same owner had it in the epoch before, asked for a hand-over, and was told to keep it.
+        2 => Kept {},
+        /// An operator's tool brings it from a file, once this board is the owner; it goes on from that. Until it runs it is wanted stopped, so that whatever
+        /// fails leaves it stopped.
+        3 => Restored {
+            /// Under which name the file comes.
+            id: MigrationId,
+        },
+    }
+}
+
+record! {
+    /// A move under way: the guest's owner copies it to another board while it runs.
+    Migration {
+        /// Which move.
+        id: MigrationId,
+        /// The destination.
+        to: BoardId,
+        /// In which tenure of the destination.
+        tenure: Tenure,
+        /// Why.
+        reason: Reason,
+        /// How long the guest may be still for it, milliseconds; none: as its board sees fit.
+        downtime: Option<u16>,
+    }
+}
+
+record! {
+    /// What a guest may have of its board's cores.
+    Share {
+        /// How much each of its vCPUs counts beside others that want a core: 1 to [`WEIGHT_MAX`](crate::limits::WEIGHT_MAX).
+        weight: u16,
+        /// Percent of one core that it has at the most, all its vCPUs together; zero for as much as there is.
+        cap: u16,
+    }
+}
+
+impl Copy for Share {}
+
+impl Share {
+    /// That of a guest of which the operator has said nothing.
+    pub const DEFAULT: Self = Self {
+        weight: 100,
+        cap: 0,
+    };
+}
+
+record! {
+    /// A guest.
+    Guest {
+        /// What the operator described.
+        spec: GuestSpec,
+        /// What of its board it may have.
+        share: Share,
+        /// What the operator wants now.
+        wanted: Wanted,
+        /// How far its owner is.
+        phase: Phase,
+        /// On whose board it is; meaningless when `phase` is `Unowned`.
+        owner: BoardId,
+        /// In which tenure of the owner.
+        tenure: Tenure,
+        /// How often it failed since it last ran for [`STEADY`](crate::limits::STEADY), or since the operator touched it.
+        failures: u8,
+        /// Why it last changed its place.
+        reason: Reason,
+        /// How its owner came by it.
+        origin: Origin,
+        /// The move under way, if there is one; only while it runs.
+        moving: Option<Migration>,
+        /// How many moves were given up since it last changed its place, or since the operator touched it.
+        stays: u8,
+        /// Why the last of them was given up.
+        stay: Reason,
+    }
+}
+
+impl Guest {
+    /// A guest that has never had an owner.
+    pub(super) fn new(spec: &GuestSpec) -> Self {
+        Self {
+            wanted: spec.wanted,
+            spec: spec.clone(),
+            share: Share::DEFAULT,
+            phase: Phase::Unowned,
+            owner: BoardId(0),
+            tenure: Tenure(0),
+            failures: 0,
+            reason: Reason::None,
+            origin: Origin::Fresh {},
+            moving: None,
+            stays: 0,
+            stay: Reason::None,
+        }
+    }
+}
+
+choice! {
+    /// What happens to a volume's contents when its guest starts elsewhere.
+    VolumeKind {
+        /// They stay on their board, and the guest with them.
+        Local = 0,
+        /// They are made from the image at every start.
+        Ephemeral = 1,
+        /// They are kept in step on two boards. Known since version 6.
+        Replicated = 2,
+    }
+}
+
+record! {
+    /// A volume.
+    Volume {
+        /// Its name.
+        name: Name,
+        /// Whose it is.
+        guest: GuestId,
+        /// What becomes of its contents.
+        kind: VolumeKind,
+        /// Where a local one lies, and a replicated one before its guest has ever run.
+        board: BoardId,
+        /// Its size in MiB.
+        size_mib: u32,
+        /// What it starts from; zeros for empty.
+        image: Digest,
+    }
+}
+
+choice! {
+    /// Why something happened.
+    Reason {
+        /// Nothing happened yet.
+        None = 0,
+        /// The operator said so.
+        Operator = 1,
+        /// Too few voters hear the board.
+        Silent = 2,
+        /// The board itself says that it has no lease.
+        Leaseless = 3,
+        /// The board lives again and has forgotten.
+        Rebooted = 4,
+        /// The cluster was reformed without it.
+        Reformed = 5,
+        /// The guest had no owner and this was the best board.
+        Placed = 6,
+        /// Its board is being drained.
+        Drained = 7,
+        /// A guest of higher priority needs the room.
+        Displaced = 8,
+        /// The owner could not start it.
+        StartFailed = 9,
+        /// It ended by itself against its wanted state.
+        Crashed = 10,
+        /// It showed no sign of life: its watchdog ended it.
+        Hung = 11,
+        /// It wrote to its memory faster than the memory could be copied.
+        NotConverged = 12,
+        /// The destination would not take it.
+        DestinationRefused = 13,
+        /// The destination is no longer in the cluster, or no longer answers.
+        DestinationLost = 14,
+        /// Its board cannot move guests while they run.
+        CannotMove = 15,
+        /// An operator has it go on from a file.
+        Restored = 16,
+        /// What was to come from a file did not come whole, or was not taken.
+        NotRestored = 17,
+        /// Its board could not move it just then: it was frozen or being copied for something else, or memory was short.
+        Busy = 18,
+        /// An image that it starts from could not be had: no board that answers has it, or its own has no room for it.
+        NoImage = 19,
+        /// Its board was short of cores. This and what follows is known since version 6.
+        Balanced = 20,
+        /// It needed more of the cores than it had.
+        Needed = 21,
+        /// The board's replica of its volumes is not the newest, or another disk is in its place.
+        OldVolumes = 22,
+        /// The board's disk has no volume of that name for it.
+        NoVolume = 23,
+    }
+}
+
+impl Reason {
+    /// What boards and tools of that version are told.
+    pub(super) fn for_version(self, version: u8) -> Self {
+        match self {
+            Self::Balanced | Self::Needed | Self::OldVolumes | Self::NoVolume if version < 6 => {
+                Self::Operator
+            }
+            known => known,
+        }
+    }
+}
+
+choice! {
+    /// Why an operator's command was not carried out.
+    Denied {
+        /// There is no such guest, board or volume.
+        Unknown = 0,
+        /// The name is taken.
+        Taken = 1,
+        /// The table is full.
+        Capacity = 2,
+        /// Not while it runs.
+        Running = 3,
+        /// The cluster did not get to it; again later.
+        Busy = 4,
+        /// There is no leader; again later.
+        NoLeader = 5,
+        /// A value is out of its range.
+        Invalid = 6,
+        /// A majority remembers, or a leader speaks: a reform is not needed.
+        NotAlone = 7,
+        /// Another board remembers more: a reform belongs there.
+        Behind = 8,
+        /// A voter is neither heard nor said to be lost: nobody knows what it remembers.
+        Unaccounted = 9,
+        /// It does not run, or not yet.
+        NotRunning = 10,
+        /// A local volume keeps it on its board.
+        LocalVolume = 11,
+        /// That board cannot run it, or no other board can.
+        NoBoard = 12,
+        /// It is on that board.
+        AlreadyThere = 13,
+        /// It is being moved to another board.
+        Moving = 14,
+        /// It is not being moved.
+        NotMoving = 15,
+        /// A board of the cluster is of a release that does not know this order.
+        OldRelease = 16,
+        /// A newer edition of the description was carried out already.
+        Outdated = 17,
+        /// Nobody would be left that has all of its data.
+        NoData = 18,
+        /// A guest, service or group has that address. This and what follows answers only operations of version 7.
+        AddressTaken = 19,
+        /// Another service has that port on the same address.
+        PortTaken = 20,
+        /// A service has the group as its back ends.
+        InUse = 21,
+        /// A board lacks the memory that services need.
+        NoMemory = 22,
+    }
+}
+
+/// The place in an [`Outcome`] that concerns no guest and no volume.
+pub const NO_NUMBER: u16 = u16::MAX;
+
+tagged! {
+    /// What became of an operator's command.
+    Outcome {
+        /// It is agreed, and concerns this guest or volume.
+        0 => Done {
+            /// The place of the guest or volume, or [`NO_NUMBER`].
+            number: u16,
+        },
+        /// It changed nothing.
+        1 => Refused {
+            /// Why.
+            why: Denied,
+        },
+    }
+}
+
+record! {
+    /// Which command of which operator. An operator never uses a number twice for different commands.
+    RequestId {
+        /// 64 random bits that the operator's tool chose.
+        operator: u64,
+        /// Its own number for the command.
+        request: u64,
+    }
+}
+
+record! {
+    /// A command that was carried out, kept so that repeating it changes nothing.
+    CompletedRequest {
+        /// Which.
+        id: RequestId,
+        /// What became of it.
+        outcome: Outcome,
+    }
+}
+
+impl CompletedRequest {
+    /// What tools of `version` are told.
+    pub(super) fn for_version(&self, version: u8) -> Self {
+        let mut told = self.clone();
+        if let Outcome::Refused { why } = &mut told.outcome
+            && version < SERVICES_SINCE
+            && *why as u8 >= Denied::AddressTaken as u8
+        {
+            *why = Denied::Invalid;
+        }
+        told
+    }
+}

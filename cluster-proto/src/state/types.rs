@@ -1,0 +1,25 @@
+//! What the cluster state is made of, for those who use it. Its own modules import one another.
+
+pub use super::addresses::{AddressRange, AddressUser, GuestNic, NicAddress, NicAddresses};
+pub use super::announcers::Announcement;
+pub use super::backends::BackendChange;
+pub use super::class::{Class, Incompatibility};
+pub use super::command::{Command, Entry, Observation};
+pub use super::events::{Event, EventKind};
+pub use super::groups::{Group, GroupObstacle, GroupSpec, Template};
+pub use super::images::{Image, fetched_marker};
+pub use super::operation::Operation;
+pub use super::options::{GuestOptions, Manager};
+pub use super::protection::{Backup, Protection, Shelter};
+pub use super::reconcile::ServiceChange;
+pub use super::records::*;
+pub use super::replica_policy::{Declined, ReplicaObstacle, ReplicaRules, Vacancy};
+pub use super::replicas::{InSync, Replica, Replicas, SetChange, Sizes};
+pub use super::seats::Seats;
+pub use super::services::{
+    Backends, CheckPath, HealthCheck, Protocol, RESERVED_UDP_PORTS, SERVICE_MAC_PREFIX, Service,
+    ServicePort, ServiceSpec,
+};
+pub use super::settings::{
+    CapLimits, ClusterSettings, DeviceSpec, DiskSpec, GuestExtensions, Overload,
+};

@@ -1,0 +1,178 @@
+//! A guest that is described anew while it exists: at once where that makes no difference to what runs, else by a successor, which takes its place when it has ended next.
+
+use super::ClusterState;
+use super::events::EventKind;
+use super::options::GuestOptions;
+use super::records::{Denied, Guest, Name, Phase, Reason, Wanted};
+use super::settings::{DeviceSpec, GuestExtensions};
+use crate::ids::{BoardSet, GuestId};
+
+/// What of a guest's description may change while it runs.
+pub(super) struct GuestUpdate<'a> {
+    pub name: &'a Name,
+    pub priority: u8,
+    pub apart: u8,
+    pub allowed: BoardSet,
+    pub wanted: Wanted,
+    pub stay: bool,
+}
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// Gives a guest another name, priority or choice of boards, or says whether it is to stay. One that runs where it may not any more is not driven away: it goes elsewhere when it next starts.
+    pub(super) fn update_guest(
+        &mut self,
+        id: GuestId,
+        revision: &GuestUpdate<'_>,
+    ) -> Result<u16, Denied> {
+        let GuestUpdate {
+            name,
+            priority,
+            apart,
+            allowed,
+            wanted,
+            stay,
+        } = *revision;
+        if wanted == Wanted::Running && self.is_template(id) {
+            return Err(Denied::Invalid);
+        }
+        if name.is_empty() || (!allowed.is_empty() && !self.boards().any(|it| allowed.has(it.0))) {
+            return Err(Denied::Invalid);
+        }
+        if self
+            .guests()
+            .any(|it| it.0 != id && it.2.spec.name == *name)
+        {
+            return Err(Denied::Taken);
+        }
+        let guest = self
+            .guests
+            .get_mut(id.at())
+            .and_then(|it| it.guest.as_mut());
+        let spec = &mut guest.ok_or(Denied::Unknown)?.spec;
+        (spec.priority, spec.apart, spec.allowed) = (priority, apart, allowed);
+        spec.name = name.clone();
+        let before = core::mem::replace(&mut spec.wanted, wanted);
+        self.outfits[id.at()].stay = stay;
+        self.record_operator_event(EventKind::Revised, None, Some(id));
+        if before != wanted {
+            return self.set_wanted(id, wanted, EventKind::want(wanted));
+        }
+        Ok(id.0)
+    }
+
+    /// Says what a guest has beyond its description. One that has an owner was started without it.
+    pub(super) fn set_device_spec(
+        &mut self,
+        id: GuestId,
+        device_spec: &DeviceSpec,
+    ) -> Result<u16, Denied> {
+        let guest = self.guest(id).ok_or(Denied::Unknown)?;
+        if guest.phase != Phase::Unowned {
+            return Err(Denied::Running);
+        }
+        self.outfits[id.at()].gear = Some(device_spec.clone());
+        Ok(id.0)
+    }
+
+    /// Has the guest `by`, which does not run, take the place of `id` when that has ended next; with `now` that is ended for it.
+    pub(super) fn replace(&mut self, id: GuestId, by: GuestId, now: bool) -> Result<u16, Denied> {
+        self.guest(id).ok_or(Denied::Unknown)?;
+        let heir = self.guest(by).ok_or(Denied::Unknown)?;
+        if heir.phase != Phase::Unowned || heir.wanted != Wanted::Stopped {
+            return Err(Denied::Running);
+        }
+        let is_anothers = self.is_successor(by) && self.successor(id) != Some(by);
+        if id == by || is_anothers || self.is_successor(id) || self.successor(by).is_some() {
+            return Err(Denied::Invalid);
+        }
+        if self.belongs_to_group(id) || self.belongs_to_group(by) {
+            return Err(Denied::Invalid);
+        }
+        if !self.volumes_allow(by, self.protection_state(id).wanted) {
+            return Err(Denied::LocalVolume);
+        }
+        if self.may_lose_data(id, by) {
+            return Err(Denied::NoData);
+        }
+        if let Some(former) = self.successor(id).filter(|former| *former != by) {
+            self.remove_guest(former);
+        }
+        self.outfits[id.at()].successor = Some(by);
+        self.record_operator_event(EventKind::Revised, None, Some(id));
+        if now {
+            let epoch = self.epoch(id);
+            self.retire(id, epoch, Reason::Operator);
+        }
+        Ok(id.0)
+    }
+
+    /// Puts successors in the place of guests that have ended.
+    pub(super) fn promote_successors(&mut self) {
+        for at in 0..G {
+            // G is a small capacity, far below 65,536.
+            let id = GuestId(at as u16);
+            let ended = |guest: &Guest| guest.phase == Phase::Unowned;
+            if let Some(by) = self.successor(id)
+                && self.guest(id).is_some_and(ended)
+            {
+                self.promote_successor(id, by);
+            }
+        }
+    }
+
+    fn promote_successor(&mut self, id: GuestId, by: GuestId) {
+        let replicas = self.inherited_set(id, by);
+        let described_home = self.inherit_home(id, by);
+        let heir = self.guests[by.at()].guest.take();
+        let options = core::mem::replace(&mut self.options[by.at()], GuestOptions::NONE);
+        self.options[id.at()].addresses = options.addresses;
+        self.leave_services(by);
+        let extensions = core::mem::replace(&mut self.outfits[by.at()], GuestExtensions::NONE);
+        self.outfits[id.at()] = GuestExtensions {
+            successor: None,
+            limits: self.outfits[id.at()].limits,
+            stay: self.outfits[id.at()].stay,
+            moves: self.outfits[id.at()].moves.clone(),
+            shelter: self.outfits[id.at()].shelter.clone(),
+            replicas,
+            described_home,
+            ..extensions
+        };
+        let (Some(former), Some(mut heir)) = (self.guests[id.at()].guest.take(), heir) else {
+            debug_assert!(
+                false,
+                "whoever is removed is nobody's successor, and has none"
+            );
+            return;
+        };
+        (heir.spec.name, heir.spec.wanted) = (former.spec.name, former.spec.wanted);
+        (heir.wanted, heir.share, heir.reason) = (former.wanted, former.share, former.reason);
+        self.guests[id.at()].guest = Some(heir);
+        for volume in &mut self.volumes {
+            match volume {
+                Some(its) if its.guest == id => *volume = None,
+                Some(its) if its.guest == by => its.guest = id,
+                _ => {}
+            }
+        }
+        self.record_operator_event(EventKind::Replaced, None, Some(id));
+    }
+
+    /// Removes a guest with all that is its own: its volumes, its successor, and that it is to be one.
+    pub(super) fn remove_guest(&mut self, id: GuestId) {
+        let mut next = Some(id);
+        while let Some(id) = next {
+            next = core::mem::replace(&mut self.outfits[id.at()], GuestExtensions::NONE).successor;
+            self.guests[id.at()].guest = None;
+            self.options[id.at()] = GuestOptions::NONE;
+            self.leave_services(id);
+            self.leave_group(id);
+            for extensions in &mut self.outfits {
+                extensions.successor = extensions.successor.filter(|it| *it != id);
+            }
+            for volume in &mut self.volumes {
+                *volume = volume.take().filter(|volume| volume.guest != id);
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Guests' volumes.
+
+use super::ClusterState;
+use super::records::{Denied, Phase, Volume, VolumeKind};
+use crate::ids::VolumeId;
+
+/// The largest volume, in MiB: that of the largest [`DiskSize`](crate::manifest::DiskSize).
+const VOLUME_MIB_MAX: u32 = 1 << 21;
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// Adds a volume; also how a manifest's volumes come into the first cluster state.
+    ///
+    /// # Errors
+    /// `Unknown` for a guest or board that is not there, `Running` for a guest with an owner, `Invalid` for a size out of range, `LocalVolume` for one that the guest's protection does not allow, `Taken`, `Capacity`, and for a replicated one `NoBoard`.
+    pub fn create_volume(&mut self, volume: &Volume) -> Result<u16, Denied> {
+        if volume.size_mib > VOLUME_MIB_MAX {
+            return Err(Denied::Invalid);
+        }
+        let guest = self.guest(volume.guest).ok_or(Denied::Unknown)?;
+        if guest.phase != Phase::Unowned {
+            return Err(Denied::Running);
+        }
+        if volume.kind != VolumeKind::Ephemeral && self.board(volume.board).is_none() {
+            return Err(Denied::Unknown);
+        }
+        // A group removes members without asking, so they must hold no data.
+        let would_be_lost =
+            volume.kind != VolumeKind::Ephemeral && self.belongs_to_group(volume.guest);
+        if would_be_lost || !self.protection_allows(volume.guest, volume.kind) {
+            return Err(Denied::LocalVolume);
+        }
+        if self
+            .volumes
+            .iter()
+            .flatten()
+            .any(|other| other.name == volume.name && other.guest == volume.guest)
+        {
+            return Err(Denied::Taken);
+        }
+        let at = self
+            .volumes
+            .iter()
+            .position(Option::is_none)
+            .ok_or(Denied::Capacity)?;
+        if volume.kind == VolumeKind::Replicated {
+            self.expect_replicas(volume.guest, volume.board)?;
+        }
+        self.volumes[at] = Some(volume.clone());
+        // D is a small capacity, far below 65,536.
+        Ok(at as u16)
+    }
+
+    pub(super) fn delete_volume(&mut self, id: VolumeId) -> Result<u16, Denied> {
+        let slot = self
+            .volumes
+            .get(usize::from(id.0))
+            .and_then(Option::as_ref)
+            .ok_or(Denied::Unknown)?;
+        if self
+            .guest(slot.guest)
+            .is_some_and(|guest| guest.phase != Phase::Unowned)
+        {
+            return Err(Denied::Running);
+        }
+        self.volumes[usize::from(id.0)] = None;
+        Ok(id.0)
+    }
+}
