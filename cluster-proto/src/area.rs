@@ -8,21 +8,21 @@ use core::fmt;
 
 use crate::ids::BoardId;
 use crate::limits::{MAX_RECORD, SECTOR_BODY};
-use crate::node::{Journal, sum};
+use crate::node::{Journal, fnv1a};
 
 /// Bytes of a sector.
-pub const SECTOR_BYTES: usize = SECTOR_BODY + NAME + SUM;
+pub const SECTOR_BYTES: usize = SECTOR_BODY + NAME_BYTES + CHECKSUM_BYTES;
 /// Sectors of an area.
 pub const AREA_SECTORS: usize = 992;
 /// Bytes of an area.
 pub const AREA_BYTES: usize = AREA_SECTORS * SECTOR_BYTES;
 
 /// Bytes of a journal's name, at a sector's start.
-const NAME: usize = 8;
+const NAME_BYTES: usize = 8;
 /// Bytes of the sum, at a sector's end.
-const SUM: usize = 8;
+const CHECKSUM_BYTES: usize = 8;
 /// Bytes of a record's length, before it.
-const LENGTH: usize = 2;
+const LENGTH_BYTES: usize = 2;
 /// How a head begins: what it is, and its version.
 const MAGIC: [u8; 12] = *b"HEARTHJB\x01\0\0\0";
 
@@ -56,42 +56,42 @@ pub fn owner(cluster: u32, board: BoardId, manifest: u64, station: [u8; 6]) -> u
     let known: [&[u8]; 4] = [&cluster, &[board.0], &manifest.to_le_bytes(), &station];
     known
         .iter()
-        .fold(0, |all, part| sum(part) ^ all.rotate_left(17))
+        .fold(0, |all, part| fnv1a(part) ^ all.rotate_left(17))
 }
 
 /// What makes a sector's sum: its bytes, and its place.
-fn sum_of(place: usize, covered: &[u8]) -> [u8; SUM] {
-    (sum(covered) ^ (place as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)).to_le_bytes()
+fn checksum_of(place: usize, covered: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    (fnv1a(covered) ^ (place as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)).to_le_bytes()
 }
 
 /// Writes the sum of a sector at its end.
 fn seal(place: usize, sector: &mut [u8]) {
-    if let Some((covered, end)) = sector.split_last_chunk_mut::<SUM>() {
-        *end = sum_of(place, covered);
+    if let Some((covered, end)) = sector.split_last_chunk_mut::<CHECKSUM_BYTES>() {
+        *end = checksum_of(place, covered);
     }
 }
 
 /// A sector's name and body, if its sum is right.
 fn open(place: usize, sector: &[u8]) -> Option<(u64, &[u8])> {
-    let (covered, end) = sector.split_last_chunk::<SUM>()?;
-    let (name, body) = covered.split_first_chunk::<NAME>()?;
-    (sum_of(place, covered) == *end).then_some((u64::from_le_bytes(*name), body))
+    let (covered, end) = sector.split_last_chunk::<CHECKSUM_BYTES>()?;
+    let (name, body) = covered.split_first_chunk::<NAME_BYTES>()?;
+    (checksum_of(place, covered) == *end).then_some((u64::from_le_bytes(*name), body))
 }
 
 /// A journal's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Head {
+struct Header {
     name: u64,
     number: u64,
     owner: u64,
     /// How many sectors of records there were when it was written: all that it began with.
-    begins_with: u64,
+    initial_sectors: u64,
 }
 
-impl Head {
+impl Header {
     fn write(&self, sector: &mut [u8]) {
         sector.fill(0);
-        let words = [self.number, self.owner, self.begins_with].map(u64::to_le_bytes);
+        let words = [self.number, self.owner, self.initial_sectors].map(u64::to_le_bytes);
         let body = MAGIC.iter().chain(words.as_flattened());
         let bytes = self.name.to_le_bytes();
         for (to, byte) in sector.iter_mut().zip(bytes.iter().chain(body)) {
@@ -104,12 +104,12 @@ impl Head {
         let (name, body) = open(0, sector)?;
         let (number, rest) = body.strip_prefix(&MAGIC)?.split_first_chunk()?;
         let (owner, rest) = rest.split_first_chunk()?;
-        let (begins_with, _) = rest.split_first_chunk()?;
+        let (initial_sectors, _) = rest.split_first_chunk()?;
         Some(Self {
             name,
             number: u64::from_le_bytes(*number),
             owner: u64::from_le_bytes(*owner),
-            begins_with: u64::from_le_bytes(*begins_with),
+            initial_sectors: u64::from_le_bytes(*initial_sectors),
         })
     }
 }
@@ -137,7 +137,7 @@ pub enum Found<'a> {
 /// Looks for the newest journal in both areas, as they were read from the disk, and takes it if it is `owner`'s.
 pub fn find(areas: [&mut [u8]; 2], owner: u64) -> (Found<'_>, Newest) {
     let [first, second] = &areas;
-    let heads = [&**first, &**second].map(|area| Head::read(area.get(..SECTOR_BYTES)?));
+    let heads = [&**first, &**second].map(|area| Header::read(area.get(..SECTOR_BYTES)?));
     let known = Area::BOTH.into_iter().zip(heads).zip(areas);
     let known = known.filter_map(|((area, head), bytes)| Some((head?, area, bytes)));
     let Some((head, area, bytes)) = known.max_by_key(|(head, ..)| head.number) else {
@@ -160,7 +160,7 @@ pub fn find(areas: [&mut [u8]; 2], owner: u64) -> (Found<'_>, Newest) {
 }
 
 /// Puts the bodies of a journal's sectors behind one another; none, if one is damaged or lacks.
-fn gather<'a>(head: &Head, area: &'a mut [u8]) -> Option<Records<'a>> {
+fn gather<'a>(head: &Header, area: &'a mut [u8]) -> Option<Records<'a>> {
     let mut used = 0;
     for place in 1..area.len() / SECTOR_BYTES {
         let start = place * SECTOR_BYTES;
@@ -172,11 +172,11 @@ fn gather<'a>(head: &Head, area: &'a mut [u8]) -> Option<Records<'a>> {
             // An older journal's.
             break;
         }
-        let body = start + NAME;
+        let body = start + NAME_BYTES;
         area.copy_within(body..body + SECTOR_BODY, used);
         used += SECTOR_BODY;
     }
-    let whole = (used / SECTOR_BODY) as u64 >= head.begins_with;
+    let whole = (used / SECTOR_BODY) as u64 >= head.initial_sectors;
     whole.then_some(Records {
         bytes: &area[..used],
         at: 0,
@@ -196,10 +196,10 @@ impl<'a> Iterator for Records<'a> {
     fn next(&mut self) -> Option<&'a [u8]> {
         loop {
             let left = SECTOR_BODY - self.at % SECTOR_BODY;
-            let length = self.bytes.get(self.at..self.at + LENGTH)?;
+            let length = self.bytes.get(self.at..self.at + LENGTH_BYTES)?;
             let length = usize::from(u16::from_le_bytes([length[0], length[1]]));
-            if left >= LENGTH && length > 0 {
-                let start = self.at + LENGTH;
+            if left >= LENGTH_BYTES && length > 0 {
+                let start = self.at + LENGTH_BYTES;
                 let record = self.bytes.get(start..start + length)?;
                 self.at = start + length;
                 return Some(record);
@@ -250,7 +250,7 @@ enum Step {
 
 /// Turns the records of a journal into sectors to write, one [`Write`] at a time. What comes meanwhile is collected, and written at once.
 #[derive(Debug)]
-pub struct Scribe<'a> {
+pub struct JournalWriter<'a> {
     owner: u64,
     /// Added to a journal's number, it is the journal's name, which no other journal of this disk has had.
     salt: u64,
@@ -258,7 +258,7 @@ pub struct Scribe<'a> {
     /// Which areas have nothing but sectors of this life's journals, and zeros.
     clean: [bool; 2],
     /// How many sectors the newest journal began with.
-    begins_with: usize,
+    initial_sectors: usize,
     /// The first free sector behind its records.
     free: usize,
     step: Step,
@@ -272,7 +272,7 @@ pub struct Scribe<'a> {
     begins: bool,
 }
 
-impl<'a> Scribe<'a> {
+impl<'a> JournalWriter<'a> {
     /// For `owner`'s journals on a disk whose newest is `newest`. `salt` is random. What is not written yet waits in `staging`, which is as long as an area.
     pub fn new(owner: u64, salt: u64, newest: Newest, staging: &'a mut [u8]) -> Self {
         Self {
@@ -280,7 +280,7 @@ impl<'a> Scribe<'a> {
             salt,
             newest,
             clean: [false; 2],
-            begins_with: 0,
+            initial_sectors: 0,
             free: AREA_SECTORS,
             step: Step::None,
             under_way: 0,
@@ -301,8 +301,8 @@ impl<'a> Scribe<'a> {
             (self.used, self.begins) = (0, true);
         }
         let left = SECTOR_BODY - self.used % SECTOR_BODY;
-        if left < LENGTH {
-            self.put(&[0; LENGTH][..left])?;
+        if left < LENGTH_BYTES {
+            self.put(&[0; LENGTH_BYTES][..left])?;
         }
         // A record is at most `MAX_RECORD` long.
         self.put(&(record.len() as u16).to_le_bytes())?;
@@ -313,40 +313,40 @@ impl<'a> Scribe<'a> {
 
     fn put(&mut self, bytes: &[u8]) -> Result<(), Full> {
         let end = self.used + bytes.len();
-        let room = self.staging.get_mut(self.used..end).ok_or(Full)?;
-        room.copy_from_slice(bytes);
+        let buffer = self.staging.get_mut(self.used..end).ok_or(Full)?;
+        buffer.copy_from_slice(bytes);
         self.used = end;
         Ok(())
     }
 
-    /// What is to be written next, if anything: it is in `room`, which is as long as an area and belongs to the disk until [`Scribe::done`].
+    /// What is to be written next, if anything: it is in `buffer`, which is as long as an area and belongs to the disk until [`JournalWriter::done`].
     ///
     /// # Errors
     /// [`Full`], if the area has no room for it.
-    pub fn next(&mut self, room: &mut [u8]) -> Result<Option<Write>, Full> {
+    pub fn next(&mut self, buffer: &mut [u8]) -> Result<Option<Write>, Full> {
         let area = self.newest.area;
         match self.step {
             Step::None if self.staged == 0 => Ok(None),
-            Step::None => self.next_records(room).map(Some),
+            Step::None => self.next_records(buffer).map(Some),
             Step::Append | Step::Records => Ok(None),
             Step::Head => {
-                let head = Head {
+                let head = Header {
                     name: self.name(),
                     number: self.newest.number,
                     owner: self.owner,
-                    begins_with: self.begins_with as u64,
+                    initial_sectors: self.initial_sectors as u64,
                 };
-                head.write(&mut room[..SECTOR_BYTES]);
-                Ok(Some(Self::head_of(area)))
+                head.write(&mut buffer[..SECTOR_BYTES]);
+                Ok(Some(Self::header_of(area)))
             }
             Step::OldHead => {
-                room[..SECTOR_BYTES].fill(0);
-                Ok(Some(Self::head_of(area.other())))
+                buffer[..SECTOR_BYTES].fill(0);
+                Ok(Some(Self::header_of(area.other())))
             }
         }
     }
 
-    fn head_of(area: Area) -> Write {
+    fn header_of(area: Area) -> Write {
         Write {
             area,
             first: 0,
@@ -358,7 +358,7 @@ impl<'a> Scribe<'a> {
         self.salt.wrapping_add(self.newest.number)
     }
 
-    fn next_records(&mut self, room: &mut [u8]) -> Result<Write, Full> {
+    fn next_records(&mut self, buffer: &mut [u8]) -> Result<Write, Full> {
         self.step = Step::Append;
         if self.begins {
             self.step = Step::Records;
@@ -375,26 +375,26 @@ impl<'a> Scribe<'a> {
             if self.free >= AREA_SECTORS {
                 return Err(Full);
             }
-            let sector = &mut room[start..start + SECTOR_BYTES];
+            let sector = &mut buffer[start..start + SECTOR_BYTES];
             sector.fill(0);
-            sector[..NAME].copy_from_slice(&name);
-            sector[NAME..NAME + body.len()].copy_from_slice(body);
+            sector[..NAME_BYTES].copy_from_slice(&name);
+            sector[NAME_BYTES..NAME_BYTES + body.len()].copy_from_slice(body);
             seal(self.free, sector);
             self.free += 1;
         }
         if self.begins {
-            self.begins_with = self.free - first;
+            self.initial_sectors = self.free - first;
         }
         let mut end = (self.free - first) * SECTOR_BYTES;
         let clean = &mut self.clean[usize::from(self.newest.area == Area::Second)];
         if !core::mem::replace(clean, true) {
             // What lay here before would look like damage behind a write that is torn.
             let all = (AREA_SECTORS - first) * SECTOR_BYTES;
-            room[end..all].fill(0);
+            buffer[end..all].fill(0);
             end = all;
         } else if self.free < AREA_SECTORS {
             // The journal ends here, whatever an older one left.
-            room[end..end + SECTOR_BYTES].fill(0);
+            buffer[end..end + SECTOR_BYTES].fill(0);
             end += SECTOR_BYTES;
         }
         (self.under_way, self.staged) = (self.staged, 0);
@@ -406,7 +406,7 @@ impl<'a> Scribe<'a> {
         })
     }
 
-    /// What [`Scribe::next`] gave is durable. Returns how many more of the records are.
+    /// What [`JournalWriter::next`] gave is durable. Returns how many more of the records are.
     pub fn done(&mut self) -> u32 {
         self.step = match self.step {
             Step::Records => Step::Head,

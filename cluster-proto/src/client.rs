@@ -9,21 +9,21 @@ use crate::limits::{BOARDS_MAX, MAX_FRAME};
 use crate::state::ClusterState;
 use crate::state::page::Cursor;
 use crate::state::types::{Denied, Operation, Outcome, RequestId};
-use crate::wire::auth::{Authenticator, LifeKey, TAG};
+use crate::wire::auth::{Authenticator, IncarnationKey, TAG};
 use crate::wire::codec::Writer;
 use crate::wire::frame::{self, Envelope, FIRST_OPERATOR, HEADER, Party, Recipient, View};
 use crate::wire::message::{Hello, Message, PageHead, Request, Status};
 
-use crate::node::{Random, take_number};
+use crate::node::{Random, accept_sequence};
 
 /// Between two tries with one board.
-const RETRY: Span = Span::millis(100);
+const RETRY_INTERVAL: Span = Span::millis(100);
 /// How long one board is tried before the next; that both may then be at it does no harm, since an order has its number.
-const TURN: Span = Span::millis(2_000);
+const BOARD_TIMEOUT: Span = Span::millis(2_000);
 /// How long a board that says nothing at all is tried.
-const SILENCE: Span = Span::millis(500);
+const SILENT_BOARD_TIMEOUT: Span = Span::millis(500);
 /// How long everybody is tried.
-const PATIENCE: Span = Span::millis(30_000);
+const TIMEOUT: Span = Span::millis(30_000);
 
 /// What an operator asks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -87,8 +87,8 @@ pub struct Unanswered;
 struct Session {
     /// The life that returned this tool's challenge; zero: none yet.
     incarnation: Incarnation,
-    life: LifeKey,
-    top: u64,
+    key: IncarnationKey,
+    highest_sequence: u64,
     window: u64,
     /// This tool's challenge; zero: none is out.
     challenge: u64,
@@ -97,8 +97,8 @@ struct Session {
 impl Session {
     const NEW: Self = Self {
         incarnation: Incarnation(0),
-        life: LifeKey([0; 16]),
-        top: 0,
+        key: IncarnationKey([0; 16]),
+        highest_sequence: 0,
         window: 0,
         challenge: 0,
     };
@@ -106,7 +106,7 @@ impl Session {
 
 /// A question that waits for its answer.
 #[derive(Clone, Debug, Hash)]
-struct Waiting {
+struct PendingRequest {
     question: Question,
     id: RequestId,
     since: Micros,
@@ -120,9 +120,9 @@ struct Waiting {
     gave_up: BoardSet,
 }
 
-impl Waiting {
+impl PendingRequest {
     /// Whether an answer is the last word. One board that gave an order up does not speak for another that was given it, too.
-    fn is_settled(&mut self, board: BoardId, outcome: &Outcome) -> bool {
+    fn is_final(&mut self, board: BoardId, outcome: &Outcome) -> bool {
         if let Outcome::Refused {
             why: Denied::Busy | Denied::NoLeader,
         } = outcome
@@ -141,7 +141,7 @@ pub struct Client<A> {
     cluster: u32,
     number: u8,
     incarnation: Incarnation,
-    own_life: LifeKey,
+    own_key: IncarnationKey,
     sequence: u64,
     random: Random,
     operator: u64,
@@ -149,7 +149,7 @@ pub struct Client<A> {
     boards: BoardSet,
     turn: BoardId,
     sessions: [Session; BOARDS_MAX],
-    waiting: Option<Waiting>,
+    pending: Option<PendingRequest>,
 }
 
 impl<A: Authenticator> Client<A> {
@@ -159,15 +159,15 @@ impl<A: Authenticator> Client<A> {
         auth.set_key(key);
         let mut random = Random(entropy);
         let number = FIRST_OPERATOR + random.below(u64::from(u8::MAX - FIRST_OPERATOR)) as u8;
-        let incarnation = Incarnation(random.name());
-        let own_life = auth.life(number, incarnation);
-        let operator = random.name();
+        let incarnation = Incarnation(random.nonzero());
+        let own_key = auth.life(number, incarnation);
+        let operator = random.nonzero();
         let mut client = Self {
             auth,
             cluster,
             number,
             incarnation,
-            own_life,
+            own_key,
             sequence: 0,
             random,
             operator,
@@ -175,7 +175,7 @@ impl<A: Authenticator> Client<A> {
             boards,
             turn: BoardId(BOARDS_MAX as u8 - 1),
             sessions: [const { Session::NEW }; BOARDS_MAX],
-            waiting: None,
+            pending: None,
         };
         client.turn = client.next_board();
         client
@@ -183,7 +183,7 @@ impl<A: Authenticator> Client<A> {
 
     /// How many boards have proved that they live and have this tool's key.
     #[must_use]
-    pub fn met(&self) -> usize {
+    pub fn session_count(&self) -> usize {
         let sessions = self.sessions.iter();
         sessions
             .filter(|session| session.incarnation.0 != 0)
@@ -193,7 +193,7 @@ impl<A: Authenticator> Client<A> {
     /// Whether a question waits for its answer.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
-        self.waiting.is_some()
+        self.pending.is_some()
     }
 
     /// Which board is asked now.
@@ -221,7 +221,7 @@ impl<A: Authenticator> Client<A> {
             | Question::ShowAll { .. }
             | Question::ShowFor { .. } => {}
         }
-        self.waiting = Some(Waiting {
+        self.pending = Some(PendingRequest {
             question,
             id: id.clone(),
             since: now,
@@ -231,13 +231,13 @@ impl<A: Authenticator> Client<A> {
             asked: BoardSet(0),
             gave_up: BoardSet(0),
         });
-        self.push(now, send);
+        self.transmit(now, send);
         id
     }
 
     /// Sends bytes beside the protocol to a board. Whether they were sent: where there is no session with it yet, one is asked for instead, and the caller
     /// tries again. A board that no longer knows this tool drops them, and asks for a new session.
-    pub fn parcel(
+    pub fn send_service_message(
         &mut self,
         board: BoardId,
         bytes: &[u8],
@@ -245,7 +245,7 @@ impl<A: Authenticator> Client<A> {
     ) -> bool {
         let met = self.sessions.get(board.at());
         if met.is_none_or(|session| session.incarnation.0 == 0) {
-            self.greet(board, 0, send);
+            self.send_hello(board, 0, send);
             return false;
         }
         self.send(board, &Message::Parcel(bytes), send);
@@ -255,8 +255,8 @@ impl<A: Authenticator> Client<A> {
     /// When [`Client::tick`] is due, if a question waits.
     #[must_use]
     pub fn deadline(&self) -> Option<Micros> {
-        let sent_at = self.waiting.as_ref()?.sent_at;
-        Some(sent_at.map_or(Micros(0), |sent_at| sent_at.after(RETRY)))
+        let sent_at = self.pending.as_ref()?.sent_at;
+        Some(sent_at.map_or(Micros(0), |sent_at| sent_at.after(RETRY_INTERVAL)))
     }
 
     /// Time has passed: asks again, or the next board.
@@ -268,24 +268,28 @@ impl<A: Authenticator> Client<A> {
         now: Micros,
         send: &mut dyn FnMut(BoardId, &[u8]),
     ) -> Result<(), Unanswered> {
-        let Some(waiting) = &mut self.waiting else {
+        let Some(waiting) = &mut self.pending else {
             return Ok(());
         };
-        if now.since(waiting.since) > PATIENCE {
-            self.waiting = None;
+        if now.since(waiting.since) > TIMEOUT {
+            self.pending = None;
             return Err(Unanswered);
         }
-        let patience = if waiting.heard { TURN } else { SILENCE };
+        let timeout = if waiting.heard {
+            BOARD_TIMEOUT
+        } else {
+            SILENT_BOARD_TIMEOUT
+        };
         let anybody = !matches!(
             waiting.question,
             Question::Reform { .. } | Question::Peers { .. }
         );
-        if anybody && now.since(waiting.turn_since) > patience {
+        if anybody && now.since(waiting.turn_since) > timeout {
             self.ask_next(now);
         }
-        let sent_at = self.waiting.as_ref().and_then(|waiting| waiting.sent_at);
-        if sent_at.is_none_or(|sent_at| now.since(sent_at) >= RETRY) {
-            self.push(now, send);
+        let sent_at = self.pending.as_ref().and_then(|waiting| waiting.sent_at);
+        if sent_at.is_none_or(|sent_at| now.since(sent_at) >= RETRY_INTERVAL) {
+            self.transmit(now, send);
         }
         Ok(())
     }
@@ -306,7 +310,7 @@ impl<A: Authenticator> Client<A> {
         }
         let known = self.sessions.get(board.at())?;
         let life = if known.incarnation == view.incarnation {
-            known.life
+            known.key
         } else {
             self.auth.life(board.0, view.incarnation)
         };
@@ -321,20 +325,24 @@ impl<A: Authenticator> Client<A> {
         let session = self.sessions.get_mut(board.at())?;
         if session.incarnation != view.incarnation {
             // A new life that knows this tool does not greet it again, though its proof may have been lost.
-            self.greet(board, 0, send);
+            self.send_hello(board, 0, send);
             return None;
         }
-        if !take_number(&mut session.top, &mut session.window, view.sequence) {
+        if !accept_sequence(
+            &mut session.highest_sequence,
+            &mut session.window,
+            view.sequence,
+        ) {
             return None;
         }
         if let Message::Parcel(bytes) = message {
             return Some(Reply::Parcel(board, bytes));
         }
-        let waiting = self.waiting.as_mut()?;
+        let waiting = self.pending.as_mut()?;
         waiting.heard |= board == self.turn;
         if let Message::Answer(answer) = &message
             && answer.id == waiting.id
-            && !waiting.is_settled(board, &answer.outcome)
+            && !waiting.is_final(board, &answer.outcome)
         {
             if board == self.turn {
                 self.ask_next(now);
@@ -360,7 +368,7 @@ impl<A: Authenticator> Client<A> {
             }
             _ => return None,
         };
-        self.waiting = None;
+        self.pending = None;
         Some(reply)
     }
 
@@ -368,7 +376,7 @@ impl<A: Authenticator> Client<A> {
         &mut self,
         now: Micros,
         board: BoardId,
-        life: LifeKey,
+        life: IncarnationKey,
         view: &View<'_>,
         hello: &Hello,
         send: &mut dyn FnMut(BoardId, &[u8]),
@@ -382,42 +390,42 @@ impl<A: Authenticator> Client<A> {
             if session.incarnation != view.incarnation {
                 *session = Session {
                     incarnation: view.incarnation,
-                    life,
-                    top: view.sequence,
+                    key: life,
+                    highest_sequence: view.sequence,
                     window: u64::MAX,
                     challenge: 0,
                 };
             }
         }
-        if let Some(waiting) = self.waiting.as_mut().filter(|_| board == self.turn) {
+        if let Some(waiting) = self.pending.as_mut().filter(|_| board == self.turn) {
             waiting.heard = true;
         }
         if hello.challenge != 0 {
             // The board does not know this tool, or not any more.
-            self.greet(board, hello.challenge, send);
+            self.send_hello(board, hello.challenge, send);
         } else if board == self.turn {
-            self.push(now, send);
+            self.transmit(now, send);
         }
     }
 
     /// It is the next board's turn.
     fn ask_next(&mut self, now: Micros) {
         self.turn = self.next_board();
-        if let Some(waiting) = &mut self.waiting {
+        if let Some(waiting) = &mut self.pending {
             (waiting.turn_since, waiting.heard, waiting.sent_at) = (now, false, None);
         }
     }
 
     /// Sends the question to the board whose turn it is, or what has to come before.
-    fn push(&mut self, now: Micros, send: &mut dyn FnMut(BoardId, &[u8])) {
-        let Some(waiting) = &mut self.waiting else {
+    fn transmit(&mut self, now: Micros, send: &mut dyn FnMut(BoardId, &[u8])) {
+        let Some(waiting) = &mut self.pending else {
             return;
         };
         waiting.sent_at = Some(now);
         let board = self.turn;
         let met = self.sessions.get(board.at());
         if met.is_none_or(|session| session.incarnation.0 == 0) {
-            return self.greet(board, 0, send);
+            return self.send_hello(board, 0, send);
         }
         waiting.asked.set(board, true);
         let id = waiting.id.clone();
@@ -436,8 +444,8 @@ impl<A: Authenticator> Client<A> {
     }
 
     /// Returns a board's challenge, if there is one, and asks it to return this tool's.
-    fn greet(&mut self, board: BoardId, answer: u64, send: &mut dyn FnMut(BoardId, &[u8])) {
-        let fresh = self.random.name();
+    fn send_hello(&mut self, board: BoardId, answer: u64, send: &mut dyn FnMut(BoardId, &[u8])) {
+        let fresh = self.random.nonzero();
         let Some(session) = self.sessions.get_mut(board.at()) else {
             return;
         };
@@ -473,7 +481,7 @@ impl<A: Authenticator> Client<A> {
             incarnation: self.incarnation,
             sequence: self.sequence,
         };
-        let (auth, life) = (&self.auth, &self.own_life);
+        let (auth, life) = (&self.auth, &self.own_key);
         let length = frame::seal(&mut buffer, used, &envelope, |covered| {
             auth.tag(life, covered)
         });
@@ -482,7 +490,7 @@ impl<A: Authenticator> Client<A> {
 
     /// The board after the one whose turn it is, of those that have not given the order up.
     fn next_board(&self) -> BoardId {
-        let waiting = self.waiting.as_ref();
+        let waiting = self.pending.as_ref();
         let gave_up = waiting.map_or(BoardSet(0), |waiting| waiting.gave_up);
         let after = (1..=BOARDS_MAX).map(|step| (self.turn.at() + step) % BOARDS_MAX);
         // BOARDS_MAX is 64.

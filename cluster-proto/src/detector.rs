@@ -7,7 +7,7 @@
 
 use crate::ids::{Micros, Span};
 use crate::limits::{DETECT_MAX, DETECT_MIN, FALSE_ALARM_BITS, HEARTBEAT};
-use crate::pace::Pace;
+use crate::timing::Timing;
 
 /// The moving average of what is lost takes in a heartbeat with this weight, as a shift: 1/64.
 const WEIGHT: u32 = 6;
@@ -21,11 +21,11 @@ pub struct Detector {
     /// Four times the moving average of their deviation from it.
     deviation4: u64,
     /// The moving average of the share of heartbeats that are lost, in parts of 2^32.
-    lost: u32,
+    loss_rate: u32,
     /// The shortest silence that it tolerates.
-    least: Span,
+    min_timeout: Span,
     /// The longest one.
-    most: Span,
+    max_timeout: Span,
 }
 
 impl Detector {
@@ -34,32 +34,32 @@ impl Detector {
         last: None,
         mean8: HEARTBEAT.0 * 8,
         deviation4: 0,
-        lost: 0,
-        least: DETECT_MIN,
-        most: DETECT_MAX,
+        loss_rate: 0,
+        min_timeout: DETECT_MIN,
+        max_timeout: DETECT_MAX,
     };
 
     /// Of a peer that was never heard, in a cluster of that pace.
     #[must_use]
-    pub fn new(pace: Pace) -> Self {
+    pub fn new(timing: Timing) -> Self {
         let mut detector = Self::NEW;
-        detector.keep(pace);
+        detector.set_timing(timing);
         detector
     }
 
     /// Goes on at another pace.
-    pub fn keep(&mut self, pace: Pace) {
-        (self.least, self.most) = pace.detection();
+    pub fn set_timing(&mut self, timing: Timing) {
+        (self.min_timeout, self.max_timeout) = timing.detection();
     }
 
     /// A heartbeat arrived.
-    pub fn beat(&mut self, now: Micros) {
+    pub fn on_heartbeat(&mut self, now: Micros) {
         if let Some(last) = self.last {
-            if self.hears(now) {
-                self.count(now.since(last));
+            if self.is_alive(now) {
+                self.record_loss(now.since(last));
             }
             // A long silence is a fault, not a rhythm: it counts as the longest gap that may be tolerated, halved.
-            let gap = now.since(last).0.min(self.most.0 / 2);
+            let gap = now.since(last).0.min(self.max_timeout.0 / 2);
             let mean = self.mean8 / 8;
             self.deviation4 = self.deviation4 - self.deviation4 / 4 + gap.abs_diff(mean);
             self.mean8 = self.mean8 - mean + gap;
@@ -68,35 +68,35 @@ impl Detector {
     }
 
     /// Takes in what was lost in a gap, and that its end was not. A silence that was too long was no loss.
-    fn count(&mut self, gap: Span) {
+    fn record_loss(&mut self, gap: Span) {
         let lost = ((gap.0 + HEARTBEAT.0 / 2) / HEARTBEAT.0).saturating_sub(1);
         for _ in 0..lost {
-            self.lost += (u32::MAX - self.lost) >> WEIGHT;
+            self.loss_rate += (u32::MAX - self.loss_rate) >> WEIGHT;
         }
-        self.lost -= self.lost >> WEIGHT;
+        self.loss_rate -= self.loss_rate >> WEIGHT;
     }
 
     /// How long a silence is tolerated.
     #[must_use]
-    pub fn patience(&self) -> Span {
+    pub fn timeout(&self) -> Span {
         let jitter = self.mean8 / 8 + self.deviation4 + 2 * HEARTBEAT.0;
         // A share of at most 2^-n: so many in a row are lost once in 2^FALSE_ALARM_BITS.
-        let run = FALSE_ALARM_BITS.div_ceil(self.lost.leading_zeros().max(1));
+        let run = FALSE_ALARM_BITS.div_ceil(self.loss_rate.leading_zeros().max(1));
         let loss = u64::from(run + 1) * HEARTBEAT.0 + HEARTBEAT.0 / 2;
-        Span(jitter.max(loss)).clamp(self.least, self.most)
+        Span(jitter.max(loss)).clamp(self.min_timeout, self.max_timeout)
     }
 
     /// Whether the peer is heard.
     #[must_use]
-    pub fn hears(&self, now: Micros) -> bool {
+    pub fn is_alive(&self, now: Micros) -> bool {
         self.last
-            .is_some_and(|last| now.since(last) <= self.patience())
+            .is_some_and(|last| now.since(last) <= self.timeout())
     }
 
     /// When the silence will be too long; never for a peer that was not heard.
     #[must_use]
     pub fn deadline(&self) -> Option<Micros> {
-        self.last.map(|last| last.after(self.patience()))
+        self.last.map(|last| last.after(self.timeout()))
     }
 
     /// When it was last heard.
@@ -114,23 +114,23 @@ mod tests {
     fn heard(of: u64, is_lost: impl Fn(u64) -> bool) -> Detector {
         let mut detector = Detector::NEW;
         for n in (0..of).filter(|n| !is_lost(*n)) {
-            detector.beat(Micros(n * HEARTBEAT.0));
+            detector.on_heartbeat(Micros(n * HEARTBEAT.0));
         }
         detector
     }
 
     #[test]
     fn a_sound_network_is_waited_for_as_short_as_can_be() {
-        assert_eq!(heard(1_000, |_| false).patience(), DETECT_MIN);
+        assert_eq!(heard(1_000, |_| false).timeout(), DETECT_MIN);
         // What was lost long ago is forgotten.
-        assert_eq!(heard(1_000, |n| n == 100).patience().0, 175_000);
+        assert_eq!(heard(1_000, |n| n == 100).timeout().0, 175_000);
     }
 
     #[test]
     fn the_more_is_lost_the_longer_runs_are_waited_for() {
         for (one_in, runs) in [(64, 5..=6), (20, 6..=9), (10, 9..=13), (5, 13..=13)] {
-            let patience = heard(2_000, |n| n % one_in == 0).patience().0;
-            let heartbeats = patience / HEARTBEAT.0 - 1;
+            let timeout = heard(2_000, |n| n % one_in == 0).timeout().0;
+            let heartbeats = timeout / HEARTBEAT.0 - 1;
             assert!(runs.contains(&heartbeats), "1 in {one_in}: {heartbeats}");
         }
     }
@@ -138,15 +138,15 @@ mod tests {
     #[test]
     fn a_silence_is_no_loss() {
         let mut detector = heard(1_000, |_| false);
-        let before = detector.lost;
-        detector.beat(Micros(1_000 * HEARTBEAT.0 + 5_000_000));
-        assert_eq!(detector.lost, before);
-        assert!(detector.patience() <= DETECT_MAX);
+        let before = detector.loss_rate;
+        detector.on_heartbeat(Micros(1_000 * HEARTBEAT.0 + 5_000_000));
+        assert_eq!(detector.loss_rate, before);
+        assert!(detector.timeout() <= DETECT_MAX);
     }
 
     #[test]
     fn even_when_nearly_all_is_lost_there_is_an_end() {
         let detector = heard(10_000, |n| n % 8 != 0);
-        assert!(detector.patience() <= DETECT_MAX);
+        assert!(detector.timeout() <= DETECT_MAX);
     }
 }

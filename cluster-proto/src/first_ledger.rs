@@ -6,7 +6,7 @@ use crate::guest_from_manifest::{
     default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
 };
 use crate::ids::{BoardId, BoardSet, GuestId};
-use crate::limits::SEATS;
+use crate::limits::VOTER_SLOTS;
 use crate::manifest::{self, ImageNumber, ManifestView, Protection};
 use crate::state::images::Image;
 use crate::state::records::{Board, Denied, Name, VolumeKind};
@@ -56,7 +56,7 @@ impl fmt::Display for InitialStateError {
 
 impl core::error::Error for InitialStateError {}
 
-/// Fills the empty `state` with what `manifest` describes: no seat is taken, no board is in, and no guest runs. Its checksum is the digest by which
+/// Fills the empty `state` with what `manifest` describes: no voter slot is taken, no board is in, and no guest runs. Its checksum is the digest by which
 /// boards see that they were packed alike.
 ///
 /// # Errors
@@ -126,8 +126,8 @@ struct Voters {
 impl Voters {
     /// Of so many boards and witnesses. There is a board among them if there is one at all.
     fn of(boards: usize, witnesses: usize) -> Self {
-        let witnesses = witnesses.min(SEATS - usize::from(boards > 0));
-        let most = boards.min(SEATS - witnesses);
+        let witnesses = witnesses.min(VOTER_SLOTS - usize::from(boards > 0));
+        let most = boards.min(VOTER_SLOTS - witnesses);
         let even = (most + witnesses).is_multiple_of(2);
         Self {
             boards: most - usize::from(even && most > 1),

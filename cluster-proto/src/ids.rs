@@ -33,8 +33,8 @@ quantity! {
     Incarnation(u64)
 }
 quantity! {
-    /// Which memory votes: random when the replicated state starts from nothing. Zero is an empty seat.
-    Memory(u64)
+    /// Which memory votes: random when the replicated state starts from nothing. Zero is an empty voter slot.
+    StorageId(u64)
 }
 quantity! {
     /// A term of leadership.

@@ -2,9 +2,9 @@
 //!
 //! The inequality on which everything rests is [`promise_span`]: a promise on any clock outlasts a lease on any other.
 
-use crate::ids::{BoardId, Epoch, Memory, Micros, Span, Tenure};
-use crate::limits::SEATS;
-use crate::state::types::Seats;
+use crate::ids::{BoardId, Epoch, Micros, Span, StorageId, Tenure};
+use crate::limits::VOTER_SLOTS;
+use crate::state::types::Membership;
 
 /// How long a promise lasts on its voter's clock, so that it outlasts a lease of `lease` on a clock that is slow by the bound while the voter's is fast.
 #[must_use]
@@ -51,14 +51,14 @@ impl Grant {
 pub struct Promises<const B: usize> {
     until: [Micros; B],
     /// No fence at all before this: promises of a former life or an older configuration may still run.
-    quiet: Micros,
+    no_fence_before: Micros,
 }
 
 impl<const B: usize> Promises<B> {
     /// None.
     pub const NEW: Self = Self {
         until: [Micros(0); B],
-        quiet: Micros(0),
+        no_fence_before: Micros(0),
     };
 
     /// Promises not to accept a fence of `board` before `until`.
@@ -70,7 +70,7 @@ impl<const B: usize> Promises<B> {
 
     /// Accepts no fence before `until`.
     pub fn hold_all(&mut self, until: Micros) {
-        self.quiet = self.quiet.max(until);
+        self.no_fence_before = self.no_fence_before.max(until);
     }
 
     /// From when a fence of `board` may be accepted.
@@ -78,7 +78,9 @@ impl<const B: usize> Promises<B> {
     pub fn free_at(&self, board: BoardId) -> Micros {
         self.until
             .get(board.at())
-            .map_or(self.quiet, |&until| until.max(self.quiet))
+            .map_or(self.no_fence_before, |&until| {
+                until.max(self.no_fence_before)
+            })
     }
 
     /// When no promise to any board is left.
@@ -86,13 +88,13 @@ impl<const B: usize> Promises<B> {
     pub fn all_free_at(&self) -> Micros {
         self.until
             .iter()
-            .fold(self.quiet, |latest, &until| latest.max(until))
+            .fold(self.no_fence_before, |latest, &until| latest.max(until))
     }
 }
 
 /// Under which configuration a voter gave its promise, as the board that has it knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Under {
+pub enum PromiseBasis {
     /// The one that the board has applied, or an older one.
     Applied,
     /// The newer one that stands in the board's log, and may not be agreed.
@@ -103,38 +105,45 @@ pub enum Under {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Promise {
     /// Who gave it.
-    pub voter: (BoardId, Memory),
+    pub voter: (BoardId, StorageId),
     /// The board's own stamp of the heartbeat for which it was given.
     pub stamp: Micros,
     /// Under which configuration.
-    pub under: Under,
+    pub under: PromiseBasis,
 }
 
-/// The newest promised stamp by seat, with the memory that promised.
+/// The newest promised stamp by voter slot, with the memory that promised.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Stamps([(Memory, Micros); SEATS]);
+struct Stamps([(StorageId, Micros); VOTER_SLOTS]);
 
 impl Stamps {
-    const NEW: Self = Self([(Memory(0), Micros(0)); SEATS]);
+    const NEW: Self = Self([(StorageId(0), Micros(0)); VOTER_SLOTS]);
 
-    /// Takes a promise in, if its voter has a seat.
-    fn note(&mut self, seats: &Seats, promise: &Promise) {
-        let (board, memory) = promise.voter;
-        if let Some(seat) = seats.seat_of(board).filter(|_| seats.votes(board, memory)) {
+    /// Takes a promise in, if its voter has a voter slot.
+    fn record(&mut self, membership: &Membership, promise: &Promise) {
+        let (board, storage_id) = promise.voter;
+        if let Some(seat) = membership
+            .slot_of(board)
+            .filter(|_| membership.votes(board, storage_id))
+        {
             let slot = &mut self.0[seat];
-            if slot.0 != memory || slot.1 < promise.stamp {
-                *slot = (memory, promise.stamp);
+            if slot.0 != storage_id || slot.1 < promise.stamp {
+                *slot = (storage_id, promise.stamp);
             }
         }
     }
 
-    /// The newest stamp that a majority of `seats` has reached.
-    fn reached(&self, seats: &Seats) -> Micros {
-        let mut stamps = [0; SEATS];
+    /// The newest stamp that a majority of `membership` has reached.
+    fn majority_stamp(&self, membership: &Membership) -> Micros {
+        let mut stamps = [0; VOTER_SLOTS];
         let mut members = 0;
-        for (seat, _, memory) in seats.members() {
-            let (promised_by, stamp) = self.0[seat];
-            stamps[members] = if promised_by == memory { stamp.0 } else { 0 };
+        for (slot, _, storage_id) in membership.members() {
+            let (promised_by, stamp) = self.0[slot];
+            stamps[members] = if promised_by == storage_id {
+                stamp.0
+            } else {
+                0
+            };
             members += 1;
         }
         let stamps = &stamps[..members];
@@ -169,7 +178,7 @@ impl Lease {
     };
 
     /// Begins to count under `tenure`, from `now` on. What was promised under another tenure counts no more.
-    pub fn enter(&mut self, tenure: Tenure, now: Micros) {
+    pub fn begin_tenure(&mut self, tenure: Tenure, now: Micros) {
         if self.tenure != tenure {
             *self = Self {
                 tenure,
@@ -185,12 +194,12 @@ impl Lease {
         self.tenure
     }
 
-    /// Counts a promise, with the seats that the board has applied, and those in its log. The lease rests on a majority of the first under the
+    /// Counts a promise, with the voter slots that the board has applied, and those in its log. The lease rests on a majority of the first under the
     /// first, or on one of each under either. Returns whether it runs longer now.
-    pub fn promised(
+    pub fn on_promise(
         &mut self,
         promise: &Promise,
-        (applied, logged): (&Seats, &Seats),
+        (applied, logged): (&Membership, &Membership),
         now: Micros,
         lease: Span,
     ) -> bool {
@@ -198,17 +207,17 @@ impl Lease {
         if self.tenure.0 == 0 || stamp <= self.since || stamp > now {
             return false;
         }
-        if promise.under == Under::Applied {
-            self.applied.note(applied, promise);
+        if promise.under == PromiseBasis::Applied {
+            self.applied.record(applied, promise);
         }
-        self.either.note(applied, promise);
-        self.either.note(logged, promise);
-        let mut newest = self.applied.reached(applied);
+        self.either.record(applied, promise);
+        self.either.record(logged, promise);
+        let mut newest = self.applied.majority_stamp(applied);
         if logged != applied {
             let both = self
                 .either
-                .reached(applied)
-                .min(self.either.reached(logged));
+                .majority_stamp(applied)
+                .min(self.either.majority_stamp(logged));
             newest = newest.max(both);
         }
         let until = newest.after(lease);

@@ -6,7 +6,7 @@
 //!
 //! It knows nothing of virtual machines or devices: a guest is a number with an ownership epoch, an image is a digest.
 //!
-//! A newcomer reads: [`ids`], [`limits`] and [`pace`] (quantities, capacities and intervals), [`wire`] (frames and messages), [`detector`],
+//! A newcomer reads: [`ids`], [`limits`] and [`timing`] (quantities, capacities and intervals), [`wire`] (frames and messages), [`detector`],
 //! [`lease`] and [`log`] (the three small machines), [`state`], [`placement`], [`shares`] and [`contention`] (what is agreed, and what follows from it), [`node`] (all of it together), and [`client`] (an operator's side of it). Apart from these stand
 //! [`manifest`] and [`package`], what a board is told when it boots, and [`first_ledger`], which makes the first cluster state of it. [`agent`] is a node with what every driver of one needs,
 //! [`service`] what boards and tools tell one another beside the protocol, [`bulk`] the stream of a guest that moves, [`replication`] its volumes on two boards, [`guest_from_state`] a guest as the cluster state alone has it, [`guest_from_manifest`] one of a manifest as the cluster state has it, [`area`] a voter's journal on a raw disk,
@@ -32,11 +32,11 @@ pub mod log;
 pub mod manifest;
 pub mod node;
 pub mod ntp;
-pub mod pace;
 pub mod package;
 pub mod placement;
 pub mod replication;
 pub mod service;
 pub mod shares;
 pub mod state;
+pub mod timing;
 pub mod wire;

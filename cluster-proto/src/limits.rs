@@ -6,8 +6,8 @@ use crate::ids::Span;
 pub const BOARDS_MAX: usize = 64;
 /// Boards of a cluster, by default.
 pub const BOARDS: usize = 16;
-/// Seats of voters.
-pub const SEATS: usize = 7;
+/// Voter slots of voters.
+pub const VOTER_SLOTS: usize = 7;
 /// Guests of a cluster, by default.
 pub const GUESTS: usize = 64;
 /// Guests that a board runs, at most; one that is moved there counts from its order on.
@@ -25,7 +25,7 @@ pub const REPLICAS: usize = 3;
 /// Guests whose replicated volumes a board's disk has, at most.
 pub const BOARD_REPLICAS: usize = 8;
 /// Guests that a board keeps a copy of for others, at most, and so many of its own that others keep.
-pub const BOARD_BACKUPS: usize = 4;
+pub const BOARD_STANDBYS: usize = 4;
 /// Services of a cluster.
 pub const SERVICES: usize = 16;
 /// Ports of a service.
@@ -57,7 +57,7 @@ pub const ANSWERS: usize = 64;
 /// Events that the cluster state remembers.
 pub const EVENTS: usize = 128;
 /// So often the cluster moves a guest in a day by itself, at most, and so many of a guest's moves the cluster state remembers.
-pub const MOVES_A_DAY: usize = 4;
+pub const MIGRATIONS_PER_DAY: usize = 4;
 /// The largest frame in bytes, so that it fits an Ethernet frame with its UDP and IP headers.
 pub const MAX_FRAME: usize = 1_400;
 /// The largest frame that is sent, in bytes, so that it passes a tunnel whose packets hold 1,400: without the headers of IPv4 and UDP.
@@ -67,7 +67,7 @@ pub const NARROW_FRAME: usize = 1_280 - 28;
 /// Bytes of a frame beside what follows the longest head of a message: that one, the frame's header and its tag.
 pub const FRAME_HEADS: usize = 45 + 28 + 16;
 /// The largest encoded log entry in bytes: a guest's description with its command line.
-pub const MAX_DECREE: usize = 1_264;
+pub const MAX_LOG_COMMAND: usize = 1_264;
 /// The most that what a guest has beyond its description can take, in bytes.
 pub const MAX_DEVICE_SPEC: usize = 4
     + 2
@@ -114,11 +114,11 @@ pub const ELECTION_SPREAD: Span = Span::millis(60);
 /// How long a candidate waits for votes before it asks again, before the random part.
 pub const ELECTION_ROUND: Span = Span::millis(40);
 /// A leader whom no majority echoed for this long steps down.
-pub const QUORUM_PATIENCE: Span = Span::millis(400);
+pub const QUORUM_TIMEOUT: Span = Span::millis(400);
 /// A board that says for this long that it has no lease is fenced.
-pub const LEASELESS_PATIENCE: Span = Span::millis(600);
+pub const LEASELESS_TIMEOUT: Span = Span::millis(600);
 /// A leader makes way for a voter that has reached more boards than it does for this long.
-pub const OUTREACHED_PATIENCE: Span = Span::millis(1_000);
+pub const LEADER_TRANSFER_DELAY: Span = Span::millis(1_000);
 /// Between two `Hello`s to one sender.
 pub const HELLO_GAP: Span = Span::millis(20);
 /// A new life of a board is believed when the one before has been silent for so long. Else two boards with one package would push each other out for ever.
@@ -132,7 +132,7 @@ pub const INTRODUCTION_GAP: Span = Span::millis(1_000);
 /// After the last event a leader waits so long before it has it agreed when that was.
 pub const DATE_PAUSE: Span = Span::millis(250);
 /// A guest whose replicas have all lost power, or are out, waits so long for one that may only be out: it has what the others had not flushed.
-pub const REPLICA_PATIENCE: Span = Span::millis(10_000);
+pub const REPLICA_WAIT: Span = Span::millis(10_000);
 /// Between two orders of the same kind for one guest by the leader, and two reports of one guest by its owner.
 pub const REPORT_GAP: Span = Span::millis(50);
 /// The first pause before a guest that failed is started again; it doubles with each failure up to `BACKOFF_MAX`.
@@ -142,7 +142,7 @@ pub const BACKOFF_MAX: Span = Span::millis(20_000);
 /// A guest that has run for so long may fail again as if it never had.
 pub const STEADY: Span = Span::millis(300_000);
 /// A board that does not vote leaves an era whose leader it has not heard for this long, when another calls it.
-pub const ERA_PATIENCE: Span = Span::millis(2_000);
+pub const ERA_TIMEOUT: Span = Span::millis(2_000);
 /// How long a voter that has read its journal waits for voters that do not answer. Boards that get their power back
 /// together are up within this time.
 pub const RECOVERY_TIMEOUT: Span = Span::millis(5_000);
@@ -158,7 +158,7 @@ const _: () = {
         BOARDS <= BOARDS_MAX && BOARDS_MAX <= u64::BITS as usize,
         "sets of boards are 64-bit masks"
     );
-    assert!(SEATS <= BOARDS);
+    assert!(VOTER_SLOTS <= BOARDS);
     assert!(
         LEASE.0 >= 3 * HEARTBEAT.0,
         "a lease survives two lost heartbeats"
@@ -171,25 +171,25 @@ const _: () = {
         DETECT_MIN.0 < LEASE.0,
         "silence is noticed before promises run out, so that a fence waits for nothing else"
     );
-    assert!(DETECT_MIN.0 < QUORUM_PATIENCE.0 && DETECT_MAX.0 > DETECT_MIN.0);
+    assert!(DETECT_MIN.0 < QUORUM_TIMEOUT.0 && DETECT_MAX.0 > DETECT_MIN.0);
     assert!(
         UNICAST_SPAN.0 > GROUP_SILENCE.0 + 4 * HEARTBEAT.0,
         "a peer has said that it hears by unicast alone before that ends"
     );
     assert!(
-        LEASELESS_PATIENCE.0 > 2 * LEASE.0,
+        LEASELESS_TIMEOUT.0 > 2 * LEASE.0,
         "a lease that is on its way back is not taken for a lost one"
     );
     assert!(
-        OUTREACHED_PATIENCE.0 > LEASELESS_PATIENCE.0 && OUTREACHED_PATIENCE.0 > QUORUM_PATIENCE.0,
+        LEADER_TRANSFER_DELAY.0 > LEASELESS_TIMEOUT.0 && LEADER_TRANSFER_DELAY.0 > QUORUM_TIMEOUT.0,
         "no leader makes way for the sake of a board that nobody reaches"
     );
     assert!(
-        MAX_DECREE + 16 <= PAYLOAD,
+        MAX_LOG_COMMAND + 16 <= PAYLOAD,
         "every decree fits a frame and a journal's record, and every guest a snapshot's page"
     );
     assert!(
-        MAX_DECREE + 16 + FRAME_HEADS <= PATH_FRAME && PATH_FRAME <= MAX_FRAME,
+        MAX_LOG_COMMAND + 16 + FRAME_HEADS <= PATH_FRAME && PATH_FRAME <= MAX_FRAME,
         "every decree, and every guest of a snapshot, passes a tunnel"
     );
     assert!(GUESTS >= crate::manifest::MAX_GUESTS && BOARDS >= crate::manifest::MAX_BOARDS);

@@ -3,7 +3,7 @@
 use heapless::Deque;
 
 use crate::ids::{Index, Term};
-use crate::state::types::{Command, Entry, Seats};
+use crate::state::types::{Command, Entry, Membership};
 
 /// The log.
 #[derive(Clone, Debug)]
@@ -143,11 +143,13 @@ impl<const L: usize> Log<L> {
 
     /// The newest configuration behind `after`.
     #[must_use]
-    pub fn newest_membership(&self, after: Index) -> Option<(Index, Seats)> {
+    pub fn newest_membership(&self, after: Index) -> Option<(Index, Membership)> {
         self.iter()
             .filter(|(index, _)| *index > after)
             .filter_map(|(index, entry)| match &entry.decree {
-                Command::Configure { seats, .. } => Some((index, *seats)),
+                Command::Configure {
+                    seats: membership, ..
+                } => Some((index, *membership)),
                 _ => None,
             })
             .last()

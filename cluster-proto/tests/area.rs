@@ -1,7 +1,7 @@
 //! A journal on a raw disk: whenever the power fails, what was durable is read back.
 
 use cluster_proto::area::{
-    AREA_BYTES, Area, Found, Full, Newest, SECTOR_BYTES, Scribe, Write, find,
+    AREA_BYTES, Area, Found, Full, JournalWriter, Newest, SECTOR_BYTES, Write, find,
 };
 use cluster_proto::limits::{JOURNAL_GROWTH, MAX_RECORD};
 use cluster_proto::node::Journal;
@@ -50,7 +50,7 @@ impl Disk {
 /// A scribe on a disk, with all records that it was ever given, by journal.
 struct Desk<'a> {
     disk: Disk,
-    scribe: Scribe<'a>,
+    journal_writer: JournalWriter<'a>,
     journals: Vec<Vec<Vec<u8>>>,
     given: u32,
     durable: u32,
@@ -61,7 +61,7 @@ impl<'a> Desk<'a> {
         let (_, newest) = disk.find(OWNER);
         Self {
             disk,
-            scribe: Scribe::new(OWNER, salt, newest, staging),
+            journal_writer: JournalWriter::new(OWNER, salt, newest, staging),
             journals: Vec::new(),
             given: 0,
             durable: 0,
@@ -73,7 +73,7 @@ impl<'a> Desk<'a> {
         self.given += 1;
         let mut record = vec![self.given as u8; length.max(4)];
         record[..4].copy_from_slice(&self.given.to_le_bytes());
-        self.scribe.write(place, &record).expect("room");
+        self.journal_writer.write(place, &record).expect("room");
         if place == Journal::Begin {
             self.journals.push(Vec::new());
         }
@@ -89,7 +89,7 @@ impl<'a> Desk<'a> {
     }
 
     fn next(&mut self) -> Option<Write> {
-        self.scribe.next(&mut self.disk.room).expect("room")
+        self.journal_writer.next(&mut self.disk.room).expect("room")
     }
 
     fn step(&mut self) -> bool {
@@ -97,7 +97,7 @@ impl<'a> Desk<'a> {
             return false;
         };
         self.disk.write(&write, |_| true);
-        self.durable += self.scribe.done();
+        self.durable += self.journal_writer.done();
         true
     }
 
@@ -212,9 +212,11 @@ fn a_journal_that_outgrows_its_area_says_so() {
     desk.finish();
     let mut grown = 0;
     loop {
-        desk.scribe.write(Journal::Append, &[1]).expect("room");
-        match desk.scribe.next(&mut desk.disk.room) {
-            Ok(Some(_)) => desk.scribe.done(),
+        desk.journal_writer
+            .write(Journal::Append, &[1])
+            .expect("room");
+        match desk.journal_writer.next(&mut desk.disk.room) {
+            Ok(Some(_)) => desk.journal_writer.done(),
             other => break assert_eq!(other, Err(Full)),
         };
         grown += 1;

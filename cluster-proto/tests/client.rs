@@ -6,7 +6,8 @@ use cluster_proto::node::{Effect, FrameKey, Node, Setup};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::{
-    Board, Capacity, Denied, EventKind, GuestSpec, Operation, Outcome, RequestId, Seats, Wanted,
+    Board, Capacity, Denied, EventKind, GuestSpec, Membership, Operation, Outcome, RequestId,
+    Wanted,
 };
 use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::frame::{Party, Recipient, VERSION};
@@ -51,16 +52,16 @@ fn setup(board: usize) -> Setup {
 }
 
 fn first(state: &mut ClusterState<4, 8, 8>) {
-    let mut seats = Seats::NONE;
+    let mut membership = Membership::NONE;
     for at in 0..BOARDS {
         let capacity = Capacity::NONE;
         state.boards[at] = Some(Board {
             capacity,
             ..Board::new(Default::default(), true, false)
         });
-        seats.add(BoardId(at as u8));
+        membership.add(BoardId(at as u8));
     }
-    state.seats = seats;
+    state.seats = membership;
 }
 
 fn guest(name: &str) -> Operation {
@@ -504,7 +505,7 @@ fn a_board_that_meets_a_tool_again_takes_none_of_its_old_frames() {
 /// Has a tool send a service message, and returns its frame undelivered.
 fn message(tool: &mut Client<ClusterKey>) -> Vec<u8> {
     let mut sent = Vec::new();
-    assert!(tool.parcel(BoardId(0), &[0], &mut |_, frame| sent = frame.to_vec()));
+    assert!(tool.send_service_message(BoardId(0), &[0], &mut |_, frame| sent = frame.to_vec()));
     sent
 }
 
@@ -577,7 +578,7 @@ fn recorded_frames_displace_no_session_and_keep_no_tool_out() {
     }
     // The stranger also strikes between a newcomer's challenge and its answer.
     let (mut newcomer, mut greeting, mut challenges) = (tool(200), Vec::new(), Vec::new());
-    newcomer.parcel(BoardId(0), &[], &mut |_, it| greeting = it.to_vec());
+    newcomer.send_service_message(BoardId(0), &[], &mut |_, it| greeting = it.to_vec());
     node.receive(second(21), &greeting, &mut post(Some(0), &mut challenges));
     replay_all(&mut node, second(22));
     newcomer.receive(second(22), &challenges[0].2, &mut |_, it| {

@@ -53,13 +53,13 @@ fn board() -> impl Strategy<Value = BoardId> {
     (0u8..64).prop_map(BoardId)
 }
 
-fn seats() -> impl Strategy<Value = Seats> {
+fn membership() -> impl Strategy<Value = Membership> {
     proptest::collection::btree_map(0u8..64, any::<u64>(), 0..7).prop_map(|members| {
         members
             .into_iter()
-            .fold(Seats::NONE, |mut seats, (board, memory)| {
-                seats.add(BoardId(board));
-                seats.with(BoardId(board), Memory(memory))
+            .fold(Membership::NONE, |mut membership, (board, memory)| {
+                membership.add(BoardId(board));
+                membership.with(BoardId(board), StorageId(memory))
             })
     })
 }
@@ -174,10 +174,12 @@ fn log_command() -> impl Strategy<Value = Command> {
         .prop_map(|(operator, request)| RequestId { operator, request });
     prop_oneof![
         Just(Command::Begin {}),
-        (seats(), any::<u64>(), board()).prop_map(|(seats, previous, board)| Command::Configure {
-            seats,
-            previous: Index(previous),
-            board
+        (membership(), any::<u64>(), board()).prop_map(|(seats, previous, board)| {
+            Command::Configure {
+                seats,
+                previous: Index(previous),
+                board,
+            }
         }),
         (board(), any::<u64>(), any::<u64>(), capacity()).prop_map(
             |(board, incarnation, after, capacity)| {
@@ -276,7 +278,7 @@ fn status() -> impl Strategy<Value = Status> {
         |((generation, nonce, memory, term, leader), n, leaseless_ms)| Status {
             speaks: leaseless_ms as u8,
             era: Era { generation, nonce },
-            memory: Memory(memory),
+            memory: StorageId(memory),
             term: Term(term),
             role: Role::Candidate,
             leader,
@@ -316,7 +318,7 @@ proptest! {
     #[test]
     fn a_decree_is_read_as_it_was_written(command in log_command()) {
         same(&command)?;
-        let mut buffer = [0; cluster_proto::limits::MAX_DECREE];
+        let mut buffer = [0; cluster_proto::limits::MAX_LOG_COMMAND];
         prop_assert!(command.put(&mut Writer::new(&mut buffer)).is_ok(), "a decree outgrew its limit");
     }
 
@@ -366,7 +368,7 @@ proptest! {
     }
 
     #[test]
-    fn a_ledger_survives_its_pages(log_commands in proptest::collection::vec(log_command(), 0..40), page in cluster_proto::limits::MAX_DECREE..1_300) {
+    fn a_ledger_survives_its_pages(log_commands in proptest::collection::vec(log_command(), 0..40), page in cluster_proto::limits::MAX_LOG_COMMAND..1_300) {
         let mut state = ClusterState::<16, 8, 8>::new();
         let mut index = Index(0);
         for command in log_commands {

@@ -215,7 +215,7 @@ fn a_copy_is_taken_over_once_and_only_while_it_is_lost() {
 #[test]
 fn rules_out_of_their_range_are_refused() {
     let mut scene = with(VolumeKind::Replicated);
-    for (min_copies, patience_s, is_taken) in [
+    for (min_copies, timeout_s, is_taken) in [
         (0, 10, false),
         (3, 10, false),
         (1, 0, false),
@@ -225,7 +225,7 @@ fn rules_out_of_their_range_are_refused() {
         let rules = ReplicaRules {
             copies: 2,
             min_copies,
-            patience_s,
+            patience_s: timeout_s,
             replace_after_s: 0,
         };
         let outcome = scene.order(Operation::SetRules {

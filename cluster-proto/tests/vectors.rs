@@ -81,7 +81,7 @@ fn status() -> Status {
     Status {
         speaks: 4,
         era: ERA,
-        memory: Memory(0xa1),
+        memory: StorageId(0xa1),
         term: Term(7),
         role: Role::Leader,
         leader: Some(BoardId(1)),
@@ -151,9 +151,9 @@ fn entries() -> Vec<u8> {
 /// A frame of board 1 for each message, with sequence numbers from 1.
 fn frames() -> Vec<(&'static str, Vec<u8>)> {
     let (echo, entries) = (echo(), entries());
-    let seats = (0..3).fold(Seats::NONE, |mut seats, board| {
-        seats.add(BoardId(board));
-        seats.with(BoardId(board), Memory(0xa0 + u64::from(board)))
+    let membership = (0..3).fold(Membership::NONE, |mut membership, board| {
+        membership.add(BoardId(board));
+        membership.with(BoardId(board), StorageId(0xa0 + u64::from(board)))
     });
     let append = AppendHead {
         era: ERA,
@@ -191,7 +191,7 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
         (
             "ask",
             one,
-            Message::Ask(Ask {
+            Message::Ask(RequestVote {
                 era: ERA,
                 term: Term(8),
                 before: true,
@@ -202,22 +202,22 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
         (
             "vote",
             one,
-            Message::Vote(Vote {
+            Message::Vote(VoteResponse {
                 era: ERA,
                 term: Term(8),
                 before: true,
                 granted: true,
-                memory: Memory(0xa1),
+                memory: StorageId(0xa1),
             }),
         ),
         ("append", one, Message::Append(append, &entries)),
         (
             "appended",
             one,
-            Message::Appended(Appended {
+            Message::Appended(AppendResponse {
                 era: ERA,
                 term: Term(7),
-                memory: Memory(0xa1),
+                memory: StorageId(0xa1),
                 matched: Index(41),
                 fits: true,
                 hold: Span(90_000),
@@ -237,24 +237,24 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
         (
             "found",
             one,
-            Message::Found(Found {
+            Message::Found(Bootstrap {
                 era: ERA,
-                seats,
+                seats: membership,
                 manifest: 0xfeed,
             }),
         ),
         (
             "noted",
             one,
-            Message::Noted(Noted {
+            Message::Noted(BootstrapAck {
                 era: ERA,
-                memory: Memory(0xa1),
+                memory: StorageId(0xa1),
             }),
         ),
         (
             "join-me",
             one,
-            Message::JoinMe(JoinMe {
+            Message::JoinMe(JoinRequest {
                 era: ERA,
                 after: Index(30),
                 capacity: Capacity {
@@ -404,7 +404,7 @@ fn frames_are_the_golden_ones() {
 /// The first and the sixteenth of the published vectors of SipHash-2-4 with 128 bits: key 00..0f, input 00, 01, 02, ...
 #[test]
 fn a_tag_is_siphashs() {
-    let life = cluster_proto::wire::auth::LifeKey(core::array::from_fn(|at| at as u8));
+    let life = cluster_proto::wire::auth::IncarnationKey(core::array::from_fn(|at| at as u8));
     let input: [u8; 15] = core::array::from_fn(|at| at as u8);
     let auth = ClusterKey::new(&key());
     assert_eq!(

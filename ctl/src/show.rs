@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::Protection;
 use cluster_proto::manifest::{Board, ConsoleMode, Digest};
-use cluster_proto::pace::PATIENCE_MS_MIN;
 use cluster_proto::package::{Fault, GuestView, ImageView, Package};
+use cluster_proto::timing::LEASE_MS_MIN;
 use cluster_proto::wire::auth::cluster_tag;
 use hearth_common::report::{EXIT_CODES, Failure};
 use hearth_pack::protect;
@@ -270,7 +270,7 @@ impl fmt::Display for Contents {
             [key, former] => writeln!(f, "key {key}, and the former one, {former}")?,
             _ => {}
         }
-        if self.patience != PATIENCE_MS_MIN {
+        if self.patience != LEASE_MS_MIN {
             writeln!(f, "patience {} ms", self.patience)?;
         }
         for board in &self.boards {

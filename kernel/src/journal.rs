@@ -1,11 +1,11 @@
-//! What the cluster's agent remembers, on the board's disk: a [`Scribe`] says what is to be written, this has it written and flushed, one step at a time.
+//! What the cluster's agent remembers, on the board's disk: a [`JournalWriter`] says what is to be written, this has it written and flushed, one step at a time.
 //!
 //! The agent's core uses it, and nobody waits for the disk.
 //!
 //! **Locks.** The agent's, this one, the disk's.
 
 use cluster_proto::agent::JournalLost;
-use cluster_proto::area::{self, AREA_BYTES, AREA_SECTORS, Area, Found, Scribe, Write};
+use cluster_proto::area::{self, AREA_BYTES, AREA_SECTORS, Area, Found, JournalWriter, Write};
 use cluster_proto::node::Journal;
 use cluster_proto::service::damage::Subject;
 use el2_hyp::addr::{PAGE_SIZE, Pa};
@@ -26,7 +26,7 @@ const PAGES: usize = AREA_BYTES.div_ceil(PAGE_SIZE as usize).next_power_of_two()
 /// How often a piece is written that the disk fails to write.
 const TRIES: u32 = 3;
 /// After how long a disk that does not answer is given up, milliseconds.
-const PATIENCE_MS: u64 = 30_000;
+const TIMEOUT_MS: u64 = 30_000;
 
 /// What the disk does for the journal.
 #[derive(Clone, Copy)]
@@ -44,7 +44,7 @@ enum Step {
 }
 
 struct Desk {
-    scribe: Scribe<'static>,
+    journal_writer: JournalWriter<'static>,
     /// What is written lies here. The disk reads it from the moment when it is told to write, until it has flushed.
     room: Pa,
     /// Where that belongs.
@@ -100,7 +100,7 @@ pub fn open(owner: u64, recall: impl FnOnce(Found<'_>)) -> Result<(), &'static s
     recall(found);
     let salt = u64::from_le_bytes(random::draw());
     *DESK.lock() = Some(Desk {
-        scribe: Scribe::new(owner, salt, newest, staging),
+        journal_writer: JournalWriter::new(owner, salt, newest, staging),
         room: frames[1],
         place: None,
         step: Step::Idle,
@@ -123,7 +123,7 @@ fn segment(at: Pa, bytes: usize) -> Segment {
 pub fn write(place: Journal, record: &[u8]) {
     if let Some(desk) = &mut *DESK.lock()
         && desk.lost.is_none()
-        && let Err(full) = desk.scribe.write(place, record)
+        && let Err(full) = desk.journal_writer.write(place, record)
     {
         desk.give_up(&full);
     }
@@ -183,7 +183,7 @@ pub fn lose_disk() {
 
 impl Desk {
     fn durable_now(&mut self) -> Step {
-        self.durable += self.scribe.done();
+        self.durable += self.journal_writer.done();
         Step::Idle
     }
 
@@ -199,7 +199,7 @@ impl Desk {
         while self.lost.is_none() {
             let told = match (self.step, self.place) {
                 (Step::Writing | Step::Flushing, _) => {
-                    if timer::now() - self.told_at > timer::ticks(PATIENCE_MS * 1000) {
+                    if timer::now() - self.told_at > timer::ticks(TIMEOUT_MS * 1000) {
                         self.give_up(&"the disk does not answer");
                     }
                     return;
@@ -220,7 +220,7 @@ impl Desk {
                     let room = unsafe {
                         core::slice::from_raw_parts_mut(self.room.0 as *mut u8, AREA_BYTES)
                     };
-                    self.place = match self.scribe.next(room) {
+                    self.place = match self.journal_writer.next(room) {
                         Ok(None) => return,
                         Ok(write) => write,
                         Err(full) => return self.give_up(&full),

@@ -9,11 +9,11 @@ use core::sync::atomic::{AtomicU16, Ordering};
 
 use cluster_proto::bulk::frame::{Key, Name};
 use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
-use cluster_proto::limits::BOARD_BACKUPS;
+use cluster_proto::limits::BOARD_STANDBYS;
 use cluster_proto::node::Local;
-use cluster_proto::pace::Pace;
 use cluster_proto::package::Package;
 use cluster_proto::state::types::Protection;
+use cluster_proto::timing::Timing;
 use el2_hyp::arch::timer;
 use el2_hyp::gate::{Authority, Ticks};
 use el2_hyp::host::Host;
@@ -180,14 +180,14 @@ fn begin_move(slot: &Slot) -> Result<(), Unmoved> {
 }
 
 fn begin_backup(slot: &Slot) -> Result<(), Unmoved> {
-    if lanes::arrivals().count() >= BOARD_BACKUPS {
+    if lanes::arrivals().count() >= BOARD_STANDBYS {
         return Err(Unmoved::Busy);
     }
     let (copy, [from, to]) = second_place(slot)?;
     let Some(backup) = Backup::new(copy, to) else {
         return Err(no_memory(slot, copy));
     };
-    let protector = Protector::new(slot, from, Protection::Memory, Pace::USUAL);
+    let protector = Protector::new(slot, from, Protection::Memory, Timing::DEFAULT);
     let protector = protector.ok_or_else(|| no_memory(slot, copy))?;
     ends::open(End::Backup(backup));
     ends::open(End::Protector(protector));

@@ -177,7 +177,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     fn hear_time(&mut self, now: Micros, said: TimeOfDay) {
         if self.clock.take(now, said) && self.clock.undated_until == Micros(0) {
-            self.node.tell_time(now, said.unix_ms);
+            self.node.set_time(now, said.unix_ms);
         }
     }
 
@@ -220,7 +220,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let time = self.time_of_day(self.now);
         let pause = if time.is_some() { PASS_ON } else { ASK_AGAIN };
         (self.clock.due, self.clock.leader) = (self.now.after(pause), leader);
-        if self.node.level() < DATED_SINCE {
+        if self.node.common_version() < DATED_SINCE {
             return;
         }
         let parcel = match time {
@@ -250,16 +250,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let untold = self.clock.untold.unwrap_or(now);
         self.clock.untold = time.is_none().then_some(untold);
         let is_untold = time.is_none() && now.since(untold) >= UNTOLD;
-        if self.node.level() < DATED_SINCE {
+        if self.node.common_version() < DATED_SINCE {
             // Once everybody knows of dates, the leader has a moment to see to the old events.
             self.clock.undated_until = now.after(LOOK).after(LOOK);
-            self.node.tell_time(now, 0);
+            self.node.set_time(now, 0);
         } else if is_untold {
-            self.node.tell_time(now, 0);
+            self.node.set_time(now, 0);
         } else if self.clock.undated_until != Micros(0) && now >= self.clock.undated_until {
             self.clock.undated_until = Micros(0);
             if let Some(time) = time {
-                self.node.tell_time(now, time.unix_ms);
+                self.node.set_time(now, time.unix_ms);
             }
         }
     }

@@ -10,7 +10,7 @@ use heapless::Vec;
 
 use super::{Agent, Hands};
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
-use crate::service::fetch::{Fetch, PATIENCE, State};
+use crate::service::fetch::{Fetch, State, TIMEOUT};
 use crate::service::{PIECE, Parcel, Unwanted, WINDOW, piece_range};
 use crate::state::ClusterState;
 use crate::state::types::{Digest, Image};
@@ -255,7 +255,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             } => self.take_piece(from, &digest, number, bytes, hands),
             Parcel::NotHere { digest } => {
                 // As if it had been silent for too long.
-                let long_ago = Micros(self.now.0.saturating_sub(PATIENCE.0));
+                let long_ago = Micros(self.now.0.saturating_sub(TIMEOUT.0));
                 if let Some(one) = &mut self.images.wanted
                     && let Party::Board(board) = from
                     && one.source == from

@@ -93,10 +93,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.loads.minded = Some(self.now);
         if let Some(load) = self.own_load(hands) {
             let own = self.node.board();
-            if self.node.level() >= KNOWN_SINCE {
+            if self.node.common_version() >= KNOWN_SINCE {
                 let mut room = [0; MAX_LOAD];
                 let load = written(Some(&load), &mut room);
-                for board in self.node.company().iter().filter(|it| *it != own) {
+                for board in self.node.live_boards().iter().filter(|it| *it != own) {
                     self.post(Party::Board(board), &Parcel::Load { load }, hands);
                 }
             }

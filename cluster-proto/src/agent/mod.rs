@@ -418,7 +418,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.settle(hands);
     }
 
-    /// A guest that runs here asks for another in-sync set of its volumes ([`Node::ask_for_set`]).
+    /// A guest that runs here asks for another in-sync set of its volumes ([`Node::request_in_sync_set`]).
     pub fn ask_for_set<H: Hands<B, G, D>>(
         &mut self,
         now: Micros,
@@ -428,7 +428,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ) {
         self.now = self.now.max(now);
         let (node, out) = node_and_out!(self, hands);
-        node.ask_for_set(now, copy, change, out);
+        node.request_in_sync_set(now, copy, change, out);
         self.ask_disk(hands);
         self.settle(hands);
     }

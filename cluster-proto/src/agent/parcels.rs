@@ -279,6 +279,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let fits = parcel.put(&mut writer).is_ok();
         assert!(fits, "every parcel fits a frame");
         let (node, out) = node_and_out!(self, hands);
-        node.send_parcel(to, writer.bytes(), out);
+        node.send_service_message(to, writer.bytes(), out);
     }
 }

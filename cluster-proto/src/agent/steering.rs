@@ -32,7 +32,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn steer<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
         let (now, term) = (self.now, self.node.term());
         let unix_ms = self.time_of_day(now).map(|time| time.unix_ms);
-        let may_steer = self.node.may_steer();
+        let may_steer = self.node.may_balance();
         let steering = &mut self.helm.steering;
         if may_steer && self.helm.term != term {
             self.helm.term = term;
@@ -43,7 +43,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         for guest in (0..G).map(|at| GuestId(at as u16)) {
             // Whoever leads next places guests at once, and by this.
             let wants = steering.balancer.wants(guest);
-            self.node.note_wants(guest, wants);
+            self.node.set_cpu_demand(guest, wants);
         }
         let load = |board| self.loads.recent(board, now);
         let resize = self
@@ -53,11 +53,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !may_steer {
             return;
         }
-        let step =
-            resize.or_else(|| steering.next(now, self.node.cluster_state(), self.node.is_sound()));
+        let step = resize.or_else(|| {
+            steering.next(
+                now,
+                self.node.cluster_state(),
+                self.node.is_fully_connected(),
+            )
+        });
         if let Some(step) = step {
             let (node, out) = node_and_out!(self, hands);
-            node.steer(step, out);
+            node.propose_balancing(step, out);
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::group_scaler::{GroupPolicy, GroupScaler, MemberSample};
 use crate::ids::{BoardId, GroupId, Micros};
 use crate::limits::GROUPS;
-use crate::node::sum;
+use crate::node::fnv1a;
 use crate::service::load::BoardLoad;
 use crate::state::ClusterState;
 use crate::state::types::{Command, ServiceChange};
@@ -35,7 +35,7 @@ impl GroupScaling {
         let mut resize = None;
         for id in GroupId::all() {
             let group = state.group(id).filter(|it| !it.deleting);
-            let name = group.map(|it| sum(it.spec.name.as_bytes()));
+            let name = group.map(|it| fnv1a(it.spec.name.as_bytes()));
             if core::mem::replace(&mut self.names[id.at()], name) != name {
                 self.scalers[id.at()] = GroupScaler::NEW;
             }

@@ -21,7 +21,7 @@ pub use rule::Rule;
 
 use crate::contention::contention_on;
 use crate::ids::{BoardId, GuestId, Micros, Span};
-use crate::limits::MOVES_A_DAY;
+use crate::limits::MIGRATIONS_PER_DAY;
 use crate::placement::{Verdict, displaces_backup, is_more_crowded, shares_cores, verdict_live};
 use crate::service::load::{BoardLoad, GuestLoad};
 use crate::shares::{keeps_promises, share_of};
@@ -149,7 +149,7 @@ struct GuestHistory {
     /// So often it was told of.
     reports: u32,
     /// When it was moved, the newest first.
-    moved: [Option<Micros>; MOVES_A_DAY],
+    moved: [Option<Micros>; MIGRATIONS_PER_DAY],
 }
 
 impl GuestHistory {
@@ -158,7 +158,7 @@ impl GuestHistory {
         demand: [0; 2],
         waited: 0,
         reports: 0,
-        moved: [None; MOVES_A_DAY],
+        moved: [None; MIGRATIONS_PER_DAY],
     };
 
     fn observe(&mut self, load: &GuestLoad) {
@@ -308,7 +308,8 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         let stays = state.is_to_stay(guest) && self.obeys(Rule::Stay);
         let is_tired = history.moved[0].is_some_and(|moved| now.since(moved) < COOLDOWN);
         let rests = is_tired && self.obeys(Rule::Rest);
-        let often = history.migrations_today(now) == MOVES_A_DAY && self.obeys(Rule::MovesADay);
+        let often =
+            history.migrations_today(now) == MIGRATIONS_PER_DAY && self.obeys(Rule::MovesADay);
         !stays && !rests && !often && !state.is_protected(guest)
     }
 

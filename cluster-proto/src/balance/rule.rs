@@ -11,7 +11,7 @@ pub enum Rule {
     Waiting,
     /// A guest that was moved, or whose move failed, is left alone for [`REST`](super::REST).
     Rest,
-    /// It is moved [so often](crate::limits::MOVES_A_DAY) in a day at most.
+    /// It is moved [so often](crate::limits::MIGRATIONS_PER_DAY) in a day at most.
     MovesADay,
     /// What a board said longer ago than [`FRESH`](super::FRESH) does not count.
     Fresh,

@@ -158,7 +158,7 @@ fn who_was_moved_rests_and_is_moved_four_times_a_day_at_most() {
             .all(|pair| pair[1].since(pair[0]) >= COOLDOWN)
     );
     let today = times.iter().filter(|time| time.0 < DAY.0).count();
-    assert!((2..=MOVES_A_DAY).contains(&today), "{today}");
+    assert!((2..=MIGRATIONS_PER_DAY).contains(&today), "{today}");
 }
 
 #[test]

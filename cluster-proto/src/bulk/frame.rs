@@ -8,12 +8,12 @@
 //! ```
 //! Little-endian; `length` is the body's. Kind 0 is a chunk: `number` is its own, the body its bytes. Kind 2 is a [part](Part) of one: `part` is which, from 0 on, and how many there are (a byte each; 0 in other frames). Kind 1 is what the receiver says: `number` is the first chunk that has not come, the body has
 //! the bits of those behind it (16 bytes) and the verdict (one: 0 going, 1 whole, from 2 on a [refusal](super::Refusal)). Kind 3 is what else it says, at most [`MAX_WORD`] bytes. The tag is over the header and the body's [digest](super::digest), under
-//! a key that is derived from the cluster's for this move ([`move_key`]): a frame of another move, or of another life, is nobody's. A stream [within a board](Key::within) has zeros there.
+//! a key that is derived from the cluster's for this move ([`migration_key`]): a frame of another move, or of another life, is nobody's. A stream [within a board](Key::within) has zeros there.
 
 use super::digest::Digest;
 use super::{CHUNK, Seen, Verdict};
 use crate::ids::{Epoch, Era, GuestId, MigrationId};
-use crate::wire::auth::{LifeKey, TAG, is_tag, move_key, tag};
+use crate::wire::auth::{IncarnationKey, TAG, is_tag, migration_key, tag};
 
 /// The format's number.
 const VERSION: u8 = 3;
@@ -100,7 +100,7 @@ impl Secret {
             name,
             cluster: self.cluster,
             secret: Some((
-                move_key(&self.key, era, name.guest, name.id),
+                migration_key(&self.key, era, name.guest, name.id),
                 self.digest.clone(),
             )),
         }
@@ -113,7 +113,7 @@ pub struct Key {
     name: Name,
     cluster: u32,
     /// None if that is the way by which they come.
-    secret: Option<(LifeKey, Digest)>,
+    secret: Option<(IncarnationKey, Digest)>,
 }
 
 impl core::fmt::Debug for Key {

@@ -50,8 +50,8 @@ pub struct Outgoing<R> {
 
 impl Chunk {
     /// Whether it is taken for lost, where the other end may take so long to answer.
-    fn is_lost(&self, now: Micros, patience: Span) -> bool {
-        !self.seen && (self.late >= LATE || now.since(self.sent) >= patience)
+    fn is_lost(&self, now: Micros, timeout: Span) -> bool {
+        !self.seen && (self.late >= LATE || now.since(self.sent) >= timeout)
     }
 }
 
@@ -281,32 +281,32 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Outgoing<R> {
         }
     }
 
-    fn patience(&self) -> Span {
+    fn timeout(&self) -> Span {
         Span((2 * self.round_trip.0 + GRACE.0) << self.backoff)
     }
 
     /// Whether the way seems to have lost a chunk. The first one also goes again while the other end says that it cannot take it yet.
     pub fn has_lost(&self, now: Micros) -> bool {
-        let (ring, patience) = (self.ring.as_ref(), self.patience());
+        let (ring, timeout) = (self.ring.as_ref(), self.timeout());
         let mut unseen = (self.first..self.next).map(|number| &ring[number as usize % ring.len()]);
         let is_answered = |chunk: &Chunk| self.first == 0 && self.heard > chunk.sent;
-        unseen.any(|chunk| chunk.is_lost(now, patience) && !is_answered(chunk))
+        unseen.any(|chunk| chunk.is_lost(now, timeout) && !is_answered(chunk))
     }
 
     /// A chunk that is taken for lost, and to be sent again now.
     pub fn next_lost(&mut self, now: Micros) -> Option<u32> {
-        let patience = self.patience();
+        let timeout = self.timeout();
         for number in self.first..self.next {
             let chunk = self.chunk(number);
-            if !chunk.is_lost(now, patience) {
+            if !chunk.is_lost(now, timeout) {
                 continue;
             }
-            let silent = now.since(chunk.sent) >= patience;
+            let silent = now.since(chunk.sent) >= timeout;
             self.judge(number);
             let chunk = self.chunk(number);
             (chunk.before, chunk.sent, chunk.late) = (chunk.sent, now, 0);
             self.repeats += 1;
-            if silent && now.since(self.shrunk) >= patience {
+            if silent && now.since(self.shrunk) >= timeout {
                 self.shrunk = now;
                 self.backoff = (self.backoff + 1).min(MAX_BACKOFF);
                 self.window = (self.window / 2).max(LEAST_WINDOW.min(self.window));
@@ -360,6 +360,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Outgoing<R> {
             .filter(|chunk| !chunk.seen)
             .map(|chunk| chunk.sent)
             .min();
-        oldest.map_or(Micros(u64::MAX), |sent| sent.after(self.patience()))
+        oldest.map_or(Micros(u64::MAX), |sent| sent.after(self.timeout()))
     }
 }

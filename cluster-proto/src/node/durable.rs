@@ -4,7 +4,7 @@
 //! turns up with less.
 
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, Index, Memory, Micros};
+use crate::ids::{BoardId, BoardSet, Index, Micros, StorageId};
 use crate::limits::{DURABLE_REPEAT, DURABLE_SAVE_DELAY};
 use crate::wire::auth::Authenticator;
 use crate::wire::note::Note;
@@ -13,7 +13,7 @@ use crate::wire::note::Note;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Announced<const B: usize> {
     /// By board: the memory that announced, and its highest index.
-    indexes: [(Memory, Index); B],
+    indexes: [(StorageId, Index); B],
     /// The boards whose index is not in the journal yet, and when it is to be written.
     unsaved: Option<(BoardSet, Micros)>,
     /// This voter's own last announcement, and when it is to be repeated.
@@ -22,22 +22,22 @@ pub(super) struct Announced<const B: usize> {
 
 impl<const B: usize> Announced<B> {
     pub const NONE: Self = Self {
-        indexes: [(Memory(0), Index(0)); B],
+        indexes: [(StorageId(0), Index(0)); B],
         unsaved: None,
         own: (Index(0), Micros(0)),
     };
 
-    /// The highest index that `memory` on `board` has announced, if any.
-    pub fn of(&self, board: BoardId, memory: Memory) -> Option<Index> {
+    /// The highest index that `storage_id` on `board` has announced, if any.
+    pub fn of(&self, board: BoardId, storage_id: StorageId) -> Option<Index> {
         let &(known, index) = self.indexes.get(board.at())?;
-        (known == memory && index.0 > 0).then_some(index)
+        (known == storage_id && index.0 > 0).then_some(index)
     }
 
     /// Records an announcement. Returns whether it is higher than those before, or by another memory.
-    pub fn raise(&mut self, board: BoardId, memory: Memory, index: Index) -> bool {
-        let is_higher = self.of(board, memory) < Some(index);
+    pub fn raise(&mut self, board: BoardId, storage_id: StorageId, index: Index) -> bool {
+        let is_higher = self.of(board, storage_id) < Some(index);
         let slot = self.indexes.get_mut(board.at()).filter(|_| is_higher);
-        slot.map(|slot| *slot = (memory, index)).is_some()
+        slot.map(|slot| *slot = (storage_id, index)).is_some()
     }
 }
 
@@ -57,11 +57,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// `board` has announced `index` in the heartbeat that was just taken in.
     pub(super) fn on_durable(&mut self, board: BoardId, index: Index) {
-        let seated = self.config.memory(board).filter(|memory| memory.0 != 0);
-        let Some(memory) = seated.filter(|memory| self.remembers(board, *memory)) else {
+        let seated = self
+            .config
+            .storage_id(board)
+            .filter(|storage_id| storage_id.0 != 0);
+        let Some(storage_id) = seated.filter(|storage_id| self.has_storage_id(board, *storage_id))
+        else {
             return;
         };
-        if self.announced.raise(board, memory, index) {
+        if self.announced.raise(board, storage_id, index) {
             let first = (BoardSet(0), self.now.after(DURABLE_SAVE_DELAY));
             let (boards, _) = self.announced.unsaved.get_or_insert(first);
             boards.set(board, true);
@@ -81,11 +85,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let announced = self.announced.indexes.iter().zip(&self.peers);
         // A board that was removed gives its own state up when the voters have none, so then nothing would be left.
         let is_member = || self.cluster_state.board(self.board).is_some();
-        announced.filter_map(move |(&(memory, index), peer)| {
+        announced.filter_map(move |(&(storage_id, index), peer)| {
             let status = peer.status.as_ref()?;
             let is_behind =
-                status.last < index && (status.era, status.memory) == (self.era, memory);
-            (is_behind && is_member()).then_some(Note::Behind { memory, index })
+                status.last < index && (status.era, status.memory) == (self.era, storage_id);
+            (is_behind && is_member()).then_some(Note::Behind {
+                memory: storage_id,
+                index,
+            })
         })
     }
 
@@ -96,17 +103,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.mutated(super::Mutation::AnnouncedIgnored) {
             return false;
         }
-        self.config.members().any(|(_, board, memory)| {
-            let has_forgotten = || self.heard_of(board).is_some_and(|it| it.memory != memory);
-            self.announced.of(board, memory) > Some(last) && !has_forgotten()
+        self.config.members().any(|(_, board, storage_id)| {
+            let has_forgotten = || {
+                self.live_status(board)
+                    .is_some_and(|it| it.memory != storage_id)
+            };
+            self.announced.of(board, storage_id) > Some(last) && !has_forgotten()
         })
     }
 
-    /// `board` says that the log of `memory` once reached `index`.
+    /// `board` says that the log of `storage_id` once reached `index`.
     pub(super) fn on_behind(
         &mut self,
         board: BoardId,
-        memory: Memory,
+        storage_id: StorageId,
         index: Index,
         out: &mut dyn Sink,
     ) {
@@ -116,7 +126,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let status = self.peers.get(board.at()).and_then(|it| it.status.as_ref());
         let is_same_era = status.is_some_and(|status| status.era == self.era);
-        if is_same_era && memory == self.memory && self.log.last() < index {
+        if is_same_era && storage_id == self.storage_id && self.log.last() < index {
             self.drop_journal(out);
         }
     }
@@ -125,8 +135,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn drop_journal(&mut self, out: &mut dyn Sink) {
         self.counters.journals_dropped += 1;
         self.destroy_copies(out);
-        let memory = self.new_memory();
-        self.forget(memory);
-        self.persist_anew(out);
+        let storage_id = self.new_storage_id();
+        self.reset_replicated_state(storage_id);
+        self.restart_journal(out);
     }
 }

@@ -7,8 +7,8 @@ use crate::lease::Grant;
 use crate::limits::{DRIFT_PPM, HEARTBEAT};
 #[cfg(doc)]
 use crate::node::Node;
-use crate::pace::Pace;
 use crate::state::types::{Capacity, Outcome, Protection, Reason, RequestId};
+use crate::timing::Timing;
 use crate::wire::frame::{Party, Recipient};
 
 /// What a node needs to know of itself.
@@ -35,9 +35,9 @@ pub struct Setup {
     /// Between two heartbeats.
     pub heartbeat: Span,
     /// How patient its package says the cluster is to be.
-    pub pace: Pace,
+    pub pace: Timing,
     /// How patient it may have been before: a former life may have promised for so long.
-    pub former_pace: Pace,
+    pub former_pace: Timing,
     /// The bound on clock drift in parts per million.
     pub drift_ppm: u32,
     /// Which deliberate fault to make.
@@ -60,8 +60,8 @@ impl Setup {
             edition: 0,
             journal: false,
             heartbeat: HEARTBEAT,
-            pace: Pace::USUAL,
-            former_pace: Pace::USUAL,
+            pace: Timing::DEFAULT,
+            former_pace: Timing::DEFAULT,
             drift_ppm: DRIFT_PPM,
             #[cfg(feature = "mutations")]
             mutation: None,
@@ -77,7 +77,7 @@ pub enum Mutation {
     LeaseWithoutDrift,
     /// An acknowledgement says that it is backed by a promise, and is not.
     EmptyPromise,
-    /// Whoever sits on a board with a seat is counted, whatever it remembers.
+    /// Whoever sits on a board with a voter slot is counted, whatever it remembers.
     AmnesiacCounts,
     /// A voter forgets for whom it voted.
     VoteForgotten,

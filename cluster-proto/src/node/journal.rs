@@ -5,7 +5,7 @@
 
 use super::recovery::Recovery;
 use super::{Effect, Journal, Node, Sink};
-use crate::ids::{BoardId, BoardSet, Era, Index, Memory, Term};
+use crate::ids::{BoardId, BoardSet, Era, Index, StorageId, Term};
 use crate::limits::{MAX_RECORD, PAYLOAD, SECTOR_BODY};
 use crate::state::page::Cursor;
 use crate::state::types::Entry;
@@ -13,7 +13,7 @@ use crate::wire::auth::Authenticator;
 use crate::wire::codec::{Malformed, Reader, Wire, Writer, tagged};
 
 /// Bytes of a record's checksum.
-const SUM: usize = 8;
+const CHECKSUM_BYTES: usize = 8;
 /// Marks a [`Record::Cut`] that holds another voter's announced index instead. Older releases refuse a journal with a
 /// record of an unknown kind, but take this for a cut beyond the end of the log.
 const ANNOUNCED: u64 = 1 << 63;
@@ -28,7 +28,7 @@ tagged! {
             /// In which history.
             era: Era,
             /// Its name.
-            memory: Memory,
+            storage_id: StorageId,
             /// Of which board.
             board: BoardId,
         },
@@ -74,7 +74,7 @@ pub enum JournalError {
 
 /// What a journal gave back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Recall {
+pub enum Recovered {
     /// There was nothing in it.
     Nothing,
     /// The memory goes on.
@@ -82,7 +82,7 @@ pub enum Recall {
 }
 
 /// FNV-1a: against damage, not against people.
-pub(crate) fn sum(bytes: &[u8]) -> u64 {
+pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |sum: u64, byte| {
         (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
     })
@@ -91,14 +91,16 @@ pub(crate) fn sum(bytes: &[u8]) -> u64 {
 /// Whether a record was not written to its end: that is missing, or zeros. A vote may rest on any other.
 fn is_torn(record: &[u8]) -> bool {
     record
-        .last_chunk::<SUM>()
-        .is_none_or(|sum| *sum == [0; SUM])
+        .last_chunk::<CHECKSUM_BYTES>()
+        .is_none_or(|sum| *sum == [0; CHECKSUM_BYTES])
 }
 
 /// The record's value and what follows it, if its checksum is right.
 fn read(record: &[u8]) -> Result<(Record, &[u8]), Malformed> {
-    let (body, checksum) = record.split_last_chunk::<SUM>().ok_or(Malformed::Short)?;
-    if sum(body).to_le_bytes() != *checksum {
+    let (body, checksum) = record
+        .split_last_chunk::<CHECKSUM_BYTES>()
+        .ok_or(Malformed::Short)?;
+    if fnv1a(body).to_le_bytes() != *checksum {
         return Err(Malformed::Range);
     }
     let mut from = Reader::new(body);
@@ -116,14 +118,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let mut buffer = [0; MAX_RECORD];
         let mut to = Writer::new(&mut buffer);
         let written = head.put(&mut to).and_then(|()| to.put(rest));
-        let checksum = sum(to.bytes());
+        let checksum = fnv1a(to.bytes());
         if written.and_then(|()| checksum.put(&mut to)).is_err() {
             debug_assert!(false, "a record outgrew its buffer");
             return;
         }
         let sectors = to.used() / SECTOR_BODY + 1;
         self.journal_growth = self.journal_growth.saturating_add(sectors as u32);
-        self.stable.wrote();
+        self.stable.on_record();
         out.emit(Effect::Persist {
             place,
             record: to.bytes(),
@@ -136,12 +138,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 Journal::Append,
                 &Record::Voted {
                     term: self.term,
-                    voted: self.voted,
+                    voted: self.voted_for,
                 },
                 &[],
                 out,
             );
-            self.stable.voted();
+            self.stable.on_vote();
         }
     }
 
@@ -150,14 +152,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && let Some(entry) = self.log.get(index).cloned()
         {
             self.record(Journal::Append, &Record::Kept { index, entry }, &[], out);
-            self.stable.kept(index);
+            self.stable.on_entry(index);
         }
     }
 
-    pub(super) fn persist_cut(&mut self, from: Index, out: &mut dyn Sink) {
+    pub(super) fn persist_truncation(&mut self, from: Index, out: &mut dyn Sink) {
         if self.journaled {
             self.record(Journal::Append, &Record::Cut { from }, &[], out);
-            self.stable.cut(from);
+            self.stable.on_truncate(from);
         }
     }
 
@@ -169,9 +171,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         // These few bytes go to the disk at once, in one sector.
         let growth = self.journal_growth.saturating_add(1);
-        let seats = self.config;
-        for (_, board, memory) in seats.members().filter(|seat| boards.has(seat.1)) {
-            if let Some(index) = self.announced.of(board, memory) {
+        let membership = self.config;
+        for (_, board, storage_id) in membership.members().filter(|slot| boards.has(slot.1)) {
+            if let Some(index) = self.announced.of(board, storage_id) {
                 let from = Index(ANNOUNCED | u64::from(board.0) << ANNOUNCED_INDEX_BITS | index.0);
                 self.record(Journal::Append, &Record::Cut { from }, &[], out);
                 self.journal_growth = growth;
@@ -179,20 +181,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Reads back what [`Self::persist_announced`] wrote. It is about the memory that had the seat at that time.
-    fn recall_announced(&mut self, packed: u64) {
+    /// Reads back what [`Self::persist_announced`] wrote. It is about the memory that had the voter slot at that time.
+    fn replay_announced(&mut self, packed: u64) {
         // Seven bits are left.
         let board = BoardId(((packed & !ANNOUNCED) >> ANNOUNCED_INDEX_BITS) as u8);
         let index = Index(packed & ((1 << ANNOUNCED_INDEX_BITS) - 1));
         let newest = self.log.newest_membership(self.cluster_state.seats_at);
-        let seats = newest.map_or(self.cluster_state.seats, |(_, seats)| seats);
-        if let Some(memory) = seats.memory(board) {
-            self.announced.raise(board, memory, index);
+        let membership = newest.map_or(self.cluster_state.seats, |(_, membership)| membership);
+        if let Some(storage_id) = membership.storage_id(board) {
+            self.announced.raise(board, storage_id, index);
         }
     }
 
     /// Begins a new journal with a memory that is not what the old one says.
-    pub(super) fn persist_anew(&mut self, out: &mut dyn Sink) {
+    pub(super) fn restart_journal(&mut self, out: &mut dyn Sink) {
         self.persist_snapshot(out);
         self.stable.restart(self.log.last());
     }
@@ -205,7 +207,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.journaled_commit = self.cluster_state.index;
         let identity = Record::Identity {
             era: self.era,
-            memory: self.memory,
+            storage_id: self.storage_id,
             board: self.board,
         };
         self.record(Journal::Begin, &identity, &[], out);
@@ -233,7 +235,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Journal::Complete,
             &Record::Voted {
                 term: self.term,
-                voted: self.voted,
+                voted: self.voted_for,
             },
             &[],
             out,
@@ -242,7 +244,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Writes what is agreed and applied, so that a log that goes on because of it can be read back.
-    pub(super) fn note_agreed(&mut self, out: &mut dyn Sink) {
+    pub(super) fn persist_commit(&mut self, out: &mut dyn Sink) {
         if self.journaled && self.journaled_commit < self.cluster_state.index {
             self.journaled_commit = self.cluster_state.index;
             self.record(
@@ -257,9 +259,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Notes now and then what is agreed, so that a recalled log is not full of what nobody knows to be.
-    pub(super) fn note_agreed_at_times(&mut self, out: &mut dyn Sink) {
+    pub(super) fn persist_commit_if_due(&mut self, out: &mut dyn Sink) {
         if self.commit.0 - self.journaled_commit.0 >= L as u64 / 8 {
-            self.note_agreed(out);
+            self.persist_commit(out);
         }
     }
 
@@ -268,10 +270,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ///
     /// # Errors
     /// [`JournalError`] when the memory is not whole. The node is then of no use before it is booted again.
-    pub fn recall<'a>(
+    pub fn replay_journal<'a>(
         &mut self,
         records: impl IntoIterator<Item = &'a [u8]>,
-    ) -> Result<Recall, JournalError> {
+    ) -> Result<Recovered, JournalError> {
         let mut records = records.into_iter().peekable();
         let mut known = false;
         while let Some(record) = records.next() {
@@ -287,13 +289,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 return Err(JournalError::Disorder);
             }
             known = true;
-            self.recall_one(head, rest)?;
+            self.replay_record(head, rest)?;
         }
         if !known || self.era.is_blank() {
-            return Ok(Recall::Nothing);
+            return Ok(Recovered::Nothing);
         }
         self.commit = self.cluster_state.index;
-        self.stable.recalled(self.log.last());
+        self.stable.on_replay(self.log.last());
         self.find_config();
         self.find_fences();
         self.after_apply();
@@ -305,25 +307,29 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         {
             self.recovery = None;
         }
-        Ok(Recall::Remembered)
+        Ok(Recovered::Remembered)
     }
 
-    fn recall_one(&mut self, head: Record, rest: &[u8]) -> Result<(), JournalError> {
+    fn replay_record(&mut self, head: Record, rest: &[u8]) -> Result<(), JournalError> {
         match head {
-            Record::Identity { era, memory, board } => {
+            Record::Identity {
+                era,
+                storage_id,
+                board,
+            } => {
                 let is_foreign = board != self.board;
                 #[cfg(feature = "mutations")]
                 let is_foreign = is_foreign && !self.mutated(super::Mutation::ForeignJournalTaken);
                 if is_foreign {
                     return Err(JournalError::Foreign);
                 }
-                self.leave_history(memory);
+                self.leave_era(storage_id);
                 self.era = era;
                 self.newest_generation = era.generation;
             }
             Record::Page {} => {
-                if self.virgin {
-                    self.virgin = false;
+                if self.has_initial_state {
+                    self.has_initial_state = false;
                     self.cluster_state.clear();
                 }
                 self.cluster_state
@@ -342,8 +348,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 }
                 self.log.push(entry).map_err(|_| JournalError::Disorder)?;
             }
-            Record::Voted { term, voted } => (self.term, self.voted) = (term, voted),
-            Record::Cut { from } if from.0 & ANNOUNCED != 0 => self.recall_announced(from.0),
+            Record::Voted { term, voted } => (self.term, self.voted_for) = (term, voted),
+            Record::Cut { from } if from.0 & ANNOUNCED != 0 => self.replay_announced(from.0),
             Record::Cut { from } => self.log.truncate(from),
             Record::Agreed { commit } => {
                 while self.cluster_state.index < commit {

@@ -5,7 +5,7 @@
 
 use super::Node;
 use crate::ids::{BoardId, Incarnation};
-use crate::wire::auth::{Authenticator, LifeKey, cluster_tag};
+use crate::wire::auth::{Authenticator, IncarnationKey, cluster_tag};
 use crate::wire::frame::{self, Party, Recipient, Refusal, View};
 use crate::wire::message::Message;
 
@@ -38,24 +38,24 @@ pub(super) enum KeyAge {
 
 /// What frames need under one key.
 #[derive(Clone, Hash)]
-pub(super) struct Keyed<A> {
+pub(super) struct KeyContext<A> {
     pub auth: A,
     pub cluster: u32,
-    pub own_life: LifeKey,
+    pub own_key: IncarnationKey,
 }
 
-impl<A: Authenticator> Keyed<A> {
+impl<A: Authenticator> KeyContext<A> {
     pub const BLANK: Self = Self {
         auth: A::BLANK,
         cluster: 0,
-        own_life: LifeKey([0; 16]),
+        own_key: IncarnationKey([0; 16]),
     };
 
     fn new(key: &FrameKey, (board, incarnation): (BoardId, Incarnation)) -> Self {
         let mut auth = A::BLANK;
         auth.set_key(&key.key);
         Self {
-            own_life: auth.life(board.0, incarnation),
+            own_key: auth.life(board.0, incarnation),
             auth,
             cluster: key.cluster,
         }
@@ -65,13 +65,13 @@ impl<A: Authenticator> Keyed<A> {
 /// All keys that count.
 #[derive(Clone, Hash)]
 pub(super) struct Keys<A> {
-    present: Keyed<A>,
-    former: Option<Keyed<A>>,
+    present: KeyContext<A>,
+    former: Option<KeyContext<A>>,
 }
 
 impl<A: Authenticator> Keys<A> {
     pub const BLANK: Self = Self {
-        present: Keyed::BLANK,
+        present: KeyContext::BLANK,
         former: None,
     };
 
@@ -82,13 +82,13 @@ impl<A: Authenticator> Keys<A> {
         life: (BoardId, Incarnation),
     ) -> Self {
         Self {
-            present: Keyed::new(present, life),
-            former: former.map(|key| Keyed::new(key, life)),
+            present: KeyContext::new(present, life),
+            former: former.map(|key| KeyContext::new(key, life)),
         }
     }
 
     /// What frames need under that key. A former one that does not count any more is never asked for.
-    pub fn of(&self, age: KeyAge) -> &Keyed<A> {
+    pub fn of(&self, age: KeyAge) -> &KeyContext<A> {
         match (age, &self.former) {
             (KeyAge::Former, Some(former)) => former,
             _ => &self.present,
@@ -116,7 +116,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whether `message` goes out to `to` under that key, too.
-    pub(super) fn goes_under(&self, age: KeyAge, to: Recipient, message: &Message<'_>) -> bool {
+    pub(super) fn is_sent_under(&self, age: KeyAge, to: Recipient, message: &Message<'_>) -> bool {
         if self.keys.former.is_none() {
             return age == KeyAge::Present;
         }

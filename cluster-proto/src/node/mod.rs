@@ -1,81 +1,81 @@
 //! The whole protocol of one board as one state machine. Time, frames, local events and commands go in; effects come out.
 //!
 //! Read [`Setup`] and [`Effect`] first, then the inputs ([`Node::boot`], [`Node::tick`], [`Node::receive`], [`Node::local`],
-//! [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session` (who lives now), `keys` (under which key), `founding`
-//! (the first agreement) and `reform` and `returns` (a new one, by order or by itself), `vote`, `replicate` (the log),
-//! `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `agent`
-//! (this board's copies of guests), `moves` (copies that move while they run), `replicas` and `readiness` (their
-//! volumes), `backups` (their copies on other boards), `lead` (what a leader does), `seats` (who votes), `dates` (when
-//! things happened), `pace` (how patient the cluster is), `operate` (operators' commands), `operators` (their
+//! [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session` (who lives now), `keys` (under which key), `bootstrap`
+//! (the first agreement) and `reform` and `auto_reform` (a new one, by order or by itself), `election`, `log_replication` (the log),
+//! `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `guests`
+//! (this board's copies of guests), `migration` (copies that move while they run), `replicas` and `readiness` (their
+//! volumes), `standbys` (their copies on other boards), `lead` (what a leader does), `seats` (who votes), `timestamps` (when
+//! things happened), `pace` (how patient the cluster is), `requests` (operators' commands), `operators` (their
 //! sessions), `journal` (memory that survives), `stable` (what waits for it), `durable` and `recovery` (a journal that
 //! is older than it should be), `services` (announcers and back ends), `spreading` (soft anti-affinity).
 
-mod agent;
-mod backups;
-mod beat;
-mod copy;
-mod dates;
+mod auto_reform;
+mod balancing;
+mod bootstrap;
 mod durable;
-mod founding;
+mod election;
+mod guest_copy;
+mod guests;
+mod heartbeat;
 mod interface;
 mod journal;
 mod keys;
-mod lead;
-mod moves;
-mod operate;
+mod leader;
+mod log_replication;
+mod membership;
+mod migration;
 mod operators;
-mod pace;
 mod paths;
 mod readiness;
 mod recovery;
 mod reform;
 mod replicas;
-mod replicate;
-mod returns;
-mod seats;
+mod requests;
 mod services;
 mod session;
 mod snapshot;
 mod spreading;
 mod stable;
+mod standbys;
 mod state;
-mod steer;
+mod timestamps;
+mod timing;
 mod unicast;
-mod vote;
 
-pub use copy::CopyState;
+pub use guest_copy::CopyState;
 #[cfg(feature = "mutations")]
 pub use interface::Mutation;
 pub use interface::{Effect, Journal, Local, Setup, Sink};
-pub(crate) use journal::sum;
-pub use journal::{JournalError, Recall};
+pub(crate) use journal::fnv1a;
+pub use journal::{JournalError, Recovered};
 pub use keys::FrameKey;
-pub use moves::Arrival;
+pub use migration::Arrival;
 pub use paths::{LinkState, Path};
-pub(crate) use session::take_number;
+pub(crate) use session::accept_sequence;
 pub(crate) use state::Random;
 pub use state::{Counters, PeerView};
 
 use crate::ids::{
-    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Memory, Micros, Span, Term,
+    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Micros, Span, StorageId, Term,
 };
 use crate::lease::{Grant, Lease, Promises, promise_span};
 use crate::log::Log;
-use crate::pace::Pace;
 use crate::state::ClusterState;
 use crate::state::settings::ClusterSettings;
-use crate::state::types::{Capacity, Name, Operation, RequestId, Seats};
+use crate::state::types::{Capacity, Membership, Name, Operation, RequestId};
+use crate::timing::Timing;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
 use crate::wire::message::{Message, Role};
-use copy::{Backoff, GuestCopy, Seen};
 use durable::Announced;
+use guest_copy::{Backoff, CopyReport, GuestCopy};
 use keys::Keys;
 use readiness::OwnVolumes;
 use recovery::Recovery;
 use services::ServiceState;
 use stable::Stable;
-use state::{Forwarding, Founding, Intake, Peer, Tally};
+use state::{BootstrapState, Forwarding, IncomingSnapshot, Peer, VoteTally};
 
 /// The state machine of one board: `B` boards, `G` guests, `D` volumes, `L` log entries.
 #[derive(Clone, Hash)]
@@ -88,81 +88,81 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     capacity: Capacity,
     manifest: u64,
     /// The checksum of the whole first cluster state.
-    first_sum: u64,
+    initial_checksum: u64,
     /// The edition of the description in its package, what that calls this board, and whether it is a witness there.
     edition: u32,
-    own: (Name, bool),
+    identity: (Name, bool),
     /// Who votes by its package, and whom that names.
-    described: Seats,
-    named: BoardSet,
+    configured_membership: Membership,
+    configured_boards: BoardSet,
     /// The other boards on the cluster's own link, if this board is on it.
     links: BoardSet,
     /// Whether what it draws may be no random numbers.
-    is_nameless: bool,
+    lacks_entropy: bool,
     /// When it asked last to be made known.
-    introduced: Micros,
+    introduced_at: Micros,
     journaled: bool,
     heartbeat: Span,
     drift_ppm: u32,
     /// How patient its package says that the cluster is to be, and how patient it is.
-    described_pace: Pace,
-    pace: Pace,
-    promise: Span,
+    configured_timing: Timing,
+    timing: Timing,
+    promise_span: Span,
     #[cfg(feature = "mutations")]
     mutation: Option<Mutation>,
 
-    booted: Micros,
+    booted_at: Micros,
     /// When every promise of a former life has run out.
-    free_at: Micros,
+    old_promises_end: Micros,
     now: Micros,
-    memory: Memory,
+    storage_id: StorageId,
     era: Era,
     newest_generation: u32,
     /// Whether the cluster state is still the manifest's.
-    virgin: bool,
-    founding: Founding,
+    has_initial_state: bool,
+    bootstrap: BootstrapState,
     /// Since when nothing but [`RETURN_PAUSE`](crate::limits::RETURN_PAUSE) keeps it from returning.
     returns_since: Option<Micros>,
     era_heard: Micros,
     /// Another history whose leader is heard: since when, and when last.
-    foreign: (Era, Micros, Micros),
+    foreign_era: (Era, Micros, Micros),
 
     term: Term,
-    voted: Option<BoardId>,
+    voted_for: Option<BoardId>,
     role: Role,
     leader: Option<BoardId>,
     leader_heard: Micros,
     /// Who would vote for this board in the next term,
-    backers: Tally,
+    pre_votes: VoteTally,
     /// and who has voted for it in the present one, if it stood.
-    votes: Tally,
+    votes: VoteTally,
     election_at: Micros,
     /// The first entry of the own term, while leading.
-    begun: Index,
+    term_start: Index,
     led_since: Micros,
     /// When it last went on after a pause in which it could hear nobody.
     woke_at: Micros,
     /// When it last knew of no voter that reaches more boards, while leading.
-    matchless_at: Micros,
+    best_connected_at: Micros,
     /// The newest event that is not dated yet, and since when it is known, while leading.
     undated: (Index, Micros),
     /// A moment of this board's clock, and how late it was then: milliseconds since 1970 (UTC).
-    wall: Option<(Micros, u64)>,
+    wall_clock: Option<(Micros, u64)>,
     /// Up to where the log is known to be the present leader's, while following.
     verified: Index,
 
     log: Log<L>,
     commit: Index,
-    config: Seats,
+    config: Membership,
     config_at: Index,
     /// Who is not counted in what commits the newest configuration.
     newcomer: Option<BoardId>,
     cluster_state: ClusterState<B, G, D>,
     /// While leading, the cluster state that is being sent; else the one that is being received.
     staging: ClusterState<B, G, D>,
-    intake: Intake,
+    incoming_snapshot: IncomingSnapshot,
     /// The snapshot in `staging` that is being sent; zero: none.
-    sending: Index,
+    outgoing_snapshot: Index,
     /// Sectors that the journal may have grown by since it was begun.
     journal_growth: u32,
     stable: Stable,
@@ -180,30 +180,30 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
 
     promises: Promises<B>,
     pending_fences: BoardSet,
-    unwanted: BoardSet,
+    to_fence: BoardSet,
     /// What guests want of the cores, thousandths of one, as far as this board's driver knows.
-    wants: [Option<u16>; G],
+    cpu_demand: [Option<u16>; G],
     lease: Lease,
     leaseless_since: Micros,
     froze_at: Micros,
     confirmed: Micros,
     copies: [GuestCopy; G],
     /// Since when a guest waits for a replica of its volumes that may have more than those that are there.
-    lacking: [Micros; G],
+    replica_wait_since: [Micros; G],
     volumes: OwnVolumes,
     /// The in-sync sets for which copies here ask.
-    sets: heapless::Vec<replicas::Asked, { crate::limits::BOARD_REPLICAS }>,
+    set_requests: heapless::Vec<replicas::SetRequest, { crate::limits::BOARD_REPLICAS }>,
     backoff: [Backoff; G],
-    move_backoff: [Backoff; G],
+    migration_backoff: [Backoff; G],
     backup_backoff: [Backoff; G],
     services: ServiceState<G>,
 
-    beat_at: Micros,
+    heartbeat_at: Micros,
     lead_at: Micros,
     /// Whether something changed that the agent or the leader should look at.
-    stirred: bool,
+    dirty: bool,
     /// When the leader is next told of backups. Guests' output may wait for that, so it does not wait for a heartbeat.
-    backups_at: Option<Micros>,
+    standbys_at: Option<Micros>,
     counters: Counters,
 }
 
@@ -224,57 +224,57 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             random: Random(0),
             capacity: Capacity::NONE,
             manifest: 0,
-            first_sum: 0,
+            initial_checksum: 0,
             edition: 0,
-            own: (Name::new(), false),
-            described: Seats::NONE,
-            named: BoardSet(0),
+            identity: (Name::new(), false),
+            configured_membership: Membership::NONE,
+            configured_boards: BoardSet(0),
             links: BoardSet(0),
-            is_nameless: false,
-            introduced: Micros(0),
+            lacks_entropy: false,
+            introduced_at: Micros(0),
             journaled: false,
             heartbeat: Span(0),
             drift_ppm: 0,
-            described_pace: Pace::USUAL,
-            pace: Pace::USUAL,
-            promise: Span(0),
+            configured_timing: Timing::DEFAULT,
+            timing: Timing::DEFAULT,
+            promise_span: Span(0),
             #[cfg(feature = "mutations")]
             mutation: None,
-            booted: Micros(0),
-            free_at: Micros(0),
+            booted_at: Micros(0),
+            old_promises_end: Micros(0),
             now: Micros(0),
-            memory: Memory(0),
+            storage_id: StorageId(0),
             era: Era::BLANK,
             newest_generation: 0,
-            virgin: true,
-            founding: Founding::NONE,
+            has_initial_state: true,
+            bootstrap: BootstrapState::NONE,
             returns_since: None,
             era_heard: Micros(0),
-            foreign: (Era::BLANK, Micros(0), Micros(0)),
+            foreign_era: (Era::BLANK, Micros(0), Micros(0)),
             term: Term(0),
-            voted: None,
+            voted_for: None,
             role: Role::Follower,
             leader: None,
             leader_heard: Micros(0),
-            backers: Tally::NONE,
-            votes: Tally::NONE,
+            pre_votes: VoteTally::NONE,
+            votes: VoteTally::NONE,
             election_at: Micros(0),
-            begun: Index(0),
+            term_start: Index(0),
             led_since: Micros(0),
             woke_at: Micros(0),
-            matchless_at: Micros(0),
+            best_connected_at: Micros(0),
             undated: (Index(0), Micros(0)),
-            wall: None,
+            wall_clock: None,
             verified: Index(0),
             log: Log::NEW,
             commit: Index(0),
-            config: Seats::NONE,
+            config: Membership::NONE,
             config_at: Index(0),
             newcomer: None,
             cluster_state: ClusterState::new(),
             staging: ClusterState::new(),
-            intake: Intake::NONE,
-            sending: Index(0),
+            incoming_snapshot: IncomingSnapshot::NONE,
+            outgoing_snapshot: Index(0),
             journal_growth: 0,
             stable: Stable::NEW,
             journaled_commit: Index(0),
@@ -286,31 +286,31 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             forwards: heapless::Vec::new(),
             promises: Promises::NEW,
             pending_fences: BoardSet(0),
-            unwanted: BoardSet(0),
-            wants: [None; G],
+            to_fence: BoardSet(0),
+            cpu_demand: [None; G],
             lease: Lease::NEW,
             leaseless_since: Micros(0),
             froze_at: Micros(0),
             confirmed: Micros(0),
             copies: [const { GuestCopy::NONE }; G],
-            lacking: [const { Micros(0) }; G],
+            replica_wait_since: [const { Micros(0) }; G],
             volumes: OwnVolumes::NONE,
-            sets: heapless::Vec::new(),
+            set_requests: heapless::Vec::new(),
             backoff: [const { Backoff::NONE }; G],
-            move_backoff: [const { Backoff::NONE }; G],
+            migration_backoff: [const { Backoff::NONE }; G],
             backup_backoff: [const { Backoff::NONE }; G],
             services: ServiceState::NEW,
-            beat_at: Micros(0),
+            heartbeat_at: Micros(0),
             lead_at: Micros(0),
-            stirred: false,
-            backups_at: None,
+            dirty: false,
+            standbys_at: None,
             counters: Counters::NEW,
         }
     }
 
-    /// Begins a life. `first` makes the first cluster state, with its seats vacant, from the package's manifest; it is called on an empty one. By that cluster state's checksum
+    /// Begins a life. `first` makes the first cluster state, with its voter slots vacant, from the package's manifest; it is called on an empty one. By that cluster state's checksum
     /// boards see that they were packed alike.
-    /// A voter with a journal calls [`Node::recall`] next, for every record.
+    /// A voter with a journal calls [`Node::replay_journal`] next, for every record.
     pub fn boot(
         &mut self,
         setup: &Setup,
@@ -327,88 +327,88 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.journaled = setup.journal;
         self.stable = Stable::NEW;
         self.heartbeat = setup.heartbeat;
-        (self.described_pace, self.pace) = (setup.pace, setup.pace);
-        (self.drift_ppm, self.promise) = (setup.drift_ppm, Span(0));
+        (self.configured_timing, self.timing) = (setup.pace, setup.pace);
+        (self.drift_ppm, self.promise_span) = (setup.drift_ppm, Span(0));
         #[cfg(feature = "mutations")]
         {
             self.mutation = setup.mutation;
         }
-        self.booted = now;
+        self.booted_at = now;
         self.now = now;
         for peer in &mut self.peers {
             *peer = Peer::new(setup.pace);
         }
         self.operators = operators::Operators::NONE;
         self.forwards.clear();
-        self.wall = None;
+        self.wall_clock = None;
         self.counters = Counters::NEW;
         self.newest_generation = 0;
-        self.is_nameless = !setup.is_random;
-        self.forget(self.named(setup.incarnation.0));
+        self.lacks_entropy = !setup.is_random;
+        self.reset_replicated_state(self.storage_id_from(setup.incarnation.0));
         self.cluster_state.terms = ClusterSettings::first(setup.pace);
         first(&mut self.cluster_state);
         self.manifest = self.cluster_state.package_digest();
-        self.first_sum = self.cluster_state.checksum();
+        self.initial_checksum = self.cluster_state.checksum();
         self.config = self.cluster_state.seats;
         let own = self.cluster_state.board(self.board);
-        self.own = own.map_or_else(Default::default, |own| (own.name.clone(), own.witness));
-        self.introduced = now;
-        self.described = self.cluster_state.seats;
-        self.named = self.cluster_state.board_set();
+        self.identity = own.map_or_else(Default::default, |own| (own.name.clone(), own.witness));
+        self.introduced_at = now;
+        self.configured_membership = self.cluster_state.seats;
+        self.configured_boards = self.cluster_state.board_set();
         self.links = BoardSet(0);
-        self.virgin = true;
+        self.has_initial_state = true;
         for copy in &mut self.copies {
             *copy = GuestCopy::NONE;
         }
-        self.wants.fill(None);
-        self.sets.clear();
+        self.cpu_demand.fill(None);
+        self.set_requests.clear();
         self.services = ServiceState::NEW;
-        self.backups_at = None;
+        self.standbys_at = None;
         self.promises = Promises::NEW;
         let former = setup.former_pace.max(setup.pace).lease();
-        self.free_at = now.after(promise_span(former, setup.drift_ppm));
-        self.keep_quiet_until(self.free_at);
+        self.old_promises_end = now.after(promise_span(former, setup.drift_ppm));
+        self.hold_fences_until(self.old_promises_end);
         // Boards that boot together do not all speak at once.
-        self.beat_at = now.after(Span(self.random.below(self.heartbeat.0 / 2)));
+        self.heartbeat_at = now.after(Span(self.random.below(self.heartbeat.0 / 2)));
     }
 
     /// A memory by that name; none for a board whose names may repeat.
-    fn named(&self, name: u64) -> Memory {
-        Memory(if self.is_nameless { 0 } else { name })
+    fn storage_id_from(&self, name: u64) -> StorageId {
+        StorageId(if self.lacks_entropy { 0 } else { name })
     }
 
     /// A memory of nothing, by a name that nobody had.
-    fn new_memory(&mut self) -> Memory {
-        let name = self.random.name();
-        self.named(name)
+    fn new_storage_id(&mut self) -> StorageId {
+        let name = self.random.nonzero();
+        self.storage_id_from(name)
     }
 
-    /// Drops everything that is replicated, and goes on as a newcomer with the memory `memory`.
-    fn forget(&mut self, memory: Memory) {
-        self.virgin = false;
+    /// Drops everything that is replicated, and goes on as a newcomer with the memory `storage_id`.
+    fn reset_replicated_state(&mut self, storage_id: StorageId) {
+        self.has_initial_state = false;
         self.cluster_state.clear();
-        self.leave_history(memory);
+        self.leave_era(storage_id);
     }
 
     /// The same, with its cluster state as it is.
-    fn leave_history(&mut self, memory: Memory) {
-        self.memory = memory;
+    fn leave_era(&mut self, storage_id: StorageId) {
+        self.storage_id = storage_id;
         self.era = Era::BLANK;
         self.era_heard = self.now;
-        self.foreign = (Era::BLANK, Micros(0), Micros(0));
-        self.founding = Founding::NONE;
+        self.foreign_era = (Era::BLANK, Micros(0), Micros(0));
+        self.bootstrap = BootstrapState::NONE;
         self.returns_since = None;
         self.term = Term(0);
-        self.voted = None;
+        self.voted_for = None;
         self.role = Role::Follower;
         self.leader = None;
         self.leader_heard = self.now;
-        self.begun = Index(0);
+        self.term_start = Index(0);
         self.verified = Index(0);
         self.log.restart(Index(0), Term(0));
         self.commit = Index(0);
-        self.keep_pace();
-        self.config = Seats::NONE;
+        self.adopt_timing();
+        self.config = Membership::NONE;
         self.config_at = Index(0);
         self.newcomer = None;
         self.staging_free();
@@ -417,18 +417,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.rewrite = false;
         (self.recovery, self.announced) = (None, Announced::NONE);
         self.pending_fences = BoardSet(0);
-        self.unwanted = BoardSet(0);
+        self.to_fence = BoardSet(0);
         self.lease = Lease::NEW;
         self.leaseless_since = self.now;
         self.froze_at = self.now;
         self.confirmed = Micros(0);
-        self.election_at = self.now.after(self.quorum_patience());
+        self.election_at = self.now.after(self.quorum_timeout());
         self.backoff.fill(Backoff::NONE);
-        self.move_backoff.fill(Backoff::NONE);
+        self.migration_backoff.fill(Backoff::NONE);
         self.backup_backoff.fill(Backoff::NONE);
-        self.lacking.fill(Micros(0));
+        self.replica_wait_since.fill(Micros(0));
         self.volumes = OwnVolumes::NONE;
-        self.stirred = true;
+        self.dirty = true;
         for peer in &mut self.peers {
             peer.progress = state::Progress::NEW;
         }
@@ -440,11 +440,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Accepts no fence for as long as a promise may last that this voter does not know of, or that was given under another configuration.
-    fn keep_quiet(&mut self) {
-        self.keep_quiet_until(self.now.after(self.promise));
+    fn hold_fences(&mut self) {
+        self.hold_fences_until(self.now.after(self.promise_span));
     }
 
-    fn keep_quiet_until(&mut self, until: Micros) {
+    fn hold_fences_until(&mut self, until: Micros) {
         #[cfg(feature = "mutations")]
         if self.mutated(Mutation::NoQuietTime) {
             return;
@@ -453,7 +453,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Takes the time in. A clock never goes back; if it does, it stands.
-    fn advance(&mut self, now: Micros, out: &mut dyn Sink) {
+    fn advance_clock(&mut self, now: Micros, out: &mut dyn Sink) {
         if now.since(self.now).0 > 2 * self.heartbeat.0 {
             self.woke_at = now;
         }
@@ -468,15 +468,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Time has passed. To be called at [`Node::deadline`], or more often.
     pub fn tick(&mut self, now: Micros, out: &mut dyn Sink) {
-        self.advance(now, out);
-        self.keep_founding(out);
-        self.leave_memory(out);
-        self.keep_term(out);
-        self.stirred |= self.backups_at.is_some_and(|at| at <= self.now);
-        if self.now >= self.beat_at {
-            self.beat(out);
+        self.advance_clock(now, out);
+        self.poll_bootstrap(out);
+        self.abandon_storage_id(out);
+        self.poll_election(out);
+        self.dirty |= self.standbys_at.is_some_and(|at| at <= self.now);
+        if self.now >= self.heartbeat_at {
+            self.send_heartbeat(out);
         }
-        self.settle(out);
+        self.finish_input(out);
     }
 
     /// A datagram came. What it is not allowed to do, it does not do; [`Node::counters`] says why. Returns whether it was authentic and fresh.
@@ -496,8 +496,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub fn linked(&self) -> impl Iterator<Item = (BoardId, LinkState)> {
         self.links.iter().filter_map(|board| {
             let peer = self.peers.get(board.at())?;
-            let hears = peer.reached.has_link() && peer.detector.hears(self.now);
-            let state = match peer.courses.is_link_doubtful(self.now, self.heartbeat) {
+            let hears = peer.reached.has_link() && peer.detector.is_alive(self.now);
+            let state = match peer.histories.is_link_doubtful(self.now, self.heartbeat) {
                 _ if !hears => LinkState::Silent,
                 true => LinkState::Doubtful,
                 false => LinkState::Sound,
@@ -514,25 +514,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         datagram: &[u8],
         out: &mut dyn Sink,
     ) -> bool {
-        self.advance(now, out);
-        let accepted = self.take_in(path, datagram, out);
+        self.advance_clock(now, out);
+        let accepted = self.on_datagram(path, datagram, out);
         if accepted {
-            self.settle(out);
+            self.finish_input(out);
         }
         accepted
     }
 
     /// Something happened to one of this board's copies.
     pub fn local(&mut self, now: Micros, event: Local, out: &mut dyn Sink) {
-        self.advance(now, out);
+        self.advance_clock(now, out);
         match event {
-            Local::Started { guest, epoch } => self.copy_started(guest, epoch),
+            Local::Started { guest, epoch } => self.on_copy_started(guest, epoch),
             Local::Gone {
                 guest,
                 epoch,
                 reason,
-            } => self.copy_gone(guest, epoch, reason),
-            Local::Ready { guest, epoch, id } => self.copy_ready(guest, epoch, id),
+            } => self.on_copy_gone(guest, epoch, reason),
+            Local::Ready { guest, epoch, id } => self.on_migration_ready(guest, epoch, id),
             Local::Stays {
                 guest,
                 epoch,
@@ -540,11 +540,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 reason,
             } => {
                 #[cfg(feature = "mutations")]
-                self.regret_at_once(guest, id, out);
-                self.copy_stays(guest, epoch, id, reason);
+                self.resume_unconfirmed(guest, id, out);
+                self.on_migration_aborted(guest, epoch, id, reason);
             }
             Local::Backed { guest, epoch, id } => {
-                self.note_backup((guest, epoch, id), Ok(()));
+                self.on_standby_event((guest, epoch, id), Ok(()));
             }
             Local::Unbacked {
                 guest,
@@ -556,10 +556,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 if self.mutated(Mutation::UnbackedAtOnce) {
                     out.emit(Effect::Unprotect { guest, epoch, id });
                 }
-                self.note_backup((guest, epoch, id), Err(reason));
+                self.on_standby_event((guest, epoch, id), Err(reason));
             }
         }
-        self.settle(out);
+        self.finish_input(out);
     }
 
     /// An operator's command from this board itself. Its outcome comes as [`Effect::Answer`], unless nobody can say whether it will be carried out.
@@ -570,16 +570,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         operation: Operation,
         out: &mut dyn Sink,
     ) {
-        self.advance(now, out);
-        self.order(id, operation, None, out);
-        self.settle(out);
+        self.advance_clock(now, out);
+        self.submit_operation(id, operation, None, out);
+        self.finish_input(out);
     }
 
     /// Sends bytes beside the protocol to a board, or to an operator who has a session. One who has none challenges, and the bytes are lost.
     ///
     /// # Panics
     /// If they are more than [`MAX_BODY`](crate::wire::frame::MAX_BODY).
-    pub fn send_parcel(&mut self, to: Party, bytes: &[u8], out: &mut dyn Sink) {
+    pub fn send_service_message(&mut self, to: Party, bytes: &[u8], out: &mut dyn Sink) {
         assert!(bytes.len() <= crate::wire::frame::MAX_BODY);
         self.send(Recipient::One(to), &Message::Parcel(bytes), out);
     }
@@ -587,22 +587,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Orders a new founding around this board, from this board itself. `lost` are voters that are off and of whose memory nothing is left:
     /// the operator vouches for it, and every other voter has to be heard. The outcome comes as [`Effect::Answer`].
     pub fn reform(&mut self, now: Micros, id: RequestId, lost: BoardSet, out: &mut dyn Sink) {
-        self.advance(now, out);
-        self.order_reform(id, lost, None, out);
-        self.settle(out);
+        self.advance_clock(now, out);
+        self.request_reform(id, lost, None, out);
+        self.finish_input(out);
     }
 
     /// Does what follows from the input that was just taken in.
-    fn settle(&mut self, out: &mut dyn Sink) {
+    fn finish_input(&mut self, out: &mut dyn Sink) {
         if self.role == Role::Leader {
-            self.lead(out);
+            self.poll_leader(out);
         }
         if self.cluster_state.is_version_7() {
             self.poll_services(out);
         }
-        if self.stirred {
-            self.stirred = false;
-            self.tend_copies(out);
+        if self.dirty {
+            self.dirty = false;
+            self.reconcile_copies(out);
         }
     }
 
@@ -612,7 +612,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let copy = self.copies.get(guest.at())?;
         let live = copy.runs();
         #[cfg(feature = "mutations")]
-        let live = live || (self.mutated(Mutation::AskedRuns) && copy.asked.is_some());
+        let live = live || (self.mutated(Mutation::AskedRuns) && copy.handover.is_some());
         let permit = Grant::new(self.lease.until(), copy.epoch);
         (live && copy.tenure == self.lease.tenure() && permit.valid(now)).then_some(permit)
     }
@@ -621,25 +621,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     #[must_use]
     pub fn deadline(&self) -> Micros {
         let mut due = self
-            .backups_at
-            .map_or(self.beat_at, |at| at.min(self.beat_at));
+            .standbys_at
+            .map_or(self.heartbeat_at, |at| at.min(self.heartbeat_at));
         if self.may_vote() && self.role != Role::Leader {
             due = due.min(self.election_at);
         }
         if self.role == Role::Leader {
             due = due.min(self.lead_at);
         }
-        if let Some(reform) = &self.founding.reform {
+        if let Some(reform) = &self.bootstrap.reform {
             due = due.min(reform.due);
         }
-        if self.copies_run() {
+        if self.any_copy_runs() {
             due = due.min(self.lease.until().max(self.now));
         }
         due.max(Micros(self.now.0 + 1))
     }
 
     fn may_vote(&self) -> bool {
-        !self.era.is_blank() && self.config.votes(self.board, self.memory)
+        !self.era.is_blank() && self.config.votes(self.board, self.storage_id)
     }
 
     fn report_to(&self) -> Option<BoardId> {
@@ -650,13 +650,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    fn observe(&mut self, guest: GuestId, epoch: Epoch, seen: Seen) {
+    fn queue_observation(&mut self, guest: GuestId, epoch: Epoch, seen: CopyReport) {
         if let Some(copy) = self.copies.get_mut(guest.at())
             && copy.epoch == epoch
         {
-            copy.seen = Some(seen);
+            copy.report = Some(seen);
             copy.report_at = self.now;
-            self.stirred = true;
+            self.dirty = true;
         }
     }
 }

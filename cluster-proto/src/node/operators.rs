@@ -5,7 +5,7 @@
 
 use super::Random;
 use super::keys::KeyAge;
-use super::session::take_number;
+use super::session::accept_sequence;
 use crate::ids::{Incarnation, Micros, Span};
 use crate::limits::{HELLO_GAP, OPERATORS};
 
@@ -33,7 +33,7 @@ struct Session {
     tool: Tool,
     key: KeyAge,
     /// The highest sequence number so far, and which of those below it have come.
-    top: u64,
+    highest_sequence: u64,
     window: u64,
     /// When the last challenge that the tool answered was drawn.
     proved_at: Micros,
@@ -85,7 +85,7 @@ impl Operators {
         let Some(session) = self.session_mut(tool) else {
             return Freshness::Unproved;
         };
-        if !take_number(&mut session.top, &mut session.window, sequence) {
+        if !accept_sequence(&mut session.highest_sequence, &mut session.window, sequence) {
             return Freshness::Replayed;
         }
         let age = now.since(session.proved_at);
@@ -111,7 +111,7 @@ impl Operators {
         let current = self.current_challenge(now);
         let (challenge, _) = *self
             .challenge
-            .insert(current.unwrap_or_else(|| (random.name(), now)));
+            .insert(current.unwrap_or_else(|| (random.nonzero(), now)));
         Some(challenge)
     }
 
@@ -143,7 +143,7 @@ impl Operators {
             *slot = Some(Session {
                 tool,
                 key,
-                top: sequence,
+                highest_sequence: sequence,
                 // Its earlier frames may have been accepted in a former session.
                 window: u64::MAX,
                 proved_at,

@@ -4,7 +4,7 @@
 //! each network by itself: a frame that was recorded on one and is played on the other says that this one carries, if it comes while its number is new. Then what is sent there and lost goes by both.
 
 use super::Node;
-use super::session::{WINDOW, take_number};
+use super::session::{WINDOW, accept_sequence};
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 use crate::limits::PATH_SILENCE;
 use crate::wire::auth::Authenticator;
@@ -32,43 +32,43 @@ pub enum LinkState {
 
 /// What came of a peer by one network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Course {
-    top: u64,
+struct PathHistory {
+    highest_sequence: u64,
     window: u64,
     heard_at: Option<Micros>,
 }
 
 /// What came of a peer by each.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Courses([Course; 2]);
+pub(super) struct PathHistories([PathHistory; 2]);
 
-impl Courses {
+impl PathHistories {
     /// Of a peer without a session. It is all zeros, as most of a board that has not booted has to be.
     pub const NEW: Self = Self(
-        [Course {
-            top: 0,
+        [PathHistory {
+            highest_sequence: 0,
             window: 0,
             heard_at: None,
         }; 2],
     );
 
     /// Of a peer whose session begins behind the frame with that number.
-    pub fn behind(sequence: u64) -> Self {
-        let course = Course {
-            top: sequence,
+    pub fn starting_after(sequence: u64) -> Self {
+        let history = PathHistory {
+            highest_sequence: sequence,
             window: u64::MAX,
             heard_at: None,
         };
-        Self([course; 2])
+        Self([history; 2])
     }
 
     /// An authentic frame of the session has come by `path`, whose newest number is `newest`. Whether it is the first with its number there, and no old one.
-    pub fn hear(&mut self, path: Path, (sequence, newest): (u64, u64), now: Micros) -> bool {
-        let course = &mut self.0[path as usize];
+    pub fn on_frame(&mut self, path: Path, (sequence, newest): (u64, u64), now: Micros) -> bool {
+        let history = &mut self.0[path as usize];
         let is_first = newest.saturating_sub(sequence) < WINDOW
-            && take_number(&mut course.top, &mut course.window, sequence);
+            && accept_sequence(&mut history.highest_sequence, &mut history.window, sequence);
         if is_first {
-            course.heard_at = Some(now);
+            history.heard_at = Some(now);
         }
         is_first
     }
@@ -82,8 +82,8 @@ impl Courses {
 
     /// By which the peer is heard of late.
     pub fn paths(&self, now: Micros) -> Paths {
-        let is_heard = |course: &Course| {
-            let heard_at = course.heard_at;
+        let is_heard = |history: &PathHistory| {
+            let heard_at = history.heard_at;
             heard_at.is_some_and(|at| now.since(at) <= PATH_SILENCE)
         };
         match self.0.each_ref().map(is_heard) {
@@ -150,7 +150,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn heard_by_link(&self) -> BoardSet {
         let is_by_link = |board: &BoardId| {
             let peer = self.peers.get(board.at());
-            peer.is_some_and(|peer| peer.courses.paths(self.now) == Paths::Link)
+            peer.is_some_and(|peer| peer.histories.paths(self.now) == Paths::Link)
         };
         self.links.iter().filter(is_by_link).collect()
     }
@@ -165,36 +165,42 @@ mod tests {
 
     #[test]
     fn each_network_is_heard_by_itself() {
-        let mut courses = Courses::behind(7);
-        assert!(courses.hear(Path::Link, (8, 8), NOW));
-        assert_eq!(courses.paths(NOW), Paths::Link);
-        assert!(courses.hear(Path::Network, (8, 8), NOW));
-        assert_eq!(courses.paths(NOW), Paths::Both);
+        let mut histories = PathHistories::starting_after(7);
+        assert!(histories.on_frame(Path::Link, (8, 8), NOW));
+        assert_eq!(histories.paths(NOW), Paths::Link);
+        assert!(histories.on_frame(Path::Network, (8, 8), NOW));
+        assert_eq!(histories.paths(NOW), Paths::Both);
         // Two heartbeats are lost on the link, and then no more comes there.
         for beat in 1..=4 {
             let now = NOW.after(Span(beat * HEARTBEAT.0));
-            assert_eq!(courses.is_link_doubtful(now, HEARTBEAT), beat > 1);
-            courses.hear(Path::Network, (8 + beat, 8 + beat), now);
+            assert_eq!(histories.is_link_doubtful(now, HEARTBEAT), beat > 1);
+            histories.on_frame(Path::Network, (8 + beat, 8 + beat), now);
             let expected = if beat <= 3 {
                 Paths::Both
             } else {
                 Paths::Network
             };
-            assert_eq!(courses.paths(now), expected, "heartbeat {beat}");
+            assert_eq!(histories.paths(now), expected, "heartbeat {beat}");
         }
         let later = Micros(9_000_000);
-        assert_eq!(courses.paths(later), Paths::Untold);
-        assert!(!courses.is_link_doubtful(later, HEARTBEAT));
+        assert_eq!(histories.paths(later), Paths::Untold);
+        assert!(!histories.is_link_doubtful(later, HEARTBEAT));
     }
 
     #[test]
     fn what_was_recorded_tells_nothing() {
-        let mut courses = Courses::behind(7);
-        assert!(!courses.hear(Path::Link, (7, 7), NOW), "before the session");
-        assert!(courses.hear(Path::Network, (100, 100), NOW));
-        assert!(courses.hear(Path::Link, (100, 100), NOW));
-        assert!(!courses.hear(Path::Link, (100, 100), NOW), "twice");
-        assert!(!courses.hear(Path::Link, (101, 101 + WINDOW), NOW), "old");
-        assert!(courses.hear(Path::Link, (102, 101 + WINDOW), NOW));
+        let mut histories = PathHistories::starting_after(7);
+        assert!(
+            !histories.on_frame(Path::Link, (7, 7), NOW),
+            "before the session"
+        );
+        assert!(histories.on_frame(Path::Network, (100, 100), NOW));
+        assert!(histories.on_frame(Path::Link, (100, 100), NOW));
+        assert!(!histories.on_frame(Path::Link, (100, 100), NOW), "twice");
+        assert!(
+            !histories.on_frame(Path::Link, (101, 101 + WINDOW), NOW),
+            "old"
+        );
+        assert!(histories.on_frame(Path::Link, (102, 101 + WINDOW), NOW));
     }
 }

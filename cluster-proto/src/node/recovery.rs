@@ -16,7 +16,7 @@ pub(super) struct Recovery {
     /// The boards that have echoed this incarnation.
     answered: BoardSet,
     /// Since when enough voters have answered to go on without the rest.
-    could_go_on_since: Option<Micros>,
+    could_proceed_since: Option<Micros>,
     /// The end of the newest log that a voter had when it answered.
     floor: (Term, Index),
     /// When the listening ended, or a voter was last heard that reaches the floor and has committed more than this one.
@@ -27,7 +27,7 @@ impl Recovery {
     pub const NEW: Self = Self {
         is_listening: true,
         answered: BoardSet(0),
-        could_go_on_since: None,
+        could_proceed_since: None,
         floor: (Term(0), Index(0)),
         floor_heard: Micros(0),
     };
@@ -48,7 +48,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Learns from the heartbeat of `board` that was just taken in, if that echoes this incarnation.
-    pub(super) fn note_answer(&mut self, board: BoardId, out: &mut dyn Sink) {
+    pub(super) fn on_recovery_answer(&mut self, board: BoardId, out: &mut dyn Sink) {
         #[cfg(feature = "mutations")]
         let mutation = self.mutation;
         let Some(recovery) = &mut self.recovery else {
@@ -62,7 +62,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let is_first = !recovery.answered.has(board);
         recovery.answered.set(board, true);
         let (is_same_era, term) = (status.era == self.era, status.term);
-        // A board without a seat cannot be elected, so a floor that only it reaches would stop all elections.
+        // A board without a voter slot cannot be elected, so a floor that only it reaches would stop all elections.
         let sets_floor = is_same_era && status.votes;
         #[cfg(feature = "mutations")]
         let sets_floor = sets_floor && mutation != Some(super::Mutation::FloorIgnored);
@@ -81,27 +81,27 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let may_have_voted = may_have_voted && mutation != Some(super::Mutation::VoteRepeated);
         if may_have_voted {
             if term > self.term {
-                self.follow(term, None, out);
+                self.become_follower(term, None, out);
             }
             // A vote for itself is one that no candidate gets. The next incarnation asks again, so it need not be
             // saved.
-            self.voted.get_or_insert(self.board);
+            self.voted_for.get_or_insert(self.board);
         }
-        self.tend_recovery(out);
+        self.poll_recovery(out);
     }
 
     /// Ends the listening, and then the recovery, when their conditions are met or their time is up.
-    pub(super) fn tend_recovery(&mut self, out: &mut dyn Sink) {
+    pub(super) fn poll_recovery(&mut self, out: &mut dyn Sink) {
         let Some(mut recovery) = self.recovery.take() else {
             return;
         };
         if recovery.is_listening {
-            if self.could_go_on(recovery.answered) {
-                recovery.could_go_on_since.get_or_insert(self.now);
+            if self.could_proceed(recovery.answered) {
+                recovery.could_proceed_since.get_or_insert(self.now);
             }
             recovery.floor_heard = self.now;
-            let since = recovery.could_go_on_since;
-            if self.is_enough(recovery.answered) {
+            let since = recovery.could_proceed_since;
+            if self.intersects_all_quorums(recovery.answered) {
                 recovery.is_listening = false;
             } else if since.is_some_and(|since| self.now.since(since) >= self.recovery_timeout()) {
                 recovery.is_listening = false;
@@ -120,17 +120,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// How long an answer is waited for. A board that ran on meets a new incarnation only after the old one's silence.
     fn recovery_timeout(&self) -> Span {
-        Span(RECOVERY_TIMEOUT.0 + self.pace.scaled(TWIN_SILENCE).0)
+        Span(RECOVERY_TIMEOUT.0 + self.timing.scaled(TWIN_SILENCE).0)
     }
 
     /// Whether the boards that have `answered` include a member of every majority that this voter was part of.
-    fn is_enough(&self, answered: BoardSet) -> bool {
+    fn intersects_all_quorums(&self, answered: BoardSet) -> bool {
         if answered.covers(self.config.boards().without(self.board)) {
             return true;
         }
         // Without a leader nothing is gained by haste, and all answers together also expose several old journals.
         let votes = |board: &BoardId| {
-            let status = self.heard_of(*board);
+            let status = self.live_status(*board);
             status.is_some_and(|status| status.era == self.era && status.votes)
         };
         let voters = answered.iter().filter(votes).count();
@@ -138,9 +138,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whether there is a leader to follow, or enough voters have `answered` to elect one.
-    fn could_go_on(&self, answered: BoardSet) -> bool {
+    fn could_proceed(&self, answered: BoardSet) -> bool {
         let is_here = |board| board == self.board || answered.has(board);
-        let here = self.config.members().filter(|seat| is_here(seat.1));
+        let here = self.config.members().filter(|slot| is_here(slot.1));
         self.hears_leader() || here.count() >= self.config.majority()
     }
 
@@ -153,7 +153,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         if !self.hears_leader() {
             let term = Term(self.term.0 + 1 + self.random.below(TERM_SKIP));
-            self.follow(term, None, out);
+            self.become_follower(term, None, out);
         }
     }
 }

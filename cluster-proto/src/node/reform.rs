@@ -2,16 +2,16 @@
 //! remembers most. While some are missing the operator can order it, and vouches for those; whatever else would make it wrong this board sees
 //! for itself, once when it begins and again before it is done (`docs/protocol.md`, section 7).
 
-use super::state::{Reform, ReformOrder};
+use super::state::{Reform, ReformRequest};
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, Era, Memory, Micros};
-use crate::limits::{RETURN_PAUSE, SEATS};
+use crate::ids::{BoardId, BoardSet, Era, Micros, StorageId};
+use crate::limits::{RETURN_PAUSE, VOTER_SLOTS};
 use crate::state::types::{CompletedRequest, Denied, Outcome, Reason, RequestId};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Role, Status};
 
 /// What is known of a voter's memory.
-enum Account<'a> {
+enum VoterState<'a> {
     /// It is off and remembers nothing: the operator says so, and nobody is heard who says otherwise.
     Lost,
     /// It says so itself.
@@ -24,7 +24,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Node<A, B, G, D, L>
 {
     /// Orders a reform around this board: at once no promises any more, and when the last has run out and every voter has spoken since, the founding.
-    pub(super) fn order_reform(
+    pub(super) fn request_reform(
         &mut self,
         id: RequestId,
         lost: BoardSet,
@@ -33,20 +33,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ) {
         if let Some(answered) = self.cluster_state.answer(&id) {
             let outcome = answered.outcome.clone();
-            return self.tell(&id, outcome, operator, out);
+            return self.send_outcome(&id, outcome, operator, out);
         }
-        let order = ReformOrder { id, operator };
-        if let Some(waiting) = &mut self.founding.reform {
-            let Some(ordered) = &mut waiting.order else {
+        let order = ReformRequest { id, operator };
+        if let Some(waiting) = &mut self.bootstrap.reform {
+            let Some(ordered) = &mut waiting.request else {
                 // It has begun by itself.
-                (waiting.order, waiting.lost) = (Some(order), lost);
+                (waiting.request, waiting.lost) = (Some(order), lost);
                 return;
             };
             if ordered.id == order.id {
                 ordered.operator = operator;
                 return;
             }
-            return self.tell(
+            return self.send_outcome(
                 &order.id,
                 Outcome::Refused { why: Denied::Busy },
                 operator,
@@ -54,30 +54,30 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             );
         }
         if let Some(why) = self.reform_denied(lost, None) {
-            return self.tell(&order.id, Outcome::Refused { why }, operator, out);
+            return self.send_outcome(&order.id, Outcome::Refused { why }, operator, out);
         }
         self.begin_reform(Some(order), lost);
     }
 
     /// Begins a reform when all voters are here, too few of them remember to agree to anything, and nobody remembers more than this one.
-    pub(super) fn keep_return(&mut self, out: &mut dyn Sink) {
+    pub(super) fn poll_auto_reform(&mut self, out: &mut dyn Sink) {
         if self.is_last_to_remember() {
             self.destroy_copies(out);
             // As one that has joined that history and received nothing of it.
-            let (era, memory) = (self.era, self.new_memory());
-            self.forget(memory);
+            let (era, storage_id) = (self.era, self.new_storage_id());
+            self.reset_replicated_state(storage_id);
             self.era = era;
             return;
         }
-        if self.now < self.beat_at {
+        if self.now < self.heartbeat_at {
             return;
         }
-        if !self.could_reform() || self.return_denied(None).is_some() {
+        if !self.could_reform() || self.auto_reform_denied(None).is_some() {
             self.returns_since = None;
             return;
         }
         let since = *self.returns_since.get_or_insert(self.now);
-        if self.now.since(since) >= self.pace.scaled(RETURN_PAUSE) {
+        if self.now.since(since) >= self.timing.scaled(RETURN_PAUSE) {
             self.begin_reform(None, BoardSet(0));
         }
     }
@@ -88,11 +88,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         knows && self.reform_denied(BoardSet(0), None).is_none()
     }
 
-    /// Whether another board of this history is the one to go on from: it votes, or remembers more, or as much and has a seat, or comes first.
+    /// Whether another board of this history is the one to go on from: it votes, or remembers more, or as much and has a voter slot, or comes first.
     fn is_outranked(&self) -> bool {
-        let has_seat = |board: BoardId| self.cluster_state.seats.memory(board).is_some();
+        let has_voter_slot = |board: BoardId| self.cluster_state.seats.storage_id(board).is_some();
         let log = (self.log.last_term(), self.log.last());
-        let own = (self.may_vote(), log, has_seat(self.board));
+        let own = (self.may_vote(), log, has_voter_slot(self.board));
         self.known_boards().iter().any(|board| {
             let peer = self.peers.get(board.at()).filter(|_| board != self.board);
             let status = peer.and_then(|peer| peer.status.as_ref());
@@ -104,16 +104,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 } else {
                     log
                 };
-                let other = (status.votes, log, has_seat(board));
+                let other = (status.votes, log, has_voter_slot(board));
                 let knows = status.era == self.era && status.last.0 > 0;
                 knows && (other > own || other == own && board < self.board)
             })
         })
     }
 
-    /// The boards that this one's cluster state knows, or that have a seat there or in its newest configuration.
+    /// The boards that this one's cluster state knows, or that have a voter slot there or in its newest configuration.
     pub(super) fn known_boards(&self) -> BoardSet {
-        self.cluster_state.board_set() | self.seated()
+        self.cluster_state.board_set() | self.voter_boards()
     }
 
     /// Whether this board was removed from the cluster, and every voter is there and remembers nothing of its history: what it knows is nobody's any more, and would only keep
@@ -121,48 +121,48 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn is_last_to_remember(&self) -> bool {
         let is_removed = self.cluster_state.index.0 > 0
             && self.cluster_state.board(self.board).is_none()
-            && !self.is_seated(self.board, self.memory);
-        let blank = |board: BoardId| match self.account(board, BoardSet(0), None) {
-            Account::Heard(status) => {
-                // Whoever has taken a seat's board since, without its memory, does not vote by that.
-                let votes = self.is_seated(board, status.memory);
+            && !self.is_voter(self.board, self.storage_id);
+        let blank = |board: BoardId| match self.voter_state(board, BoardSet(0), None) {
+            VoterState::Heard(status) => {
+                // Whoever has taken a voter slot's board since, without its memory, does not vote by that.
+                let votes = self.is_voter(board, status.memory);
                 let knows = status.era > self.era || status.era == self.era && votes;
                 !(knows && status.last.0 > 0 || status.reforming)
             }
-            Account::Lost | Account::Missing => false,
+            VoterState::Lost | VoterState::Missing => false,
         };
-        let led = self.now.since(self.leader_heard) < self.pace.era_patience();
-        is_removed && !led && self.seated().without(self.board).iter().all(blank)
+        let led = self.now.since(self.leader_heard) < self.timing.era_timeout();
+        is_removed && !led && self.voter_boards().without(self.board).iter().all(blank)
     }
 
-    /// The boards with a seat in the cluster state, or in the newest configuration: that may have been agreed without this board's learning of it.
-    pub(super) fn seated(&self) -> BoardSet {
+    /// The boards with a voter slot in the cluster state, or in the newest configuration: that may have been agreed without this board's learning of it.
+    pub(super) fn voter_boards(&self) -> BoardSet {
         self.cluster_state.seats.boards() | self.config.boards()
     }
 
-    /// Whether `memory` of `board` votes by either of these.
-    fn is_seated(&self, board: BoardId, memory: Memory) -> bool {
-        self.cluster_state.seats.votes(board, memory) || self.config.votes(board, memory)
+    /// Whether `storage_id` of `board` votes by either of these.
+    fn is_voter(&self, board: BoardId, storage_id: StorageId) -> bool {
+        self.cluster_state.seats.votes(board, storage_id) || self.config.votes(board, storage_id)
     }
 
-    /// Who has to be heard before the cluster goes on around this board: every voter. If this one has no seat, its newest configuration may be an old one:
+    /// Who has to be heard before the cluster goes on around this board: every voter. If this one has no voter slot, its newest configuration may be an old one:
     /// then every board that it knows, since one of them votes as long as not all of them were replaced.
-    fn to_be_heard(&self) -> BoardSet {
+    fn required_boards(&self) -> BoardSet {
         let boards =
             match (self.cluster_state.seats.boards() & self.config.boards()).has(self.board) {
-                true => self.seated(),
+                true => self.voter_boards(),
                 false => self.known_boards(),
             };
         boards.without(self.board)
     }
 
-    fn begin_reform(&mut self, order: Option<ReformOrder>, lost: BoardSet) {
+    fn begin_reform(&mut self, order: Option<ReformRequest>, lost: BoardSet) {
         let due = self
             .promises
             .all_free_at()
-            .max(self.now.after(self.promise));
-        self.founding.reform = Some(Reform {
-            order,
+            .max(self.now.after(self.promise_span));
+        self.bootstrap.reform = Some(Reform {
+            request: order,
             lost,
             begun_at: self.now,
             due,
@@ -170,8 +170,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Does what was ordered, when it is time; or says why not.
-    pub(super) fn keep_reform(&mut self, out: &mut dyn Sink) {
-        let Some(reform) = self.founding.reform.clone() else {
+    pub(super) fn poll_reform(&mut self, out: &mut dyn Sink) {
+        let Some(reform) = self.bootstrap.reform.clone() else {
             return;
         };
         if self.now < reform.due {
@@ -182,22 +182,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Some(Denied::Busy)
         } else {
             let since = Some(reform.begun_at);
-            let unordered = || self.return_denied(since).filter(|_| reform.order.is_none());
+            let unordered = || {
+                self.auto_reform_denied(since)
+                    .filter(|_| reform.request.is_none())
+            };
             self.reform_denied(reform.lost, since).or_else(unordered)
         };
         match denied {
-            None => self.reform_now(&reform, out),
+            None => self.complete_reform(&reform, out),
             Some(Denied::Unaccounted)
-                if self.now.since(reform.begun_at) < self.pace.era_patience() =>
+                if self.now.since(reform.begun_at) < self.timing.era_timeout() =>
             {
-                if let Some(waiting) = &mut self.founding.reform {
+                if let Some(waiting) = &mut self.bootstrap.reform {
                     waiting.due = self.now.after(self.heartbeat);
                 }
             }
             Some(why) => {
-                self.founding.reform = None;
-                if let Some(order) = reform.order {
-                    self.tell(&order.id, Outcome::Refused { why }, order.operator, out);
+                self.bootstrap.reform = None;
+                if let Some(order) = reform.request {
+                    self.send_outcome(&order.id, Outcome::Refused { why }, order.operator, out);
                 }
             }
         }
@@ -208,19 +211,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn reform_denied(&self, lost: BoardSet, since: Option<Micros>) -> Option<Denied> {
         // Its cluster state may not know yet what its log says of it.
         let is_known = self.may_vote() || self.known_boards().has(self.board);
-        if !is_known || self.memory == Memory(0) {
+        if !is_known || self.storage_id == StorageId(0) {
             return Some(Denied::Invalid);
         }
         let led = since.is_some_and(|since| self.leader_heard >= since);
         let followed =
-            self.leader.is_some() && self.now.since(self.leader_heard) < self.quorum_patience();
+            self.leader.is_some() && self.now.since(self.leader_heard) < self.quorum_timeout();
         // One whose history is not newer than this one is still somebody's.
-        let (foreign, _, heard) = self.foreign;
-        let called = !foreign.is_blank() && self.now.since(heard) <= self.pace.era_patience();
+        let (foreign, _, heard) = self.foreign_era;
+        let called = !foreign.is_blank() && self.now.since(heard) <= self.timing.era_timeout();
         // The leader of another history may be out of this board's reach, and not of theirs who follow it.
         // A board of version 5 that has no vote names its last leader for ever.
         let told = self
-            .heard()
+            .live_statuses()
             .any(|it| it.votes && it.leader.is_some() && it.era != self.era);
         if led || followed || called || told || self.role == Role::Leader {
             return Some(Denied::NotAlone);
@@ -231,21 +234,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let member = self.may_vote();
         // Voters that this one does not know may know that it was removed.
-        let mut voters = self.heard().filter(|it| it.votes);
-        let others = voters.find_map(|status| self.outdone_by(status, true));
+        let mut voters = self.live_statuses().filter(|it| it.votes);
+        let others = voters.find_map(|status| self.objection_from(status, true));
         if others.is_some() {
             return others;
         }
         let mut remember = usize::from(member);
-        for board in self.to_be_heard().iter() {
-            let status = match self.account(board, lost, since) {
-                Account::Lost => continue,
+        for board in self.required_boards().iter() {
+            let status = match self.voter_state(board, lost, since) {
+                VoterState::Lost => continue,
                 #[cfg(feature = "mutations")]
-                Account::Missing if self.mutated(super::Mutation::MissingIgnored) => continue,
-                Account::Missing => return Some(Denied::Unaccounted),
-                Account::Heard(status) => status,
+                VoterState::Missing if self.mutated(super::Mutation::MissingIgnored) => continue,
+                VoterState::Missing => return Some(Denied::Unaccounted),
+                VoterState::Heard(status) => status,
             };
-            if let Some(why) = self.outdone_by(status, member) {
+            if let Some(why) = self.objection_from(status, member) {
                 return Some(why);
             }
             let seated = status.era == self.era && self.config.votes(board, status.memory);
@@ -259,27 +262,27 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (member && can_elect).then_some(Denied::NotAlone)
     }
 
-    fn account(&self, board: BoardId, lost: BoardSet, since: Option<Micros>) -> Account<'_> {
+    fn voter_state(&self, board: BoardId, lost: BoardSet, since: Option<Micros>) -> VoterState<'_> {
         let peer = self.peers.get(board.at());
-        let heard = peer.filter(|peer| peer.incarnation.0 != 0 && peer.detector.hears(self.now));
+        let heard = peer.filter(|peer| peer.incarnation.0 != 0 && peer.detector.is_alive(self.now));
         let Some(peer) = heard else {
             return if lost.has(board) {
-                Account::Lost
+                VoterState::Lost
             } else {
-                Account::Missing
+                VoterState::Missing
             };
         };
         match &peer.status {
             Some(status) if since.is_none_or(|since| peer.echoed >= since) => {
-                Account::Heard(status)
+                VoterState::Heard(status)
             }
-            _ => Account::Missing,
+            _ => VoterState::Missing,
         }
     }
 
     /// Why a voter that says `status` is the reason not to reform here. A voter that votes remembers; among those who do the
     /// one that remembers most is to be chosen, and nobody else while there is one.
-    fn outdone_by(&self, status: &Status, member: bool) -> Option<Denied> {
+    fn objection_from(&self, status: &Status, member: bool) -> Option<Denied> {
         if status.reforming || (status.role == Role::Leader && status.era == self.era) {
             return Some(Denied::NotAlone);
         }
@@ -294,34 +297,34 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         outdone.then_some(Denied::Behind)
     }
 
-    fn reform_now(&mut self, reform: &Reform, out: &mut dyn Sink) {
+    fn complete_reform(&mut self, reform: &Reform, out: &mut dyn Sink) {
         // What stands in the log may have been agreed by those who are gone: it is kept.
         self.commit_to(self.log.last(), out);
-        let mut seats = self.cluster_state.seats;
+        let mut membership = self.cluster_state.seats;
         let others = self.cluster_state.seats;
         for (_, board, _) in others.iter() {
-            let memory = if board == self.board {
-                self.memory
+            let storage_id = if board == self.board {
+                self.storage_id
             } else {
-                Memory(0)
+                StorageId(0)
             };
-            seats = seats.with(board, memory);
+            membership = membership.with(board, storage_id);
         }
-        if seats.taken() == 0 {
+        if membership.taken() == 0 {
             // It had none, and leaves it to a voter that comes back.
-            if seats.iter().count() == SEATS {
-                let first = seats.iter().next().map(|seat| seat.1);
-                seats = seats.without(first.unwrap_or(self.board));
+            if membership.iter().count() == VOTER_SLOTS {
+                let first = membership.iter().next().map(|slot| slot.1);
+                membership = membership.without(first.unwrap_or(self.board));
             }
-            let room = seats.add(self.board);
-            assert!(room, "there is a place for it");
-            seats = seats.with(self.board, self.memory);
+            let buffer = membership.add(self.board);
+            assert!(buffer, "there is a place for it");
+            membership = membership.with(self.board, self.storage_id);
         }
         self.cluster_state.reform(self.board);
         let outcome = Outcome::Done {
             number: crate::state::types::NO_NUMBER,
         };
-        if let Some(order) = &reform.order {
+        if let Some(order) = &reform.request {
             self.cluster_state.answers.push(CompletedRequest {
                 id: order.id.clone(),
                 outcome: outcome.clone(),
@@ -330,16 +333,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         // A board that remembers nothing cannot know of the first founding; that its generation was 1 is likely.
         let era = Era {
             generation: self.newest_generation.max(self.era.generation).max(1) + 1,
-            nonce: self.random.name(),
+            nonce: self.random.nonzero(),
         };
-        let reason = match reform.order {
+        let reason = match reform.request {
             Some(_) => Reason::Operator,
             None => Reason::Rebooted,
         };
-        self.enter_first(era, seats, reason, out);
-        self.lead_first(out);
-        if let Some(order) = &reform.order {
-            self.tell(&order.id, outcome, order.operator, out);
+        self.begin_era(era, membership, reason, out);
+        self.lead_first_term(out);
+        if let Some(order) = &reform.request {
+            self.send_outcome(&order.id, outcome, order.operator, out);
         }
     }
 }

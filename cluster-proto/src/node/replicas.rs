@@ -2,19 +2,19 @@
 
 use super::{Node, Sink};
 use crate::ids::{Epoch, GuestId, Micros};
-use crate::limits::{REPLICA_PATIENCE, REPORT_GAP};
+use crate::limits::{REPLICA_WAIT, REPORT_GAP};
 use crate::state::types::{Observation, Replica, SetChange};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Message, Report, Role};
 
 /// A change of a guest's in-sync set for which this board asks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Asked {
+pub(super) struct SetRequest {
     guest: GuestId,
     epoch: Epoch,
     change: SetChange,
     /// When it is to be asked for again.
-    again_at: Micros,
+    retry_at: Micros,
 }
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -22,27 +22,27 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// Has this board's copy of `guest` in `epoch` ask for another in-sync set. It asks until the generation has changed, by this or by something else, or the epoch is over.
     /// Another question takes the place of one that has no answer yet.
-    pub fn ask_for_set(
+    pub fn request_in_sync_set(
         &mut self,
         now: Micros,
         (guest, epoch): (GuestId, Epoch),
         change: SetChange,
         out: &mut dyn Sink,
     ) {
-        self.advance(now, out);
-        let asked = Asked {
+        self.advance_clock(now, out);
+        let asked = SetRequest {
             guest,
             epoch,
             change,
-            again_at: self.now,
+            retry_at: self.now,
         };
-        match self.sets.iter_mut().find(|it| it.guest == guest) {
+        match self.set_requests.iter_mut().find(|it| it.guest == guest) {
             Some(known) if (known.epoch, &known.change) == (epoch, &asked.change) => {}
-            Some(known) => (*known, self.stirred) = (asked, true),
+            Some(known) => (*known, self.dirty) = (asked, true),
             // There are no more guests with such volumes here.
-            None => self.stirred |= self.sets.push(asked).is_ok(),
+            None => self.dirty |= self.set_requests.push(asked).is_ok(),
         }
-        self.settle(out);
+        self.finish_input(out);
     }
 
     /// Whether a guest is not to start yet, since none of the replicas that are in has been up all the time, and one that is out may have been: it may be back in a moment.
@@ -58,28 +58,32 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 && lives
         };
         if members().any(|it| self.cluster_state.is_intact(it)) || !members().any(is_away) {
-            self.lacking[id.at()] = Micros(0);
+            self.replica_wait_since[id.at()] = Micros(0);
             return false;
         }
-        let since = &mut self.lacking[id.at()];
+        let since = &mut self.replica_wait_since[id.at()];
         if *since == Micros(0) {
             *since = self.now;
         }
-        let until = since.after(self.pace.scaled(REPLICA_PATIENCE));
-        !self.is_time(until)
+        let until = since.after(self.timing.scaled(REPLICA_WAIT));
+        !self.is_due(until)
     }
 
-    pub(super) fn repeat_questions(&mut self, out: &mut dyn Sink) {
+    pub(super) fn retry_set_requests(&mut self, out: &mut dyn Sink) {
         let state = &self.cluster_state;
-        self.sets.retain(|asked| {
+        self.set_requests.retain(|asked| {
             let generation = state.replicas(asked.guest).map(|it| it.generation);
             state.epoch(asked.guest) == asked.epoch && generation == Some(asked.change.from)
         });
-        for at in 0..self.sets.len() {
-            let Some(asked) = self.sets.get_mut(at).filter(|it| it.again_at <= self.now) else {
+        for at in 0..self.set_requests.len() {
+            let Some(asked) = self
+                .set_requests
+                .get_mut(at)
+                .filter(|it| it.retry_at <= self.now)
+            else {
                 continue;
             };
-            asked.again_at = self.now.after(REPORT_GAP);
+            asked.retry_at = self.now.after(REPORT_GAP);
             let report = Report {
                 era: self.era,
                 guest: asked.guest,

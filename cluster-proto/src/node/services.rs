@@ -87,7 +87,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let is_announcer = self.cluster_state.announcer(service) == Some(self.board) && !is_stale;
         #[cfg(feature = "mutations")]
         if is_announcer && tenure.0 != 0 && self.mutated(super::Mutation::AnnounceWithoutLease) {
-            return self.now.after(self.pace.lease());
+            return self.now.after(self.timing.lease());
         }
         if is_announcer && tenure.0 != 0 && tenure == self.lease.tenure() {
             self.lease.until()
@@ -106,7 +106,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         report: &BackendReport,
         out: &mut dyn Sink,
     ) {
-        self.advance(now, out);
+        self.advance_clock(now, out);
         let runs_here =
             self.copy(guest) == Some((CopyState::Running, self.cluster_state.epoch(guest), false));
         if !runs_here || self.cluster_state.service(service).is_none() {
@@ -123,7 +123,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .chain(is_idle.then_some(BackendChange::Drained));
         if let Some(change) = found.find_map(|it| self.backend_change(service, guest, it)) {
             self.submit(change, out);
-            self.settle(out);
+            self.finish_input(out);
         }
     }
 
@@ -248,7 +248,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         // Boards notice a cut one after another, and no address should move for the views in between.
         let since = self.services.unreachable_since.max(self.led_since);
-        if self.now.since(since) >= self.pace.scaled(DETECT_MIN) {
+        if self.now.since(since) >= self.timing.scaled(DETECT_MIN) {
             self.propose_service_change(ServiceChange::Unreachable { boards }, out);
         }
     }

@@ -1,14 +1,14 @@
 //! Who lives now: frames from bytes to messages, replay windows, challenges; and the way out.
 
-use super::keys::{KeyAge, Keyed};
+use super::keys::{KeyAge, KeyContext};
 use super::operators::{Freshness, Tool};
-use super::paths::{Courses, Path};
+use super::paths::{Path, PathHistories};
 use super::state::Peer;
 use super::{Effect, Node, Sink};
 use crate::ids::{BoardId, Incarnation};
 use crate::limits::{HELLO_GAP, MAX_FRAME, TWIN_SILENCE};
-use crate::pace::Pace;
-use crate::wire::auth::{Authenticator, LifeKey};
+use crate::timing::Timing;
+use crate::wire::auth::{Authenticator, IncarnationKey};
 use crate::wire::codec::Writer;
 use crate::wire::frame::{self, Envelope, HEADER, Party, Recipient, Refusal, View};
 use crate::wire::message::{Hello, KIND_HELLO, Message};
@@ -17,7 +17,7 @@ use crate::wire::message::{Hello, KIND_HELLO, Message};
 pub(super) const WINDOW: u64 = 64;
 
 /// The window of sequence numbers of one session: takes each number once. Returns whether this one is taken.
-pub(crate) fn take_number(top: &mut u64, window: &mut u64, sequence: u64) -> bool {
+pub(crate) fn accept_sequence(top: &mut u64, window: &mut u64, sequence: u64) -> bool {
     if sequence > *top {
         let shift = sequence - *top;
         *window = if shift >= WINDOW { 0 } else { *window << shift };
@@ -35,18 +35,23 @@ pub(crate) fn take_number(top: &mut u64, window: &mut u64, sequence: u64) -> boo
 
 impl Peer {
     /// Forgets the former life, if there was one, and begins a session with this one.
-    fn meet(&mut self, pace: Pace, (incarnation, life): (Incarnation, LifeKey), sequence: u64) {
+    fn begin_session(
+        &mut self,
+        timing: Timing,
+        (incarnation, life): (Incarnation, IncarnationKey),
+        sequence: u64,
+    ) {
         let (hello_at, join_at) = (self.hello_at, self.join_at);
         *self = Self {
             incarnation,
-            life,
-            top: sequence,
+            incarnation_key: life,
+            highest_sequence: sequence,
             // What it sent before was for a former life of this board.
             window: u64::MAX,
-            courses: Courses::behind(sequence),
+            histories: PathHistories::starting_after(sequence),
             hello_at,
             join_at,
-            ..Self::new(pace)
+            ..Self::new(timing)
         };
     }
 }
@@ -55,7 +60,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Node<A, B, G, D, L>
 {
     /// Takes a datagram in that came by `path`. Returns whether it was authentic and fresh.
-    pub(super) fn take_in(&mut self, path: Path, datagram: &[u8], out: &mut dyn Sink) -> bool {
+    pub(super) fn on_datagram(&mut self, path: Path, datagram: &[u8], out: &mut dyn Sink) -> bool {
         let (view, age) = match self.keys.view(datagram) {
             Ok(view) => view,
             Err(refusal) => {
@@ -88,17 +93,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         match view.sender {
-            Party::Board(board) => self.take_from_board((board, path), (&view, age), out),
+            Party::Board(board) => self.on_board_frame((board, path), (&view, age), out),
             // Tools speak on the network.
             Party::Operator(_) if path == Path::Link => {
                 self.counters.address += 1;
                 false
             }
-            Party::Operator(number) => self.take_from_operator(number, (&view, age), out),
+            Party::Operator(number) => self.on_operator_frame(number, (&view, age), out),
         }
     }
 
-    fn take_from_board(
+    fn on_board_frame(
         &mut self,
         (board, path): (BoardId, Path),
         (view, age): (&View<'_>, KeyAge),
@@ -115,7 +120,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let auth = &self.keys.of(age).auth;
         let life = if known && age == peer.key {
-            peer.life
+            peer.incarnation_key
         } else {
             auth.life(board.0, view.incarnation)
         };
@@ -124,19 +129,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         if known {
-            (peer.life, peer.key) = (life, age);
+            (peer.incarnation_key, peer.key) = (life, age);
         }
         #[cfg(feature = "mutations")]
         let known = known
             || (self.mutation == Some(super::Mutation::CounterOnly)
                 && peer.incarnation.0 != 0
-                && view.sequence > peer.top);
+                && view.sequence > peer.highest_sequence);
         if known {
-            let is_fresh = take_number(&mut peer.top, &mut peer.window, view.sequence);
-            let numbers = (view.sequence, peer.top);
-            let is_first = peer.courses.hear(path, numbers, self.now);
+            let is_fresh =
+                accept_sequence(&mut peer.highest_sequence, &mut peer.window, view.sequence);
+            let numbers = (view.sequence, peer.highest_sequence);
+            let is_first = peer.histories.on_frame(path, numbers, self.now);
             if is_first && path == Path::Network && view.recipient == Recipient::All {
-                peer.unicast.grouped_at = self.now;
+                peer.unicast.multicast_at = self.now;
             }
             if !is_fresh {
                 let counter = match is_first {
@@ -167,7 +173,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         &mut self,
         board: BoardId,
         view: &View<'_>,
-        (life, age): (LifeKey, KeyAge),
+        (life, age): (IncarnationKey, KeyAge),
         hello: &Hello,
         out: &mut dyn Sink,
     ) -> bool {
@@ -178,7 +184,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let silent_at = peer
             .detector
             .last()
-            .map(|last| last.after(self.pace.scaled(TWIN_SILENCE)));
+            .map(|last| last.after(self.timing.scaled(TWIN_SILENCE)));
         if answered
             && peer.incarnation != view.incarnation
             && let Some(due) = silent_at.filter(|due| self.now < *due)
@@ -188,10 +194,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         if answered && peer.incarnation != view.incarnation {
-            peer.meet(self.pace, (view.incarnation, life), view.sequence);
+            peer.begin_session(self.timing, (view.incarnation, life), view.sequence);
             peer.key = age;
             self.counters.accepted += 1;
-            self.stirred = true;
+            self.dirty = true;
         } else if answered {
             peer.challenge = 0;
         }
@@ -215,7 +221,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The challenge that `board` has to answer. It stays until it is answered, and is never used again.
     fn challenge_for(&mut self, board: BoardId) -> u64 {
-        let fresh = self.random.name();
+        let fresh = self.random.nonzero();
         match self.peers.get_mut(board.at()) {
             Some(peer) if peer.challenge == 0 => {
                 peer.challenge = fresh;
@@ -247,7 +253,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         );
     }
 
-    fn take_from_operator(
+    fn on_operator_frame(
         &mut self,
         number: u8,
         (view, age): (&View<'_>, KeyAge),
@@ -332,7 +338,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whether there is a session with `board`.
-    pub(super) fn met(&self, board: BoardId) -> bool {
+    pub(super) fn has_session(&self, board: BoardId) -> bool {
         self.peers
             .get(board.at())
             .is_some_and(|peer| peer.incarnation.0 != 0)
@@ -353,14 +359,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let used = body.used();
         for age in [KeyAge::Present, KeyAge::Former] {
-            if !self.goes_under(age, to, message) {
+            if !self.is_sent_under(age, to, message) {
                 continue;
             }
             self.sequence += 1;
-            let Keyed {
+            let KeyContext {
                 auth,
                 cluster,
-                own_life,
+                own_key: own_life,
             } = self.keys.of(age);
             let envelope = Envelope {
                 cluster: *cluster,
@@ -383,21 +389,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn on_message(&mut self, board: BoardId, message: Message<'_>, out: &mut dyn Sink) {
         match message {
             Message::Heartbeat(status, echoes) => self.on_heartbeat(board, status, echoes, out),
-            Message::Ask(ask) => self.on_ask(board, &ask, out),
-            Message::Vote(vote) => self.on_vote(board, &vote, out),
+            Message::Ask(ask) => self.on_request_vote(board, &ask, out),
+            Message::Vote(vote) => self.on_vote_response(board, &vote, out),
             Message::Append(head, entries) => self.on_append(board, &head, entries, out),
-            Message::Appended(reply) => self.on_appended(board, &reply, out),
+            Message::Appended(reply) => self.on_append_response(board, &reply, out),
             Message::Page(head, page) => self.on_page(board, &head, page, out),
             Message::PageAck(ack) => self.on_page_ack(board, &ack, out),
-            Message::Found(found) => self.on_found(board, &found, out),
-            Message::Propose(propose) => self.on_propose(board, &propose, out),
-            Message::Noted(noted) => self.on_noted(board, &noted, out),
+            Message::Found(found) => self.on_bootstrap(board, &found, out),
+            Message::Propose(propose) => self.on_bootstrap_proposal(board, &propose, out),
+            Message::Noted(noted) => self.on_bootstrap_ack(board, &noted, out),
             Message::JoinMe(join) => self.on_join(board, &join, out),
             Message::Report(report) => self.on_report(&report, out),
             Message::ServiceProposal(proposal) => self.on_service_proposal(&proposal, out),
             Message::HandOver(question) => self.on_hand_over(&question, out),
             Message::Forward(forward) => {
-                self.decree_order(forward.id, forward.operation, out);
+                self.propose_operation(forward.id, forward.operation, out);
             }
             Message::Parcel(bytes) => out.emit(Effect::Parcel {
                 from: Party::Board(board),
@@ -415,18 +421,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
 #[cfg(test)]
 mod tests {
-    use super::take_number;
+    use super::accept_sequence;
 
     #[test]
     fn a_number_is_taken_once_and_old_ones_never() {
         let (mut top, mut window) = (0, 0);
-        assert!(take_number(&mut top, &mut window, 5));
-        assert!(!take_number(&mut top, &mut window, 5));
-        assert!(take_number(&mut top, &mut window, 3));
-        assert!(!take_number(&mut top, &mut window, 3));
-        assert!(take_number(&mut top, &mut window, 200));
-        assert!(!take_number(&mut top, &mut window, 136), "below the window");
-        assert!(take_number(&mut top, &mut window, 137), "the window's last");
-        assert!(!take_number(&mut top, &mut window, 137));
+        assert!(accept_sequence(&mut top, &mut window, 5));
+        assert!(!accept_sequence(&mut top, &mut window, 5));
+        assert!(accept_sequence(&mut top, &mut window, 3));
+        assert!(!accept_sequence(&mut top, &mut window, 3));
+        assert!(accept_sequence(&mut top, &mut window, 200));
+        assert!(
+            !accept_sequence(&mut top, &mut window, 136),
+            "below the window"
+        );
+        assert!(
+            accept_sequence(&mut top, &mut window, 137),
+            "the window's last"
+        );
+        assert!(!accept_sequence(&mut top, &mut window, 137));
     }
 }

@@ -1,6 +1,6 @@
 //! The cluster state as a whole, for whom the log is too long ago: page by page, checked as a whole, and only then in the place of the old one.
 
-use super::state::Intake;
+use super::state::IncomingSnapshot;
 use super::{Node, Sink};
 use crate::ids::{BoardId, Index, Span};
 use crate::limits::{FRAME_HEADS, MAX_FRAME, NARROW_FRAME, PATH_FRAME};
@@ -11,7 +11,7 @@ use crate::wire::codec::Writer;
 use crate::wire::message::{Message, PageAck, PageHead, Role};
 
 /// Room for a page that goes in a frame.
-pub(super) type PageRoom = [u8; PATH_FRAME - FRAME_HEADS];
+pub(super) type PageBuffer = [u8; PATH_FRAME - FRAME_HEADS];
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Writes the page from `from` on that goes in a frame to whoever knows `version`, and where the next one begins. It is short, unless its first item is not.
@@ -19,17 +19,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         &self,
         version: u8,
         from: Cursor,
-        room: &'a mut PageRoom,
+        buffer: &'a mut PageBuffer,
     ) -> (&'a [u8], Cursor) {
-        let mut page = Writer::new(&mut room[..NARROW_FRAME - FRAME_HEADS]);
+        let mut page = Writer::new(&mut buffer[..NARROW_FRAME - FRAME_HEADS]);
         let mut next = self.write_page_for(version, from, &mut page);
         let mut used = page.used();
         if used == 0 && next != Cursor::END {
-            let mut page = Writer::new(room);
+            let mut page = Writer::new(buffer);
             next = self.write_page_for(version, from, &mut page);
             used = page.used();
         }
-        (&room[..used], next)
+        (&buffer[..used], next)
     }
 
     /// Makes this cluster state the same as `other`, page by page, without a third one on the stack.
@@ -57,22 +57,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Node<A, B, G, D, L>
 {
     pub(super) fn staging_free(&mut self) {
-        self.intake = Intake::NONE;
-        self.sending = Index(0);
+        self.incoming_snapshot = IncomingSnapshot::NONE;
+        self.outgoing_snapshot = Index(0);
     }
 
     pub(super) fn send_page(&mut self, board: BoardId, from: Cursor, out: &mut dyn Sink) {
-        if self.sending.0 == 0 || self.sending < self.log.base() {
+        if self.outgoing_snapshot.0 == 0 || self.outgoing_snapshot < self.log.base() {
             self.staging.copy_from(&self.cluster_state);
-            self.sending = self.cluster_state.index;
+            self.outgoing_snapshot = self.cluster_state.index;
         }
         let version = self.peers[board.at()].version();
-        let mut room = [0; _];
-        let (page, next) = self.staging.write_sent_page(version, from, &mut room);
+        let mut buffer = [0; _];
+        let (page, next) = self.staging.write_sent_page(version, from, &mut buffer);
         let head = PageHead {
             era: self.era,
             term: self.term,
-            index: self.sending,
+            index: self.outgoing_snapshot,
             from,
             next,
             // Only the last page needs it, and it costs a walk over the cluster state.
@@ -94,7 +94,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         page: &[u8],
         out: &mut dyn Sink,
     ) {
-        if !self.hear_from_leader(board, head.era, head.term, out) {
+        if !self.accept_leader(board, head.era, head.term, out) {
             return;
         }
         if head.index <= self.commit {
@@ -102,25 +102,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.acknowledge(Span(0), out);
             return;
         }
-        if self.intake.index != head.index || head.from == Cursor::START {
+        if self.incoming_snapshot.index != head.index || head.from == Cursor::START {
             self.staging.clear();
-            self.intake = Intake {
+            self.incoming_snapshot = IncomingSnapshot {
                 index: head.index,
-                ..Intake::NONE
+                ..IncomingSnapshot::NONE
             };
         }
-        if head.from == self.intake.next
+        if head.from == self.incoming_snapshot.next
             && head.next > head.from
             && self.staging.read_page(page).is_ok()
         {
-            self.intake.next = head.next;
+            self.incoming_snapshot.next = head.next;
         }
-        if self.intake.next == Cursor::END {
+        if self.incoming_snapshot.next == Cursor::END {
             let whole =
                 self.staging.index == head.index && self.staging.checksum() == head.checksum;
-            self.intake = Intake::NONE;
+            self.incoming_snapshot = IncomingSnapshot::NONE;
             if whole {
-                self.install(out);
+                self.install_snapshot(out);
                 self.verified = self.verified.max(head.index);
                 self.acknowledge(Span(0), out);
                 return;
@@ -130,13 +130,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             era: self.era,
             term: self.term,
             index: head.index,
-            next: self.intake.next,
+            next: self.incoming_snapshot.next,
         };
         self.send_board(board, &Message::PageAck(ack), out);
     }
 
     /// Makes the received cluster state this board's own.
-    fn install(&mut self, out: &mut dyn Sink) {
+    fn install_snapshot(&mut self, out: &mut dyn Sink) {
         self.counters.snapshots += 1;
         self.cluster_state.copy_from(&self.staging);
         let (index, term) = (self.cluster_state.index, self.cluster_state.term);
@@ -149,10 +149,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.commit = index;
         self.find_config();
         self.find_fences();
-        self.keep_quiet();
-        self.virgin = false;
+        self.hold_fences();
+        self.has_initial_state = false;
         self.after_apply();
-        self.persist_anew(out);
+        self.restart_journal(out);
     }
 
     pub(super) fn on_page_ack(&mut self, board: BoardId, ack: &PageAck, out: &mut dyn Sink) {
@@ -163,7 +163,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if peer.progress.page.is_none() || peer.version() < self.cluster_state.terms.version {
             return;
         }
-        let from = if ack.index == self.sending {
+        let from = if ack.index == self.outgoing_snapshot {
             ack.next
         } else {
             Cursor::START

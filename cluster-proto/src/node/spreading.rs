@@ -14,12 +14,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// True if guest `id` would be crowded on `board` while another board is about to join, as when a cluster starts.
     pub(super) fn awaits_joining_board(&self, id: GuestId, board: BoardId) -> bool {
-        let is_heard = |other| other == self.board || self.heard_of(other).is_some();
+        let is_heard = |other| other == self.board || self.live_status(other).is_some();
         let mut out = self
             .cluster_state
             .boards()
             .filter(|it| !it.1.witness && it.1.tenure.0 == 0);
-        self.now.since(self.led_since) < self.pace.scaled(JOIN_TIMEOUT)
+        self.now.since(self.led_since) < self.timing.scaled(JOIN_TIMEOUT)
             && crowding(&self.cluster_state, id, board).staying > 0
             && out.any(|it| is_heard(it.0))
     }
@@ -32,7 +32,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let is_busy = state
             .guests()
             .any(|it| it.2.phase != Phase::Unowned && !it.2.is_settled());
-        if !state.terms.balances || is_busy || !self.is_settled_leader() || !self.is_sound() {
+        if !state.terms.balances
+            || is_busy
+            || !self.is_settled_leader()
+            || !self.is_fully_connected()
+        {
             return;
         }
         let avoid = PlacementHints {
@@ -41,7 +45,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 .filter(|it| it.1.disarmed)
                 .map(|it| it.0)
                 .collect(),
-            wants: &self.wants,
+            wants: &self.cpu_demand,
         };
         let next = state.guests().find_map(|(guest, epoch, _)| {
             let to = less_crowded_board(state, guest, avoid)?;

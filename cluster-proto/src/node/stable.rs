@@ -6,7 +6,7 @@
 use super::{Node, Sink};
 use crate::ids::{Index, Micros, Span};
 use crate::wire::auth::Authenticator;
-use crate::wire::message::{Message, Role, Vote};
+use crate::wire::message::{Message, Role, VoteResponse};
 
 /// How far the journal has got. All counts are of records from here on, so that two voters whose disks are done are equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -16,7 +16,7 @@ pub(super) struct Stable {
     /// The log is durable up to here,
     log: Index,
     /// and up to the second of these when the first so many records are; zero: no more is on its way.
-    coming: (u32, Index),
+    in_flight: (u32, Index),
     /// The vote is durable when the first so many records are.
     vote: u32,
     /// Whether the vote is to be told, or counted, when it is durable.
@@ -31,7 +31,7 @@ impl Stable {
     pub const NEW: Self = Self {
         waiting: 0,
         log: Index(0),
-        coming: (0, Index(0)),
+        in_flight: (0, Index(0)),
         vote: 0,
         owes_vote: false,
         owes_answer: false,
@@ -39,7 +39,7 @@ impl Stable {
     };
 
     /// The driver was given a record.
-    pub fn wrote(&mut self) {
+    pub fn on_record(&mut self) {
         self.waiting = self.waiting.saturating_add(1);
     }
 
@@ -49,28 +49,28 @@ impl Stable {
     }
 
     /// The newest record has the vote.
-    pub fn voted(&mut self) {
+    pub fn on_vote(&mut self) {
         (self.vote, self.owes_vote) = (self.waiting, false);
     }
 
     /// The newest record has the entry `last`, or all up to there.
-    pub fn kept(&mut self, last: Index) {
-        if self.coming.0 == 0 && last > self.log {
-            self.coming = (self.waiting, last);
+    pub fn on_entry(&mut self, last: Index) {
+        if self.in_flight.0 == 0 && last > self.log {
+            self.in_flight = (self.waiting, last);
         }
     }
 
     /// Entries from `from` on are replaced.
-    pub fn cut(&mut self, from: Index) {
+    pub fn on_truncate(&mut self, from: Index) {
         self.log = self.log.min(from.previous());
-        self.coming.1 = self.coming.1.min(from.previous());
+        self.in_flight.1 = self.in_flight.1.min(from.previous());
     }
 
     /// All up to `last`, and the vote, is being written anew, and nothing before counts.
     pub fn restart(&mut self, last: Index) {
         *self = Self {
             waiting: self.waiting,
-            coming: (self.waiting, last),
+            in_flight: (self.waiting, last),
             vote: self.waiting,
             lost: self.lost,
             ..Self::NEW
@@ -78,7 +78,7 @@ impl Stable {
     }
 
     /// Everything up to `last` was read back.
-    pub fn recalled(&mut self, last: Index) {
+    pub fn on_replay(&mut self, last: Index) {
         self.log = last;
     }
 
@@ -87,12 +87,12 @@ impl Stable {
         let before = self.log;
         self.waiting = self.waiting.saturating_sub(count);
         self.vote = self.vote.saturating_sub(count);
-        let (records, reached) = self.coming;
-        self.coming.0 = records.saturating_sub(count);
-        if records > 0 && self.coming.0 == 0 {
+        let (records, reached) = self.in_flight;
+        self.in_flight.0 = records.saturating_sub(count);
+        if records > 0 && self.in_flight.0 == 0 {
             // What was written meanwhile is next.
             self.log = if self.waiting == 0 { last } else { reached };
-            self.coming = if self.log < last {
+            self.in_flight = if self.log < last {
                 (self.waiting, last)
             } else {
                 (0, Index(0))
@@ -107,56 +107,57 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// `count` more of the journal's records are durable, in the order in which they were emitted. To be called by the driver of a voter with a journal.
     pub fn persisted(&mut self, now: Micros, count: u32, out: &mut dyn Sink) {
-        self.advance(now, out);
+        self.advance_clock(now, out);
         let more = self.stable.persisted(count, self.log.last());
         if more && self.stable.owes_answer {
-            self.tell_durable(Span(0), out);
+            self.send_durable_ack(Span(0), out);
         }
         if more && self.role == Role::Leader {
-            self.agree(out);
+            self.advance_commit(out);
         }
         if self.stable.owes_vote && !self.awaits_disk() {
             self.stable.owes_vote = false;
-            self.give_vote(out);
+            self.grant_vote(out);
         }
-        self.settle(out);
+        self.finish_input(out);
     }
 
     /// The journal cannot be written any more. The voter goes on with its promises, so that nobody's lease ends, but has no more to say in votes.
     pub fn lose_journal(&mut self, now: Micros, out: &mut dyn Sink) {
-        self.advance(now, out);
+        self.advance_clock(now, out);
         self.stable.lost = self.journaled;
-        self.leave_memory(out);
-        self.settle(out);
+        self.abandon_storage_id(out);
+        self.finish_input(out);
     }
 
     /// Gives up a memory that is not written any more: this voter goes on under another name, and the others let it in as a newcomer that remembers
     /// nothing. Its guests run on. It waits until the others are enough without it. If they can never be, though all are there, or if there is no
     /// leader for want of its vote, the cluster returns as after a loss of power.
-    pub(super) fn leave_memory(&mut self, out: &mut dyn Sink) {
+    pub(super) fn abandon_storage_id(&mut self, out: &mut dyn Sink) {
         if !self.stable.lost {
             return;
         }
-        let others = || self.config.members().filter(|seat| seat.1 != self.board);
-        let heard = || others().filter(|seat| self.hears(self.board, seat.1));
-        let remember = heard().filter(|&(_, board, memory)| self.remembers(board, memory));
+        let others = || self.config.members().filter(|slot| slot.1 != self.board);
+        let heard = || others().filter(|slot| self.hears(self.board, slot.1));
+        let remember =
+            heard().filter(|&(_, board, storage_id)| self.has_storage_id(board, storage_id));
         let is_led = self.role == Role::Leader
-            || self.now.since(self.leader_heard) < self.pace.era_patience();
+            || self.now.since(self.leader_heard) < self.timing.era_timeout();
         let all_are_there = heard().count() == others().count();
         if remember.count() < self.config.majority() && !all_are_there && is_led {
             return;
         }
         self.journaled = false;
         self.stable = Stable::NEW;
-        self.memory = self.new_memory();
+        self.storage_id = self.new_storage_id();
         if self.role != Role::Follower {
-            self.follow(self.term, None, out);
+            self.become_follower(self.term, None, out);
         }
     }
 
     /// Up to where this voter's log outlives it, or is all that there is of it.
     pub(super) fn durable_log(&self) -> Index {
-        if self.journaled && !self.is_careless() {
+        if self.journaled && !self.skips_disk_wait() {
             self.stable.log
         } else {
             self.log.last()
@@ -165,17 +166,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Whether this voter's newest vote is not on its disk yet.
     pub(super) fn awaits_disk(&self) -> bool {
-        self.journaled && (self.stable.vote > 0 || self.stable.lost) && !self.is_careless()
+        self.journaled && (self.stable.vote > 0 || self.stable.lost) && !self.skips_disk_wait()
     }
 
     #[cfg(feature = "mutations")]
-    fn is_careless(&self) -> bool {
+    fn skips_disk_wait(&self) -> bool {
         self.mutated(super::Mutation::AnswerBeforeDisk)
     }
 
     #[cfg(not(feature = "mutations"))]
     #[expect(clippy::unused_self, reason = "a test's build looks at it")]
-    fn is_careless(&self) -> bool {
+    fn skips_disk_wait(&self) -> bool {
         false
     }
 
@@ -183,34 +184,34 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn acknowledge(&mut self, hold: Span, out: &mut dyn Sink) {
         self.stable.owes_answer = self.durable_log() < self.verified;
         if !self.stable.owes_answer || hold.0 > 0 {
-            self.tell_durable(hold, out);
+            self.send_durable_ack(hold, out);
         }
     }
 
     /// Tells the leader how far this log is its own, and durable.
-    fn tell_durable(&mut self, hold: Span, out: &mut dyn Sink) {
+    fn send_durable_ack(&mut self, hold: Span, out: &mut dyn Sink) {
         let matched = self.verified.min(self.durable_log());
         self.stable.owes_answer = matched < self.verified;
         if let Some(leader) = self.leader.filter(|_| self.role == Role::Follower) {
-            self.answer_append(leader, matched, true, hold, out);
+            self.send_append_response(leader, matched, true, hold, out);
         }
     }
 
     /// Gives the vote that this voter has noted, to itself or another, as soon as it is durable.
-    pub(super) fn give_vote(&mut self, out: &mut dyn Sink) {
+    pub(super) fn grant_vote(&mut self, out: &mut dyn Sink) {
         if self.awaits_disk() {
             self.stable.owes_vote = true;
             return;
         }
-        match self.voted {
+        match self.voted_for {
             Some(board) if board == self.board => self.count_own_vote(out),
             Some(board) => {
-                let vote = Vote {
+                let vote = VoteResponse {
                     era: self.era,
                     term: self.term,
                     before: false,
                     granted: true,
-                    memory: self.memory,
+                    memory: self.storage_id,
                 };
                 self.send_board(board, &Message::Vote(vote), out);
             }
@@ -226,8 +227,8 @@ mod tests {
     /// Writes the entries up to `last`, each in a record.
     fn write(stable: &mut Stable, entries: core::ops::RangeInclusive<u64>) {
         for index in entries {
-            stable.wrote();
-            stable.kept(Index(index));
+            stable.on_record();
+            stable.on_entry(Index(index));
         }
     }
 
@@ -253,8 +254,8 @@ mod tests {
         let mut stable = Stable::NEW;
         write(&mut stable, 1..=4);
         assert!(stable.persisted(1, Index(4)));
-        stable.wrote();
-        stable.cut(Index(3));
+        stable.on_record();
+        stable.on_truncate(Index(3));
         write(&mut stable, 3..=4);
         assert!(stable.persisted(3, Index(4)) && stable.log == Index(2));
         assert!(stable.persisted(3, Index(4)) && stable.log == Index(4));

@@ -1,20 +1,20 @@
 //! The parts of a node's state that are no modules of their own, and the windows through which others see a node.
 
 use super::keys::KeyAge;
-use super::paths::Courses;
+use super::paths::PathHistories;
 use super::unicast::Unicast;
 use super::{CopyState, Node};
 use crate::detector::Detector;
 use crate::ids::{
-    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Memory, Micros, Span, Term,
+    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Micros, Span, StorageId, Term,
 };
 use crate::lease::Lease;
-use crate::pace::Pace;
 use crate::state::ClusterState;
 use crate::state::page::Cursor;
 use crate::state::readiness::VolumeReport;
-use crate::state::types::{Operation, RequestId, Seats};
-use crate::wire::auth::{Authenticator, LifeKey};
+use crate::state::types::{Membership, Operation, RequestId};
+use crate::timing::Timing;
+use crate::wire::auth::{Authenticator, IncarnationKey};
 use crate::wire::frame::{NEWEST, VERSION};
 use crate::wire::message::{Paths, Role, Status};
 
@@ -36,7 +36,7 @@ impl Random {
     }
 
     /// A number other than zero.
-    pub fn name(&mut self) -> u64 {
+    pub fn nonzero(&mut self) -> u64 {
         self.next().max(1)
     }
 }
@@ -47,7 +47,7 @@ pub(super) struct Progress {
     pub next: Index,
     pub matched: Index,
     /// Whose memory acknowledged `matched`.
-    pub memory: Memory,
+    pub storage_id: StorageId,
     /// The newest entry that was sent; no more is sent before an answer or a timeout.
     pub sent: Index,
     /// Since when an answer is due.
@@ -55,7 +55,7 @@ pub(super) struct Progress {
     /// Not before this: the follower holds the next entry back.
     pub hold_until: Micros,
     /// Which commit it was told.
-    pub told: Index,
+    pub sent_commit: Index,
     /// The page of the snapshot that it needs next.
     pub page: Option<Cursor>,
 }
@@ -64,11 +64,11 @@ impl Progress {
     pub const NEW: Self = Self {
         next: Index(1),
         matched: Index(0),
-        memory: Memory(0),
+        storage_id: StorageId(0),
         sent: Index(0),
         sent_at: Micros(0),
         hold_until: Micros(0),
-        told: Index(0),
+        sent_commit: Index(0),
         page: None,
     };
 }
@@ -77,13 +77,13 @@ impl Progress {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Peer {
     pub incarnation: Incarnation,
-    pub life: LifeKey,
+    pub incarnation_key: IncarnationKey,
     /// The newest key under which it has spoken.
     pub key: KeyAge,
-    pub top: u64,
+    pub highest_sequence: u64,
     pub window: u64,
     /// What came by each of two networks.
-    pub courses: Courses,
+    pub histories: PathHistories,
     /// By which networks it hears this board, as it says.
     pub reached: Paths,
     pub challenge: u64,
@@ -110,11 +110,11 @@ pub(super) struct Peer {
 impl Peer {
     pub const NEW: Self = Self {
         incarnation: Incarnation(0),
-        life: LifeKey([0; 16]),
+        incarnation_key: IncarnationKey([0; 16]),
         key: KeyAge::Present,
-        top: 0,
+        highest_sequence: 0,
         window: 0,
-        courses: Courses::NEW,
+        histories: PathHistories::NEW,
         reached: Paths::Untold,
         challenge: 0,
         hello_at: Micros(0),
@@ -132,9 +132,9 @@ impl Peer {
     };
 
     /// One of which nothing is known, in a cluster of that pace.
-    pub fn new(pace: Pace) -> Self {
+    pub fn new(timing: Timing) -> Self {
         Self {
-            detector: Detector::new(pace),
+            detector: Detector::new(timing),
             ..Self::NEW
         }
     }
@@ -156,19 +156,19 @@ pub(super) struct Forwarding {
     pub since: Micros,
     pub sent_at: Micros,
     /// A leader was given it, or has it in its log: it may be agreed whatever this board hears.
-    pub handed_on: bool,
+    pub forwarded: bool,
 }
 
 /// A founding that this voter noted or proposes, or a reform that is under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Founding {
-    pub noted: Option<(Era, Seats)>,
+pub(super) struct BootstrapState {
+    pub accepted: Option<(Era, Membership)>,
     /// Whether it begins with the cluster state of this board's package.
     pub is_own_cluster_state: bool,
     /// When one was last noted by a board that comes before this one.
     pub yielded_at: Option<Micros>,
     /// Who has noted it too, if it is this board's own.
-    pub answers: BoardSet,
+    pub acks: BoardSet,
     pub reform: Option<Reform>,
 }
 
@@ -176,7 +176,7 @@ pub(super) struct Founding {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Reform {
     /// Who ordered it; nobody when the cluster returns by itself.
-    pub order: Option<ReformOrder>,
+    pub request: Option<ReformRequest>,
     /// Who is off and remembers nothing, as the operator vouches.
     pub lost: BoardSet,
     pub begun_at: Micros,
@@ -186,31 +186,31 @@ pub(super) struct Reform {
 
 /// An operator's order to reform.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct ReformOrder {
+pub(super) struct ReformRequest {
     pub id: RequestId,
     /// The operator who asked, or nobody: this board's own driver.
     pub operator: Option<u8>,
 }
 
-impl Founding {
+impl BootstrapState {
     pub const NONE: Self = Self {
-        noted: None,
+        accepted: None,
         is_own_cluster_state: true,
         yielded_at: None,
-        answers: BoardSet(0),
+        acks: BoardSet(0),
         reform: None,
     };
 }
 
 /// The snapshot that is being received.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Intake {
+pub(super) struct IncomingSnapshot {
     pub index: Index,
     pub checksum: u64,
     pub next: Cursor,
 }
 
-impl Intake {
+impl IncomingSnapshot {
     pub const NONE: Self = Self {
         index: Index(0),
         checksum: 0,
@@ -218,23 +218,23 @@ impl Intake {
     };
 }
 
-/// Votes, or promises of them, by seat.
+/// Votes, or promises of them, by voter slot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Tally {
-    pub granted: [Memory; crate::limits::SEATS],
+pub(super) struct VoteTally {
+    pub granted: [StorageId; crate::limits::VOTER_SLOTS],
 }
 
-impl Tally {
+impl VoteTally {
     pub const NONE: Self = Self {
-        granted: [Memory(0); crate::limits::SEATS],
+        granted: [StorageId(0); crate::limits::VOTER_SLOTS],
     };
 
-    /// Whether the votes are a majority of `seats`.
-    pub fn wins(&self, seats: &Seats) -> bool {
-        let given = seats
+    /// Whether the votes are a majority of `membership`.
+    pub fn wins(&self, membership: &Membership) -> bool {
+        let given = membership
             .members()
-            .filter(|&(seat, _, memory)| self.granted[seat] == memory);
-        given.count() >= seats.majority()
+            .filter(|&(slot, _, storage_id)| self.granted[slot] == storage_id);
+        given.count() >= membership.majority()
     }
 }
 
@@ -369,8 +369,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// This memory.
     #[must_use]
-    pub fn memory(&self) -> Memory {
-        self.memory
+    pub fn storage_id(&self) -> StorageId {
+        self.storage_id
     }
 
     /// The era; blank before a founding.
@@ -405,7 +405,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The newest configuration in its log.
     #[must_use]
-    pub fn config(&self) -> &Seats {
+    pub fn config(&self) -> &Membership {
         &self.config
     }
 
@@ -435,17 +435,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let peer = self.peers.get(board.at())?;
         Some(PeerView {
             incarnation: peer.incarnation,
-            heard: peer.detector.hears(self.now),
+            heard: peer.detector.is_alive(self.now),
             hears_us: peer.hears.has(self.board),
             speaks: peer.status.as_ref().map_or(0, |status| status.speaks),
-            patience: peer.detector.patience(),
+            patience: peer.detector.timeout(),
         })
     }
 
     /// Whether this board is a leader that a majority still follows, and what it decreed in its term is agreed.
     #[must_use]
     pub fn leads(&self) -> bool {
-        self.role == Role::Leader && self.commit >= self.begun
+        self.role == Role::Leader && self.commit >= self.term_start
     }
 
     /// Term and place of the last entry of its log: what votes compare.
@@ -454,7 +454,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (self.log.last_term(), self.log.last())
     }
 
-    /// Whether this board has a seat, by the newest configuration in its log.
+    /// Whether this board has a voter slot, by the newest configuration in its log.
     #[must_use]
     pub fn votes(&self) -> bool {
         self.may_vote()
@@ -463,16 +463,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Whether a reform that was ordered here is still to come.
     #[must_use]
     pub fn is_reforming(&self) -> bool {
-        self.founding.reform.is_some()
+        self.bootstrap.reform.is_some()
     }
 
     /// The newest version that this board knows and everybody does who is heard or is in: what came later is not said to anybody.
     #[must_use]
-    pub fn level(&self) -> u8 {
+    pub fn common_version(&self) -> u8 {
         let counts = |(at, peer): &(usize, &Peer)| {
             // B is at most 64.
             let is_in = self.cluster_state.tenure(BoardId(*at as u8)).0 != 0;
-            peer.status.is_some() && (is_in || peer.detector.hears(self.now))
+            peer.status.is_some() && (is_in || peer.detector.is_alive(self.now))
         };
         let counted = self.peers.iter().enumerate().filter(counts);
         let lowest = counted.map(|(_, peer)| peer.version()).min();

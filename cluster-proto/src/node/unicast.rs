@@ -13,11 +13,11 @@ use crate::wire::message::{Echo, Message, Status};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Unicast {
     /// When a frame of the peer last came by the group.
-    pub grouped_at: Micros,
+    pub multicast_at: Micros,
     /// When the peer last returned a newer stamp of this board.
     returned_at: Micros,
     /// Whether it hears this board by unicast alone, as it says.
-    alone: bool,
+    unicast_only: bool,
     /// Until when it gets copies.
     until: Micros,
     /// When it got the last one.
@@ -26,32 +26,32 @@ pub(super) struct Unicast {
 
 impl Unicast {
     pub const NEW: Self = Self {
-        grouped_at: Micros(0),
+        multicast_at: Micros(0),
         returned_at: Micros(0),
-        alone: false,
+        unicast_only: false,
         until: Micros(0),
         sent_at: Micros(0),
     };
 
     /// The peer's echo of this board has come; `newer`: with a newer stamp than before.
-    pub fn take_echo(&mut self, echo: &Echo, newer: bool, now: Micros) {
-        self.alone = echo.unicast;
+    pub fn on_echo(&mut self, echo: &Echo, newer: bool, now: Micros) {
+        self.unicast_only = echo.unicast;
         if newer {
             self.returned_at = now;
         }
     }
 
     /// Whether the group has not brought anything of the peer for so long that it will not.
-    pub fn is_alone(&self, now: Micros) -> bool {
-        now.since(self.grouped_at) > GROUP_SILENCE
+    pub fn is_unicast_only(&self, now: Micros) -> bool {
+        now.since(self.multicast_at) > GROUP_SILENCE
     }
 
     /// Whether the peer is to get a copy of the heartbeat that goes out now. `echoed` is the newest own stamp that it has returned, `heard` when it was
     /// heard last, or this board's boot.
-    fn takes(&mut self, now: Micros, heartbeat: Span, echoed: Micros, heard: Micros) -> bool {
+    fn needs_copy(&mut self, now: Micros, heartbeat: Span, echoed: Micros, heard: Micros) -> bool {
         // What arrives comes back within two heartbeats and the way there and back. Where that way is long, stamps come back late, but one with each heartbeat.
         let late = now.since(echoed).0 > heartbeat.0 * 5 / 2;
-        if self.alone || late && now.since(self.returned_at).0 > heartbeat.0 * 3 / 2 {
+        if self.unicast_only || late && now.since(self.returned_at).0 > heartbeat.0 * 3 / 2 {
             self.until = now.after(UNICAST_SPAN);
         }
         // Who is silent is most likely off.
@@ -68,20 +68,26 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Node<A, B, G, D, L>
 {
     /// Sends the heartbeat that went to the group to those whom the group does not reach, too.
-    pub(super) fn send_copies(&mut self, status: &Status, echoes: &[u8], out: &mut dyn Sink) {
-        let (now, booted, heartbeat) = (self.now, self.booted, self.heartbeat);
+    pub(super) fn send_unicast_heartbeats(
+        &mut self,
+        status: &Status,
+        echoes: &[u8],
+        out: &mut dyn Sink,
+    ) {
+        let (now, booted, heartbeat) = (self.now, self.booted_at, self.heartbeat);
         for at in 0..B {
             // B is at most 64.
             let board = BoardId(at as u8);
             // Two that were removed, each by what the other knows, find each other by their packages.
-            let is_named = self.named.has(board) || self.cluster_state.board(board).is_some();
-            let known = is_named || self.met(board);
+            let is_named =
+                self.configured_boards.has(board) || self.cluster_state.board(board).is_some();
+            let known = is_named || self.has_session(board);
             if !known || board == self.board {
                 continue;
             }
             let peer = &mut self.peers[at];
             let heard = peer.detector.last().unwrap_or(booted);
-            if peer.unicast.takes(now, heartbeat, peer.echoed, heard) {
+            if peer.unicast.needs_copy(now, heartbeat, peer.echoed, heard) {
                 self.counters.copies += 1;
                 self.send_board(board, &Message::Heartbeat(status.clone(), echoes), out);
             }
@@ -131,10 +137,11 @@ mod tests {
                         stamp: Micros(stamp * HEARTBEAT.0),
                     };
                     let newer = echo.stamp > self.echoed;
-                    self.unicast.take_echo(&echo, newer, now);
+                    self.unicast.on_echo(&echo, newer, now);
                     (self.echoed, self.heard) = (self.echoed.max(echo.stamp), now);
                 }
-                self.unicast.takes(now, HEARTBEAT, self.echoed, self.heard)
+                self.unicast
+                    .needs_copy(now, HEARTBEAT, self.echoed, self.heard)
             };
             (from..to).filter(takes).collect()
         }

@@ -5,7 +5,7 @@
 
 use super::{Fault, KEY_BYTES, crc32c};
 use crate::ids::BoardSet;
-use crate::pace::Pace;
+use crate::timing::Timing;
 
 /// Most bytes of the entry.
 pub const MAX_SETTINGS_BYTES: usize = 256;
@@ -13,10 +13,10 @@ pub const MAX_SETTINGS_BYTES: usize = 256;
 const CHECKSUM_BYTES: usize = size_of::<u32>();
 
 const EDITION: u8 = 1;
-const PATIENCE: u8 = 2;
+const TIMEOUT: u8 = 2;
 const NTP: u8 = 3;
 const FORMER_KEY: u8 = 4;
-const FORMER_PATIENCE: u8 = 5;
+const FORMER_TIMEOUT: u8 = 5;
 const DATE: u8 = 6;
 const LINKS: u8 = 7;
 const ESCAPE: u8 = 8;
@@ -31,9 +31,9 @@ pub struct Settings {
     /// When the newest file of those that it was made of was written, seconds since 1970 (UTC), than which no board can be earlier. Zero: nobody knows.
     pub date: u32,
     /// How patient the cluster is to be.
-    pub pace: Pace,
+    pub pace: Timing,
     /// How patient it may have been before.
-    pub former_pace: Pace,
+    pub former_pace: Timing,
     /// Which boards have a second network card, on a link that is the cluster's own.
     pub links: BoardSet,
     /// The escape key of boards' own consoles, as the byte that a terminal sends; none: Ctrl-].
@@ -56,12 +56,12 @@ impl Settings {
         if self.edition != 0 {
             field(EDITION, &self.edition.to_le_bytes());
         }
-        if self.pace != Pace::USUAL {
-            field(PATIENCE, &self.pace.milliseconds().to_le_bytes());
+        if self.pace != Timing::DEFAULT {
+            field(TIMEOUT, &self.pace.milliseconds().to_le_bytes());
         }
-        if self.former_pace != Pace::USUAL {
+        if self.former_pace != Timing::DEFAULT {
             let ms = self.former_pace.milliseconds();
-            field(FORMER_PATIENCE, &ms.to_le_bytes());
+            field(FORMER_TIMEOUT, &ms.to_le_bytes());
         }
         if let Some(server) = self.ntp {
             field(NTP, &server);
@@ -99,7 +99,7 @@ impl Settings {
         if said != found {
             return Err(damaged);
         }
-        let pace = |bytes| Pace::new(u16::from_le_bytes(bytes)).ok_or(damaged);
+        let pace = |bytes| Timing::new(u16::from_le_bytes(bytes)).ok_or(damaged);
         let mut settings = Self::default();
         while let [number, length, rest @ ..] = fields {
             let (value, rest) = rest.split_at_checked((*length).into()).ok_or(damaged)?;
@@ -107,8 +107,8 @@ impl Settings {
                 (EDITION, &[a, b, c, d]) => settings.edition = u32::from_le_bytes([a, b, c, d]),
                 (DATE, &[a, b, c, d]) => settings.date = u32::from_le_bytes([a, b, c, d]),
                 (NTP, &[a, b, c, d]) => settings.ntp = Some([a, b, c, d]),
-                (PATIENCE, &[a, b]) => settings.pace = pace([a, b])?,
-                (FORMER_PATIENCE, &[a, b]) => settings.former_pace = pace([a, b])?,
+                (TIMEOUT, &[a, b]) => settings.pace = pace([a, b])?,
+                (FORMER_TIMEOUT, &[a, b]) => settings.former_pace = pace([a, b])?,
                 (LINKS, &[a, b, c, d, e, f, g, h]) => {
                     settings.links = BoardSet(u64::from_le_bytes([a, b, c, d, e, f, g, h]));
                 }
@@ -141,8 +141,8 @@ mod tests {
             edition: 7,
             ntp: Some([10, 7, 0, 254]),
             date: 1_798_070_400,
-            pace: Pace::new(1_000).unwrap(),
-            former_pace: Pace::new(10_000).unwrap(),
+            pace: Timing::new(1_000).unwrap(),
+            former_pace: Timing::new(10_000).unwrap(),
             links: BoardSet(0b101),
             escape: Some(0x0f),
             former_key: Some([7; KEY_BYTES]),

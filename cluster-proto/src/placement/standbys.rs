@@ -3,7 +3,7 @@
 use super::memory::{Accounting, guests_on, used_mib};
 use super::{Verdict, verdict_live};
 use crate::ids::{BoardId, BoardSet, GuestId};
-use crate::limits::{BOARD_BACKUPS, BOARD_GUESTS};
+use crate::limits::{BOARD_GUESTS, BOARD_STANDBYS};
 use crate::state::ClusterState;
 
 /// What a board has left, in MiB, beside its guests, the copies that it keeps, one `more`, and the images of all these; none if they do not fit.
@@ -57,7 +57,7 @@ pub fn free_mib_as_standby<const B: usize, const G: usize, const D: usize>(
     let is_backed = |other: GuestId| other != id && state.protection_state(other).backup.is_some();
     let sent = state.owned_by(owner).filter(|other| is_backed(other.0));
     let may = owner != board
-        && kept.count().max(sent.count()) < BOARD_BACKUPS
+        && kept.count().max(sent.count()) < BOARD_STANDBYS
         && state.volumes_allow(id, state.protection_state(id).wanted)
         && matches!(verdict_live(state, id, board), Verdict::Fits { .. });
     may.then(|| free_mib_with_standbys(state, board, Some(id)))?

@@ -104,7 +104,7 @@ pub(super) struct Standing {
     /// The set has fewer members than the guest may go on with: it is answered nothing, and nothing more is taken.
     pub is_short: bool,
     /// How long another replica may take for a step.
-    patience: Span,
+    timeout: Span,
     /// Another member of the set is there, on which the guest can go on.
     pub may_leave: bool,
     /// For which set it asks.
@@ -133,7 +133,7 @@ impl Standing {
             // A former owner may have asked to go on without anybody.
             waits: BoardSet::ALL,
             is_short: false,
-            patience: ReplicaRules::DEFAULT.patience(),
+            timeout: ReplicaRules::DEFAULT.timeout(),
             may_leave: false,
             asked: None,
             lets_in: (0, BoardSet(0)),
@@ -158,11 +158,11 @@ impl Standing {
     /// When it is to be looked at again, if nothing happens.
     pub fn deadline(&self, now: Micros) -> Micros {
         let greeted = self.since.unwrap_or(self.began).after(GREETING);
-        let patience = now.after(self.patience);
+        let timeout = now.after(self.timeout);
         if greeted > now {
-            greeted.min(patience)
+            greeted.min(timeout)
         } else {
-            patience
+            timeout
         }
     }
 }
@@ -187,7 +187,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub(super) fn decide(&mut self, now: Micros, known: &Known<'_>, board: &mut impl Board) {
         let set = known.replicas;
         let standing = &mut self.standing;
-        standing.patience = set.rules.patience();
+        standing.timeout = set.rules.timeout();
         // An operator waits for the other copies, also if the guest does not use its volumes.
         standing.is_wanted |= set.forced;
         if standing.is_wanted && standing.since.is_none() {
@@ -360,7 +360,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
             let takes = (stream.word.as_ref()).is_none_or(|it| it.standing == Takes::Ready);
             let is_there = life == Some(stream.link.to);
-            let is_slow = now.since(stream.stepped) >= self.standing.patience;
+            let is_slow = now.since(stream.stepped) >= self.standing.timeout;
             let is_over = stream.link.is_worn() || self.standing.given_up.has(stream.board);
             if !takes || !is_there || is_slow || is_over {
                 // One that has answered, and was sent nothing since, is only asked anew: two have to be heard at the same time.
@@ -396,7 +396,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         // After a restart only another member can tell that this disk has gone back in time, so it gets longer.
         let limit = match is_own_life {
             true => GREETING,
-            false => GREETING.max(self.standing.patience),
+            false => GREETING.max(self.standing.timeout),
         };
         let is_late = self.standing.is_open || now.since(since) >= limit;
         self.standing.may_leave = false;

@@ -3,7 +3,7 @@
 use heapless::Vec;
 
 use crate::ids::GuestId;
-use crate::limits::BOARD_BACKUPS;
+use crate::limits::BOARD_STANDBYS;
 use crate::wire::codec::record;
 
 record! {
@@ -37,7 +37,7 @@ record! {
 impl Copy for Checkpoints {}
 
 /// Those of a board's guests.
-pub type BoardCheckpoints = Vec<Checkpoints, BOARD_BACKUPS>;
+pub type BoardCheckpoints = Vec<Checkpoints, BOARD_STANDBYS>;
 
 /// The most that they take up, encoded, bytes.
-pub const MAX_BYTES: usize = 2 + BOARD_BACKUPS * (2 + 2 * 8 + 8 * 4);
+pub const MAX_BYTES: usize = 2 + BOARD_STANDBYS * (2 + 2 * 8 + 8 * 4);

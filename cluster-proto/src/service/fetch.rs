@@ -12,7 +12,7 @@ use crate::state::types::Digest;
 /// A window of which no piece has come for so long is asked for again.
 const RETRY: Span = Span::millis(60);
 /// A source from which nothing has come for so long is given up.
-pub const PATIENCE: Span = Span::millis(1_500);
+pub const TIMEOUT: Span = Span::millis(1_500);
 
 /// Where images are kept.
 pub trait Store {
@@ -91,14 +91,14 @@ impl Fetch {
     /// Whether the present source has been silent for too long.
     #[must_use]
     pub fn is_stuck(&self, now: Micros) -> bool {
-        now.since(self.heard_at) >= PATIENCE
+        now.since(self.heard_at) >= TIMEOUT
     }
 
     /// When there is something to do if nothing comes.
     #[must_use]
     pub fn deadline(&self) -> Micros {
         let again = self.asked_at.map_or(Micros(0), |at| at.after(RETRY));
-        again.min(self.heard_at.after(PATIENCE))
+        again.min(self.heard_at.after(TIMEOUT))
     }
 
     /// Whether it is to ask again now, for what it has asked for in vain.
@@ -311,12 +311,12 @@ mod tests {
         assert!(fetch.ask(Micros(0)).is_some());
         assert!(fetch.ask(Micros(1)).is_none(), "not at once again");
         assert!(fetch.ask(Micros(RETRY.0)).is_some());
-        assert!(!fetch.is_stuck(Micros(PATIENCE.0 - 1)));
-        assert!(fetch.is_stuck(Micros(PATIENCE.0)));
-        fetch.turn(Micros(PATIENCE.0));
-        assert!(!fetch.is_stuck(Micros(PATIENCE.0)));
+        assert!(!fetch.is_stuck(Micros(TIMEOUT.0 - 1)));
+        assert!(fetch.is_stuck(Micros(TIMEOUT.0)));
+        fetch.turn(Micros(TIMEOUT.0));
+        assert!(!fetch.is_stuck(Micros(TIMEOUT.0)));
         assert!(
-            fetch.ask(Micros(PATIENCE.0)).is_some(),
+            fetch.ask(Micros(TIMEOUT.0)).is_some(),
             "the next source is asked at once"
         );
     }

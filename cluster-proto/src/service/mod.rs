@@ -38,7 +38,7 @@ use crate::limits::{GUESTS, MAX_FRAME, PATH_FRAME};
 use crate::replication::comparison::Comparison;
 use crate::state::types::Digest;
 use crate::wire::codec::choice;
-use crate::wire::frame::{HEADER, MAX_BODY, is_parcel};
+use crate::wire::frame::{HEADER, MAX_BODY, is_service_message};
 use card::{CardState, CardStep};
 use contents::CHUNK_PIECE;
 use health::BoardHealth;
@@ -109,7 +109,7 @@ const ASK: u8 = 0;
 /// Whether a frame that has just come looks to ask for pieces of an image.
 #[must_use]
 pub fn is_ask(frame: &[u8]) -> bool {
-    is_parcel(frame) && frame.get(HEADER) == Some(&ASK)
+    is_service_message(frame) && frame.get(HEADER) == Some(&ASK)
 }
 
 /// A parcel's contents.

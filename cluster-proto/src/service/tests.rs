@@ -375,7 +375,7 @@ fn what_a_full_board_tells_of_its_load_has_room() {
     fills(&counts, MAX_COUNTS);
     let one: checkpoints::Checkpoints = Wire::get(&mut Reader::new(&[1; MAX_BODY])).unwrap();
     let all: checkpoints::BoardCheckpoints =
-        [one; crate::limits::BOARD_BACKUPS].into_iter().collect();
+        [one; crate::limits::BOARD_STANDBYS].into_iter().collect();
     fills(&all, checkpoints::MAX_BYTES);
 }
 
@@ -432,7 +432,7 @@ fn pieces_cover_an_image() {
 fn a_frame_that_asks_for_an_image_is_told_from_others() {
     for parcel in all() {
         let mut frame = [0; HEADER + 2 * PIECE];
-        frame[3] = crate::wire::message::KIND_PARCEL;
+        frame[3] = crate::wire::message::KIND_SERVICE_MESSAGE;
         let mut body = Writer::new(&mut frame[HEADER..]);
         parcel.put(&mut body).expect("room");
         assert_eq!(is_ask(&frame), matches!(parcel, Parcel::Ask { .. }));

@@ -65,15 +65,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 ..
             } => {
                 let seated = membership
-                    .memory(*board)
+                    .storage_id(*board)
                     .is_some_and(|memory| memory.0 != 0);
-                // A seat that came or went by order is no memory that was lost.
+                // A voter slot that came or went by order is no memory that was lost.
                 let kept = membership.iter().count() == self.seats.iter().count();
                 self.seats = *membership;
                 self.seats_at = index;
                 for (at, board) in (0..).map(BoardId).zip(&mut self.boards) {
                     if let Some(board) = board {
-                        board.votes = membership.memory(at).is_some();
+                        board.votes = membership.storage_id(at).is_some();
                     }
                 }
                 self.record_event(

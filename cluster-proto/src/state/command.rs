@@ -1,10 +1,10 @@
 //! The steps of the cluster state, and what owners report.
 
+use super::membership::Membership;
 use super::operation::Operation;
 use super::reconcile::ServiceChange;
 use super::records::{Capacity, Reason, RequestId};
 use super::replicas::SetChange;
-use super::seats::Seats;
 use super::settings::Overload;
 use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, MigrationId, Tenure, Term};
 use crate::wire::codec::{Full, Wire, Writer, record, tagged};
@@ -55,11 +55,11 @@ tagged! {
         0 => Begin {},
         /// Who votes from here on.
         1 => Configure {
-            /// The seats.
-            seats: Seats,
+            /// The voter slots.
+            seats: Membership,
             /// Where the configuration before this one stands, which is committed.
             previous: Index,
-            /// Whose seat is vacated or taken.
+            /// Whose voter slot is vacated or taken.
             board: BoardId,
         },
         /// Lets a board in. Its tenure is this log entry's index.

@@ -16,9 +16,9 @@ choice! {
         Joined = 1,
         /// A board's tenure was ended.
         Fenced = 2,
-        /// A seat was emptied.
+        /// A voter slot was emptied.
         Vacated = 3,
-        /// A seat was given to a memory.
+        /// A voter slot was given to a memory.
         Seated = 4,
         /// A guest was given an owner.
         Owned = 5,

@@ -19,6 +19,7 @@ pub mod events;
 mod fence;
 mod groups;
 pub(crate) mod images;
+mod membership;
 mod migration;
 pub(crate) mod operation;
 mod options;
@@ -31,7 +32,6 @@ pub(crate) mod records;
 mod replica_policy;
 mod replicas;
 mod restore;
-mod seats;
 mod services;
 pub mod settings;
 pub mod timestamps;
@@ -48,9 +48,9 @@ use crate::replication::fault::Fault;
 use announcers::Announcement;
 use events::Event;
 use groups::Group;
+use membership::Membership;
 use options::GuestOptions;
 use records::{Board, CompletedRequest, Guest, Phase, RequestId, Volume};
-use seats::Seats;
 use services::Service;
 use settings::{ClusterSettings, GuestExtensions};
 use timestamps::LogTimestamp;
@@ -72,7 +72,7 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     /// That log entry's term.
     pub term: Term,
     /// Who votes, as far as it is applied.
-    pub seats: Seats,
+    pub seats: Membership,
     /// Where that was decreed.
     pub seats_at: Index,
     /// Whether failover is off everywhere.
@@ -181,7 +181,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Self {
             index: Index(0),
             term: Term(0),
-            seats: Seats::NONE,
+            seats: Membership::NONE,
             seats_at: Index(0),
             disarmed: false,
             boards: [Self::NO_BOARD; B],
@@ -206,7 +206,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub fn clear(&mut self) {
         self.index = Index(0);
         self.term = Term(0);
-        self.seats = Seats::NONE;
+        self.seats = Membership::NONE;
         self.seats_at = Index(0);
         self.disarmed = false;
         self.boards.fill(None);

@@ -17,7 +17,7 @@ record! {
         copies: u8,
         /// With fewer copies in step the guest waits for its volumes: 1 to `copies`.
         min_copies: u8,
-        /// A copy whose board lives leaves the set after so many seconds without an answer: 1 to [`MAX_PATIENCE_S`](Self::MAX_PATIENCE_S).
+        /// A copy whose board lives leaves the set after so many seconds without an answer: 1 to [`MAX_TIMEOUT_S`](Self::MAX_TIMEOUT_S).
         patience_s: u16,
         /// A copy whose board is out for so many seconds is made on another board. Zero: the cluster replaces no copy by itself.
         replace_after_s: u32,
@@ -26,7 +26,7 @@ record! {
 
 impl ReplicaRules {
     /// The longest patience. The guest's writes wait that long.
-    pub const MAX_PATIENCE_S: u16 = 600;
+    pub const MAX_TIMEOUT_S: u16 = 600;
 
     /// Those of which nothing is said. An SD card's flush is slow, and a board that is restarted or upgraded is back within minutes.
     pub const DEFAULT: Self = Self {
@@ -41,12 +41,12 @@ impl ReplicaRules {
     pub fn is_valid(&self) -> bool {
         (MIN_REPLICAS..=REPLICAS).contains(&self.copies.into())
             && (1..=self.copies).contains(&self.min_copies)
-            && (1..=Self::MAX_PATIENCE_S).contains(&self.patience_s)
+            && (1..=Self::MAX_TIMEOUT_S).contains(&self.patience_s)
     }
 
     /// How long another copy may take for a step.
     #[must_use]
-    pub const fn patience(&self) -> Span {
+    pub const fn timeout(&self) -> Span {
         Span::millis(self.patience_s as u64 * 1000)
     }
 }

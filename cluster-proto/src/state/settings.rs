@@ -10,9 +10,9 @@ use super::protection::Shelter;
 use super::records::{Denied, NO_NUMBER};
 use super::replicas::Replicas;
 use crate::ids::{BoardId, GuestId, Index};
-use crate::limits::MOVES_A_DAY;
+use crate::limits::MIGRATIONS_PER_DAY;
 use crate::manifest::{MAX_DISKS, MAX_NICS, NicRules, Serial};
-use crate::pace::Pace;
+use crate::timing::Timing;
 use crate::wire::codec::record;
 use crate::wire::frame::{VERSION, VERSION_6};
 
@@ -37,16 +37,16 @@ impl ClusterSettings {
     pub const FIRST: Self = Self {
         version: VERSION,
         edition: 0,
-        lease_ms: Pace::USUAL.milliseconds(),
-        promise_ms: Pace::USUAL.milliseconds(),
+        lease_ms: Timing::DEFAULT.milliseconds(),
+        promise_ms: Timing::DEFAULT.milliseconds(),
         balances: false,
     };
 
     /// Those of a cluster that begins at that pace.
     #[must_use]
-    pub fn first(pace: Pace) -> Self {
+    pub fn first(pace: Timing) -> Self {
         let ms = pace.milliseconds();
-        let version = if pace == Pace::USUAL {
+        let version = if pace == Timing::DEFAULT {
             VERSION
         } else {
             VERSION_6
@@ -61,8 +61,8 @@ impl ClusterSettings {
 
     /// How patient the cluster is.
     #[must_use]
-    pub fn timing(&self) -> Pace {
-        Pace::new(self.lease_ms).unwrap_or(Pace::USUAL)
+    pub fn timing(&self) -> Timing {
+        Timing::new(self.lease_ms).unwrap_or(Timing::DEFAULT)
     }
 }
 
@@ -145,7 +145,7 @@ record! {
         /// What is agreed of its replicated volumes.
         replicas: Replicas,
         /// The log entries by which it was last to be moved, the oldest first.
-        moves: Vec<Index, MOVES_A_DAY>,
+        moves: Vec<Index, MIGRATIONS_PER_DAY>,
         /// What is agreed of its protection.
         shelter: Shelter,
         /// The board that its description names for its local volumes, if they have moved to another one.
@@ -220,7 +220,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Has boards take leases of so many milliseconds, and voters promise for as long or longer. What is out of range changes nothing.
     pub(super) fn set_timing(&mut self, lease_ms: u16, promise_ms: u16) {
-        let are_paces = Pace::new(lease_ms).is_some() && Pace::new(promise_ms).is_some();
+        let are_paces = Timing::new(lease_ms).is_some() && Timing::new(promise_ms).is_some();
         if are_paces && lease_ms <= promise_ms {
             self.terms.version = self.terms.version.max(VERSION_6);
             (self.terms.lease_ms, self.terms.promise_ms) = (lease_ms, promise_ms);

@@ -8,6 +8,7 @@ pub use super::command::{Command, Entry, Observation};
 pub use super::events::{Event, EventKind};
 pub use super::groups::{Group, GroupObstacle, GroupSpec, Template};
 pub use super::images::{Image, fetched_marker};
+pub use super::membership::Membership;
 pub use super::operation::Operation;
 pub use super::options::{GuestOptions, Manager};
 pub use super::protection::{Backup, Protection, Shelter};
@@ -15,7 +16,6 @@ pub use super::reconcile::ServiceChange;
 pub use super::records::*;
 pub use super::replica_policy::{Declined, ReplicaObstacle, ReplicaRules, Vacancy};
 pub use super::replicas::{InSync, Replica, Replicas, SetChange, Sizes};
-pub use super::seats::Seats;
 pub use super::services::{
     Backends, CheckPath, HealthCheck, Protocol, RESERVED_UDP_PORTS, SERVICE_MAC_PREFIX, Service,
     ServicePort, ServiceSpec,

@@ -17,12 +17,12 @@ pub const TAG: usize = 16;
 
 /// The key of one life of one sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct LifeKey(pub [u8; 16]);
+pub struct IncarnationKey(pub [u8; 16]);
 
 /// Byte 1 of what a cluster's tag is derived from; zero is for lives.
 const TAG_USE: u8 = 1;
 /// Byte 1 of what the key of an era's moves is derived from, and of what the secret of their [digest](crate::bulk::digest) is.
-const MOVE_USE: u8 = 2;
+const MIGRATION_USE: u8 = 2;
 const DIGEST_USE: u8 = 3;
 /// Byte 1 of what the key is derived from under which boards' cards are written over the network.
 const CARD_USE: u8 = 4;
@@ -39,9 +39,9 @@ pub fn cluster_tag(key: &[u8; 32], name: &str) -> u32 {
 
 /// The key under which a move's bulk stream is authentic, from the cluster's. Names of moves begin anew with each [`Era`], so that its nonce is a part of it.
 #[must_use]
-pub fn move_key(key: &[u8; 32], era: Era, guest: GuestId, id: MigrationId) -> LifeKey {
+pub fn migration_key(key: &[u8; 32], era: Era, guest: GuestId, id: MigrationId) -> IncarnationKey {
     let mut input = [0; 16];
-    input[1] = MOVE_USE;
+    input[1] = MIGRATION_USE;
     input[8..].copy_from_slice(&era.nonce.to_le_bytes());
     let of_era = derived(key, &input);
     let mut input = [0; 16];
@@ -73,8 +73,8 @@ fn derived(key: &[u8; 32], input: &[u8; 16]) -> [u8; 32] {
     hchacha::<R20>(&Key::from(*key), &(*input).into()).into()
 }
 
-fn derive(key: &[u8; 32], input: &[u8; 16]) -> LifeKey {
-    let mut own = LifeKey::default();
+fn derive(key: &[u8; 32], input: &[u8; 16]) -> IncarnationKey {
+    let mut own = IncarnationKey::default();
     own.0.copy_from_slice(&derived(key, input)[..16]);
     own
 }
@@ -82,7 +82,7 @@ fn derive(key: &[u8; 32], input: &[u8; 16]) -> LifeKey {
 /// The tag of `bytes`.
 #[must_use]
 #[inline]
-pub fn tag(life: &LifeKey, bytes: &[u8]) -> [u8; TAG] {
+pub fn tag(life: &IncarnationKey, bytes: &[u8]) -> [u8; TAG] {
     let mut hasher = SipHasher24::new_with_key(&life.0);
     hasher.write(bytes);
     hasher.finish128().as_bytes()
@@ -90,11 +90,11 @@ pub fn tag(life: &LifeKey, bytes: &[u8]) -> [u8; TAG] {
 
 /// Whether `its` is the tag of `bytes`; takes the same time wherever they differ.
 #[must_use]
-pub fn is_tag(life: &LifeKey, bytes: &[u8], its: &[u8; TAG]) -> bool {
-    is_same(&tag(life, bytes), its)
+pub fn is_tag(life: &IncarnationKey, bytes: &[u8], its: &[u8; TAG]) -> bool {
+    constant_time_eq(&tag(life, bytes), its)
 }
 
-fn is_same(right: &[u8; TAG], its: &[u8; TAG]) -> bool {
+fn constant_time_eq(right: &[u8; TAG], its: &[u8; TAG]) -> bool {
     let differences = u128::from_ne_bytes(*right) ^ u128::from_ne_bytes(*its);
     core::hint::black_box(differences) == 0
 }
@@ -108,14 +108,14 @@ pub trait Authenticator: Clone {
     fn set_key(&mut self, key: &[u8; 32]);
 
     /// The key of a life of a sender.
-    fn life(&self, sender: u8, incarnation: Incarnation) -> LifeKey;
+    fn life(&self, sender: u8, incarnation: Incarnation) -> IncarnationKey;
 
     /// The tag of a frame's bytes, its header with the sequence number among them.
-    fn tag(&self, life: &LifeKey, bytes: &[u8]) -> [u8; TAG];
+    fn tag(&self, life: &IncarnationKey, bytes: &[u8]) -> [u8; TAG];
 
     /// Whether `tag` is the tag of `bytes`; takes the same time wherever they differ.
-    fn check(&self, life: &LifeKey, bytes: &[u8], tag: &[u8; TAG]) -> bool {
-        is_same(&self.tag(life, bytes), tag)
+    fn check(&self, life: &IncarnationKey, bytes: &[u8], tag: &[u8; TAG]) -> bool {
+        constant_time_eq(&self.tag(life, bytes), tag)
     }
 }
 
@@ -146,7 +146,7 @@ impl Authenticator for ClusterKey {
         self.key = *key;
     }
 
-    fn life(&self, sender: u8, incarnation: Incarnation) -> LifeKey {
+    fn life(&self, sender: u8, incarnation: Incarnation) -> IncarnationKey {
         let mut input = [0; 16];
         input[0] = sender;
         input[8..].copy_from_slice(&incarnation.0.to_le_bytes());
@@ -154,7 +154,7 @@ impl Authenticator for ClusterKey {
     }
 
     #[inline]
-    fn tag(&self, life: &LifeKey, bytes: &[u8]) -> [u8; TAG] {
+    fn tag(&self, life: &IncarnationKey, bytes: &[u8]) -> [u8; TAG] {
         tag(life, bytes)
     }
 }

@@ -1,8 +1,8 @@
 //! Bytes to values and back: fixed little-endian integers, one-byte discriminants, counted strings. Nothing here allocates or panics.
 
 use crate::ids::{
-    BoardId, BoardSet, Epoch, Era, GroupId, GuestId, GuestSet, Incarnation, Index, Memory, Micros,
-    MigrationId, ServiceId, Span, Tenure, Term, VolumeId,
+    BoardId, BoardSet, Epoch, Era, GroupId, GuestId, GuestSet, Incarnation, Index, Micros,
+    MigrationId, ServiceId, Span, StorageId, Tenure, Term, VolumeId,
 };
 
 /// Why bytes are not a value.
@@ -193,7 +193,7 @@ wrappers!(
     GuestId,
     VolumeId,
     Incarnation,
-    Memory,
+    StorageId,
     Term,
     Index,
     Epoch,

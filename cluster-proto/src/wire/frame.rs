@@ -3,7 +3,7 @@
 use crate::ids::{BoardId, Incarnation};
 use crate::limits::{BOARDS_MAX, MAX_FRAME};
 use crate::wire::auth::TAG;
-use crate::wire::message::KIND_PARCEL;
+use crate::wire::message::KIND_SERVICE_MESSAGE;
 
 /// The first bytes of every frame.
 pub const MAGIC: [u8; 2] = *b"He";
@@ -165,8 +165,8 @@ pub(crate) fn origin(frame: &[u8]) -> Option<(Incarnation, u64)> {
 
 /// Whether a frame is, or says that it is, a parcel, which is long, and which nobody relies on.
 #[must_use]
-pub fn is_parcel(frame: &[u8]) -> bool {
-    frame.get(3) == Some(&KIND_PARCEL)
+pub fn is_service_message(frame: &[u8]) -> bool {
+    frame.get(3) == Some(&KIND_SERVICE_MESSAGE)
 }
 
 /// Whether a frame that this board has made is for one board or witness.

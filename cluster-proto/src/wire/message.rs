@@ -2,12 +2,12 @@
 //! their length, and is read one by one.
 
 use crate::ids::{
-    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Memory, Micros, MigrationId, Span,
-    Tenure, Term,
+    BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Micros, MigrationId, Span,
+    StorageId, Tenure, Term,
 };
 use crate::state::page::Cursor;
 use crate::state::types::{
-    Capacity, Entry, Observation, Operation, Outcome, Reason, RequestId, Seats, ServiceChange,
+    Capacity, Entry, Membership, Observation, Operation, Outcome, Reason, RequestId, ServiceChange,
 };
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, tagged};
 
@@ -43,7 +43,7 @@ record! {
         /// Its era.
         era: Era,
         /// Its memory.
-        memory: Memory,
+        memory: StorageId,
         /// Its term.
         term: Term,
         /// Its part in it.
@@ -56,7 +56,7 @@ record! {
         last: Index,
         /// In which term the end of its log was proposed.
         last_term: Term,
-        /// Whether it has a seat, by the newest configuration in its log.
+        /// Whether it has a voter slot, by the newest configuration in its log.
         votes: bool,
         /// Whether a reform around it was ordered and is still to come.
         reforming: bool,
@@ -159,7 +159,7 @@ impl Wire for Echo {
 
 record! {
     /// Asks for a vote.
-    Ask {
+    RequestVote {
         /// In which history.
         era: Era,
         /// For which term.
@@ -175,7 +175,7 @@ record! {
 
 record! {
     /// Answers [`Ask`].
-    Vote {
+    VoteResponse {
         /// In which history.
         era: Era,
         /// The term that was asked for, or a newer one that the voter knows.
@@ -185,7 +185,7 @@ record! {
         /// Whether it is given.
         granted: bool,
         /// The voter's memory.
-        memory: Memory,
+        memory: StorageId,
     }
 }
 
@@ -209,13 +209,13 @@ record! {
 
 record! {
     /// Answers an append or a snapshot's last page.
-    Appended {
+    AppendResponse {
         /// In which history.
         era: Era,
         /// The follower's term.
         term: Term,
         /// The follower's memory.
-        memory: Memory,
+        memory: StorageId,
         /// How far its log is that leader's; when `fits` is false, how far it could be at most.
         matched: Index,
         /// Whether the entry before the first one was there.
@@ -259,11 +259,11 @@ record! {
 
 record! {
     /// Proposes a new history to blank voters.
-    Found {
+    Bootstrap {
         /// Its name.
         era: Era,
         /// Who votes.
-        seats: Seats,
+        seats: Membership,
         /// The digest of the manifest that its first cluster state is made from.
         manifest: u64,
     }
@@ -271,9 +271,9 @@ record! {
 
 record! {
     /// [`Found`], to voters whose package may be another edition's. Known since version 6.
-    Propose {
+    BootstrapProposal {
         /// What is proposed.
-        found: Found,
+        found: Bootstrap,
         /// The edition of the description in the sender's package.
         edition: u32,
         /// The checksum of the whole cluster state with which it begins.
@@ -283,17 +283,17 @@ record! {
 
 record! {
     /// Answers [`Found`] and [`Propose`]: noted.
-    Noted {
+    BootstrapAck {
         /// Which.
         era: Era,
         /// The voter's memory.
-        memory: Memory,
+        memory: StorageId,
     }
 }
 
 record! {
     /// Asks the leader to be let in.
-    JoinMe {
+    JoinRequest {
         /// In which history.
         era: Era,
         /// How far this board knows the cluster state.
@@ -409,20 +409,20 @@ pub enum Message<'a> {
     Hello(Hello),
     /// Status, and the echoes' bytes.
     Heartbeat(Status, &'a [u8]),
-    Ask(Ask),
-    Vote(Vote),
+    Ask(RequestVote),
+    Vote(VoteResponse),
     /// Head, and the entries' bytes.
     Append(AppendHead, &'a [u8]),
-    Appended(Appended),
+    Appended(AppendResponse),
     /// Head, and the page's bytes.
     Page(PageHead, &'a [u8]),
     PageAck(PageAck),
-    Found(Found),
-    Noted(Noted),
-    JoinMe(JoinMe),
+    Found(Bootstrap),
+    Noted(BootstrapAck),
+    JoinMe(JoinRequest),
     Report(Report),
     HandOver(HandOver),
-    Propose(Propose),
+    Propose(BootstrapProposal),
     ServiceProposal(ServiceProposal),
     Forward(Forward),
     Answer(Answer),
@@ -439,7 +439,7 @@ pub enum Message<'a> {
 /// The kind of [`Hello`], the only message that is looked at without a session.
 pub const KIND_HELLO: u8 = 1;
 /// The kind of a parcel.
-pub const KIND_PARCEL: u8 = 18;
+pub const KIND_SERVICE_MESSAGE: u8 = 18;
 
 impl<'a> Message<'a> {
     /// The message's kind, as in a frame's header.
@@ -463,7 +463,7 @@ impl<'a> Message<'a> {
             Self::Request(_) => 15,
             Self::Shown(..) => 16,
             Self::Peers(..) => 17,
-            Self::Parcel(_) => KIND_PARCEL,
+            Self::Parcel(_) => KIND_SERVICE_MESSAGE,
             Self::HandOver(_) => 19,
             Self::Propose(_) => 20,
             Self::ServiceProposal(_) => 21,
@@ -532,7 +532,7 @@ impl<'a> Message<'a> {
             15 => Self::Request(Wire::get(from)?),
             16 => Self::Shown(Wire::get(from)?, from.rest()),
             17 => Self::Peers(Wire::get(from)?, echoes(from)?),
-            KIND_PARCEL => Self::Parcel(from.rest()),
+            KIND_SERVICE_MESSAGE => Self::Parcel(from.rest()),
             19 => Self::HandOver(Wire::get(from)?),
             20 => Self::Propose(Wire::get(from)?),
             21 => Self::ServiceProposal(Wire::get(from)?),

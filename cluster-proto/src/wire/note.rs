@@ -5,7 +5,7 @@
 
 use super::codec::{Reader, Wire, Writer, tagged};
 use super::message::ECHO;
-use crate::ids::{BoardSet, Index, Memory};
+use crate::ids::{BoardSet, Index, StorageId};
 use crate::state::readiness::VolumeReport;
 
 /// The first byte of every note.
@@ -24,7 +24,7 @@ tagged! {
         /// A voter's log ends below an index that it has announced as durable.
         1 => Behind {
             /// Which voter.
-            memory: Memory,
+            memory: StorageId,
             /// What it announced.
             index: Index,
         },
@@ -86,7 +86,7 @@ mod tests {
         };
         let durable = Note::Durable { index: Index(7) };
         let behind = Note::Behind {
-            memory: Memory(u64::MAX),
+            memory: StorageId(u64::MAX),
             index: Index(9),
         };
         let mut room = [0; 4 * ECHO];

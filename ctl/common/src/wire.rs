@@ -29,7 +29,7 @@ pub trait Wire {
     ///
     /// # Errors
     /// If the wire itself is broken.
-    fn receive(&mut self, patience: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>>;
+    fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>>;
 }
 
 /// This machine's network.
@@ -89,9 +89,9 @@ impl Wire for UdpWire {
         }
     }
 
-    fn receive(&mut self, patience: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
+    fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
         self.socket
-            .set_read_timeout(Some(patience.max(LEAST_PATIENCE)))?;
+            .set_read_timeout(Some(timeout.max(LEAST_PATIENCE)))?;
         let mut buffer = vec![0; MAX_DATAGRAM];
         match self.socket.recv_from(&mut buffer) {
             Ok((length, SocketAddr::V4(from))) => {

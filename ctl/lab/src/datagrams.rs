@@ -144,8 +144,8 @@ impl Wire for LabWire {
         self.write(&record)
     }
 
-    fn receive(&mut self, patience: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
-        self.read(patience, take)
+    fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
+        self.read(timeout, take)
     }
 }
 

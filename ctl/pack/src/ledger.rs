@@ -10,10 +10,10 @@ use cluster_proto::manifest::{
     Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Workload,
     encode_workload,
 };
-use cluster_proto::pace::Pace;
 use cluster_proto::package::{MAX_SETTINGS_BYTES, Settings};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::ClusterSettings;
+use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use hearth_common::source::Problem;
 
@@ -105,7 +105,7 @@ impl Plan {
         let mut room = [0; MAX_SETTINGS_BYTES];
         let settings = Settings {
             edition: 0,
-            former_pace: Pace::USUAL,
+            former_pace: Timing::DEFAULT,
             former_key: None,
             ..self.settings
         };

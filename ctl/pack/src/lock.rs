@@ -10,7 +10,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use cluster_proto::manifest::{MAX_BOARDS, Mac, Name};
-use cluster_proto::pace::Pace;
+use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use serde::Deserialize;
 
@@ -236,14 +236,14 @@ impl Lock {
     }
 
     /// How patient the cluster may be, whatever the newest description says.
-    pub fn pace(&self) -> Pace {
-        self.patience.and_then(Pace::new).unwrap_or_default()
+    pub fn pace(&self) -> Timing {
+        self.patience.and_then(Timing::new).unwrap_or_default()
     }
 
     /// Takes note that boards may be as patient as that, or as before.
-    pub fn allow(&mut self, pace: Pace) {
+    pub fn allow(&mut self, pace: Timing) {
         let longest = pace.max(self.pace());
-        self.patience = (longest != Pace::USUAL).then_some(longest.milliseconds());
+        self.patience = (longest != Timing::DEFAULT).then_some(longest.milliseconds());
     }
 
     /// For which name a guest's addresses are made.
@@ -285,8 +285,8 @@ mod tests {
         assert!(!lock.follow("12ab".into(), lock.boards.clone()));
         lock.names.insert("shop".into(), "web".into());
         lock.pin("db", &[[2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]]);
-        lock.allow(Pace::new(900).unwrap());
-        lock.allow(Pace::USUAL);
+        lock.allow(Timing::new(900).unwrap());
+        lock.allow(Timing::DEFAULT);
         assert_eq!(lock.pace().milliseconds(), 900);
         lock.write(&description).unwrap();
         assert_eq!(Lock::read(&description).unwrap(), Some(lock.clone()));

@@ -9,8 +9,8 @@ use cluster_proto::limits::{GROUPS, SERVICES};
 use cluster_proto::manifest::{
     Board, ConsoleMode, MAX_BOARDS, MAX_GUESTS, Name, NicAddress, Summary,
 };
-use cluster_proto::pace::{PATIENCE_MS_MAX, PATIENCE_MS_MIN, Pace};
 use cluster_proto::package::Settings;
+use cluster_proto::timing::{LEASE_MS_MAX, LEASE_MS_MIN, Timing};
 use hearth_common::report::Failure;
 use hearth_common::source::{Problem, Source};
 use hearth_common::terminal::EscapeKey;
@@ -68,7 +68,7 @@ pub struct Outline {
     /// Where the description says that the key is, from the description's folder.
     pub key: Option<PathBuf>,
     /// How patient it is.
-    pub pace: Pace,
+    pub pace: Timing,
     /// What stays the same from one edition of the description to the next.
     pub lock: Lock,
     /// The defaults for NICs with an address.
@@ -379,7 +379,7 @@ struct ReadCluster {
     /// The escape key of boards' consoles.
     escape: Option<u8>,
     /// How patient the cluster is.
-    pace: Pace,
+    pace: Timing,
     dhcp: DhcpOptions,
 }
 
@@ -400,8 +400,8 @@ fn read_cluster(table: &Placed<&DeTable<'_>>, problems: &mut Vec<Problem>) -> Re
     let key = keys.text("key", "key = \"cluster.key\"");
     let ntp = read_server(&mut keys);
     let escape = read_escape(&mut keys);
-    let range = PATIENCE_MS_MIN.into()..=PATIENCE_MS_MAX.into();
-    let patience = keys.amount(
+    let range = LEASE_MS_MIN.into()..=LEASE_MS_MAX.into();
+    let timeout = keys.amount(
         "patience",
         Unit::MILLISECONDS,
         range,
@@ -416,8 +416,8 @@ fn read_cluster(table: &Placed<&DeTable<'_>>, problems: &mut Vec<Problem>) -> Re
         key: key.map(|key| PathBuf::from(key.value)),
         ntp,
         escape,
-        pace: patience
-            .and_then(|it| Pace::new(u16::try_from(it.value).ok()?))
+        pace: timeout
+            .and_then(|it| Timing::new(u16::try_from(it.value).ok()?))
             .unwrap_or_default(),
     }
 }

@@ -16,7 +16,7 @@ const KEYS: [(&str, Option<Unit>, u32, u32, &str); 3] = [
         "patience",
         Some(Unit::SECONDS),
         1,
-        ReplicaRules::MAX_PATIENCE_S as u32,
+        ReplicaRules::MAX_TIMEOUT_S as u32,
         "patience = \"10s\"",
     ),
     (
@@ -60,12 +60,12 @@ impl Said {
 
     /// That, and the usual where nothing was said, for so many copies.
     pub fn rules(&self, copies: u8) -> ReplicaRules {
-        let ([min_copies, patience, replace_after], usual) = (self.0, ReplicaRules::DEFAULT);
+        let ([min_copies, timeout, replace_after], usual) = (self.0, ReplicaRules::DEFAULT);
         // Each was read within its range.
         ReplicaRules {
             copies,
             min_copies: min_copies.map_or(usual.min_copies, |it| it as u8),
-            patience_s: patience.map_or(usual.patience_s, |it| it as u16),
+            patience_s: timeout.map_or(usual.patience_s, |it| it as u16),
             replace_after_s: replace_after.unwrap_or(usual.replace_after_s),
         }
     }

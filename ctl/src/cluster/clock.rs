@@ -14,7 +14,7 @@ use super::session::{Report, Session};
 /// The first version of the protocol in which boards know the time of day.
 pub const SPOKEN_SINCE: u8 = 6;
 /// How long a board is waited for that is asked.
-const PATIENCE: Duration = Duration::from_millis(300);
+const TIMEOUT: Duration = Duration::from_millis(300);
 /// Between two questions.
 const AGAIN: Duration = Duration::from_millis(50);
 
@@ -73,7 +73,7 @@ impl Session {
     /// # Errors
     /// The way there is broken.
     pub fn cluster_time(&mut self, board: BoardId) -> Result<Option<ClusterTime>, Failure> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
             self.post(board, &Parcel::AskTime {})?;
             let again = Instant::now() + AGAIN;

@@ -29,7 +29,7 @@ const SOON: Duration = Duration::from_millis(10);
 const SILENCE: Duration = Duration::from_millis(400);
 /// How long it is waited for by who only prints what is kept; and how long input gets to arrive when the operator
 /// leaves.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 const ABOUT: &str = "\
 Every key goes to the guest, as fast as it reads, Ctrl-C and Tab, too; Ctrl-\\ x leaves (--escape chooses another key). When the guest moves to another board, or goes on at its backup, the console goes with it, and begins with what was said there.
@@ -163,7 +163,7 @@ impl Listening {
         let (mut pause, mut heard_at) = (Duration::ZERO, Instant::now());
         let mut left_at: Option<Instant> = None;
         while !interrupt.wait(Duration::ZERO) {
-            if left_at.is_some_and(|at| self.input.pending() == 0 || at.elapsed() >= PATIENCE) {
+            if left_at.is_some_and(|at| self.input.pending() == 0 || at.elapsed() >= TIMEOUT) {
                 break;
             }
             if self.input.is_full() {
@@ -309,7 +309,7 @@ impl Listening {
                     all.extend(bytes);
                     heard_at = Instant::now();
                 }
-                Answered::Nothing if heard_at.elapsed() < PATIENCE => {}
+                Answered::Nothing if heard_at.elapsed() < TIMEOUT => {}
                 Answered::Elsewhere | Answered::Nothing => {
                     let board = self.session.name(self.board);
                     return Err(Failure::Trouble(format!(

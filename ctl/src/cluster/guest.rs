@@ -225,8 +225,8 @@ fn follow(
         return Ok(Done::new(format!("{name} {is_to}")).into());
     }
     let interrupt = Interrupt::catch()?;
-    let patience = Some(Duration::from_secs(one.patience));
-    let waited = wait_until(session, &interrupt, patience, &mut |look| {
+    let timeout = Some(Duration::from_secs(one.patience));
+    let waited = wait_until(session, &interrupt, timeout, &mut |look| {
         let Some(now) = look.ledger.guest(guest) else {
             // A member that was on its way out is deleted as soon as it has stopped.
             return Vec::from_iter((phase != Phase::Unowned).then(|| format!("{name} is gone")));

@@ -3,9 +3,9 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, BoardSet, Memory};
+use cluster_proto::ids::{BoardId, BoardSet, StorageId};
 use cluster_proto::placement;
-use cluster_proto::state::types::{Guest, Operation, Phase, Seats};
+use cluster_proto::state::types::{Guest, Membership, Operation, Phase};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
@@ -110,8 +110,8 @@ fn drain_and_wait(session: &mut Session, arguments: &Drain) -> Result<Answer, Fa
     let interrupt = Interrupt::catch()?;
     empty(session, board, arguments.downtime)?;
     let name = &arguments.board;
-    let patience = arguments.timeout.map(Duration::from_secs);
-    let waited = wait_until(session, &interrupt, patience, &mut |look| {
+    let timeout = arguments.timeout.map(Duration::from_secs);
+    let waited = wait_until(session, &interrupt, timeout, &mut |look| {
         let mut left = occupied(look, board);
         if left.is_empty() {
             left.extend(lack::after_drain(look, board));
@@ -238,17 +238,19 @@ fn voteless(look: &Look, board: BoardId) -> Vec<String> {
         .collect()
 }
 
-/// The voters beside `board` that answer and have another memory than their seats name. `remembers` tells which; one without random numbers has none, and no vote.
+/// The voters beside `board` that answer and have another memory than their voter slots name. `remembers` tells which; one without random numbers has none, and no vote.
 fn waiting_for_votes(
-    seats: &Seats,
+    membership: &Membership,
     board: BoardId,
-    remembers: impl Fn(BoardId) -> Option<Memory>,
+    remembers: impl Fn(BoardId) -> Option<StorageId>,
 ) -> impl Iterator<Item = BoardId> {
-    let others = seats.iter().filter(move |seat| seat.1 != board);
+    let others = membership
+        .iter()
+        .filter(move |voter_slot| voter_slot.1 != board);
     let waits = others.filter(move |(_, voter, memory)| {
-        remembers(*voter).is_some_and(|it| it != *memory && it != Memory(0))
+        remembers(*voter).is_some_and(|it| it != *memory && it != StorageId(0))
     });
-    waits.map(|seat| seat.1)
+    waits.map(|voter_slot| voter_slot.1)
 }
 
 /// Lets guests come back.
@@ -376,14 +378,14 @@ mod tests {
 
     #[test]
     fn a_board_waits_for_others_to_get_their_votes_back() {
-        let mut seats = Seats::NONE;
+        let mut membership = Membership::NONE;
         for board in [ALPHA, BETA, GAMMA] {
-            assert!(seats.add(board));
-            seats = seats.with(board, Memory(1));
+            assert!(membership.add(board));
+            membership = membership.with(board, StorageId(1));
         }
         // Beta is back with another memory, and gamma is off.
-        let remembers = |board| (board != GAMMA).then_some(Memory(1 + u64::from(board == BETA)));
-        let waits = |board| waiting_for_votes(&seats, board, remembers).collect::<Vec<_>>();
+        let remembers = |board| (board != GAMMA).then_some(StorageId(1 + u64::from(board == BETA)));
+        let waits = |board| waiting_for_votes(&membership, board, remembers).collect::<Vec<_>>();
         assert_eq!((waits(ALPHA), waits(BETA)), (vec![BETA], vec![]));
     }
 }

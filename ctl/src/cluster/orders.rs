@@ -213,10 +213,10 @@ pub enum Waited {
 pub fn wait_until(
     session: &mut Session,
     interrupt: &Interrupt,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
     left: &mut dyn FnMut(&Look) -> Vec<String>,
 ) -> Result<Waited, Failure> {
-    wait_asking(session, interrupt, patience, &mut |_, look| Ok(left(look)))
+    wait_asking(session, interrupt, timeout, &mut |_, look| Ok(left(look)))
 }
 
 /// The same, for a `left` that has to ask boards.
@@ -242,7 +242,7 @@ pub fn wait_asking(
 /// Those of `left`.
 pub fn wait_for(
     interrupt: &Interrupt,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
     left: &mut dyn FnMut() -> Result<Vec<String>, Failure>,
 ) -> Result<Waited, Failure> {
     let begun = Instant::now();
@@ -259,7 +259,7 @@ pub fn wait_for(
             }
             said = now;
         }
-        if patience.is_some_and(|patience| begun.elapsed() > patience) {
+        if timeout.is_some_and(|timeout| begun.elapsed() > timeout) {
             return Ok(Waited::TooLong(said));
         }
         if interrupt.wait(AGAIN) {

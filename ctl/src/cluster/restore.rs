@@ -32,7 +32,7 @@ use super::{apply, why, words};
 use stream::Bringing;
 
 /// How long a guest that is to stop first, and one that has come, is waited for.
-const RUN_PATIENCE: Duration = Duration::from_secs(60);
+const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 
 const ABOUT: &str = "\
 The guest goes on from what `hearth guest save` wrote: with its memory, processors and devices, what its disks had beyond their images, and what its console had shown; its clock
@@ -299,7 +299,7 @@ fn wait_stopped(
     id: GuestId,
     interrupt: &Interrupt,
 ) -> Result<Waited, Failure> {
-    wait_until(session, interrupt, Some(RUN_PATIENCE), &mut |look| {
+    wait_until(session, interrupt, Some(RUN_TIMEOUT), &mut |look| {
         let waits = why::explain(look, id).filter(|_| !is_stopped(look, id));
         waits.map(|why| why.in_short()).into_iter().collect()
     })
@@ -375,7 +375,7 @@ fn give_owner(
             let epoch = Epoch(look.ledger.epoch(guest).0 - 1);
             return Ok((known.owner, Name { guest, epoch, id }));
         }
-        if begun.elapsed() > RUN_PATIENCE {
+        if begun.elapsed() > RUN_TIMEOUT {
             return Err(Failure::Trouble(
                 "the guest was given to a board and left it again: `hearth events` tells".into(),
             ));
@@ -418,7 +418,7 @@ fn until_it_runs(
                 None => return Err(Fails::Left(Reason::None)),
             }
         }
-        if begun.elapsed() > RUN_PATIENCE {
+        if begun.elapsed() > RUN_TIMEOUT {
             return Err(Fails::Late);
         }
         if interrupt.wait(Duration::from_millis(50)) {

@@ -31,9 +31,9 @@ const AGAIN: Duration = Duration::from_millis(250);
 /// It is told what has come at least so often.
 const TELL_EVERY: Duration = Duration::from_millis(200);
 /// A board that says nothing for so long is given up.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// One that is busy is waited for.
-const BUSY_PATIENCE: Duration = Duration::from_secs(60);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Frames that are taken before the board is told what has come.
 const BATCH: usize = 16;
 /// The longest wait for a frame.
@@ -296,7 +296,7 @@ impl Saving<'_> {
             if let Some(saved) = self.record.told {
                 return Ok(End::Saved(saved));
             }
-            if self.heard.elapsed() > PATIENCE {
+            if self.heard.elapsed() > TIMEOUT {
                 let board = self.session.name(self.board);
                 return Err(Failure::Trouble(format!(
                     "board {board} does not answer any more; no file was written"
@@ -324,12 +324,12 @@ impl Saving<'_> {
 
     /// Takes what comes; whether something did.
     fn hear(&mut self) -> Result<bool, Failure> {
-        let mut patience = STEP;
+        let mut timeout = STEP;
         for count in 0..BATCH {
-            let Some(frame) = self.session.bulk(patience)? else {
+            let Some(frame) = self.session.bulk(timeout)? else {
                 return Ok(count > 0);
             };
-            patience = Duration::ZERO;
+            timeout = Duration::ZERO;
             if let Some(body) = self.key.read(&frame) {
                 self.heard = Instant::now();
                 let record = &mut self.record;
@@ -348,7 +348,7 @@ impl Saving<'_> {
             if from != self.board || (guest, id) != (self.name.guest, self.name.id) {
                 continue;
             }
-            if why == Unsaved::Busy && self.begun.elapsed() < BUSY_PATIENCE {
+            if why == Unsaved::Busy && self.begun.elapsed() < BUSY_TIMEOUT {
                 self.heard = Instant::now();
                 continue;
             }

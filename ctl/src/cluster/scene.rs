@@ -1,7 +1,7 @@
 //! A cluster for tests, as a tool sees it: three boards, and a guest that runs on the first.
 
 use cluster_proto::ids::{
-    BoardId, BoardSet, Era, GuestId, Incarnation, Index, Memory, Micros, Tenure, Term,
+    BoardId, BoardSet, Era, GuestId, Incarnation, Index, Micros, StorageId, Tenure, Term,
 };
 use cluster_proto::state::types::{
     Board, Capacity, Command, Denied, Entry, Guest, GuestSpec, Observation, Operation, Outcome,
@@ -192,7 +192,7 @@ impl Scene {
             status: Status {
                 speaks: NEWEST,
                 era: self.0.era,
-                memory: Memory(1),
+                memory: StorageId(1),
                 term: Term(1),
                 role: Role::Follower,
                 leader: None,

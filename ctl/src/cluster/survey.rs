@@ -1,6 +1,6 @@
 //! Works out what a cluster is like from what its boards said.
 
-use cluster_proto::ids::{BoardId, GuestId, Incarnation, Memory};
+use cluster_proto::ids::{BoardId, GuestId, Incarnation, StorageId};
 use cluster_proto::placement::{free_mib, missing_spare};
 use cluster_proto::state::types::{Board, Guest, Phase};
 
@@ -82,8 +82,8 @@ fn newest_term(look: &Look) -> u64 {
 
 /// Who votes, and who of them is there.
 pub fn quorum(look: &Look) -> Quorum {
-    let seats = &look.ledger.seats;
-    let voters = seats.iter().count();
+    let membership = &look.ledger.seats;
+    let voters = membership.iter().count();
     let heard = |board: BoardId| match look.leader.and_then(|leader| look.report(leader)) {
         Some(told) => {
             look.leader == Some(board) || told.echoes.iter().any(|it| it.board == board && it.heard)
@@ -93,14 +93,14 @@ pub fn quorum(look: &Look) -> Quorum {
         None => look.report(board).is_some(),
     };
     let blank = look.era.is_blank();
-    // Before the founding nobody has taken a seat.
-    let seated = |memory: Memory| blank || memory != Memory(0);
-    let present = seats
+    // Before the founding nobody has taken a voter slot.
+    let seated = |memory: StorageId| blank || memory != StorageId(0);
+    let present = membership
         .iter()
         .filter(|(_, board, memory)| seated(*memory) && heard(*board))
         .count();
-    // A seat that is empty for a moment counts for no majority.
-    let taken = if blank { voters } else { seats.taken() };
+    // A voter slot that is empty for a moment counts for no majority.
+    let taken = if blank { voters } else { membership.taken() };
     let needed = taken / 2 + 1;
     Quorum {
         voters,
@@ -116,8 +116,8 @@ fn board_view(look: &Look, id: BoardId, board: &Board) -> BoardView {
     let heard = lives.filter(|echo| echo.board == id && echo.heard);
     let life = heard.map(|echo| echo.incarnation).find(|it| it.0 != 0);
     let inside = board.tenure.0 != 0;
-    let memory = look.ledger.seats.memory(id).unwrap_or_default();
-    let votes = memory != Memory(0);
+    let memory = look.ledger.seats.storage_id(id).unwrap_or_default();
+    let votes = memory != StorageId(0);
     BoardView {
         name: board.name.to_string(),
         witness: board.witness,

@@ -37,8 +37,10 @@ pub fn troubles(view: &View, look: &Look) -> Vec<String> {
     } else if view.leader.is_none() {
         troubles.push(no_leader(look, &view.quorum));
     } else if voters == 1 && view.boards.len() > 1 {
-        let seat = look.ledger.seats.iter().next();
-        let voter = seat.map(|seat| look.board_name(seat.1)).unwrap_or_default();
+        let voter_slot = look.ledger.seats.iter().next();
+        let voter = voter_slot
+            .map(|voter_slot| look.board_name(voter_slot.1))
+            .unwrap_or_default();
         troubles.push(format!(
             "only {voter} votes: when it is lost, all guests stand still; a witness or a third board changes that (`hearth witness --help`)"
         ));

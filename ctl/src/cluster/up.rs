@@ -91,10 +91,10 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
         .into());
     }
     let mut session = reach.open()?;
-    let patience = Some(Duration::from_secs(arguments.patience));
+    let timeout = Some(Duration::from_secs(arguments.patience));
     let cluster = session.outline.cluster.to_string();
     let mut want_volumes = false;
-    let mut waited = wait_until(&mut session, &interrupt, patience, &mut |look| {
+    let mut waited = wait_until(&mut session, &interrupt, timeout, &mut |look| {
         want_volumes = can_provide_volumes(look);
         if want_volumes {
             return Vec::new();
@@ -103,7 +103,7 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
     })?;
     if waited == Waited::Complete && want_volumes {
         provide_volumes(&mut session, &reach.cluster)?;
-        waited = wait_until(&mut session, &interrupt, patience, &mut |look| {
+        waited = wait_until(&mut session, &interrupt, timeout, &mut |look| {
             still_to_come(&cluster, look)
         })?;
     }

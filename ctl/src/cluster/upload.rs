@@ -18,9 +18,9 @@ use super::session::Session;
 /// An offer of which nothing has come is made again.
 const AGAIN: Duration = Duration::from_millis(250);
 /// A board that says nothing for so long is given up.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// A board that is busy with another image is waited for.
-const BUSY_PATIENCE: Duration = Duration::from_secs(120);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An image on its way to a board.
 struct Upload<'a> {
@@ -83,7 +83,7 @@ impl Upload<'_> {
                 self.session.post(self.board, &offer)?;
                 offered = Some(Instant::now());
             }
-            if heard.elapsed() > PATIENCE {
+            if heard.elapsed() > TIMEOUT {
                 return Err(self.silent());
             }
             if self.interrupt.is_some_and(|it| it.wait(Duration::ZERO)) {
@@ -149,7 +149,7 @@ impl Upload<'_> {
     fn refused(&self, why: Unwanted, begun: Instant) -> Result<(), Failure> {
         let board = self.session.name(self.board);
         let why = match why {
-            Unwanted::Busy | Unwanted::Silent if begun.elapsed() < BUSY_PATIENCE => {
+            Unwanted::Busy | Unwanted::Silent if begun.elapsed() < BUSY_TIMEOUT => {
                 std::thread::sleep(AGAIN);
                 return Ok(());
             }

@@ -92,7 +92,7 @@ impl View {
 /// Who votes.
 #[derive(Debug, Serialize)]
 pub struct Quorum {
-    /// Seats.
+    /// Voter slots.
     pub voters: usize,
     /// Voters that the leader hears, itself among them; without a leader, those that answer this tool.
     pub present: usize,

@@ -311,7 +311,7 @@ fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>
     if let (Some(owner), true) = (owner, explained.phase == "running") {
         let elsewhere = placement::fits_elsewhere(&look.ledger, id, owner);
         let name = look.board_name(owner);
-        let votes = look.ledger.seats.memory(owner).is_some();
+        let votes = look.ledger.seats.storage_id(owner).is_some();
         notes.push(if votes && !quorum(look).survives_one_more_loss {
             format!("if {name} is lost, too few voters are left to have it go on elsewhere: `hearth status`")
         } else if let Some(outlook) = explained.protection.outlook() {

@@ -18,7 +18,7 @@ use cluster_proto::first_ledger::initial_state;
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::manifest::ManifestView;
-use cluster_proto::node::{FrameKey, Recall, Setup};
+use cluster_proto::node::{FrameKey, Recovered, Setup};
 use cluster_proto::package::{Package, Settings};
 use cluster_proto::service::time::Source;
 use cluster_proto::wire::auth::ClusterKey;
@@ -151,8 +151,8 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
 /// Takes in one datagram, or lets time pass, and does what follows.
 fn turn(agent: &mut Voter, host: &mut Host) {
     let due = agent.deadline().since(now());
-    let patience = Duration::from_micros(due.0).min(STEP);
-    match host.wire.receive(patience) {
+    let timeout = Duration::from_micros(due.0).min(STEP);
+    match host.wire.receive(timeout) {
         Ok(Some((from, datagram))) => {
             let from = Endpoint {
                 address: from.ip().octets(),
@@ -180,13 +180,15 @@ fn begin(identity: &Identity, folder: &Path, teller: &mut Teller) -> io::Result<
         Found::Nothing => return boot(identity),
         Found::Records(records) => {
             let mut agent = boot(identity)?;
-            let recalled = agent.node_mut().recall(records.iter().map(Vec::as_slice));
+            let recalled = agent
+                .node_mut()
+                .replay_journal(records.iter().map(Vec::as_slice));
             match recalled {
-                Ok(Recall::Remembered) => {
+                Ok(Recovered::Remembered) => {
                     teller.say("it remembers what it promised".to_string());
                     return Ok(agent);
                 }
-                Ok(Recall::Nothing) => return boot(identity),
+                Ok(Recovered::Nothing) => return boot(identity),
                 Err(error) => format!("{error:?}"),
             }
         }

@@ -50,7 +50,7 @@ type Board = Agent<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>;
 /// What guests say.
 pub const SAID: &[u8] = b"Welcome\nlogin: ";
 /// How long something may take on a machine full of tests.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What boards make of an order to move a guest.
 #[derive(Clone, Copy, Default)]
@@ -699,7 +699,7 @@ impl Boards {
                 return json;
             }
             assert!(
-                begun.elapsed() < PATIENCE,
+                begun.elapsed() < TIMEOUT,
                 "{arguments:?} does not come to what is expected: {json:#}\n{}",
                 String::from_utf8_lossy(&output.stderr)
             );

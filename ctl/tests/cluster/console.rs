@@ -11,7 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::termios::{LocalFlags, Termios, tcgetattr};
 use nix::unistd::Pid;
 
-use super::boards::{Boards, PATIENCE, SAID};
+use super::boards::{Boards, SAID, TIMEOUT};
 use super::protect::described;
 use super::{NAMES, named};
 
@@ -52,7 +52,7 @@ impl Terminal {
 fn until(so: impl Fn() -> bool) {
     let begun = Instant::now();
     while !so() {
-        assert!(begun.elapsed() < PATIENCE, "it does not come to that");
+        assert!(begun.elapsed() < TIMEOUT, "it does not come to that");
         std::thread::sleep(Duration::from_millis(10));
     }
 }

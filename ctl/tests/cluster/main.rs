@@ -548,7 +548,7 @@ fn a_witness_keeps_its_vote() {
         "{text}"
     );
 
-    // Killed and started anew it remembers: its seat is never emptied.
+    // Killed and started anew it remembers: its voter slot is never emptied.
     desk.kill();
     let desk = Witness::start(&boards, at, "it remembers what it promised");
     status();

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use cluster_proto::ids::Micros;
 use cluster_proto::service::alerts::{Alerts, Kind};
 use cluster_proto::service::log::{LOG_BYTES, LogRing};
-use cluster_proto::wire::frame::{HEADER, is_parcel};
+use cluster_proto::wire::frame::{HEADER, is_service_message};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::boards::{Boards, Moves, PATIENCE};
+use super::boards::{Boards, Moves, TIMEOUT};
 use super::{NAMES, THREE, named};
 
 /// The first service message that the previous release does not know.
@@ -45,14 +45,14 @@ impl Consoles {
 
     /// Whether boards do nothing with this frame.
     pub fn ignores(&self, frame: &[u8]) -> bool {
-        self.is_old && is_parcel(frame) && frame[HEADER] >= FIRST_NEW_MESSAGE
+        self.is_old && is_service_message(frame) && frame[HEADER] >= FIRST_NEW_MESSAGE
     }
 }
 
 fn until(is_so: impl Fn() -> bool) {
     let begun = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "it does not come to that");
+        assert!(begun.elapsed() < TIMEOUT, "it does not come to that");
         std::thread::sleep(Duration::from_millis(10));
     }
 }

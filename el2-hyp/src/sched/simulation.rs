@@ -124,8 +124,8 @@ impl Board {
 
     /// To the next time at which a core has something to look at.
     fn advance(&mut self, end: u64) {
-        let seats = || (0..self.cores).map(|core| (core, self.running(core)));
-        let due = seats().map(|(core, id)| {
+        let membership = || (0..self.cores).map(|core| (core, self.running(core)));
+        let due = membership().map(|(core, id)| {
             let leaves = id.map_or(u64::MAX, |id| self.now.saturating_add(self.left[id]));
             self.looks_at[core].min(leaves)
         });
@@ -134,7 +134,7 @@ impl Board {
             next == self.now || self.queue.spare().is_none(),
             "a core is idle while somebody waits"
         );
-        for id in seats().filter_map(|(_, id)| id).collect::<Vec<_>>() {
+        for id in membership().filter_map(|(_, id)| id).collect::<Vec<_>>() {
             let ticks = next - self.now;
             self.had[id] += ticks;
             if self.left[id] != u64::MAX {

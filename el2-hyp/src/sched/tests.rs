@@ -219,8 +219,8 @@ proptest! {
                 prop_assert_eq!(s.timed.into_iter().any(|it| it == id), is_timed);
             }
             for (index, entity) in s.entities.iter().enumerate() {
-                let seats = s.running.iter().filter(|seat| **seat == Some(id(index as u16))).count();
-                prop_assert_eq!(seats, usize::from(matches!(entity.state, State::Running { .. })));
+                let membership = s.running.iter().filter(|seat| **seat == Some(id(index as u16))).count();
+                prop_assert_eq!(membership, usize::from(matches!(entity.state, State::Running { .. })));
             }
             for entity in s.entities.iter().filter(|e| e.is_waiting()) {
                 prop_assert!(s.least_waiting().is_some());

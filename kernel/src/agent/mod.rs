@@ -29,7 +29,7 @@ use cluster_proto::area::{self, Found};
 use cluster_proto::first_ledger::{InitialStateError, initial_state};
 use cluster_proto::ids::{BoardId, Incarnation};
 use cluster_proto::limits;
-use cluster_proto::node::{FrameKey, JournalError, Path, Recall, Setup};
+use cluster_proto::node::{FrameKey, JournalError, Path, Recovered, Setup};
 use cluster_proto::package::Package;
 use cluster_proto::service::time::Source;
 use cluster_proto::state::ClusterState;
@@ -190,7 +190,7 @@ fn remember(agent: &mut BoardAgent, setup: &mut Setup, package: &Package<'static
         agent.node().manifest(),
         station,
     );
-    let mut outcome = Ok(Recall::Nothing);
+    let mut outcome = Ok(Recovered::Nothing);
     let opened = journal::open(owner, |found| match found {
         Found::Nothing => {}
         Found::Foreign => {
@@ -199,11 +199,11 @@ fn remember(agent: &mut BoardAgent, setup: &mut Setup, package: &Package<'static
             );
         }
         Found::Damaged => outcome = Err(JournalError::Damaged),
-        Found::Records(records) => outcome = agent.node_mut().recall(records),
+        Found::Records(records) => outcome = agent.node_mut().replay_journal(records),
     });
     match outcome {
-        Ok(Recall::Nothing) => {}
-        Ok(Recall::Remembered) => info!("cluster: this board remembers what it promised"),
+        Ok(Recovered::Nothing) => {}
+        Ok(Recovered::Remembered) => info!("cluster: this board remembers what it promised"),
         Err(error) => warn!(
             "cluster: this board has forgotten what it promised, and comes back as a newcomer: its journal on the disk is not whole ({error:?})"
         ),
@@ -215,7 +215,7 @@ fn remember(agent: &mut BoardAgent, setup: &mut Setup, package: &Package<'static
         );
         setup.journal = false;
     }
-    if outcome != Ok(Recall::Remembered) {
+    if outcome != Ok(Recovered::Remembered) {
         let again = begin_life(agent, setup, package);
         debug_assert!(again.is_ok(), "it was a moment ago");
     }
@@ -312,7 +312,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     LATEST.fetch_max(late.0, Ordering::Relaxed);
     if agent.deadline() <= now() || journal::has_news() {
         agent.tick(now(), &mut hands);
-        hands.state.machine = machine_for(agent.node().level());
+        hands.state.machine = machine_for(agent.node().common_version());
     }
     if let Some(time) = agent.time_of_day(now()) {
         day::tell(now(), time.unix_ms);

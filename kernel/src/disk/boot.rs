@@ -14,7 +14,7 @@ use super::{Buffer, JOURNAL};
 use crate::{damage, memory, power, smp, warn};
 
 /// How long the disk may take for one answer, milliseconds. The SD driver gives a bad sector three tries of up to 5 s.
-const PATIENCE_MS: u64 = 20_000;
+const TIMEOUT_MS: u64 = 20_000;
 
 /// Frames to read to at boot. They go back when this is dropped, unless the disk may still write there.
 struct Frames {
@@ -200,7 +200,7 @@ fn transfer_now(
 /// Waits for the disk's only request. Returns whether it went well.
 pub fn wait(device: &mut AnyDisk) -> Result<bool, &'static str> {
     device.kick();
-    let deadline = timer::now() + timer::ticks(PATIENCE_MS * 1000);
+    let deadline = timer::now() + timer::ticks(TIMEOUT_MS * 1000);
     let mut result = None;
     while result.is_none() {
         power::boot_goes_on();

@@ -8,7 +8,7 @@ use super::places::Slot;
 use crate::{console, info};
 
 /// So long may a guest run without a sign, seconds.
-const PATIENCE_S: u64 = 30;
+const TIMEOUT_S: u64 = 30;
 
 /// A guest from its start to its first sign.
 #[derive(Clone, Copy)]
@@ -56,14 +56,14 @@ pub fn listen(slot: &Slot, to: &mut Option<Listening>) -> Option<u64> {
         *to = None;
         return None;
     }
-    let due = listening.since + PATIENCE_S * timer::frequency();
+    let due = listening.since + TIMEOUT_S * timer::frequency();
     if timer::now() < due {
         return Some(due);
     }
     if !listening.is_told {
         listening.is_told = true;
         info!(
-            "guest {} has run for {PATIENCE_S} s without a sign of life: nothing on its console, no virtio driver, no frame",
+            "guest {} has run for {TIMEOUT_S} s without a sign of life: nothing on its console, no virtio driver, no frame",
             slot.guest.name
         );
     }
@@ -78,5 +78,5 @@ pub fn silent_for(slot: &Slot, to: &mut Option<Listening>) -> Option<u32> {
         return None;
     }
     let seconds = timer::now().saturating_sub(listening.since) / timer::frequency();
-    (seconds >= PATIENCE_S).then_some(seconds as u32)
+    (seconds >= TIMEOUT_S).then_some(seconds as u32)
 }

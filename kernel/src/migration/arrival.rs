@@ -19,7 +19,7 @@ use crate::guests::{self, Slot};
 use crate::warn;
 
 /// How long a tool that brings a guest may be silent, microseconds. Of a board's silence the cluster state judges.
-const TOOL_PATIENCE_US: u64 = 3_000_000;
+const TOOL_TIMEOUT_US: u64 = 3_000_000;
 
 /// A guest that comes.
 pub struct Arrival {
@@ -68,7 +68,7 @@ impl Arrival {
         {
             return Pause::Until(due);
         }
-        let silent = timer::now() - self.inlet.heard >= timer::ticks(TOOL_PATIENCE_US);
+        let silent = timer::now() - self.inlet.heard >= timer::ticks(TOOL_TIMEOUT_US);
         if silent && self.inlet.verdict == Verdict::Going && self.name().id.is_of_file() {
             self.refuse(Refusal::CalledOff);
         }

@@ -24,7 +24,7 @@ use el2_hyp::record::precopy::Limits;
 use super::hold::{self, Step};
 use super::lanes::{self, Pause};
 use super::sender::{Sender, Step as Sent};
-use super::stream::{Outlet, PATIENCE, Way};
+use super::stream::{Outlet, TIMEOUT, Way};
 use super::{news, progress, report, room};
 use crate::clock::now;
 use crate::guests::{self, Slot};
@@ -318,7 +318,7 @@ impl Departure {
         if self.to == To::File && !may_leave() {
             return Err(Failed::Leaseless);
         }
-        if self.outlet.is_silent(PATIENCE) {
+        if self.outlet.is_silent(TIMEOUT) {
             return Err(Failed::Silent);
         }
         Ok(())

@@ -18,7 +18,7 @@ use crate::net::ports::View;
 /// Chunks that a turn makes or looks at, with their tags, some 2,700 instructions each: heartbeats wait for a turn.
 pub const BATCH: usize = 16;
 /// How long the receiving end may be silent.
-pub const PATIENCE: Span = Span::millis(3_000);
+pub const TIMEOUT: Span = Span::millis(3_000);
 /// When the board's card is looked at again that had no room.
 const CARD_FULL: Span = Span(250);
 /// How often it says that it is there while nothing comes, microseconds.
@@ -88,8 +88,8 @@ impl Outlet {
     }
 
     /// Whether the other end has not answered for so long.
-    pub fn is_silent(&self, patience: Span) -> bool {
-        now().since(self.out.heard()) >= patience
+    pub fn is_silent(&self, timeout: Span) -> bool {
+        now().since(self.out.heard()) >= timeout
     }
 
     /// Sends a batch: chunks that were lost, then what there is room for of `bytes`. How many chunks went, and how many of the bytes.

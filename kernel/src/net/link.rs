@@ -13,7 +13,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use cluster_proto::agent::book::{Destination, Endpoint, Linked};
 use cluster_proto::limits::BOARDS;
 use cluster_proto::node::{LinkState, Path};
-use cluster_proto::wire::frame::{is_for_board, is_parcel};
+use cluster_proto::wire::frame::{is_for_board, is_service_message};
 use el2_hyp::arch::timer;
 use el2_hyp::host::Host;
 use el2_hyp::lock::Mutex;
@@ -117,7 +117,9 @@ impl Link {
     /// so what answers those goes there, too, whoever is [kept](Self::keep).
     pub fn way(&self, to: Destination, frame: &[u8]) -> Option<Way> {
         match to {
-            Destination::One(one) if is_parcel(frame) => self.way_of_stream(one.address, false),
+            Destination::One(one) if is_service_message(frame) => {
+                self.way_of_stream(one.address, false)
+            }
             Destination::One(_) if !is_for_board(frame) => None,
             Destination::One(_) | Destination::Everyone => Some(Way::Too(BROADCAST)),
         }

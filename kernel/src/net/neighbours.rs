@@ -71,11 +71,11 @@ impl Neighbours {
             return (None, true);
         };
         let known = slot.filter(|it| it.address == address);
-        let patience = match known.and_then(|it| it.station) {
+        let timeout = match known.and_then(|it| it.station) {
             Some(_) => TRUST_US,
             None => ASK_EVERY_US,
         };
-        let asks = known.is_none_or(|it| now_us.saturating_sub(it.asked_at) >= patience);
+        let asks = known.is_none_or(|it| now_us.saturating_sub(it.asked_at) >= timeout);
         let station = known.and_then(|it| it.station);
         if asks {
             *slot = Some(Neighbour {

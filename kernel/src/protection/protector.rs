@@ -10,8 +10,8 @@ use cluster_proto::bulk::Verdict;
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::ids::Span;
 use cluster_proto::node::Local;
-use cluster_proto::pace::Pace;
 use cluster_proto::state::types::{Protection, Reason};
+use cluster_proto::timing::Timing;
 use el2_hyp::arch::timer::{self, microseconds, ticks};
 use el2_hyp::checkpoint::cadence::Demand;
 use el2_hyp::checkpoint::primary::{Primary, Step};
@@ -23,7 +23,7 @@ use super::{Buffer, traffic};
 use crate::guests::{self, Slot};
 use crate::migration::lanes::{self, Pause};
 use crate::migration::news;
-use crate::migration::stream::{Outlet, PATIENCE, Way};
+use crate::migration::stream::{Outlet, TIMEOUT, Way};
 use crate::{info, load, memory, warn};
 
 /// How often it is looked how much the guest has written.
@@ -37,7 +37,7 @@ const WASTED_SHARE: u64 = 4;
 /// A backup may be silent for so many leases at least. If it is this board that is cut off, it is fenced before it gives the backup up.
 const SILENT_LEASES: u64 = 4;
 /// A guest's cache is at most one of so many parts of the board's memory. So all take half of what the cluster does not give to guests.
-const BOARD_SHARE: usize = 16 * cluster_proto::limits::BOARD_BACKUPS;
+const BOARD_SHARE: usize = 16 * cluster_proto::limits::BOARD_STANDBYS;
 /// A stop that is longer does not count for the guest's watchdog, microseconds.
 const LONG_STOP_US: u64 = 100_000;
 /// Chunks after which a stream is replaced, well before their numbers end: some 6 TB.
@@ -60,7 +60,7 @@ pub struct Protector {
     primary: Primary<Slot, Buffer>,
     holds_output: bool,
     /// How long the backup may be silent.
-    patience: Span,
+    timeout: Span,
     underway: Option<Underway>,
     /// Since when the guest stands still, and since when it does for the line's sake, by the counter.
     paused_at: Option<u64>,
@@ -82,7 +82,7 @@ pub struct Protector {
 
 impl Protector {
     /// For the guest in `slot`, which is marked as copied; none if the board has no memory for it.
-    pub fn new(slot: &Slot, way: Way, kind: Protection, pace: Pace) -> Option<Box<Self>> {
+    pub fn new(slot: &Slot, way: Way, kind: Protection, pace: Timing) -> Option<Box<Self>> {
         memory::double_heap()?;
         let traffic = traffic::Memory::new()?;
         let primary = Primary::new(slot, memory::frames().1 / BOARD_SHARE)?;
@@ -92,7 +92,7 @@ impl Protector {
             outlet: Outlet::new(way),
             primary,
             holds_output: kind == Protection::Memory,
-            patience: PATIENCE.max(Span(SILENT_LEASES * pace.lease().0)),
+            timeout: TIMEOUT.max(Span(SILENT_LEASES * pace.lease().0)),
             underway: None,
             paused_at: None,
             throttled_at: None,
@@ -156,7 +156,7 @@ impl Protector {
         if let Verdict::Refused(why) = self.outlet.out.verdict() {
             return self.give_up(host, slot, Reason::DestinationRefused, &why);
         }
-        if self.outlet.is_silent(self.patience) {
+        if self.outlet.is_silent(self.timeout) {
             return self.give_up(host, slot, Reason::DestinationLost, &"it does not answer");
         }
         if self.outlet.out.next() >= WORN {

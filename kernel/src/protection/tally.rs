@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU64, Ordering};
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::limits::BOARD_BACKUPS;
+use cluster_proto::limits::BOARD_STANDBYS;
 use cluster_proto::service::checkpoints::{BoardCheckpoints, Checkpoints};
 use el2_hyp::arch::timer::{self, microseconds};
 use el2_hyp::lock::Mutex;
@@ -102,7 +102,7 @@ pub(super) fn count_backup(ticks: u64) {
 pub fn of_late() -> BoardCheckpoints {
     let (table, now) = (TABLE.lock(), timer::now());
     let us = |ticks| shortened(microseconds(ticks));
-    let told = table.iter().take(BOARD_BACKUPS).map(|entry| {
+    let told = table.iter().take(BOARD_STANDBYS).map(|entry| {
         let (all, (since, then)) = (&entry.all, &entry.windows[0]);
         Checkpoints {
             guest: entry.guest,

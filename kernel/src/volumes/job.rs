@@ -29,7 +29,7 @@ use crate::disk::{BoardDisk, Buffer, Holder, VOLUMES, disk};
 use crate::replication::checksums;
 
 /// How long a tool may be silent for which an order waits, seconds.
-const PATIENCE_S: u64 = 30;
+const TIMEOUT_S: u64 = 30;
 /// Sectors of a chunk.
 const CHUNK_SECTORS: u64 = CHUNK as u64 / SECTOR_BYTES;
 
@@ -251,8 +251,8 @@ impl Job {
 
     /// Whether it waits for a tool that is gone.
     pub fn is_left(&self) -> bool {
-        let patience = timer::frequency() * PATIENCE_S;
-        let is_silent = self.heard == 0 || timer::now().saturating_sub(self.heard) > patience;
+        let timeout = timer::frequency() * TIMEOUT_S;
+        let is_silent = self.heard == 0 || timer::now().saturating_sub(self.heard) > timeout;
         let needs_tool = matches!(self.step, Step::Fill | Step::Seek(_))
             || self.order.task == VolumeTask::CopyWhenSaved && !self.writes_table();
         is_silent && needs_tool && !self.waits

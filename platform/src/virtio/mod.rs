@@ -68,7 +68,7 @@ const MAGIC: u32 = 0x7472_6976;
 /// The register layout without the legacy interface.
 const VERSION: u32 = 2;
 /// Looks at a register that has to change before the device is given up.
-const PATIENCE: usize = 100_000;
+const TIMEOUT: usize = 100_000;
 
 /// How a device's registers are reached: memory-mapped on a board, a model of them in a test. Copies are of the same device.
 pub trait Registers: Copy {
@@ -257,7 +257,7 @@ impl<R: Registers> Device<R> {
             return Err(OpenError::WrongKind(self.kind));
         }
         reset(&registers);
-        if !(0..PATIENCE).any(|_| registers.read(register::STATUS) == 0) {
+        if !(0..TIMEOUT).any(|_| registers.read(register::STATUS) == 0) {
             return Err(OpenError::Stuck);
         }
         let mut state = status::ACKNOWLEDGE | status::DRIVER;

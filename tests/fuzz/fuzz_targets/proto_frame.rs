@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::node::{Effect, FrameKey, Node, Setup};
-use cluster_proto::state::types::{Board, Capacity, Seats};
+use cluster_proto::state::types::{Board, Capacity, Membership};
 use cluster_proto::wire::auth::{Authenticator, ClusterKey};
 use cluster_proto::wire::codec::{Reader, Wire, Writer};
 use cluster_proto::wire::frame::{self, Envelope, HEADER, Party, Recipient};
@@ -33,12 +33,12 @@ fn boot(node: &mut Board0) {
         )
     };
     node.boot(&setup, Micros(1), |state| {
-        let mut seats = Seats::NONE;
+        let mut membership = Membership::NONE;
         for at in 0..3u8 {
             state.boards[usize::from(at)] = Some(Board::new(Default::default(), true, false));
-            seats.add(BoardId(at));
+            membership.add(BoardId(at));
         }
-        state.seats = seats;
+        state.seats = membership;
     });
 }
 

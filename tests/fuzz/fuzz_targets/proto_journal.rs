@@ -3,7 +3,7 @@
 
 use std::sync::Mutex;
 
-use cluster_proto::ids::{BoardId, Incarnation, Micros, };
+use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::node::{Effect, FrameKey, Node, Setup};
 use cluster_proto::wire::auth::ClusterKey;
 use libfuzzer_sys::fuzz_target;
@@ -19,10 +19,17 @@ fn sum(bytes: &[u8]) -> u64 {
 
 fuzz_target!(|data: &[u8]| {
     let Ok(mut node) = NODE.lock() else { return };
-    let setup = Setup { journal: true, ..Setup::new(BoardId(0), FrameKey {
-            key: [3; 32],
-            cluster: 7,
-        }, (Incarnation(5), 6)) };
+    let setup = Setup {
+        journal: true,
+        ..Setup::new(
+            BoardId(0),
+            FrameKey {
+                key: [3; 32],
+                cluster: 7,
+            },
+            (Incarnation(5), 6),
+        )
+    };
     node.boot(&setup, Micros(1), |_| {});
     // Records from the data: length and body, each with a right sum.
     let mut records = Vec::new();
@@ -33,7 +40,10 @@ fuzz_target!(|data: &[u8]| {
         records.push([body, &sum(body).to_le_bytes()].concat());
         rest = &tail[length..];
     }
-    if node.recall(records.iter().map(Vec::as_slice)).is_err() {
+    if node
+        .replay_journal(records.iter().map(Vec::as_slice))
+        .is_err()
+    {
         node.boot(&setup, Micros(2), |_| {});
     }
     for at in 1..20 {

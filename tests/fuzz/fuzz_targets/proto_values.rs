@@ -5,7 +5,7 @@ use std::cell::RefCell;
 
 use cluster_proto::service::load::{BoardLoad, Counts, Courses};
 use cluster_proto::state::ClusterState;
-use cluster_proto::state::types::{Entry, Seats};
+use cluster_proto::state::types::{Entry, Membership};
 use cluster_proto::wire::codec::{Reader, Wire, Writer};
 use cluster_proto::wire::message::{Message, read_echoes, read_entries};
 use libfuzzer_sys::fuzz_target;
@@ -40,7 +40,7 @@ fuzz_target!(|data: &[u8]| {
         }
     }
     same::<Entry>(body);
-    same::<Seats>(body);
+    same::<Membership>(body);
     same::<BoardLoad>(body);
     same::<Courses>(body);
     same::<Counts>(body);

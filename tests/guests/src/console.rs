@@ -30,7 +30,7 @@ const FR_TXFF: u32 = 1 << 5;
 /// Receive FIFO empty, in FR.
 const FR_RXFE: u32 = 1 << 4;
 /// Looks at the full flag before a byte is written regardless; an emulated FIFO always drains.
-const PATIENCE: usize = 100_000;
+const TIMEOUT: usize = 100_000;
 
 static LOCK: Mutex<()> = Mutex::new(());
 
@@ -44,7 +44,7 @@ pub fn init() {
 
 /// Writes one byte, waiting for room.
 pub fn put(byte: u8) {
-    for _ in 0..PATIENCE {
+    for _ in 0..TIMEOUT {
         if mmio::read32(UART + FR) & FR_TXFF == 0 {
             break;
         }

@@ -75,7 +75,7 @@ pub const SPURIOUS: u32 = 1023;
 pub const DEFAULT_PRIORITY: u8 = 0xa0;
 
 /// Looks at a bit that the controller changes by itself before giving up.
-const PATIENCE: usize = 1_000_000;
+const TIMEOUT: usize = 1_000_000;
 
 static FRAMES: Once<GicFrames> = Once::new();
 
@@ -199,7 +199,7 @@ fn init_redistributor() {
         .redistributor
         .store(base, core::sync::atomic::Ordering::Relaxed);
     mmio::write32(base + GICR_WAKER, 0);
-    for _ in 0..PATIENCE {
+    for _ in 0..TIMEOUT {
         if mmio::read32(base + GICR_WAKER) & 4 == 0 {
             break;
         }

@@ -10,7 +10,7 @@ use crate::{Machine, gic, machine, psci, read_sysreg, timer};
 pub const LOCAL_BYTES: usize = size_of::<Local>();
 
 /// How long a vCPU may take to start or end, in seconds.
-const PATIENCE_SECONDS: u64 = 10;
+const TIMEOUT_SECONDS: u64 = 10;
 
 /// What a vCPU keeps for itself, found through TPIDR_EL1. The assembly knows its offsets.
 #[repr(C, align(256))]
@@ -123,7 +123,7 @@ pub fn wait_off(index: usize) -> bool {
     let Some(mpidr) = machine::get().and_then(|machine| machine.cpus().get(index)) else {
         return false;
     };
-    timer::wait_until(PATIENCE_SECONDS * 1_000, || {
+    timer::wait_until(TIMEOUT_SECONDS * 1_000, || {
         psci::affinity_info(*mpidr) == psci::STATE_OFF
     })
 }

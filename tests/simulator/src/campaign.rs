@@ -1,9 +1,9 @@
 //! Runs: first a phase of faults that looks for what is unsafe, then a healed world that must become whole.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::pace::Pace;
 use cluster_proto::placement::{Choice, choose, fits_elsewhere};
 use cluster_proto::state::types::{Operation, Phase, Wanted};
+use cluster_proto::timing::Timing;
 use cluster_proto::wire::note::Note;
 
 use crate::dice::Dice;
@@ -84,8 +84,8 @@ pub fn heal(world: &mut World) -> Result<(), Violation> {
         world.wake(board);
     }
     // What somebody remembers may be as patient as any package was.
-    let patience = world.longest_pace.lease().0 - Pace::USUAL.lease().0;
-    until_whole(world, HEAL + HEAL_LEASES * patience)
+    let timeout = world.longest_pace.lease().0 - Timing::DEFAULT.lease().0;
+    until_whole(world, HEAL + HEAL_LEASES * timeout)
 }
 
 /// Waits for the cluster to be whole, for so many microseconds at most.
@@ -144,8 +144,8 @@ fn whole(world: &mut World) -> Result<Option<String>, Violation> {
         }
         if state
             .seats
-            .memory(id)
-            .is_some_and(|memory| memory != machine.node.memory())
+            .storage_id(id)
+            .is_some_and(|memory| memory != machine.node.storage_id())
         {
             return Ok(Some(format!("board {board} has no seat")));
         }

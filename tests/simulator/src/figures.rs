@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
-use cluster_proto::limits::{GUESTS, LOG, SEATS, VOLUMES};
+use cluster_proto::limits::{GUESTS, LOG, VOLUMES, VOTER_SLOTS};
 use cluster_proto::node::{Effect, FrameKey, Node, Setup, Sink};
-use cluster_proto::pace::Pace;
-use cluster_proto::state::types::{Board, Capacity, Seats};
+use cluster_proto::state::types::{Board, Capacity, Membership};
+use cluster_proto::timing::Timing;
 use cluster_proto::wire::auth::ClusterKey;
 use cluster_proto::wire::frame::Recipient;
 
@@ -24,7 +24,7 @@ fn five() -> Cast {
         disks: 0,
         slow_disks: false,
         drift_ppm: 200,
-        pace: Pace::USUAL,
+        pace: Timing::DEFAULT,
         guests: 3,
         mixed: false,
         mutation: None,
@@ -258,18 +258,18 @@ fn booted<const B: usize>(board: u8, boards: u8) -> Box<RealNode<B>> {
         )
     };
     node.boot(&setup, Micros(1), |state| {
-        let mut seats = Seats::NONE;
+        let mut membership = Membership::NONE;
         for at in 0..boards {
             state.boards[usize::from(at)] = Some(Board::new(
                 format!("board{at}").as_str().try_into().unwrap_or_default(),
-                usize::from(at) < SEATS,
+                usize::from(at) < VOTER_SLOTS,
                 false,
             ));
-            if usize::from(at) < SEATS {
-                seats.add(BoardId(at));
+            if usize::from(at) < VOTER_SLOTS {
+                membership.add(BoardId(at));
             }
         }
-        state.seats = seats;
+        state.seats = membership;
     });
     node
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MigrationId};
 use cluster_proto::node::{Effect, Journal, Node, Sink};
 use cluster_proto::state::types::{Outcome, Protection, RequestId};
-use cluster_proto::wire::auth::{Authenticator, LifeKey, TAG};
+use cluster_proto::wire::auth::{Authenticator, IncarnationKey, TAG};
 use cluster_proto::wire::frame::Recipient;
 
 use crate::protection::{Gate, Standby};
@@ -44,14 +44,14 @@ impl Authenticator for QuickTag {
             .fold(1, |sum, byte| mix(sum, u64::from(*byte) + 1));
     }
 
-    fn life(&self, sender: u8, incarnation: Incarnation) -> LifeKey {
-        let mut life = LifeKey::default();
+    fn life(&self, sender: u8, incarnation: Incarnation) -> IncarnationKey {
+        let mut life = IncarnationKey::default();
         let word = mix(mix(self.key, u64::from(sender) + 1), incarnation.0);
         life.0[..8].copy_from_slice(&word.to_le_bytes());
         life
     }
 
-    fn tag(&self, life: &LifeKey, bytes: &[u8]) -> [u8; TAG] {
+    fn tag(&self, life: &IncarnationKey, bytes: &[u8]) -> [u8; TAG] {
         let mut key = [0; 8];
         key.copy_from_slice(&life.0[..8]);
         let mut sum = mix(u64::from_le_bytes(key), 3);

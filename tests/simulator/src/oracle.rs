@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Index, Memory, Term};
+use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Index, StorageId, Term};
 use cluster_proto::node::Counters;
-use cluster_proto::state::types::{Command, EventKind, Operation, Phase, Reason, Seats};
+use cluster_proto::state::types::{Command, EventKind, Membership, Operation, Phase, Reason};
 use cluster_proto::wire::frame::SERVICES_SINCE;
 use cluster_proto::wire::message::Role;
 
@@ -42,7 +42,7 @@ struct History {
     /// The newest applied index, and whose node has it.
     newest: Index,
     /// The configuration there.
-    seats: Seats,
+    membership: Membership,
     /// Whether a majority of its voters has ever been in it at once. Before that nothing can have been agreed in it.
     rooted: bool,
     /// Each guest's newest ownership epoch and owner, there.
@@ -65,7 +65,7 @@ pub struct Oracle {
     looked: [(u64, Era, Index, Index); BOARDS],
     counters: [Counters; BOARDS],
     /// Which memories still exist, and of which history.
-    alive: HashMap<Memory, Era>,
+    alive: HashMap<StorageId, Era>,
     known: [Known; BOARDS],
     /// The boards whose disks were put back or swapped, or have lied.
     tampered: [bool; BOARDS],
@@ -104,12 +104,12 @@ impl Oracle {
     /// A memory that was on a disk is there again, unless it does not reach into the newest history.
     fn read_back(&mut self, node: &SimNode) {
         if !node.era().is_blank() && node.era() == self.newest_era {
-            self.alive.insert(node.memory(), node.era());
+            self.alive.insert(node.storage_id(), node.era());
         }
     }
 
     /// A board has died that had this `memory`; its disk remembers as much as that node.
-    pub fn died(&mut self, board: usize, memory: Memory, remembered: Option<&SimNode>) {
+    pub fn died(&mut self, board: usize, memory: StorageId, remembered: Option<&SimNode>) {
         self.alive.remove(&memory);
         self.votes.candidate_died(BoardId(board as u8));
         if let Some(node) = remembered {
@@ -123,12 +123,12 @@ impl Oracle {
         self.tampered[board] = true;
     }
 
-    fn lives(&self, memory: Memory, era: Era) -> bool {
+    fn lives(&self, memory: StorageId, era: Era) -> bool {
         self.alive.get(&memory) == Some(&era)
     }
 
     /// A memory could not be read back.
-    pub fn forgot(&mut self, memory: Memory) {
+    pub fn forgot(&mut self, memory: StorageId) {
         self.alive.remove(&memory);
     }
 
@@ -139,15 +139,15 @@ impl Oracle {
             return false;
         };
         let alive = history
-            .seats
+            .membership
             .members()
-            .filter(|seat| self.lives(seat.2, self.newest_era))
+            .filter(|voter_slot| self.lives(voter_slot.2, self.newest_era))
             .count();
-        alive < history.seats.majority()
+        alive < history.membership.majority()
     }
 
     /// Whether the boards that remember cannot agree any more: too few are left of the agreed voters, or of those that the newest log
-    /// among them names (a seat that was just given counts from the moment that it stands in a log).
+    /// among them names (a voter slot that was just given counts from the moment that it stands in a log).
     #[must_use]
     pub fn cannot_agree(&self) -> bool {
         if self.majority_lost() {
@@ -163,10 +163,10 @@ impl Oracle {
             .max_by_key(|known| known.log_end);
         newest.is_some_and(|known| {
             let alive = known
-                .seats
+                .membership
                 .members()
-                .filter(|seat| self.lives(seat.2, self.newest_era));
-            alive.count() < known.seats.majority()
+                .filter(|voter_slot| self.lives(voter_slot.2, self.newest_era));
+            alive.count() < known.membership.majority()
         })
     }
 
@@ -176,18 +176,19 @@ impl Oracle {
             None => true,
             Some(history) if history.rooted => self.cannot_agree(),
             Some(history) => {
-                let is_in = |memory: Memory| {
+                let is_in = |memory: StorageId| {
                     let mut nodes = machines.iter().map(|machine| &machine.node);
                     // Who has joined it and received nothing cannot go on with it.
                     nodes.any(|node| {
                         let knows = node.cluster_state().index.0 > 0;
-                        knows && (node.memory(), node.era()) == (memory, self.newest_era)
+                        knows && (node.storage_id(), node.era()) == (memory, self.newest_era)
                     })
                 };
-                let members = history.seats.members();
-                let inside =
-                    members.filter(|seat| self.lives(seat.2, self.newest_era) && is_in(seat.2));
-                inside.count() < history.seats.majority()
+                let members = history.membership.members();
+                let inside = members.filter(|voter_slot| {
+                    self.lives(voter_slot.2, self.newest_era) && is_in(voter_slot.2)
+                });
+                inside.count() < history.membership.majority()
             }
         }
     }
@@ -267,8 +268,8 @@ impl Oracle {
         }
         self.looked[board] = (machine.life, era, node.commit(), node.cluster_state().index);
         let known = &mut self.known[board];
-        if (known.memory, known.era, known.log_end) != (node.memory(), era, node.log_end()) {
-            if known.memory != node.memory() {
+        if (known.memory, known.era, known.log_end) != (node.storage_id(), era, node.log_end()) {
+            if known.memory != node.storage_id() {
                 // One that takes another memory while it runs has nothing of the former one.
                 self.alive.remove(&known.memory);
             }
@@ -326,7 +327,7 @@ impl Oracle {
     ) -> Result<(), Violation> {
         let node = &*machines[board].node;
         let era = node.era();
-        self.alive.insert(node.memory(), node.era());
+        self.alive.insert(node.storage_id(), node.era());
         if !self.histories.contains_key(&era) {
             self.founded(board, era, machines, stats)?;
         }
@@ -371,10 +372,11 @@ impl Oracle {
         }
         if state.index >= history.newest {
             history.newest = state.index;
-            history.seats = state.seats;
-            let remember = history.seats.members();
-            let remember = remember.filter(|seat| self.alive.get(&seat.2) == Some(&era));
-            history.rooted |= remember.count() >= history.seats.majority();
+            history.membership = state.seats;
+            let remember = history.membership.members();
+            let remember =
+                remember.filter(|voter_slot| self.alive.get(&voter_slot.2) == Some(&era));
+            history.rooted |= remember.count() >= history.membership.majority();
             for (at, owner) in history.owners.iter_mut().enumerate() {
                 let id = GuestId(at as u16);
                 let epoch = state.epoch(id);
@@ -494,8 +496,14 @@ pub(crate) fn effective(machine: &Machine, guest: usize, now: u64) -> Option<Epo
 
 fn note(command: &Command, stats: &mut Stats) {
     match command {
-        Command::Configure { seats, board, .. } => {
-            let given = seats.memory(*board).is_some_and(|memory| memory.0 != 0);
+        Command::Configure {
+            seats: membership,
+            board,
+            ..
+        } => {
+            let given = membership
+                .storage_id(*board)
+                .is_some_and(|memory| memory.0 != 0);
             stats.see(if given { "seat_given" } else { "seat_vacated" });
         }
         Command::Join { .. } => stats.see("board_joined"),

@@ -1,8 +1,8 @@
 //! What goes wrong in a run, decided before it begins, so that a failing run can be shrunk by leaving things out.
 
 use cluster_proto::ids::{BoardId, GuestId, MigrationId};
-use cluster_proto::pace::{PATIENCE_MS_MAX, Pace};
 use cluster_proto::state::types::{Operation, Protection, Wanted};
+use cluster_proto::timing::{LEASE_MS_MAX, Timing};
 
 use crate::dice::Dice;
 use crate::machine::{BOARDS, GUESTS};
@@ -86,7 +86,7 @@ pub fn cast(dice: &mut Dice) -> Cast {
         disks,
         slow_disks: dice.chance(200_000),
         drift_ppm: [0, 200, 1_000, 50_000][dice.pick(4)],
-        pace: Pace::USUAL,
+        pace: Timing::DEFAULT,
         guests: dice.between(1, 5) as u8,
         mixed: dice.chance(250_000),
         mutation: None,
@@ -214,9 +214,9 @@ pub fn plan(dice: &mut Dice, cast: &Cast, span: u64) -> Plan {
 
 /// Some clusters are patient, as far as one may be.
 #[must_use]
-pub fn pace(dice: &mut Dice) -> Pace {
-    let lease_ms = [250, 250, 250, 250, 250, 250, 1_000, PATIENCE_MS_MAX][dice.pick(8)];
-    Pace::new(lease_ms).unwrap_or_default()
+pub fn pace(dice: &mut Dice) -> Timing {
+    let lease_ms = [250, 250, 250, 250, 250, 250, 1_000, LEASE_MS_MAX][dice.pick(8)];
+    Timing::new(lease_ms).unwrap_or_default()
 }
 
 /// In some runs boards are packed anew, one after another, for a more or a less patient cluster; not always all of them.
@@ -360,7 +360,7 @@ pub fn perform(world: &mut World, act: &Act) -> Result<(), Violation> {
             // One more guest in each, so that no two are alike.
             package.guests = (world.cast.guests + 1).min(GUESTS as u8 - 1);
             package.edition = *edition;
-            package.pace = Pace::new(*lease_ms).unwrap_or_default();
+            package.pace = Timing::new(*lease_ms).unwrap_or_default();
             crash(world, *board);
         }
         Act::Pause(board, span) => {
@@ -447,8 +447,8 @@ pub fn reform_well(world: &mut World) -> Result<(), Violation> {
         machine.on && machine.paused_until <= world.now
     };
     let seated = |world: &World, board: usize| {
-        let seats = &world.machines[board].node.cluster_state().seats;
-        seats.memory(BoardId(board as u8)).is_some()
+        let membership = &world.machines[board].node.cluster_state().seats;
+        membership.storage_id(BoardId(board as u8)).is_some()
     };
     let best = (0..world.machines.len())
         .filter(|&board| awake(world, board) && seated(world, board))

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use cluster_proto::ids::{BoardId, Era, Memory, Term};
+use cluster_proto::ids::{BoardId, Era, StorageId, Term};
 use cluster_proto::wire::auth::TAG;
 use cluster_proto::wire::frame::{HEADER, Party, Recipient};
 use cluster_proto::wire::message::Message;
@@ -16,7 +16,7 @@ const KIND_VOTE: u8 = 4;
 
 /// The votes that their candidates could still count.
 #[derive(Debug, Default)]
-pub struct Votes(HashMap<(Era, Term, Memory), BoardId>);
+pub struct Votes(HashMap<(Era, Term, StorageId), BoardId>);
 
 impl Votes {
     /// A board has sent `frame`.
@@ -33,7 +33,7 @@ impl Votes {
             return Ok(());
         };
         // A board without random numbers has no memory, and nobody counts its votes.
-        if vote.before || !vote.granted || vote.memory == Memory(0) {
+        if vote.before || !vote.granted || vote.memory == StorageId(0) {
             return Ok(());
         }
         let ballot = (vote.era, vote.term, vote.memory);

@@ -1,8 +1,8 @@
 //! Boards come to a cluster that runs, and leave it for good. Guests run on, and who votes follows when all are packed anew.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::pace::Pace;
 use cluster_proto::state::types::Operation;
+use cluster_proto::timing::Timing;
 use simulator::campaign::until_whole;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -24,7 +24,7 @@ fn world(packed: [u8; 5], seed: u64) -> World {
         disks: 0b101,
         slow_disks: false,
         drift_ppm: 200,
-        pace: Pace::USUAL,
+        pace: Timing::DEFAULT,
         guests: 3,
         mixed: false,
         mutation: None,
@@ -53,11 +53,14 @@ fn pack_anew(
     world.run_to(world.now + 2_000_000)
 }
 
-/// The boards that have a seat, by the leader's cluster state.
+/// The boards that have a voter slot, by the leader's cluster state.
 fn voters(world: &World) -> Vec<u8> {
     let leads = leader(world).expect("it is whole");
-    let seats = world.machines[leads].node.config();
-    let mut voters: Vec<_> = seats.members().map(|seat| seat.1.0).collect();
+    let membership = world.machines[leads].node.config();
+    let mut voters: Vec<_> = membership
+        .members()
+        .map(|voter_slot| voter_slot.1.0)
+        .collect();
     voters.sort_unstable();
     voters
 }

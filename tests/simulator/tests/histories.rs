@@ -1,8 +1,8 @@
 //! Founding a cluster anew and going on with one that somebody remembers exclude each other, also where some do not hear others; and neither waits for who is no more.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::pace::Pace;
 use cluster_proto::state::types::Operation;
+use cluster_proto::timing::Timing;
 use cluster_proto::wire::message::Role;
 use simulator::campaign::until_whole;
 use simulator::machine::Disk;
@@ -19,7 +19,7 @@ const SOON: u64 = 10_000_000;
 /// The description that the cluster follows once a board was removed: who comes back with an older package is not let in.
 const NEWER: u32 = 9;
 
-/// Boards of which the last one has no seat, if that is told; these have a disk.
+/// Boards of which the last one has no voter slot, if that is told; these have a disk.
 fn world(boards: u8, disks: u64, seatless: bool, seed: u64) -> World {
     let cast = Cast {
         boards,
@@ -28,7 +28,7 @@ fn world(boards: u8, disks: u64, seatless: bool, seed: u64) -> World {
         disks,
         slow_disks: false,
         drift_ppm: 200,
-        pace: Pace::USUAL,
+        pace: Timing::DEFAULT,
         guests: 2,
         mixed: false,
         mutation: None,
@@ -60,7 +60,7 @@ fn until(world: &mut World, so: impl Fn(&World) -> bool) -> Result<(), Violation
     Ok(())
 }
 
-/// Takes a board out of the cluster; another one has its seat then.
+/// Takes a board out of the cluster; another one has its voter slot then.
 fn remove(world: &mut World, board: usize) -> Result<(), Violation> {
     let board = BoardId(board as u8);
     let follow = Operation::Follow { edition: NEWER };
@@ -86,7 +86,7 @@ fn remove(world: &mut World, board: usize) -> Result<(), Violation> {
     world.run_to(world.now + 3_000_000)
 }
 
-/// All that vote by the packages have forgotten the cluster; board 3, which has the seat of the removed board 0, remembers it, and the two do not hear each other.
+/// All that vote by the packages have forgotten the cluster; board 3, which has the voter slot of the removed board 0, remembers it, and the two do not hear each other.
 #[test]
 fn a_removed_board_founds_nothing_beside_the_one_that_remembers() {
     for seed in 1..=20 {
@@ -157,7 +157,7 @@ fn a_founding_is_not_completed_beside_a_return() {
     assert!(met > 0, "there was never a founder");
 }
 
-/// Board 3 has no seat. It is cut off, and the leader that it follows is no more; meanwhile the cluster has gone on in a newer history, and loses its majority again.
+/// Board 3 has no voter slot. It is cut off, and the leader that it follows is no more; meanwhile the cluster has gone on in a newer history, and loses its majority again.
 #[test]
 fn a_board_that_follows_a_dead_leader_keeps_nobody_waiting() {
     for seed in 1..=10 {
@@ -199,25 +199,25 @@ fn a_blank_memory_does_not_outlive_its_notes() {
         world.cut[3][1] = true;
         world.boot(0);
         until(&mut world, |world| world.machines[3].node.is_reforming()).unwrap();
-        let first = world.machines[1].node.memory();
+        let first = world.machines[1].node.storage_id();
         world.cut[3][1] = false;
         world.run_to(world.now + 70_000).unwrap();
         let node = &world.machines[1].node;
-        if !node.era().is_blank() || node.memory() == first {
+        if !node.era().is_blank() || node.storage_id() == first {
             continue;
         }
         taken_back += 1;
         world.run_to(world.now + 60_000).unwrap();
-        let memory = world.machines[1].node.memory();
+        let memory = world.machines[1].node.storage_id();
         world.crash(1);
         world.boot(1);
-        assert_ne!(world.machines[1].node.memory(), memory, "seed {seed}");
+        assert_ne!(world.machines[1].node.storage_id(), memory, "seed {seed}");
     }
     assert!(taken_back > 0, "no answer was taken back");
 }
 
 /// Board 1 has joined a history of which it has nothing yet, and notes a founding while nobody leads it there. That comes to nothing, and it is given its history and
-/// a seat. Board 5, which remembers as much, is about to be reformed around, and is lost before that is done.
+/// a voter slot. Board 5, which remembers as much, is about to be reformed around, and is lost before that is done.
 #[test]
 fn who_remembers_forgets_nothing_for_a_founding_that_it_noted_once() {
     let mut met = 0;
@@ -268,9 +268,9 @@ fn who_remembers_forgets_nothing_for_a_founding_that_it_noted_once() {
             continue;
         }
         met += 1;
-        let memory = world.machines[1].node.memory();
+        let memory = world.machines[1].node.storage_id();
         world.run_to(world.now + 100_000).unwrap();
-        assert_eq!(world.machines[1].node.memory(), memory, "seed {seed}");
+        assert_eq!(world.machines[1].node.storage_id(), memory, "seed {seed}");
         world.crash(5);
         world.run_to(world.now + 1_000_000).unwrap();
         (0..6).for_each(|board| world.boot(board));

@@ -1,7 +1,7 @@
 //! Networks that do not carry what is for everybody: the cluster finds itself, and loses nothing, without being told.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::pace::Pace;
+use cluster_proto::timing::Timing;
 use simulator::campaign::until_whole;
 use simulator::machine::BOARDS;
 use simulator::plan::leader;
@@ -21,7 +21,7 @@ fn cast(boards: u8, witness: bool) -> Cast {
         disks: 0,
         slow_disks: false,
         drift_ppm: 200,
-        pace: Pace::USUAL,
+        pace: Timing::DEFAULT,
         guests: 2,
         mixed: false,
         mutation: None,

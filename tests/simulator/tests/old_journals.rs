@@ -1,11 +1,11 @@
 //! Journals that are put back from an image, lose acknowledged writes, or change boards: the cluster state does not go
 //! back, and the cluster comes up by itself. That a mere power cut drops no journal is checked in every run.
 
-use cluster_proto::ids::Memory;
+use cluster_proto::ids::StorageId;
 use cluster_proto::limits::RECOVERY_TIMEOUT;
 use cluster_proto::node::Mutation;
-use cluster_proto::pace::Pace;
 use cluster_proto::state::types::{Operation, Reason};
+use cluster_proto::timing::Timing;
 use cluster_proto::wire::message::Role;
 use simulator::campaign::{design, heal, until_whole};
 use simulator::dice::Dice;
@@ -58,7 +58,7 @@ impl Trio {
             disks: 0,
             slow_disks: false,
             drift_ppm: 200,
-            pace: Pace::USUAL,
+            pace: Timing::DEFAULT,
             guests: 2,
             mixed: false,
             mutation,
@@ -92,8 +92,8 @@ impl Trio {
         (self.world.cut[one][other], self.world.cut[other][one]) = (cut, cut);
     }
 
-    fn memory(&self, board: usize) -> Memory {
-        self.world.machines[board].node.memory()
+    fn memory(&self, board: usize) -> StorageId {
+        self.world.machines[board].node.storage_id()
     }
 
     /// Has the leader commit the mark.

@@ -1,7 +1,7 @@
 //! How patient a cluster is follows its boards' packages, and at no moment is a lease longer than what voters promise.
 
 use cluster_proto::node::Mutation;
-use cluster_proto::pace::{PATIENCE_MS_MAX, Pace};
+use cluster_proto::timing::{LEASE_MS_MAX, Timing};
 use simulator::campaign::{design, until_whole};
 use simulator::oracle::Violation;
 use simulator::plan::leader;
@@ -26,7 +26,7 @@ fn packed_anew(seed: u64, leases: &[u16]) -> Result<Vec<u16>, Violation> {
         for board in 0..3 {
             let package = &mut world.packed[board];
             package.edition = edition;
-            package.pace = Pace::new(*lease_ms).expect("a pace");
+            package.pace = Timing::new(*lease_ms).expect("a pace");
             world.crash(board);
             world.boot(board);
             until_whole(&mut world, WHOLE)?;
@@ -50,7 +50,7 @@ fn a_lease_that_nobody_promised_is_seen() {
         let mut world = World::new(cast, seed);
         let package = &mut world.packed[0];
         package.edition = 2;
-        package.pace = Pace::new(PATIENCE_MS_MAX).expect("a pace");
+        package.pace = Timing::new(LEASE_MS_MAX).expect("a pace");
         (0..3).for_each(|board| world.boot(board));
         until_whole(&mut world, WHOLE)?;
         let owner = (0..3).find(|at| world.machines[*at].copies[0].is_some());
@@ -80,7 +80,7 @@ fn a_patient_voter_keeps_its_lease_while_it_holds_a_fence_back() {
         until_whole(&mut world, WHOLE).expect("three boards found a cluster");
         let package = &mut world.packed[0];
         package.edition = 2;
-        package.pace = Pace::new(2_000).expect("a pace");
+        package.pace = Timing::new(2_000).expect("a pace");
         for board in [0, 1] {
             world.crash(board);
             world.boot(board);
@@ -100,7 +100,7 @@ fn a_patient_voter_keeps_its_lease_while_it_holds_a_fence_back() {
 
 #[test]
 fn the_lease_is_what_all_packages_say() {
-    let leases = [1_000, PATIENCE_MS_MAX, 250];
+    let leases = [1_000, LEASE_MS_MAX, 250];
     for seed in 1..=12 {
         assert_eq!(
             packed_anew(seed, &leases),

@@ -1,8 +1,8 @@
 //! Guests with a backup: losses and orders at each step, and among all other faults.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::pace::Pace;
 use cluster_proto::state::types::{Backup, Guest, Operation, Protection};
+use cluster_proto::timing::Timing;
 use simulator::campaign::{design, heal, run, until_whole};
 use simulator::dice::Dice;
 use simulator::oracle::Violation;
@@ -27,7 +27,7 @@ pub fn cluster(seed: u64, boards: u8, prepare: impl FnOnce(&mut World)) -> Held<
         disks,
         slow_disks: false,
         drift_ppm: 200,
-        pace: Pace::USUAL,
+        pace: Timing::DEFAULT,
         guests: 1,
         mixed: false,
         mutation: None,

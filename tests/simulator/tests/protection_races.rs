@@ -2,11 +2,11 @@
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::node::Mutation;
-use cluster_proto::pace::Pace;
 use cluster_proto::replication::fault::{self, Fault};
 use cluster_proto::state::types::{
     EventKind, Operation, Phase, Reason, Volume, VolumeKind, Wanted,
 };
+use cluster_proto::timing::Timing;
 use simulator::campaign::heal;
 use simulator::world::{Slip, World};
 
@@ -80,7 +80,7 @@ fn an_owner_without_a_lease_does_not_give_its_backup_up() -> Held {
         let mut world = cluster(seed, 3, |_| {})?;
         let (owner, _) = backed(&mut world)?;
         (0..3).for_each(|from| world.cut[from][owner] = true);
-        world.run_to(world.now + Pace::USUAL.lease().0 + 10_000)?;
+        world.run_to(world.now + Timing::DEFAULT.lease().0 + 10_000)?;
         let gate = world.machines[owner].copies[0].and_then(|it| it.gate);
         if gate.is_some_and(|it| !it.is_given_up) {
             gives_up(&mut world, owner)?;

@@ -1,8 +1,8 @@
 //! Power fails: whoever remembers, forgets or is away, the cluster is whole soon after its last voter is back, and nobody helps it.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::pace::Pace;
 use cluster_proto::state::types::Operation;
+use cluster_proto::timing::Timing;
 use simulator::campaign::{design, until_whole};
 use simulator::plan::leader;
 use simulator::world::{Cast, World};
@@ -105,7 +105,7 @@ fn cast(boards: u8, disks: u64) -> Cast {
         disks,
         slow_disks: false,
         drift_ppm: 200,
-        pace: Pace::USUAL,
+        pace: Timing::DEFAULT,
         guests: 2,
         mixed: false,
         mutation: None,
@@ -178,9 +178,9 @@ fn a_board_without_random_numbers_runs_guests_and_does_not_vote() {
         assert_eq!(whole, Ok(()), "board {nameless}");
         let leads = leader(&world).expect("it is whole");
         let mut voters = world.machines[leads].node.config().members();
-        assert!(voters.all(|seat| seat.1 != BoardId(nameless as u8)));
-        let seats = world.machines[leads].node.config();
-        assert_eq!(seats.taken(), 2, "board {nameless}");
+        assert!(voters.all(|voter_slot| voter_slot.1 != BoardId(nameless as u8)));
+        let membership = world.machines[leads].node.config();
+        assert_eq!(membership.taken(), 2, "board {nameless}");
     }
 }
 
@@ -204,9 +204,9 @@ fn a_newer_configuration_in_an_older_log_keeps_nobody_waiting() {
         }
         cut(&mut world, first, &others, true);
         world.run_to(world.now + 5_000).unwrap();
-        let seats = world.machines[first].node.config();
-        if seats
-            .memory(BoardId(newcomer as u8))
+        let membership = world.machines[first].node.config();
+        if membership
+            .storage_id(BoardId(newcomer as u8))
             .is_some_and(|it| it.0 != 0)
         {
             continue;
@@ -248,7 +248,7 @@ fn an_old_history_does_not_end_a_living_one() {
         (0..3).for_each(|board| world.crash(board));
         let disk = world.machines[2].disk.take();
         // Nobody is blamed for what only the operator could know.
-        world.oracle.forgot(world.machines[2].node.memory());
+        world.oracle.forgot(world.machines[2].node.storage_id());
         (0..2).for_each(|board| world.boot(board));
         world.run_to(world.now + 1_500_000).unwrap();
         world.reform(0).unwrap();
@@ -286,7 +286,7 @@ fn nobody_remembers_and_the_newest_description_counts() {
     }
 }
 
-/// A witness was removed and let in again. When the power fails its journal has the new seat, and not yet that it was agreed.
+/// A witness was removed and let in again. When the power fails its journal has the new voter slot, and not yet that it was agreed.
 #[test]
 fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
     let (witness, board) = (2, BoardId(2));
@@ -296,21 +296,21 @@ fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
         world.disk_fails = 0;
         (0..3).for_each(|board| world.boot(board));
         until_whole(&mut world, WITHIN).unwrap();
-        // One that leads may be let in again before it has lost its seat.
+        // One that leads may be let in again before it has lost its voter slot.
         if leader(&world) == Some(witness) {
             continue;
         }
         let on = !world.machines[0].node.cluster_state().terms.balances;
         world.order(0, Operation::Balance { on }).unwrap();
         world.order(0, Operation::Dismiss { board }).unwrap();
-        let memory = world.machines[witness].node.memory();
-        let has_seat = |world: &World| {
+        let memory = world.machines[witness].node.storage_id();
+        let has_voter_slot = |world: &World| {
             let state = world.machines[witness].node.cluster_state();
             state.seats.votes(board, memory)
         };
         let until = world.now + WITHIN;
         for seated in [false, true] {
-            while has_seat(&world) != seated {
+            while has_voter_slot(&world) != seated {
                 assert!(world.now < until, "seed {seed}: its seat stays as it is");
                 world.next_event().unwrap();
             }

@@ -1,4 +1,4 @@
-//! A board's seat changes hands when it comes back with another memory. That is nobody else's affair.
+//! A board's voter slot changes hands when it comes back with another memory. That is nobody else's affair.
 
 use std::cell::Cell;
 
@@ -32,7 +32,7 @@ fn scene(seed: u64) -> Result<(World, usize, usize), Violation> {
     Ok((world, leads, back))
 }
 
-/// After how many events the seat is one step further: emptied, agreed, given, agreed.
+/// After how many events the voter slot is one step further: emptied, agreed, given, agreed.
 fn steps(seed: u64) -> Vec<usize> {
     let (mut world, leads, back) = scene(seed).expect("nothing has gone wrong");
     let mut steps = vec![0];
@@ -48,7 +48,7 @@ fn steps(seed: u64) -> Vec<usize> {
         if newcomer
             .cluster_state()
             .seats
-            .votes(board, newcomer.memory())
+            .votes(board, newcomer.storage_id())
         {
             return steps;
         }

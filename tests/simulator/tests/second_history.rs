@@ -1,10 +1,10 @@
-//! A voter is cut off while the seats go to other boards. When the voters that it knows come back blank, it must not
+//! A voter is cut off while the voter slots go to other boards. When the voters that it knows come back blank, it must not
 //! return by itself beside the living cluster.
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::node::Mutation;
-use cluster_proto::pace::Pace;
 use cluster_proto::state::types::Operation;
+use cluster_proto::timing::Timing;
 use cluster_proto::wire::note::Note;
 use simulator::campaign::{heal, until_whole};
 use simulator::oracle::Violation;
@@ -17,7 +17,7 @@ use crate::changes::order;
 const WITHIN: u64 = 15_000_000;
 /// Much longer than a return takes.
 const LONG: u64 = 8_000_000;
-/// The voter that is cut off, the two that it knows, and the boards that get the seats.
+/// The voter that is cut off, the two that it knows, and the boards that get the voter slots.
 const STALE: usize = 0;
 const FORMER: [usize; 2] = [1, 2];
 const LATER: [usize; 3] = [3, 4, 5];
@@ -31,7 +31,7 @@ fn cluster(seed: u64, are_known: bool, mutation: Option<Mutation>) -> Result<Wor
         disks: 0,
         slow_disks: false,
         drift_ppm: 200,
-        pace: Pace::USUAL,
+        pace: Timing::DEFAULT,
         guests: 2,
         mixed: false,
         mutation,
@@ -50,8 +50,8 @@ fn cluster(seed: u64, are_known: bool, mutation: Option<Mutation>) -> Result<Wor
     Ok(world)
 }
 
-/// Cuts the stale voter off, and gives all three seats to the later boards by removing one former voter after another.
-fn move_seats(world: &mut World) -> Result<(), Violation> {
+/// Cuts the stale voter off, and gives all three voter slots to the later boards by removing one former voter after another.
+fn move_voter_slots(world: &mut World) -> Result<(), Violation> {
     perform(world, &Act::Isolate(STALE))?;
     LATER.into_iter().for_each(|board| world.boot(board));
     world.run_to(world.now + 4_000_000)?;
@@ -125,7 +125,7 @@ fn play(mutation: Mutation, scene: fn(u64, Option<Mutation>) -> Result<(), Viola
 fn a_return_without_the_boards_that_have_the_seats_now_is_seen() {
     play(Mutation::NonVotersUnheard, |seed, mutation| {
         let mut world = cluster(seed, true, mutation)?;
-        move_seats(&mut world)?;
+        move_voter_slots(&mut world)?;
         restart_beside_stale(&mut world);
         world.run_to(world.now + LONG)?;
         let note = world.machines[STALE].node.return_blocked_note();
@@ -138,7 +138,7 @@ fn a_return_without_the_boards_that_have_the_seats_now_is_seen() {
 fn a_return_from_a_state_that_is_older_than_a_package_is_seen() {
     play(Mutation::NewerPackageIgnored, |seed, mutation| {
         let mut world = cluster(seed, false, mutation)?;
-        move_seats(&mut world)?;
+        move_voter_slots(&mut world)?;
         for former in FORMER {
             (world.packed[former].boards, world.packed[former].edition) = (6, 2);
         }
@@ -156,7 +156,7 @@ fn a_return_from_a_state_that_is_older_than_a_package_is_seen() {
 fn a_return_beside_boards_that_follow_a_leader_is_seen() {
     play(Mutation::FollowerIgnored, |seed, mutation| {
         let mut world = cluster(seed, false, mutation)?;
-        move_seats(&mut world)?;
+        move_voter_slots(&mut world)?;
         for former in FORMER {
             (world.cut[former][STALE], world.cut[STALE][former]) = (false, false);
         }

@@ -310,8 +310,8 @@ impl Board {
     /// Waits for output, no longer than until the limit; false when the board has ended.
     #[track_caller]
     fn read_some(&mut self, limit: Duration) -> bool {
-        let patience = self.clock.until(limit).max(LOOK);
-        match self.output.recv_timeout(patience) {
+        let timeout = self.clock.until(limit).max(LOOK);
+        match self.output.recv_timeout(timeout) {
             Ok(chunk) => {
                 self.add(&chunk);
                 true

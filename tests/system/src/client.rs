@@ -89,7 +89,7 @@ impl LabTime {
         Ok(Connection {
             stream,
             time: self.clone(),
-            patience: ANSWER,
+            timeout: ANSWER,
         })
     }
 
@@ -110,14 +110,14 @@ impl LabTime {
 pub struct Connection {
     stream: TcpStream,
     time: LabTime,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Connection {
     /// One whose reads wait for so long instead.
     #[must_use]
-    pub fn with_patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// The same connection, for another thread.
@@ -129,7 +129,7 @@ impl Connection {
         Self {
             stream: self.stream.try_clone().expect("a descriptor"),
             time: self.time.clone(),
-            patience: self.patience,
+            timeout: self.timeout,
         }
     }
 
@@ -142,14 +142,14 @@ impl Connection {
 
 impl Read for Connection {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        let is_over = self.time.limit(self.patience);
+        let is_over = self.time.limit(self.timeout);
         loop {
             match self.stream.read(to) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => return read,
             }
             if is_over() {
-                let why = format!("nothing came for {:?} of the lab's time", self.patience);
+                let why = format!("nothing came for {:?} of the lab's time", self.timeout);
                 return Err(io::Error::new(io::ErrorKind::TimedOut, why));
             }
         }

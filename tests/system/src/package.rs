@@ -197,7 +197,7 @@ pub struct Package {
     /// The escape key of the boards' consoles.
     escape: Option<&'static str>,
     /// For how long a board may be silent, if that is not as usual, ms.
-    patience: Option<u16>,
+    timeout: Option<u16>,
     /// How a lab runs the boards.
     lab: &'static str,
 }
@@ -212,7 +212,7 @@ impl Package {
             focused: false,
             linked: false,
             escape: None,
-            patience: None,
+            timeout: None,
             lab: "",
         }
     }
@@ -225,7 +225,7 @@ impl Package {
 
     /// Whose boards may be silent for so many milliseconds.
     pub fn patient(mut self, ms: u16) -> Self {
-        self.patience = Some(ms);
+        self.timeout = Some(ms);
         self
     }
 
@@ -266,7 +266,7 @@ impl Package {
         if let Some(key) = self.escape {
             text += &format!("escape = {key:?}\n");
         }
-        if let Some(ms) = self.patience {
+        if let Some(ms) = self.timeout {
             text += &format!("patience = {ms}\n");
         }
         let mut gateway = String::new();

@@ -106,7 +106,7 @@ impl Cluster {
     pub fn under(
         &self,
         mut round: impl FnMut(usize) + Send,
-        patience: Duration,
+        timeout: Duration,
         times: usize,
         mut trouble: impl FnMut(usize),
     ) {
@@ -130,7 +130,7 @@ impl Cluster {
                 let before = rounds.load(Ordering::Relaxed);
                 let goes_on =
                     || client.is_finished() || rounds.load(Ordering::Relaxed) > before + 1;
-                assert!(self.until(patience, goes_on), "the client stands still");
+                assert!(self.until(timeout, goes_on), "the client stands still");
             }
             drop(ends);
             client.join().unwrap_or_else(|why| resume_unwind(why));

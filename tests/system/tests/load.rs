@@ -14,7 +14,7 @@ const NAME: &str = "load";
 /// Boards look every three seconds, and the first look counts nothing yet.
 const LOOKS: Duration = Duration::from_secs(30);
 /// Prometheus starts within a second or two, of this machine's time, if that does nothing else.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The guests, in their order: three share alpha's only core, and one has beta's for itself.
 const GUESTS: [&str; 4] = ["busy", "rival", "idle", "alone"];
@@ -94,7 +94,7 @@ fn scrape_boards(target: &str, boards: usize) {
         .spawn();
     let _server = Ended(server.expect("prometheus started"));
     let sum = format!(",\"{boards}\"]");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let answer = get(&address, "/api/v1/query?query=sum(hearth_board_up)");
         if answer.contains(&sum) {

@@ -79,7 +79,7 @@ struct Page {
 
 /// What an answer says, if one comes.
 fn ask(page: &Page, request: &[u8]) -> std::io::Result<String> {
-    let mut stream = page.time.connect(page.address)?.with_patience(ANSWER);
+    let mut stream = page.time.connect(page.address)?.with_timeout(ANSWER);
     stream.write_all(request)?;
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer)?;

@@ -309,7 +309,7 @@ fn boot_of_the_page(not: &str) -> String {
         let asked = time
             .connect(SocketAddr::from(([127, 0, 0, 1], 8080)))
             .and_then(|stream| {
-                let mut stream = stream.with_patience(Duration::from_secs(5));
+                let mut stream = stream.with_timeout(Duration::from_secs(5));
                 stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
                 stream.read_to_string(&mut page)
             });
@@ -445,7 +445,7 @@ fn a_client_of_this_machine_reaches_redis() {
     );
     output("target/hearth lab forward 127.0.0.1:7379 redis:6379", &[]);
     let time = LabTime::of(&lab()).expect("a lab");
-    let stream = time.through("127.0.0.1:7379").with_patience(LIMIT);
+    let stream = time.through("127.0.0.1:7379").with_timeout(LIMIT);
     let mut redis = BufReader::new(stream);
     assert_eq!(ask_redis(&mut redis, "SET greeting hello"), "+OK");
     assert_eq!(ask_redis(&mut redis, "STRLEN greeting"), ":5");

@@ -18,7 +18,7 @@ const KILLS: usize = 1;
 /// Lines that go out at once.
 const LINES: u64 = 25;
 /// How long the guest may take to go on after a change of board, and for what was sent to it last.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Of so many lines that it has read the guest tells.
 const TOLD_EVERY: u64 = 500;
 
@@ -76,7 +76,7 @@ fn streams(test: &str, gic: &str, moves: usize, leaves: fn(&Cluster, &str)) {
     };
     cluster.under(
         |_| end.exchanges(),
-        PATIENCE,
+        TIMEOUT,
         moves,
         |_| {
             leaves(&cluster, at);
@@ -88,7 +88,7 @@ fn streams(test: &str, gic: &str, moves: usize, leaves: fn(&Cluster, &str)) {
         end.reads(TOLD_EVERY);
         cluster.numbers(at, "hearth-guest: stream has ").last() == Some(&end.written)
     };
-    assert!(cluster.until(PATIENCE, has_all), "the guest lacks lines");
+    assert!(cluster.until(TIMEOUT, has_all), "the guest lacks lines");
     let End { written, read, .. } = end;
     let logs = BOARDS.map(|board| cluster.log(board)).concat();
     let longest = longest_still(&logs);

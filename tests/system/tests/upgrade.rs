@@ -142,9 +142,9 @@ fn a_board_keeps_an_image_on_its_card_that_brought_it_into_the_cluster() {
     cluster.good(&["lab", "up", &lab, "--folder=lab", "--image", &first]);
     cluster.settles("answer");
 
-    let upgrade = |image: &str, patience| {
+    let upgrade = |image: &str, timeout| {
         let words = ["upgrade", "--board", board, "--yes", "--image", image];
-        let more = ["--firmware", &firmware, "--patience", patience];
+        let more = ["--firmware", &firmware, "--patience", timeout];
         let mut upgrade = cluster.command(&[&words[..], &more[..]].concat());
         let upgrade = upgrade.stdout(Stdio::piped()).stderr(Stdio::piped());
         upgrade.spawn().expect("hearth started")

@@ -295,11 +295,13 @@ impl Lab {
         let mut to = Writer::new(&mut room);
         parcel.put(&mut to).expect("room");
         let mut out = Vec::new();
-        let sent = self
-            .tool
-            .parcel(BoardId(board as u8), to.bytes(), &mut |board, frame| {
+        let sent = self.tool.send_service_message(
+            BoardId(board as u8),
+            to.bytes(),
+            &mut |board, frame| {
                 out.push((board, frame.to_vec()));
-            });
+            },
+        );
         self.tool_sends(out);
         sent
     }

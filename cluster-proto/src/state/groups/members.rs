@@ -6,7 +6,7 @@ use super::Group;
 use super::plan::Step;
 use crate::ids::{GroupId, GuestId, GuestSet};
 use crate::limits::GROUP_SIZE_MAX;
-use crate::node::sum;
+use crate::node::fnv1a;
 use crate::state::ClusterState;
 use crate::state::addresses::NicAddress;
 use crate::state::events::EventKind;
@@ -30,9 +30,9 @@ pub(super) fn member_name(group: &str, number: u8) -> Name {
 /// The original's MAC address makes the result differ between clusters and NICs, and the name between members. A
 /// member that is created again gets the same address, so that neighbours' ARP caches stay right.
 fn derive_mac(original: [u8; 6], name: &str) -> [u8; 6] {
-    let seeds = [sum(name.as_bytes()), sum(&original)].map(u64::to_le_bytes);
+    let seeds = [fnv1a(name.as_bytes()), fnv1a(&original)].map(u64::to_le_bytes);
     let mut mac = [MAC_FIRST_BYTE; 6];
-    mac[1..].copy_from_slice(&sum(seeds.as_flattened()).to_be_bytes()[..5]);
+    mac[1..].copy_from_slice(&fnv1a(seeds.as_flattened()).to_be_bytes()[..5]);
     mac
 }
 

@@ -128,10 +128,10 @@ mod tests {
             Ok(())
         }
 
-        fn receive(&mut self, patience: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
+        fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
             let answer = self.answers.pop_front();
             if answer.is_none() {
-                std::thread::sleep(patience);
+                std::thread::sleep(timeout);
             }
             let from = SERVICE.parse().expect("an address");
             Ok(answer.map(|answer| (from, answer)))

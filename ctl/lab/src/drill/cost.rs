@@ -21,7 +21,7 @@ const STATUS: &str = "\x1ds";
 /// What a board says before it tells how late its heartbeats were, behind `status: `.
 const LATE: &str = "cluster: since it was asked last it has come to its heartbeats at most ";
 /// How long a board's answer is waited for. One that counts is slow.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two looks at what boards have said.
 const LOOK: Duration = Duration::from_millis(100);
 
@@ -208,7 +208,7 @@ fn ask<T>(
     let told = |(board, count): (&String, &Count)| {
         told(count).map_err(|why| format!("board {board} {why}"))
     };
-    let late = Instant::now() + PATIENCE;
+    let late = Instant::now() + TIMEOUT;
     loop {
         let journal = crate::events(lab, next)?;
         next = journal.next;

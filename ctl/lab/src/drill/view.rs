@@ -27,7 +27,7 @@ use crate::LabWire;
 /// Between two looks at the cluster.
 pub const LOOK: Duration = Duration::from_millis(50);
 /// How long boards are waited for that may be off. On a machine that has much else to do an answer takes some milliseconds.
-const PATIENCE: Duration = Duration::from_millis(60);
+const TIMEOUT: Duration = Duration::from_millis(60);
 /// How long a page of the cluster state is waited for, from a board that has just answered.
 const PAGE: Duration = Duration::from_millis(500);
 /// Pages of a cluster state that are asked for before it is given up: it changes faster than it can be read.
@@ -206,10 +206,10 @@ impl Viewer {
     pub fn look_for<T>(
         &mut self,
         guest: &str,
-        patience: Duration,
+        timeout: Duration,
         mut found: impl FnMut(View) -> Result<Option<T>, String>,
     ) -> Result<T, String> {
-        let late = Instant::now() + patience;
+        let late = Instant::now() + timeout;
         let mut last = View::default();
         while Instant::now() < late {
             if let Some(view) = self.look(guest)? {
@@ -301,7 +301,7 @@ impl Viewer {
             let board = self.boards[at].id;
             self.begin(at, Question::Peers { board })?;
         }
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while heard.len() < self.boards.len() && Instant::now() < until {
             self.turn(until, |board, reply| {
                 if let Reply::Peers(status, _) = reply {

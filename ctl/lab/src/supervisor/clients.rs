@@ -48,7 +48,7 @@ enum Mode {
     Waiting(Waiting),
     /// It is the console of a board, and has seen it up to that place.
     Console(usize, u64),
-    /// It exchanges datagrams, by that seat.
+    /// It exchanges datagrams, by that voter slot.
     Datagrams(usize),
     /// It exchanges frames, with that MAC address.
     Frames([u8; 6]),
@@ -273,7 +273,7 @@ impl Supervisor<'_> {
     fn open_datagrams(&mut self, number: u64, ask: Ask) {
         let seat = self.seat(ask.witness.as_deref());
         let opened = seat.and_then(|seat| {
-            let desk = &mut self.seats[seat].desk;
+            let desk = &mut self.membership[seat].desk;
             let port = desk.open(number, ask.port, ask.groups)?;
             Ok((seat, port))
         });
@@ -290,14 +290,14 @@ impl Supervisor<'_> {
         }
     }
 
-    /// The seat of a witness, or of everybody else.
+    /// The voter slot of a witness, or of everybody else.
     fn seat(&self, witness: Option<&str>) -> Result<usize, String> {
         let Some(name) = witness else {
             return Ok(0);
         };
         let port = self.switch.find(name);
         let seat = self
-            .seats
+            .membership
             .iter()
             .position(|seat| Some(seat.port) == port && seat.port != self.forwarder_port);
         seat.ok_or_else(|| format!("lab {} has no witness {name}", self.plan.name))
@@ -306,7 +306,7 @@ impl Supervisor<'_> {
     /// Sends the datagrams that a client has given whole; whether they were any.
     fn send_datagrams(&mut self, number: u64, seat: usize) -> bool {
         let now = self.now();
-        let Seat { station, desk, .. } = &mut self.seats[seat];
+        let Seat { station, desk, .. } = &mut self.membership[seat];
         let (Some(client), Some(port)) = (self.clients.get_mut(&number), desk.port(number)) else {
             return false;
         };
@@ -348,7 +348,7 @@ impl Supervisor<'_> {
     }
 
     fn drop_client(&mut self, number: u64) {
-        for seat in &mut self.seats {
+        for seat in &mut self.membership {
             seat.desk.close(number);
         }
         if let Some(client) = self.clients.remove(&number)

@@ -86,7 +86,7 @@ struct Supervisor<'r> {
     forward: bool,
     forward_due: Option<Time>,
     /// The stations by which clients exchange datagrams with boards: the first shares the forwarder's link, each witness has one.
-    seats: Vec<Seat>,
+    membership: Vec<Seat>,
     /// It shares the forwarder's link, too.
     time_server: TimeServer,
     clients: HashMap<u64, Client>,
@@ -174,10 +174,11 @@ impl<'r> Supervisor<'r> {
         switch.set_all_faults(plan.faults);
         let mut ports = Ports::new(switch.ports().count(), Rc::clone(&epoll), clock.epoch());
         ports.plug_inside(forwarder_port);
-        let mut seats = vec![Seat::new(forwarder_port, STATION_MAC, None)];
+        let mut membership = vec![Seat::new(forwarder_port, STATION_MAC, None)];
         for board in &boards {
             let witness = board.plan.witness();
-            seats.extend(witness.map(|it| Seat::new(board.port, board.plan.mac, Some(it.address))));
+            membership
+                .extend(witness.map(|it| Seat::new(board.port, board.plan.mac, Some(it.address))));
         }
         let address = plan
             .address
@@ -219,7 +220,7 @@ impl<'r> Supervisor<'r> {
             forwarder_port,
             forward: false,
             forward_due: None,
-            seats,
+            membership,
             clients: HashMap::new(),
             next_client: 0,
             news: true,

@@ -39,7 +39,7 @@ impl Supervisor<'_> {
             return;
         }
         self.forward = false;
-        for seat in 0..self.seats.len() {
+        for seat in 0..self.membership.len() {
             self.turn_seat(now, seat);
         }
         if let Err(error) = self.forwarder.turn(now) {
@@ -58,13 +58,13 @@ impl Supervisor<'_> {
 
     /// Takes the frames that came for a station of this process.
     fn turn_seat(&mut self, now: Time, number: usize) {
-        let port = self.seats[number].port;
+        let port = self.membership[number].port;
         while let Some(frame) = self.ports.take(port) {
             if port == self.forwarder_port && self.time_server.receive(now, &frame) {
                 self.ports.recycle(frame);
                 continue;
             }
-            let seat = &mut self.seats[number];
+            let seat = &mut self.membership[number];
             let meant = seat.station.is_meant(&frame);
             if let Some(datagram) = seat.station.receive(now, &frame) {
                 let takers: Vec<_> = seat.desk.takers(&datagram).collect();
@@ -84,7 +84,7 @@ impl Supervisor<'_> {
             let port = self.forwarder_port;
             self.switch.input(now, port, &frame, &mut self.ports);
         }
-        for seat in &mut self.seats {
+        for seat in &mut self.membership {
             while let Some(frame) = seat.station.take() {
                 self.switch.input(now, seat.port, &frame, &mut self.ports);
             }

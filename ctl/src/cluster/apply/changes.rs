@@ -184,10 +184,10 @@ pub fn changes(
     all.extend(gone);
     all.extend(left);
     let lease_ms = (now.terms.lease_ms, goal.cluster_state.terms.lease_ms);
-    all.extend(differ("patience", lease_ms).map(|patience| Change {
+    all.extend(differ("patience", lease_ms).map(|timeout| Change {
         step: Step::Pack,
         name: "cluster".into(),
-        text: format!("{patience} ms, once all boards are packed anew"),
+        text: format!("{timeout} ms, once all boards are packed anew"),
     }));
     all
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use hearth_common::report::{Answer, Failure};
 
 /// A request has come by then, or is not answered.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest request, bytes, and its headers.
 const MAX_REQUEST: usize = 8 << 10;
 const MAX_HEADERS: usize = 64;
@@ -68,7 +68,7 @@ fn parse(bytes: &[u8]) -> Option<Request> {
 }
 
 fn read(stream: &mut TcpStream) -> io::Result<Request> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     let mut room = [0; MAX_REQUEST];
     let mut used = 0;
     loop {
@@ -92,7 +92,7 @@ fn answer(
     mut stream: TcpStream,
     page: &mut impl FnMut() -> Result<String, Failure>,
 ) -> io::Result<()> {
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let (status, kind, text, head) = match read(&mut stream)? {
         Request::Wrong(status) => (status, TEXT, "the metrics are at /metrics\n".into(), false),
         Request::Metrics { head } => match page() {

@@ -91,7 +91,7 @@ fn migrate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failu
     if arguments.cancel {
         return cancel(session, &look, guest);
     }
-    let patience = arguments.patience.map(Duration::from_secs);
+    let timeout = arguments.patience.map(Duration::from_secs);
     let order = Order {
         guest,
         to,
@@ -106,7 +106,7 @@ fn migrate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failu
                     ..order
                 },
             );
-            follow(session, &look, order, (&Interrupt::catch()?, patience))
+            follow(session, &look, order, (&Interrupt::catch()?, timeout))
         });
     }
     let mut look = look;
@@ -116,7 +116,7 @@ fn migrate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failu
     }
     let interrupt = arguments.follow.then(Interrupt::catch).transpose()?;
     if let Some(interrupt) = interrupt {
-        return follow(session, &look, order, (&interrupt, patience));
+        return follow(session, &look, order, (&interrupt, timeout));
     }
     let (mut followed, begun) = begin(session, &look, order)?;
     // The order stands, even if nobody tells now what came of it.
@@ -145,10 +145,10 @@ pub(super) fn follow(
     session: &mut Session,
     look: &Look,
     order: Order,
-    (interrupt, patience): (&Interrupt, Option<Duration>),
+    (interrupt, timeout): (&Interrupt, Option<Duration>),
 ) -> Result<Answer, Failure> {
     let (mut followed, begun) = begin(session, look, order)?;
-    let waited = wait_until(session, interrupt, patience, &mut |look| {
+    let waited = wait_until(session, interrupt, timeout, &mut |look| {
         followed.see(look, begun.elapsed());
         let line = (!followed.ended()).then(|| followed.line(begun.elapsed()));
         line.into_iter().collect()

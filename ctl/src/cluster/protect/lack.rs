@@ -1,7 +1,7 @@
 //! Why a guest that is to be protected has no backup that is ready, and what to do.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::limits::BOARD_BACKUPS;
+use cluster_proto::limits::BOARD_STANDBYS;
 use cluster_proto::placement::{Choice, Verdict, choose, choose_backup, verdict_live};
 use cluster_proto::state::types::{Phase, Protection, Reason};
 
@@ -40,7 +40,7 @@ fn lack(look: &Look, id: GuestId) -> Option<Lack> {
         None if let Some(why) = super::against(state, id, shelter.wanted) => Lack::Volumes(why),
         None if guest.phase != Phase::Running => Lack::NotRunning(guest.phase),
         None if guest.moving.is_some() => Lack::Moving,
-        None if backed >= BOARD_BACKUPS => Lack::Limit(guest.owner),
+        None if backed >= BOARD_STANDBYS => Lack::Limit(guest.owner),
         None => {
             choose_backup(state, id, BoardSet(0)).map_or(Lack::NoBoard(guest.owner), Lack::Named)
         }
@@ -56,7 +56,7 @@ pub fn why(look: &Look, id: GuestId) -> Option<String> {
         Lack::NotRunning(_) => "it gets a backup when it runs".into(),
         Lack::Moving => "it gets a backup when it has moved".into(),
         Lack::Limit(own) => format!(
-            "{} protects {BOARD_BACKUPS} guests, as many as a board can",
+            "{} protects {BOARD_STANDBYS} guests, as many as a board can",
             name(own)
         ),
         Lack::NoBoard(_) => "no board can be its backup".into(),
@@ -163,8 +163,8 @@ fn obstacle(look: &Look, id: GuestId, board: BoardId) -> String {
         Verdict::NoReplica(_) if has_replica(look, id, board) => {
             format!("{name} can be the backup when its copy of the guest's volumes is in step")
         }
-        Verdict::Fits { .. } if look.ledger.standbys_on(board).count() >= BOARD_BACKUPS => {
-            format!("{name} is the backup of {BOARD_BACKUPS} guests, as many as a board can be")
+        Verdict::Fits { .. } if look.ledger.standbys_on(board).count() >= BOARD_STANDBYS => {
+            format!("{name} is the backup of {BOARD_STANDBYS} guests, as many as a board can be")
         }
         Verdict::Fits { .. } => {
             let kept = look
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn both_limits_are_named() {
         let mut scene = protected();
-        for at in 0..BOARD_BACKUPS {
+        for at in 0..BOARD_STANDBYS {
             let guest = scene.create(&format!("small{at}"), 16);
             scene.place(guest, ALPHA);
             scene.0.ledger.outfits[guest.at()].shelter.wanted = Protection::Memory;

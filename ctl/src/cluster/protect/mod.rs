@@ -133,7 +133,7 @@ fn change(
         order(session, Operation::Protect { guest, wanted })?;
     }
     let (interrupt, line, begun) = (Interrupt::catch()?, Line::default(), Instant::now());
-    let patience = arguments.timeout.map_or(Duration::MAX, Duration::from_secs);
+    let timeout = arguments.timeout.map_or(Duration::MAX, Duration::from_secs);
     loop {
         let look = session.look()?;
         let known = look
@@ -155,7 +155,7 @@ fn change(
         // Only the leader is sure to know of this order, and so of a later one.
         let is_overruled = shelter.wanted != wanted && look.leader == Some(look.source);
         let is_stuck = is_overruled || lack::lasts(&look, guest);
-        if is_stuck || begun.elapsed() > patience || interrupt.wait(AGAIN) {
+        if is_stuck || begun.elapsed() > timeout || interrupt.wait(AGAIN) {
             told.notes.extend(
                 (!is_overruled).then(|| {
                     format!("the order stands: `hearth protect {name} --off` takes it back")

@@ -16,7 +16,7 @@ use crate::cluster::saved::devices::{Disk, adapt};
 use crate::cluster::session::Session;
 
 /// A board that says nothing for so long is given up.
-const PATIENCE: Span = Span::millis(8_000);
+const TIMEOUT: Span = Span::millis(8_000);
 /// How often it is asked how it stands when all has come and it has not said.
 const ASK_EVERY: Span = Span::millis(20);
 /// Chunks that are sent before what the board says is looked at.
@@ -86,7 +86,7 @@ impl<'a> Bringing<'a> {
                 Verdict::Refused(why) => return Err(Fails::Refused(why)),
                 Verdict::Going => {}
             }
-            if self.session.now().since(self.out.heard()) > PATIENCE {
+            if self.session.now().since(self.out.heard()) > TIMEOUT {
                 return Err(Fails::Silent);
             }
             bar.show_part(self.sent, self.total);
@@ -143,10 +143,10 @@ impl<'a> Bringing<'a> {
     }
 
     /// Hears what the board says; waits for it up to `patience`.
-    fn hear(&mut self, patience: Span) -> Result<(), Failure> {
-        let mut patience = Duration::from_micros(patience.0);
-        while let Some(frame) = self.session.bulk(patience)? {
-            patience = Duration::ZERO;
+    fn hear(&mut self, timeout: Span) -> Result<(), Failure> {
+        let mut timeout = Duration::from_micros(timeout.0);
+        while let Some(frame) = self.session.bulk(timeout)? {
+            timeout = Duration::ZERO;
             if let Some(Body::Seen(seen)) = self.key.read(&frame) {
                 let now = self.session.now();
                 self.out.hear(now, &seen);

@@ -16,7 +16,7 @@ use hearth_pack::FullClusterState;
 use lab_clock::Instant;
 
 use super::super::clock::SPOKEN_SINCE;
-use super::{Got, PATIENCE, Session};
+use super::{Got, Session, TIMEOUT};
 
 /// How often a cluster state is begun to be read that moves on while it is read.
 const LEDGER_TRIES: usize = 50;
@@ -198,7 +198,7 @@ impl Session {
                 SPOKEN_SINCE => Question::ShowAll { from },
                 _ => Question::Show { from },
             };
-            let Some(Got::Page(head, page)) = self.ask(question, PATIENCE)? else {
+            let Some(Got::Page(head, page)) = self.ask(question, TIMEOUT)? else {
                 return Err(self.nobody_answers());
             };
             match gather(&mut state, &head, &page) {

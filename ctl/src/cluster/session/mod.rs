@@ -28,11 +28,11 @@ use super::known::Known;
 pub use look::{Look, Report};
 
 /// How long a board is waited for that may be off.
-const PEERS_PATIENCE: Duration = Duration::from_millis(700);
+const PEERS_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a board is waited for that is to tell something of a guest.
 const TELLING_PATIENCE: Duration = Duration::from_millis(300);
 /// How long an order or a question to anybody is waited for.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 /// Frames of bulk streams that wait, at most.
 const MAX_BULK: usize = 2 * MAX_RING;
 /// The longest sleep between two looks at what is due.
@@ -162,28 +162,29 @@ impl Session {
     /// # Errors
     /// The way there is broken.
     pub fn answering(&mut self) -> Result<usize, Failure> {
-        let until = Instant::now() + PEERS_PATIENCE;
+        let until = Instant::now() + PEERS_TIMEOUT;
         let all = self.addresses.iter().flatten().count();
-        while self.client.met() < all && Instant::now() < until {
+        while self.client.session_count() < all && Instant::now() < until {
             for at in 0..self.addresses.len() {
                 // A description has at most 16. Whom it has not met is greeted.
                 let board = BoardId(at as u8);
-                with_client!(self, |client, _now, send| client.parcel(board, &[], send))?;
+                with_client!(self, |client, _now, send| client.send_service_message(
+                    board,
+                    &[],
+                    send
+                ))?;
             }
             let again = Instant::now() + STEP;
-            while self.client.met() < all && Instant::now() < again {
+            while self.client.session_count() < all && Instant::now() < again {
                 self.take(STEP)?;
             }
         }
-        Ok(self.client.met())
+        Ok(self.client.session_count())
     }
 
     /// Takes in what comes, for at most `patience`; the answer to what was asked, if it came.
-    fn take(&mut self, patience: Duration) -> Result<Option<Got>, Failure> {
-        let received = self
-            .wire
-            .receive(patience)
-            .map_err(|error| broken(&error))?;
+    fn take(&mut self, timeout: Duration) -> Result<Option<Got>, Failure> {
+        let received = self.wire.receive(timeout).map_err(|error| broken(&error))?;
         let Some((from, datagram)) = received else {
             return Ok(None);
         };
@@ -213,8 +214,8 @@ impl Session {
     }
 
     /// Asks, and waits for the answer; nothing if none comes within `patience`.
-    fn ask(&mut self, question: Question, patience: Duration) -> Result<Option<Got>, Failure> {
-        let until = Instant::now() + patience;
+    fn ask(&mut self, question: Question, timeout: Duration) -> Result<Option<Got>, Failure> {
+        let until = Instant::now() + timeout;
         with_client!(self, |client, now, send| client.ask(now, question, send))?;
         loop {
             let left = until.saturating_duration_since(Instant::now());
@@ -239,7 +240,7 @@ impl Session {
         if self.addresses.get(board.at()).copied().flatten().is_none() {
             return Ok(None);
         }
-        match self.ask(Question::Peers { board }, PEERS_PATIENCE)? {
+        match self.ask(Question::Peers { board }, PEERS_TIMEOUT)? {
             Some(Got::Peers(report)) => Ok(Some(report)),
             _ => Ok(None),
         }
@@ -315,7 +316,7 @@ impl Session {
     /// # Errors
     /// Nobody answers; then nobody knows whether it was carried out.
     pub fn order(&mut self, operation: Operation) -> Result<Outcome, Failure> {
-        match self.ask(Question::Order(operation), PATIENCE)? {
+        match self.ask(Question::Order(operation), TIMEOUT)? {
             Some(Got::Outcome(outcome)) => Ok(outcome),
             _ => Err(self.unanswered_order()),
         }
@@ -326,7 +327,7 @@ impl Session {
     /// # Errors
     /// It does not answer; then nobody knows whether it was carried out.
     pub fn reform(&mut self, board: BoardId, lost: BoardSet) -> Result<Outcome, Failure> {
-        match self.ask(Question::Reform { board, lost }, PATIENCE)? {
+        match self.ask(Question::Reform { board, lost }, TIMEOUT)? {
             Some(Got::Outcome(outcome)) => Ok(outcome),
             _ => Err(self.unanswered_order()),
         }
@@ -343,16 +344,17 @@ impl Session {
             return Err(Failure::Trouble("a parcel outgrew its frame".into()));
         }
         let bytes = to.bytes();
-        with_client!(self, |client, _now, send| client.parcel(board, bytes, send))
+        with_client!(self, |client, _now, send| client
+            .send_service_message(board, bytes, send))
     }
 
     /// What a board sends beside the protocol, waited for up to `patience`.
     ///
     /// # Errors
     /// The way there is broken.
-    pub fn parcel(&mut self, patience: Duration) -> Result<Option<(BoardId, Vec<u8>)>, Failure> {
+    pub fn parcel(&mut self, timeout: Duration) -> Result<Option<(BoardId, Vec<u8>)>, Failure> {
         if self.parcels.is_empty() {
-            self.take(patience)?;
+            self.take(timeout)?;
         }
         Ok(self.parcels.pop_front())
     }
@@ -388,8 +390,8 @@ impl Session {
     ///
     /// # Errors
     /// The way to the boards is broken.
-    pub fn bulk(&mut self, patience: Duration) -> Result<Option<Vec<u8>>, Failure> {
-        let until = Instant::now() + patience;
+    pub fn bulk(&mut self, timeout: Duration) -> Result<Option<Vec<u8>>, Failure> {
+        let until = Instant::now() + timeout;
         while self.bulk.is_empty() {
             let left = until.saturating_duration_since(Instant::now());
             self.take(left)?;

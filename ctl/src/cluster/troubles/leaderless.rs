@@ -19,11 +19,11 @@ pub fn no_leader(look: &Look, quorum: &Quorum) -> String {
         needed,
         ..
     } = quorum;
-    let seats = &look.ledger.seats;
-    let missing = seats
+    let membership = &look.ledger.seats;
+    let missing = membership
         .iter()
-        .filter(|seat| look.report(seat.1).is_none())
-        .map(|seat| look.board_name(seat.1));
+        .filter(|voter_slot| look.report(voter_slot.1).is_none())
+        .map(|voter_slot| look.board_name(voter_slot.1));
     let missing = missing.collect::<Vec<_>>().join(", ");
     if missing.is_empty() {
         return format!(
@@ -35,7 +35,7 @@ pub fn no_leader(look: &Look, quorum: &Quorum) -> String {
             "there is no leader: {present} of {voters} voters answer, and {needed} are needed; nothing is agreed and nothing fails over until enough are back of {missing}"
         );
     }
-    let remember = seats.members().filter(|&(_, board, memory)| {
+    let remember = membership.members().filter(|&(_, board, memory)| {
         look.report(board)
             .is_some_and(|it| (it.status.era, it.status.memory) == (look.era, memory))
     });
@@ -116,10 +116,10 @@ mod tests {
     fn a_majority_says_for_whom_it_waits() {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
-        let seats = &mut scene.0.ledger.seats;
+        let membership = &mut scene.0.ledger.seats;
         for board in (0..3).map(BoardId) {
-            assert!(seats.add(board));
-            *seats = seats.with(board, cluster_proto::ids::Memory(1));
+            assert!(membership.add(board));
+            *membership = membership.with(board, cluster_proto::ids::StorageId(1));
         }
         (scene.0.leader, scene.0.reports[GAMMA.at()]) = (None, None);
         let trouble = View::of("home", &scene.0).troubles.remove(0);

@@ -23,7 +23,7 @@ use crate::flash::{self, Firmware};
 use crate::image::BoardImage;
 
 /// A board that does not answer for so long is given up.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Between two looks at how far it is.
 const AGAIN: Duration = Duration::from_millis(250);
 /// What is written ends with a page.
@@ -93,7 +93,7 @@ impl OnCard {
                     return Ok(Some(state));
                 }
             }
-            if heard.elapsed() > PATIENCE {
+            if heard.elapsed() > TIMEOUT {
                 return Err(refused(board, "it no longer answers"));
             }
             match interrupt {

@@ -154,7 +154,7 @@ fn upgrade(
     let tool = secret::random_number().map_err(Failure::Trouble)?;
     let mut upgrade = Upgrade {
         interrupt: &Interrupt::catch()?,
-        patience: Duration::from_secs(arguments.patience),
+        timeout: Duration::from_secs(arguments.patience),
         session,
         reach,
         image,

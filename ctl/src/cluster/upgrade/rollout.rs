@@ -44,7 +44,7 @@ pub struct Upgrade<'a> {
     /// What boards say of a package that is made of the description.
     pub package: u64,
     /// How long a board may take to come back.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// This tool's number.
     pub tool: u64,
     /// When boards were last told of it.
@@ -188,12 +188,12 @@ impl Upgrade<'_> {
         say(&format!("{name}: starts anew"));
         // A board that is given much hears nothing else for long.
         self.tell((self.tool, LONG_CLAIM))?;
-        let until = (self.patience, self.interrupt);
+        let until = (self.timeout, self.interrupt);
         if !way.begin(self.session, due, files, until)? {
             return Ok(End::Stopped(format!("interrupted: {name} is as it was")));
         }
         let package = self.package;
-        let waited = self.wait(self.patience, &mut |look| {
+        let waited = self.wait(self.timeout, &mut |look| {
             let is_back = match due.witness {
                 true => look
                     .report(due.board)
@@ -217,7 +217,7 @@ impl Upgrade<'_> {
             Waited::Interrupted(_) => "interrupted".to_string(),
             Waited::TooLong(_) => format!(
                 "{name} was not in the cluster {} s after its restart",
-                self.patience.as_secs()
+                self.timeout.as_secs()
             ),
         };
         say(&format!("{name}: goes back to its old image"));
@@ -257,11 +257,11 @@ impl Upgrade<'_> {
     /// Waits until `left` says that nothing is left, and keeps other tools away meanwhile.
     fn wait(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         left: &mut dyn FnMut(&Look) -> Vec<String>,
     ) -> Result<Waited, Failure> {
         let interrupt = self.interrupt;
-        wait_for(interrupt, Some(patience), &mut || {
+        wait_for(interrupt, Some(timeout), &mut || {
             match self.session.look() {
                 Ok(look) => {
                     self.claim()?;

@@ -22,7 +22,7 @@ use super::fill::{call_off, fill};
 /// Between two questions how far a board is.
 const AGAIN: Duration = Duration::from_millis(300);
 /// How long a board that carries an order out may be silent.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What is to be done with a volume.
 pub enum Task {
@@ -128,7 +128,7 @@ pub fn carry_out(
                     (*done, *heard) = (state.done, Instant::now());
                     are_cleared &= state.gathered.is_some();
                 }
-                None if heard.elapsed() > PATIENCE => {
+                None if heard.elapsed() > TIMEOUT => {
                     return Err(Failure::Trouble(format!(
                         "{on} no longer answers: `hearth volume list` says later what is there"
                     )));

@@ -24,7 +24,7 @@ use super::disks::disk;
 /// Between two questions how far the board is.
 const AGAIN: Duration = Duration::from_millis(300);
 /// How long the board may be silent.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What was found.
 #[derive(Debug, Serialize)]
@@ -180,7 +180,7 @@ fn wait(
                     "the copies are not in step: `hearth why {guest}` says more. Try again when they are"
                 )));
             }
-            None if heard.elapsed() > PATIENCE => {
+            None if heard.elapsed() > TIMEOUT => {
                 return Err(Failure::Trouble(format!(
                     "{} does not answer, or is of an older release",
                     what.board

@@ -24,7 +24,7 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// While a board reads its disk.
 const READING: Duration = Duration::from_millis(1);
 /// A board that says nothing for so long is given up.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A chunk as it comes.
 struct Incoming {
@@ -150,7 +150,7 @@ fn ask(
     mut incoming: Option<&mut Incoming>,
 ) -> Result<Gathered, Failure> {
     let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
+    while begun.elapsed() < TIMEOUT {
         session.post(board, question)?;
         let sent = Instant::now();
         while let Some(left) = AGAIN.checked_sub(sent.elapsed()) {

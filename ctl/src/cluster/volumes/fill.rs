@@ -20,7 +20,7 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// While a board writes what it has.
 const WRITING: Duration = Duration::from_millis(1);
 /// A board that says nothing for so long is given up.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// A board is told so often that more comes, while there is nothing but zeros.
 const SILENCE: Duration = Duration::from_secs(5);
 
@@ -89,7 +89,7 @@ pub fn fill(
             .and_then(is_heard)
             .is_none()
         {
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > TIMEOUT {
                 return Err(silent(session, *board));
             }
         }
@@ -154,7 +154,7 @@ fn give(
             state = answer(session, id, board, &parcel)?;
         }
         let Some(state) = state else {
-            if heard.elapsed() > PATIENCE {
+            if heard.elapsed() > TIMEOUT {
                 return Err(silent(session, board));
             }
             continue;

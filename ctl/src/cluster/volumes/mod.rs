@@ -43,7 +43,7 @@ use disks::{Disk, disk, disks};
 pub use disks::{Kept, kept, list};
 
 /// How long a board may take to let go of a volume that is nobody's any more.
-const FREE_PATIENCE: Duration = Duration::from_secs(10);
+const FREE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const QUESTION: Question = Question {
     asks: "Remove it?",
@@ -357,7 +357,7 @@ fn carry_out_when_free(
     let (interrupt, begun) = (Interrupt::catch()?, Instant::now());
     loop {
         let done = carry_out(session, look, (name, mib, task()), boards);
-        if done.is_ok() || begun.elapsed() > FREE_PATIENCE || interrupt.wait(orders::AGAIN) {
+        if done.is_ok() || begun.elapsed() > FREE_TIMEOUT || interrupt.wait(orders::AGAIN) {
             return done;
         }
     }
@@ -385,7 +385,7 @@ fn remove_when_free(
             ))),
             false => carry_out(session, look, remove, &[board]),
         };
-        if removed.is_ok() || begun.elapsed() > FREE_PATIENCE {
+        if removed.is_ok() || begun.elapsed() > FREE_TIMEOUT {
             return removed;
         }
         std::thread::sleep(orders::AGAIN);

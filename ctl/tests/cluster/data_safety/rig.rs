@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 
 use super::{Row, Step};
 use crate::NAMES;
-use crate::boards::{Boards, Moves, PATIENCE, command};
+use crate::boards::{Boards, Moves, TIMEOUT, command};
 use crate::disks::Disk;
 
 /// The cluster from which every row starts. `db.hearth` is a saved `db` of another cluster.
@@ -97,7 +97,7 @@ fn differences(before: &BTreeSet<String>, after: &BTreeSet<String>) -> BTreeSet<
 fn eventually(lacks: impl Fn() -> Option<String>) {
     let begun = Instant::now();
     while let Some(complaint) = lacks() {
-        assert!(begun.elapsed() < PATIENCE, "{complaint}");
+        assert!(begun.elapsed() < TIMEOUT, "{complaint}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

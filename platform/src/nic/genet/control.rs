@@ -18,7 +18,7 @@ pub const LOOK_EVERY_US: u64 = 250_000;
 /// How long an access to the PHY takes: 64 bits at 2.5 MHz, and a little.
 pub const MDIO_US: u64 = 30;
 /// After this an access has failed.
-pub const MDIO_PATIENCE_US: u64 = 10_000;
+pub const MDIO_TIMEOUT_US: u64 = 10_000;
 /// How long the MAC needs between its reset and its work, in which it also throws away what it had still to send.
 pub const MAC_RESET_US: u64 = 10;
 
@@ -112,7 +112,7 @@ impl<H: Host> GenetControl<H> {
         };
         let mdio = MDIO.of(&self.host).extract();
         if mdio.is_set(Mdio::BUSY) {
-            if now_us.saturating_sub(asked.since_us) < MDIO_PATIENCE_US {
+            if now_us.saturating_sub(asked.since_us) < MDIO_TIMEOUT_US {
                 return Err(());
             }
             self.asked = None;

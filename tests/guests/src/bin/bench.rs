@@ -28,7 +28,7 @@ const PHASES: u64 = 16;
 /// Rounds of the figures that take an interrupt each.
 const INTERRUPT_ROUNDS: u64 = 64 * PHASES;
 /// What a lost interrupt may take, in looks at the flag.
-const PATIENCE: u64 = 1 << 28;
+const TIMEOUT: u64 = 1 << 28;
 /// Instructions that let a receiver reach its WFI before it is sent to.
 const SETTLE: u64 = 4_000;
 
@@ -141,7 +141,7 @@ fn fired() -> bool {
 }
 
 fn spin_for_timer() {
-    for _ in 0..PATIENCE {
+    for _ in 0..TIMEOUT {
         if fired() {
             return;
         }
@@ -232,7 +232,7 @@ fn finish() {
 
 /// Waits as the peers' benchmark does.
 fn wait(done: impl Fn() -> bool) {
-    for _ in 0..PATIENCE {
+    for _ in 0..TIMEOUT {
         if done() {
             return;
         }

@@ -30,7 +30,7 @@ const CARD_HOST: u32 = 0x0805;
 /// The device may be accessed, and may access memory.
 const ON: u32 = 0b110;
 /// What a request may take, milliseconds.
-const PATIENCE: u64 = 10_000;
+const TIMEOUT: u64 = 10_000;
 /// A page is moved within this, microseconds.
 const TRANSFER_US: u64 = 1_000;
 /// Pages of a request's data.
@@ -180,7 +180,7 @@ fn run(card: &mut SdCard, operation: Operation, first: Sector, data: &[Segment])
     }
     card.kick();
     let mut ended = None;
-    timer::wait_until(PATIENCE, || {
+    timer::wait_until(TIMEOUT, || {
         let looked = card.completions(1, |_, outcome| ended = Some(outcome.is_ok()));
         looked.is_err() || ended.is_some()
     });

@@ -36,7 +36,7 @@ const FRAME: usize = 1514;
 /// A request's data, bytes.
 const BLOCK: usize = 4096;
 /// What a device may take, milliseconds of the guest's time.
-const PATIENCE: u64 = 10_000;
+const TIMEOUT: u64 = 10_000;
 
 guest::entry!(main);
 
@@ -124,7 +124,7 @@ fn cards(machine: &'static Machine, rounds: u64, name: &str) {
             }
         });
         kick.time(|| from.transmit.kick());
-        let sent = timer::wait_until(PATIENCE, || {
+        let sent = timer::wait_until(TIMEOUT, || {
             // So long that they are found sent all at once, most times.
             timer::delay(1_000);
             reclaim.time(|| from.transmit.room()) == Ok(all)
@@ -202,7 +202,7 @@ fn genet(rounds: u64, name: &str) {
     let host = BoardHost::new(registers, false, || 0);
     let mut card = nic::genet::open(host, &description, pages, |_| {}).expect("a card");
     let mut now_us = 0;
-    while card.control.link() != Link::Up && now_us < PATIENCE * 1_000 {
+    while card.control.link() != Link::Up && now_us < TIMEOUT * 1_000 {
         now_us = card.control.tend(now_us);
         answer_phy(registers);
     }
@@ -308,7 +308,7 @@ fn disk(machine: &'static Machine, rounds: u64, name: &str) {
             });
             kick.time(|| disk.kick());
             let mut seen = 0u32;
-            let done = timer::wait_until(PATIENCE, || {
+            let done = timer::wait_until(TIMEOUT, || {
                 // So long that they are found complete all at once, most times.
                 timer::delay(1_000);
                 let found = complete.time(|| {
@@ -334,7 +334,7 @@ fn disk(machine: &'static Machine, rounds: u64, name: &str) {
     report::expect(name, "no flush", disk.flush(Tag(99)) == Ok(Flush::Underway));
     disk.kick();
     let mut flushed = false;
-    let done = timer::wait_until(PATIENCE, || {
+    let done = timer::wait_until(TIMEOUT, || {
         let _ = disk.completions(1, |tag, outcome| {
             flushed = tag == Tag(99) && outcome.is_ok()
         });
@@ -380,7 +380,7 @@ fn peers(machine: &'static Machine, rounds: u64) {
                 }
             });
             for n in 0..BATCH {
-                timer::wait_until(PATIENCE, || {
+                timer::wait_until(TIMEOUT, || {
                     from.poll_transmit().is_some() && to.poll_receive().is_some()
                 });
                 finish
@@ -421,7 +421,7 @@ fn peer_disk(machine: &'static Machine, rounds: u64) {
             let token = submit
                 .time(|| disk.read_blocks_nb(8, &mut request, block, &mut response))
                 .expect("room");
-            timer::wait_until(PATIENCE, || disk.peek_used() == Some(token));
+            timer::wait_until(TIMEOUT, || disk.peek_used() == Some(token));
             complete
                 .time(|| disk.complete_read_blocks(token, &request, block, &mut response))
                 .expect("a block");

@@ -26,7 +26,7 @@ use virtio_drivers::transport::DeviceType;
 const DEPTH: usize = 16;
 const _: () = assert!(DEPTH <= SLOTS);
 /// What any one thing may take, microseconds.
-const PATIENCE_US: u64 = 60_000_000;
+const TIMEOUT_US: u64 = 60_000_000;
 /// Time between looks at the console: each costs a trap, which is not what is to be counted.
 const LOOK_US: u64 = 2_000;
 
@@ -95,8 +95,8 @@ fn address(text: &str) -> Option<Mac> {
 }
 
 /// Whether there is still time.
-fn patience() -> impl FnMut() -> bool {
-    let end = timer::now() + timer::micros(PATIENCE_US);
+fn timeout() -> impl FnMut() -> bool {
+    let end = timer::now() + timer::micros(TIMEOUT_US);
     move || timer::now() < end
 }
 
@@ -135,7 +135,7 @@ impl Io {
         let (frames, peer) = (self.frames, self.peer);
         let card = self.card();
         // The answer teaches the switch where the peer is.
-        let mut again = patience();
+        let mut again = timeout();
         traffic::tell(card, peer, Kind::Go, 0);
         let mut answered = false;
         while !answered && again() {
@@ -166,7 +166,7 @@ impl Io {
 
     fn catch(&mut self) -> u64 {
         let (frames, peer) = (self.frames, self.peer);
-        let (came, highest) = traffic::catch(self.card(), peer, frames, patience());
+        let (came, highest) = traffic::catch(self.card(), peer, frames, timeout());
         if came != frames || highest != frames {
             report::fail(
                 "catch",
@@ -177,7 +177,7 @@ impl Io {
     }
 
     fn serve(&mut self) -> u64 {
-        let sent = traffic::serve(self.card(), patience());
+        let sent = traffic::serve(self.card(), timeout());
         report::expect("serve", "nobody asked", sent > 0);
         sent.into()
     }
@@ -185,7 +185,7 @@ impl Io {
     fn random(&mut self, operation: Operation) -> u64 {
         let (blocks, rng) = (self.blocks, &mut self.rng);
         let disk = self.disk.as_mut().expect("a disk");
-        let mut again = patience();
+        let mut again = timeout();
         let (mut begun, mut done, mut bad) = (0, 0, 0);
         for request in 0..DEPTH.min(blocks as usize) {
             disk.submit(request, operation, rng.below(disk.blocks()));
@@ -218,7 +218,7 @@ impl Io {
     /// Each block gets its own number, and keeps it.
     fn verify(&mut self) -> u64 {
         let disk = self.disk.as_mut().expect("a disk");
-        let mut again = patience();
+        let mut again = timeout();
         let blocks = disk.blocks().min(self.blocks);
         for operation in [Operation::Write, Operation::Read] {
             for block in 0..blocks {

@@ -66,8 +66,8 @@ fn main(machine: &'static Machine) {
         }
     }
     work(0);
-    let patience = ROUNDS.load(Ordering::Relaxed) * LOST_MS;
-    let all = timer::wait_until(patience, || FINISHED.load(Ordering::Acquire) == workers);
+    let timeout = ROUNDS.load(Ordering::Relaxed) * LOST_MS;
+    let all = timer::wait_until(timeout, || FINISHED.load(Ordering::Acquire) == workers);
     report::expect("timers", "all vCPUs finished", all);
     STOP.store(true, Ordering::Relaxed);
     conclude(workers, machine.number("max_us", 0));

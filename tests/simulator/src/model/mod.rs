@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation};
 use cluster_proto::node::{FrameKey, Node, Setup};
-use cluster_proto::state::types::{Board, Capacity, Seats};
+use cluster_proto::state::types::{Board, Capacity, Membership};
 
 use crate::machine::{Clock, Disk, QuickTag};
 use crate::world::World;
@@ -174,16 +174,16 @@ impl Situation {
         };
         let node = Arc::make_mut(&mut station.node);
         node.boot(&setup, local, |state| {
-            let mut seats = Seats::NONE;
+            let mut membership = Membership::NONE;
             for at in 0..VOTERS {
                 state.boards[at] = Some(Board::new(
                     heapless::String::new(),
                     true,
                     scope.witness && at == VOTERS - 1,
                 ));
-                seats.add(BoardId(at as u8));
+                membership.add(BoardId(at as u8));
             }
-            state.seats = seats;
+            state.seats = membership;
             for guest in 0..GUESTS as u8 {
                 let made = state.create_guest(&World::spec(guest));
                 assert!(made.is_ok(), "the model's guests fit");
@@ -191,7 +191,7 @@ impl Situation {
         });
         if let Some(disk) = &mut station.disk {
             let records = disk.find();
-            let read = node.recall(records.iter().map(Vec::as_slice));
+            let read = node.replay_journal(records.iter().map(Vec::as_slice));
             assert!(read.is_ok(), "a whole journal can be read");
         }
     }

@@ -84,7 +84,7 @@ pub enum Strike {
     /// An operator says with how few copies the guest may go on.
     MinCopies(u8),
     /// And after how many seconds without an answer it goes on without one.
-    Patience(u16),
+    Timeout(u16),
     /// The leader neither changes the set nor places the guest, or does again.
     Stall(bool),
     /// The guest leaves its volumes alone, or uses them again.
@@ -236,7 +236,7 @@ impl World {
                 self.rule(|rules| rules.min_copies = min_copies);
                 "min_copies"
             }
-            Strike::Patience(seconds) => {
+            Strike::Timeout(seconds) => {
                 self.rule(|rules| rules.patience_s = seconds);
                 "patience"
             }

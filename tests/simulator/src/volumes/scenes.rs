@@ -7,7 +7,7 @@ use super::{Plan, Strike, Strikes};
 use crate::dice::Dice;
 
 /// How long an owner waits for a board that is not heard.
-const PATIENCE: Span = ReplicaRules::DEFAULT.patience();
+const TIMEOUT: Span = ReplicaRules::DEFAULT.timeout();
 /// Strikes of a run, at most, beside those of its scene.
 const STRIKES: u64 = 16;
 /// How seldom guests write. With a lazy one replicas are often level when something strikes, and a life takes little time.
@@ -86,7 +86,7 @@ pub fn silence(dice: &mut Dice) -> Strikes {
     vec![
         (1, Strike::Late(400_000)),
         (dice.below(20_000), Strike::Cut(at, true)),
-        (PATIENCE.0 + dice.below(400_000), Strike::Kill(1 - at)),
+        (TIMEOUT.0 + dice.below(400_000), Strike::Kill(1 - at)),
         (dice.below(100_000), Strike::Cut(at, false)),
     ]
 }
@@ -97,8 +97,8 @@ pub fn silent_destination(dice: &mut Dice) -> Strikes {
     let at = dice.pick(2);
     vec![
         (dice.below(20_000), Strike::Cut(at, true)),
-        (dice.below(PATIENCE.0), Strike::Move),
-        (PATIENCE.0 + dice.below(400_000), Strike::Cut(at, false)),
+        (dice.below(TIMEOUT.0), Strike::Move),
+        (TIMEOUT.0 + dice.below(400_000), Strike::Cut(at, false)),
     ]
 }
 
@@ -252,7 +252,7 @@ pub fn design(seed: u64) -> Plan {
         _ => Strikes::new(),
     };
     if seed % 7 == 4 {
-        strikes.insert(0, (1, Strike::Patience(2)));
+        strikes.insert(0, (1, Strike::Timeout(2)));
     }
     if seed % 5 == 3 {
         strikes.insert(

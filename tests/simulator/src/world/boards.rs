@@ -1,10 +1,10 @@
 //! What happens to boards from outside: power, sleep, orders.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation};
-use cluster_proto::node::{FrameKey, Local, Recall, Setup};
+use cluster_proto::node::{FrameKey, Local, Recovered, Setup};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Board, Capacity, GuestSpec, Operation, Reason, RequestId, Seats, Volume, VolumeKind,
+    Board, Capacity, GuestSpec, Membership, Operation, Reason, RequestId, Volume, VolumeKind,
 };
 
 use super::{Cast, Happening, World};
@@ -27,7 +27,7 @@ pub(super) const REFORMER: u64 = 2;
 
 impl World {
     fn first_cluster_state(cast: &Cast, state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>) {
-        let mut seats = Seats::NONE;
+        let mut membership = Membership::NONE;
         for at in 0..cast.boards {
             let witness = cast.witness && at + 1 == cast.boards;
             let votes = !(cast.seatless && at + 1 == cast.boards);
@@ -37,10 +37,10 @@ impl World {
                 witness,
             ));
             if votes {
-                seats.add(BoardId(at));
+                membership.add(BoardId(at));
             }
         }
-        state.seats = seats;
+        state.seats = membership;
         for at in 0..cast.guests {
             let spec = Self::spec(at);
             let made = state.create_guest(&spec);
@@ -107,7 +107,7 @@ impl World {
             guests: self.packed[board].guests,
             ..self.cast.clone()
         };
-        let memory = machine.node.memory();
+        let memory = machine.node.storage_id();
         let first = |state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>| {
             Self::first_cluster_state(&cast, state);
             state.fault = self.cluster_state_fault;
@@ -115,10 +115,13 @@ impl World {
         machine.node.boot(&setup, local, first);
         if let Some(disk) = &mut machine.disk {
             let records = disk.find();
-            match machine.node.recall(records.iter().map(Vec::as_slice)) {
-                Ok(Recall::Remembered) => self.stats.see("recalled"),
+            match machine
+                .node
+                .replay_journal(records.iter().map(Vec::as_slice))
+            {
+                Ok(Recovered::Remembered) => self.stats.see("recalled"),
                 // It may have been let in, and died before its disk had anything of it.
-                Ok(Recall::Nothing) => {
+                Ok(Recovered::Nothing) => {
                     self.oracle.forgot(memory);
                     machine.node.boot(&setup, local, first);
                 }
@@ -179,7 +182,7 @@ impl World {
         machine.awaited = [None; GUESTS];
         self.cut_disk(board);
         let remembered = self.remembered(board);
-        let memory = self.machines[board].node.memory();
+        let memory = self.machines[board].node.storage_id();
         self.oracle.died(board, memory, remembered.as_deref());
     }
 
@@ -258,7 +261,7 @@ impl World {
         self.crash(board);
         // The disk may have had a former memory than the board at its end.
         let remembered = self.remembered(board);
-        let remembered = remembered.map(|node| node.memory());
+        let remembered = remembered.map(|node| node.storage_id());
         let machine = &mut self.machines[board];
         if let Some(disk) = &mut machine.disk {
             disk.records.clear();

@@ -54,7 +54,7 @@ pub(super) struct Stream {
     step: Step,
     /// How often this step was tried, and how often one may be.
     tries: u64,
-    patience: u64,
+    timeout: u64,
 }
 
 impl World {
@@ -90,7 +90,7 @@ impl World {
             staged: [None; 2],
             memory: [None; 2],
         };
-        let patience = self.dice.between(TRIES_MIN, TRIES_MAX);
+        let timeout = self.dice.between(TRIES_MIN, TRIES_MAX);
         let stream = Stream {
             from: board,
             life: machine.life,
@@ -100,7 +100,7 @@ impl World {
             state: 0,
             step: Step::Stop,
             tries: 0,
-            patience,
+            timeout,
         };
         match self.dice.chance(self.move_fails) {
             true => self.give_backup_up(board, guest, Reason::DestinationRefused),
@@ -162,7 +162,7 @@ impl World {
             in_sync: in_sync.collect(),
         };
         self.enter(board, |node, now, tray| {
-            node.ask_for_set(now, (guest, copy.epoch), change, tray)
+            node.request_in_sync_set(now, (guest, copy.epoch), change, tray)
         })
     }
 
@@ -253,7 +253,7 @@ impl World {
             return Ok(());
         };
         match stream.step {
-            step if !is_done && stream.tries < stream.patience => {
+            step if !is_done && stream.tries < stream.timeout => {
                 self.plan_step(stream, step, stream.tries + 1)
             }
             _ if !is_done => self.give_backup_up(from, guest, Reason::DestinationLost),

@@ -1,7 +1,7 @@
 //! Disks with journals: slow, torn, damaged, broken, lying, put back from an image, and swapped.
 
 use cluster_proto::ids::{Incarnation, Micros};
-use cluster_proto::node::{Journal, Recall};
+use cluster_proto::node::{Journal, Recovered};
 
 use super::{Happening, World};
 use crate::machine::{Disk, SimNode, Writing};
@@ -117,7 +117,7 @@ impl World {
     pub fn put_back(&mut self, board: usize, disk: Disk) {
         self.crash(board);
         self.oracle.tampered(board);
-        let memory = self.remembered(board).map(|node| node.memory());
+        let memory = self.remembered(board).map(|node| node.storage_id());
         self.machines[board].disk = Some(disk);
         let remembered = self.remembered(board);
         let memory = memory.unwrap_or_default();
@@ -147,7 +147,7 @@ impl World {
         let mut node = Box::new(SimNode::new());
         let setup = self.setup_of(board, Incarnation(1), 1);
         node.boot(&setup, Micros(1), |_| {});
-        let recalled = node.recall(disk.records.iter().map(Vec::as_slice));
-        (recalled == Ok(Recall::Remembered)).then_some(node)
+        let recalled = node.replay_journal(disk.records.iter().map(Vec::as_slice));
+        (recalled == Ok(Recovered::Remembered)).then_some(node)
     }
 }

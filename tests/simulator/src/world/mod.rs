@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use cluster_proto::ids::{Epoch, GuestId, Micros, MigrationId};
 use cluster_proto::node::Local;
-use cluster_proto::pace::Pace;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::state::types::{Class, Outcome, Reason};
+use cluster_proto::timing::Timing;
 
 use crate::dice::Dice;
 use crate::machine::{BOARDS, Clock, GUESTS, Machine, Running, Tray, Work};
@@ -34,7 +34,7 @@ pub struct Cast {
     pub boards: u8,
     /// Whether the last one is a witness.
     pub witness: bool,
-    /// Whether the last board has no seat.
+    /// Whether the last board has no voter slot.
     pub seatless: bool,
     /// Which boards keep a journal.
     pub disks: u64,
@@ -43,7 +43,7 @@ pub struct Cast {
     /// The stated bound on drift, in parts per million; clocks use all of it.
     pub drift_ppm: u32,
     /// How patient it is.
-    pub pace: Pace,
+    pub pace: Timing,
     /// How many guests.
     pub guests: u8,
     /// Whether every second board is of another class.
@@ -62,7 +62,7 @@ pub struct Packed {
     /// How many guests.
     pub guests: u8,
     /// How patient the cluster is to be.
-    pub pace: Pace,
+    pub pace: Timing,
     /// Which of the cluster's keys it has; if it is not the first, the one before counts, too.
     pub key: u8,
 }
@@ -133,7 +133,7 @@ pub struct World {
     /// The package of each board.
     pub packed: Vec<Packed>,
     /// The longest pace of any package that there was.
-    pub longest_pace: Pace,
+    pub longest_pace: Timing,
     /// A board without random numbers.
     pub nameless: Option<usize>,
     /// Frames from the first to the second do not arrive.
@@ -377,9 +377,9 @@ impl World {
         let machine = &mut self.machines[board];
         self.oracle.moves.live(machine, self.now);
         let local = machine.clock.local(self.now);
-        let memory = machine.node.memory();
+        let memory = machine.node.storage_id();
         call(&mut machine.node, local, &mut tray);
-        if machine.node.memory() != memory {
+        if machine.node.storage_id() != memory {
             self.oracle.forgot(memory);
         }
         for work in tray.0.drain(..) {

@@ -156,7 +156,7 @@ impl World {
         };
         self.enter(board, |node, now, tray| {
             node.tick(now, tray);
-            node.steer(resize, tray);
+            node.propose_balancing(resize, tray);
         })
     }
 

@@ -4,7 +4,7 @@ mod memory;
 mod model;
 mod phy;
 
-use super::control::{LOOK_EVERY_US, MDIO_PATIENCE_US};
+use super::control::{LOOK_EVERY_US, MDIO_TIMEOUT_US};
 use super::phy::*;
 use super::registers::*;
 use super::*;
@@ -363,7 +363,7 @@ fn a_phy_that_does_not_answer_is_asked_again() {
     run(model, &mut card, 5 * LOOK_EVERY_US);
     assert_eq!(card.control.link(), Link::Down);
     model.state().phy.silent = false;
-    run(model, &mut card, 2 * LOOK_EVERY_US + MDIO_PATIENCE_US);
+    run(model, &mut card, 2 * LOOK_EVERY_US + MDIO_TIMEOUT_US);
     assert_eq!(card.control.link(), Link::Up);
     exchange(model, &mut card);
 }

@@ -19,7 +19,7 @@ unsafe extern "C" {
 /// An address where nothing is, aligned for a table and for vectors.
 const NOTHING: u64 = 0x0b00_0000;
 /// How long a vCPU may take to die, in milliseconds.
-const PATIENCE_MS: u64 = 10_000;
+const TIMEOUT_MS: u64 = 10_000;
 
 /// Times that the first of the others came up.
 static LIVES: AtomicU64 = AtomicU64::new(0);
@@ -74,7 +74,7 @@ impl Others {
         }
         self.lost = true;
         for index in 1..self.cpus {
-            let off = timer::wait_until(PATIENCE_MS, || {
+            let off = timer::wait_until(TIMEOUT_MS, || {
                 LIVES.load(Ordering::Acquire) == self.started
                     && machine::get().is_some_and(|machine| {
                         psci::affinity_info(machine.cpus()[index]) == psci::STATE_OFF

@@ -10,7 +10,7 @@ use crate::{demand, entry, forget, logged, logging_handler, prepare, spi};
 /// The SGI of these cases.
 const SGI: u32 = 6;
 /// How long another vCPU may take, in milliseconds.
-const PATIENCE_MS: u64 = 5_000;
+const TIMEOUT_MS: u64 = 5_000;
 
 /// The others are to turn themselves off.
 static STOP: AtomicBool = AtomicBool::new(false);
@@ -76,7 +76,7 @@ pub fn run(machine: &'static Machine) {
 }
 
 fn wait(done: impl FnMut() -> bool) -> bool {
-    timer::wait_until(PATIENCE_MS, done)
+    timer::wait_until(TIMEOUT_MS, done)
 }
 
 /// What the others do: take interrupts, and send when they are told to.
@@ -260,7 +260,7 @@ fn wake(name: &str) {
         SEND.store(2, Ordering::Release);
         gic::send_sgi(SGI - 1, 1);
         // The timer ends the wait when the SGI does not.
-        let end = timer::now() + timer::micros(PATIENCE_MS * 1_000);
+        let end = timer::now() + timer::micros(TIMEOUT_MS * 1_000);
         gic::enable(timer::VIRTUAL_PPI);
         timer::arm_virtual(end);
         while !gic::is_pending(SGI) && timer::now() < end {

@@ -22,7 +22,7 @@ pub const SPIS: u32 = 8;
 /// Interrupts that the log holds.
 const LOG_ENTRIES: usize = 64;
 /// How long an interrupt may take to arrive, in milliseconds.
-const PATIENCE_MS: u64 = 2_000;
+const TIMEOUT_MS: u64 = 2_000;
 /// How long is waited for one that must not arrive, in microseconds.
 const SETTLE_US: u64 = 300;
 
@@ -102,7 +102,7 @@ pub fn logging_handler() {
 /// Unmasks interrupts until `count` are logged and some time more, so that too many show as well.
 pub fn receive(count: usize) {
     exception::unmask_interrupts();
-    timer::wait_until(PATIENCE_MS, || logged() >= count);
+    timer::wait_until(TIMEOUT_MS, || logged() >= count);
     timer::delay(SETTLE_US);
     exception::mask_interrupts();
 }

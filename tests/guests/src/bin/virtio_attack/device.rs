@@ -47,7 +47,7 @@ pub const INDIRECT: u16 = 4;
 /// "virt".
 const MAGIC: u32 = 0x7472_6976;
 /// What a sound request may take, milliseconds.
-const PATIENCE_MS: u64 = 5_000;
+const TIMEOUT_MS: u64 = 5_000;
 /// How long memory is watched after a reset, microseconds.
 const WATCH_US: u64 = 100;
 /// What memory that nobody touches is full of: no address, no index and no length of anything.
@@ -94,7 +94,7 @@ impl Device {
     /// Resets it, and waits for that as the standard wants (section 2.4.2).
     pub fn reset(&self) {
         self.write(register::STATUS, 0);
-        let done = timer::wait_until(PATIENCE_MS, || self.read(register::STATUS) == 0);
+        let done = timer::wait_until(TIMEOUT_MS, || self.read(register::STATUS) == 0);
         report::expect("virtio_attack", "a reset does not end", done);
     }
 
@@ -178,7 +178,7 @@ impl Device {
         self.set_queue(queue, ENTRIES, [table, driver, used]);
         self.start();
         self.notify(queue);
-        let done = timer::wait_until(PATIENCE_MS, || get16(used + 2) == 1);
+        let done = timer::wait_until(TIMEOUT_MS, || get16(used + 2) == 1);
         if !done {
             return Err("a sound request is not served");
         }

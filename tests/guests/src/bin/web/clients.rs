@@ -16,7 +16,7 @@ pub const CLIENTS: usize = 32;
 const REQUEST: usize = 4096;
 pub const ANSWER: usize = 8192;
 /// Who has not asked by then is not answered, and who has not taken the answer loses it.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 /// Who is connected for so long makes room when somebody new finds none.
 const LEAST: Duration = Duration::from_secs(1);
 
@@ -93,7 +93,7 @@ impl Client {
         }
         match socket.state() {
             State::Listen => self.since = now,
-            _ if now > self.since + PATIENCE => socket.abort(),
+            _ if now > self.since + TIMEOUT => socket.abort(),
             State::Established | State::CloseWait => read(socket, facts),
             // It has been answered: whatever else it says is let go, so that its end can come.
             _ => while let Ok(1..) = socket.recv(|bytes| (bytes.len(), bytes.len())) {},

@@ -1,27 +1,27 @@
 //! Terms: who stands, who votes for whom, who steps down.
 
-use super::state::Tally;
+use super::state::VoteTally;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Micros, Span, Term};
-use crate::limits::{ELECTION_ROUND, ELECTION_SPREAD, OUTREACHED_PATIENCE};
+use crate::limits::{ELECTION_ROUND, ELECTION_SPREAD, LEADER_TRANSFER_DELAY};
 use crate::state::types::Command;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
-use crate::wire::message::{Ask, Message, Role, Vote};
+use crate::wire::message::{Message, RequestVote, Role, VoteResponse};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
     /// Stands for election, asks again, or steps down, when it is time.
-    pub(super) fn keep_term(&mut self, out: &mut dyn Sink) {
+    pub(super) fn poll_election(&mut self, out: &mut dyn Sink) {
         if self.role == Role::Leader {
-            if self.now.since(self.led_since) > self.quorum_patience()
-                && self.now.since(self.contact()) > self.quorum_patience()
+            if self.now.since(self.led_since) > self.quorum_timeout()
+                && self.now.since(self.last_quorum_contact()) > self.quorum_timeout()
             {
                 self.counters.stepped_down += 1;
-                self.follow(self.term, None, out);
+                self.become_follower(self.term, None, out);
             } else {
-                self.make_way(out);
+                self.transfer_if_better_connected(out);
             }
             return;
         }
@@ -34,42 +34,42 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         // A newer term would make the vote needless that is being written.
         if self.awaits_disk() || self.recovery.is_some() || self.lacks_announced(self.log.last()) {
-            self.rest_round();
+            self.reset_round_timer();
             return;
         }
         // Whoever was a candidate has raised its term already, and asks first again: others may have a leader by now. It still wins by votes of its
         // term that took longer.
         self.role = Role::Asking;
         self.leader = None;
-        self.backers = Tally::NONE;
-        self.rest_round();
-        self.ask(Term(self.term.0 + 1), true, out);
-        self.back(self.board, self.memory, out);
+        self.pre_votes = VoteTally::NONE;
+        self.reset_round_timer();
+        self.request_votes(Term(self.term.0 + 1), true, out);
+        self.count_pre_vote(self.board, self.storage_id, out);
     }
 
     /// Leaves the lead to a voter that has reached more boards for long: what this one decides does not come to those that it does not reach.
-    fn make_way(&mut self, out: &mut dyn Sink) {
-        let Some(next) = self.better_placed() else {
-            self.matchless_at = self.now;
+    fn transfer_if_better_connected(&mut self, out: &mut dyn Sink) {
+        let Some(next) = self.better_connected_voter() else {
+            self.best_connected_at = self.now;
             return;
         };
-        if self.now.since(self.matchless_at) > self.pace.scaled(OUTREACHED_PATIENCE) {
-            self.leave_lead_to(next, out);
+        if self.now.since(self.best_connected_at) > self.timing.scaled(LEADER_TRANSFER_DELAY) {
+            self.transfer_leadership(next, out);
         }
     }
 
     /// Steps down for another voter.
-    pub(super) fn leave_lead_to(&mut self, next: BoardId, out: &mut dyn Sink) {
+    pub(super) fn transfer_leadership(&mut self, next: BoardId, out: &mut dyn Sink) {
         self.counters.stepped_down += 1;
-        self.follow(self.term, Some(next), out);
+        self.become_follower(self.term, Some(next), out);
         self.leader_heard = self.now;
-        self.rest_election();
+        self.reset_election_timer();
         // Its heartbeat names whom it follows, who stands when it hears that.
-        self.beat_at = self.now;
+        self.heartbeat_at = self.now;
     }
 
     /// A voter that reaches all boards that this leader reaches, and another one. One that lacks so much that it is sent the cluster state could not win.
-    fn better_placed(&self) -> Option<BoardId> {
+    fn better_connected_voter(&self) -> Option<BoardId> {
         let own = self.reached_by(self.board);
         let keeps_up = |board: BoardId| {
             let peer = self.peers.get(board.at());
@@ -79,9 +79,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let reached = self.reached_by(board);
             reached != own && reached.covers(own)
         };
-        let others = self.config.members().filter(|seat| seat.1 != self.board);
+        let others = self.config.members().filter(|slot| slot.1 != self.board);
         others
-            .filter(|&(_, board, memory)| self.remembers(board, memory) && keeps_up(board))
+            .filter(|&(_, board, storage_id)| {
+                self.has_storage_id(board, storage_id) && keeps_up(board)
+            })
             .map(|(_, board, _)| board)
             .find(|&board| self.hears(self.board, board) && better(board))
     }
@@ -100,7 +102,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn hears(&self, board: BoardId, other: BoardId) -> bool {
         let heard_here = |board: BoardId| {
             let peer = self.peers.get(board.at());
-            peer.filter(|peer| peer.detector.hears(self.now))
+            peer.filter(|peer| peer.detector.is_alive(self.now))
         };
         if board == self.board {
             return heard_here(other).is_some();
@@ -119,26 +121,26 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// The newest of its own stamps that a majority has returned: since then it may be alone. A voter that has forgotten is no company.
-    pub(super) fn contact(&self) -> Micros {
-        let stamp = |(_, board, memory): (usize, BoardId, crate::ids::Memory)| {
+    pub(super) fn last_quorum_contact(&self) -> Micros {
+        let stamp = |(_, board, storage_id): (usize, BoardId, crate::ids::StorageId)| {
             if board == self.board {
                 return self.now;
             }
             let peer = self
                 .peers
                 .get(board.at())
-                .filter(|_| self.remembers(board, memory));
+                .filter(|_| self.has_storage_id(board, storage_id));
             peer.map_or(Micros(0), |peer| peer.echoed)
         };
         let uncounted = self.uncounted();
         let members = || {
             self.config
                 .members()
-                .filter(|seat| Some(seat.1) != uncounted)
+                .filter(|slot| Some(slot.1) != uncounted)
         };
         let majority = members().count() / 2 + 1;
         let reached =
-            |least: &Micros| members().filter(|&seat| stamp(seat) >= *least).count() >= majority;
+            |least: &Micros| members().filter(|&slot| stamp(slot) >= *least).count() >= majority;
         members()
             .map(stamp)
             .filter(reached)
@@ -147,43 +149,43 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whether `board` is known to have that memory now.
-    pub(super) fn remembers(&self, board: BoardId, memory: crate::ids::Memory) -> bool {
+    pub(super) fn has_storage_id(&self, board: BoardId, storage_id: crate::ids::StorageId) -> bool {
         let status = self
             .peers
             .get(board.at())
             .and_then(|peer| peer.status.as_ref());
-        status.is_some_and(|status| status.memory == memory && status.era == self.era)
+        status.is_some_and(|status| status.memory == storage_id && status.era == self.era)
     }
 
     /// How long the leader's silence is tolerated here.
-    fn leader_patience(&self) -> Span {
+    fn leader_timeout(&self) -> Span {
         let peer = self.leader.and_then(|leader| self.peers.get(leader.at()));
-        peer.map_or(self.quorum_patience(), |peer| peer.detector.patience())
+        peer.map_or(self.quorum_timeout(), |peer| peer.detector.timeout())
     }
 
     /// The leader was heard: no election for a while.
-    pub(super) fn rest_election(&mut self) {
-        let spread = self.random.below(self.pace.scaled(ELECTION_SPREAD).0);
-        self.election_at = self.now.after(Span(self.leader_patience().0 + spread));
+    pub(super) fn reset_election_timer(&mut self) {
+        let spread = self.random.below(self.timing.scaled(ELECTION_SPREAD).0);
+        self.election_at = self.now.after(Span(self.leader_timeout().0 + spread));
     }
 
-    fn rest_round(&mut self) {
-        let round = self.pace.scaled(ELECTION_ROUND).0;
-        let spread = round + self.pace.scaled(ELECTION_SPREAD).0;
+    fn reset_round_timer(&mut self) {
+        let round = self.timing.scaled(ELECTION_ROUND).0;
+        let spread = round + self.timing.scaled(ELECTION_SPREAD).0;
         self.election_at = self.now.after(Span(round + self.random.below(spread)));
     }
 
     pub(super) fn hears_leader(&self) -> bool {
         match self.role {
-            Role::Leader => self.now.since(self.contact()) <= self.quorum_patience(),
+            Role::Leader => self.now.since(self.last_quorum_contact()) <= self.quorum_timeout(),
             _ => {
-                self.leader.is_some() && self.now.since(self.leader_heard) <= self.leader_patience()
+                self.leader.is_some() && self.now.since(self.leader_heard) <= self.leader_timeout()
             }
         }
     }
 
-    fn ask(&mut self, term: Term, before: bool, out: &mut dyn Sink) {
-        let ask = Message::Ask(Ask {
+    fn request_votes(&mut self, term: Term, before: bool, out: &mut dyn Sink) {
+        let ask = Message::Ask(RequestVote {
             era: self.era,
             term,
             before,
@@ -197,50 +199,60 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// `board` would vote for this one in the next term.
-    fn back(&mut self, board: BoardId, memory: crate::ids::Memory, out: &mut dyn Sink) {
-        if let Some(seat) = self.config.seat_of(board) {
-            self.backers.granted[seat] = memory;
-            if self.backers.wins(&self.config) {
-                self.stand(out);
+    fn count_pre_vote(
+        &mut self,
+        board: BoardId,
+        storage_id: crate::ids::StorageId,
+        out: &mut dyn Sink,
+    ) {
+        if let Some(slot) = self.config.slot_of(board) {
+            self.pre_votes.granted[slot] = storage_id;
+            if self.pre_votes.wins(&self.config) {
+                self.become_candidate(out);
             }
         }
     }
 
     pub(super) fn count_own_vote(&mut self, out: &mut dyn Sink) {
-        let (board, memory) = (self.board, self.memory);
-        self.count_vote(board, memory, out);
+        let (board, storage_id) = (self.board, self.storage_id);
+        self.count_vote(board, storage_id, out);
     }
 
     /// `board` has voted for this one in the present term. The own vote may still be on its way to the disk: without it this board could lead
     /// the same term in another life.
-    fn count_vote(&mut self, board: BoardId, memory: crate::ids::Memory, out: &mut dyn Sink) {
-        if let Some(seat) = self.config.seat_of(board) {
-            self.votes.granted[seat] = memory;
+    fn count_vote(
+        &mut self,
+        board: BoardId,
+        storage_id: crate::ids::StorageId,
+        out: &mut dyn Sink,
+    ) {
+        if let Some(slot) = self.config.slot_of(board) {
+            self.votes.granted[slot] = storage_id;
             let stands = matches!(self.role, Role::Candidate | Role::Asking);
             if stands && !self.awaits_disk() && self.votes.wins(&self.config) {
-                self.take_office(out);
+                self.become_leader(out);
             }
         }
     }
 
-    fn stand(&mut self, out: &mut dyn Sink) {
+    fn become_candidate(&mut self, out: &mut dyn Sink) {
         self.role = Role::Candidate;
         self.term = Term(self.term.0 + 1);
-        self.voted = Some(self.board);
+        self.voted_for = Some(self.board);
         self.verified = Index(0);
-        self.votes = Tally::NONE;
-        self.rest_round();
+        self.votes = VoteTally::NONE;
+        self.reset_round_timer();
         self.persist_vote(out);
-        self.ask(self.term, false, out);
-        self.give_vote(out);
+        self.request_votes(self.term, false, out);
+        self.grant_vote(out);
     }
 
-    fn take_office(&mut self, out: &mut dyn Sink) {
+    fn become_leader(&mut self, out: &mut dyn Sink) {
         self.counters.elected += 1;
         self.role = Role::Leader;
         self.leader = Some(self.board);
         self.led_since = self.now;
-        self.unwanted = BoardSet(0);
+        self.to_fence = BoardSet(0);
         self.start_leading(out);
     }
 
@@ -254,22 +266,27 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             };
         }
         self.staging_free();
-        self.begun = next;
-        (self.lead_at, self.matchless_at) = (self.now, self.now);
+        self.term_start = next;
+        (self.lead_at, self.best_connected_at) = (self.now, self.now);
         self.propose(Command::Begin {}, out);
         if self.begins_cluster() {
             // Before anything else, so that whoever leads next knows by the log whether it still has to.
             self.propose(Command::Balance {}, out);
         }
-        self.beat_at = self.beat_at.max(self.now.after(self.heartbeat));
-        self.announce(out);
+        self.heartbeat_at = self.heartbeat_at.max(self.now.after(self.heartbeat));
+        self.announce_leadership(out);
     }
 
     /// Follows `leader`, or nobody yet, in `term`.
-    pub(super) fn follow(&mut self, term: Term, leader: Option<BoardId>, out: &mut dyn Sink) {
+    pub(super) fn become_follower(
+        &mut self,
+        term: Term,
+        leader: Option<BoardId>,
+        out: &mut dyn Sink,
+    ) {
         if term > self.term {
             self.term = term;
-            self.voted = None;
+            self.voted_for = None;
             self.persist_vote(out);
         }
         if self.role == Role::Leader {
@@ -278,111 +295,127 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.role = Role::Follower;
         self.leader = leader;
         self.verified = Index(0);
-        self.unwanted = BoardSet(0);
+        self.to_fence = BoardSet(0);
         if leader.is_none() {
             // A full round of silence before standing again, so that the newer term's leader can be heard.
-            let round = self.pace.scaled(ELECTION_ROUND).0;
-            let spread = self.random.below(self.pace.scaled(ELECTION_SPREAD).0);
+            let round = self.timing.scaled(ELECTION_ROUND).0;
+            let spread = self.random.below(self.timing.scaled(ELECTION_SPREAD).0);
             let next = self.now.after(Span(round + spread));
             self.election_at = self.election_at.max(next);
         }
     }
 
-    pub(super) fn on_ask(&mut self, board: BoardId, ask: &Ask, out: &mut dyn Sink) {
+    pub(super) fn on_request_vote(
+        &mut self,
+        board: BoardId,
+        ask: &RequestVote,
+        out: &mut dyn Sink,
+    ) {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::AmnesiacCounts)
             && self.era.is_blank()
             && !ask.era.is_blank()
         {
-            self.fits_era(ask.era, out);
+            self.check_era(ask.era, out);
         }
         if self.log.last() == Index(0)
             && ask.era != self.era
             && self
-                .founding
-                .noted
+                .bootstrap
+                .accepted
                 .is_some_and(|(noted, _)| noted == ask.era)
         {
             // Only a completed founding has candidates: its founder may be gone before its first word came here.
-            self.fits_era(ask.era, out);
+            self.check_era(ask.era, out);
         }
-        // A newcomer may be asked before it has the entry that seats it: whoever is not counted does no harm by its vote.
+        // A newcomer may be asked before it has the entry that voter slots it: whoever is not counted does no harm by its vote.
         if ask.era != self.era || self.era.is_blank() {
             return;
         }
-        // Whether the asker has a seat is not asked: it may know a newer configuration, and whom it counts is its own affair. Its log decides.
+        // Whether the asker has a voter slot is not asked: it may know a newer configuration, and whom it counts is its own affair. Its log decides.
         let theirs = (ask.last_term, ask.last);
         let newer = theirs >= self.log_end()
             && self.recovery_allows_vote(theirs)
             && !self.lacks_announced(ask.last);
         if self.hears_leader() && self.leader != Some(board) {
-            self.answer_ask(board, ask, false, out);
+            self.send_vote_response(board, ask, false, out);
             return;
         }
         if ask.before {
             // While its vote in this term is being written, that may still win.
             let granted = newer && ask.term > self.term && !self.awaits_disk();
-            self.answer_ask(board, ask, granted, out);
+            self.send_vote_response(board, ask, granted, out);
             return;
         }
         if ask.term > self.term {
-            self.follow(ask.term, None, out);
+            self.become_follower(ask.term, None, out);
         }
-        let free = self.voted.is_none_or(|voted| voted == board) && self.role == Role::Follower;
+        let free = self.voted_for.is_none_or(|voted| voted == board) && self.role == Role::Follower;
         #[cfg(feature = "mutations")]
         let free =
             free || (self.mutated(super::Mutation::VoteForgotten) && self.role != Role::Leader);
         let granted = newer && ask.term == self.term && free;
-        if granted && self.voted != Some(board) {
-            self.voted = Some(board);
+        if granted && self.voted_for != Some(board) {
+            self.voted_for = Some(board);
             self.persist_vote(out);
         }
         if granted {
-            self.rest_round();
-            self.give_vote(out);
+            self.reset_round_timer();
+            self.grant_vote(out);
         } else {
-            self.answer_ask(board, ask, false, out);
+            self.send_vote_response(board, ask, false, out);
         }
     }
 
-    fn answer_ask(&mut self, board: BoardId, ask: &Ask, granted: bool, out: &mut dyn Sink) {
+    fn send_vote_response(
+        &mut self,
+        board: BoardId,
+        ask: &RequestVote,
+        granted: bool,
+        out: &mut dyn Sink,
+    ) {
         let term = if granted { ask.term } else { self.term };
-        let vote = Vote {
+        let vote = VoteResponse {
             era: self.era,
             term,
             before: ask.before,
             granted,
-            memory: self.memory,
+            memory: self.storage_id,
         };
         self.send_board(board, &Message::Vote(vote), out);
     }
 
-    pub(super) fn on_vote(&mut self, board: BoardId, vote: &Vote, out: &mut dyn Sink) {
+    pub(super) fn on_vote_response(
+        &mut self,
+        board: BoardId,
+        vote: &VoteResponse,
+        out: &mut dyn Sink,
+    ) {
         if vote.era != self.era {
             return;
         }
         if !vote.granted {
             if vote.term > self.term {
-                self.follow(vote.term, None, out);
+                self.become_follower(vote.term, None, out);
             }
             return;
         }
         let stood = match self.role {
             Role::Candidate => true,
-            Role::Asking => self.voted == Some(self.board),
+            Role::Asking => self.voted_for == Some(self.board),
             Role::Follower | Role::Leader => return,
         };
         let backs = vote.before && self.role == Role::Asking && vote.term.0 == self.term.0 + 1;
         let votes = !vote.before && stood && vote.term == self.term;
         if backs || votes {
             #[cfg(feature = "mutations")]
-            let memory = self.counted_memory(&self.config, board, vote.memory);
+            let storage_id = self.counted_storage_id(&self.config, board, vote.memory);
             #[cfg(not(feature = "mutations"))]
-            let memory = vote.memory;
+            let storage_id = vote.memory;
             if backs {
-                self.back(board, memory, out);
+                self.count_pre_vote(board, storage_id, out);
             } else {
-                self.count_vote(board, memory, out);
+                self.count_vote(board, storage_id, out);
             }
         }
     }

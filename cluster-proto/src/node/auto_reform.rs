@@ -1,6 +1,6 @@
 //! What an automatic return needs beyond a reform (`docs/protocol.md`, section 7).
 //!
-//! The board that remembers may have been cut off while the seats went to others. Its voters would then look as if they
+//! The board that remembers may have been cut off while the voter slots went to others. Its voters would then look as if they
 //! had lost their memory, and it would begin a second history beside the living one.
 
 use super::Node;
@@ -15,7 +15,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// Why the cluster may not return around this board by itself. With `since`, only boards count that have heard what
     /// this one sent then.
-    pub(super) fn return_denied(&self, since: Option<Micros>) -> Option<Denied> {
+    pub(super) fn auto_reform_denied(&self, since: Option<Micros>) -> Option<Denied> {
         if self.hears_a_follower() {
             Some(Denied::NotAlone)
         } else if !self.blank_with_newer_package().is_empty() {
@@ -47,11 +47,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         // A board of version 5 that has no vote names its last leader for ever.
-        let mut heard = self.heard();
+        let mut heard = self.live_statuses();
         heard.any(|status| status.leader.is_some() && status.speaks > VERSION)
     }
 
-    /// The boards without a seat that this one knows of and does not hear. Every reform needs those with a seat.
+    /// The boards without a voter slot that this one knows of and does not hear. Every reform needs those with a voter slot.
     fn unheard(&self, since: Option<Micros>) -> BoardSet {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::NonVotersUnheard) {
@@ -59,14 +59,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         // An older package may name boards that were removed since.
         let named = match self.edition > self.cluster_state.terms.edition {
-            true => self.named,
+            true => self.configured_boards,
             false => BoardSet(0),
         };
         let is_heard = |board: BoardId| {
             let has_echoed = |since| self.peers[board.at()].echoed >= since;
-            self.heard_of(board).is_some() && since.is_none_or(has_echoed)
+            self.live_status(board).is_some() && since.is_none_or(has_echoed)
         };
-        let known = (self.known_boards() | named).without(self.board) - self.seated();
+        let known = (self.known_boards() | named).without(self.board) - self.voter_boards();
         known.iter().filter(|board| !is_heard(*board)).collect()
     }
 
@@ -79,9 +79,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         // The cluster state has an edition only once one was applied; until then it is that of the founders' packages.
         let known = self.cluster_state.terms.edition.max(self.edition);
         let is_newer = |board: &BoardId| {
-            let is_blank = self.heard_of(*board).is_some_and(|it| it.last == Index(0));
+            let is_blank = self
+                .live_status(*board)
+                .is_some_and(|it| it.last == Index(0));
             is_blank && self.peers[board.at()].edition > known
         };
-        self.seated().iter().filter(is_newer).collect()
+        self.voter_boards().iter().filter(is_newer).collect()
     }
 }

@@ -1,17 +1,17 @@
 //! This board's copies of guests: brought in line with the cluster state, frozen by the clock alone, and only then let go on when the cluster state confirms.
 
-use super::copy::{GuestCopy, Seen};
+use super::guest_copy::{CopyReport, GuestCopy};
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardId, Epoch, GuestId, MigrationId, Tenure};
 use crate::limits::{REPORT_GAP, STEADY};
 use crate::state::types::{Guest, Migration, Observation, Origin, Phase, Reason, Shelter};
 use crate::wire::auth::Authenticator;
-use crate::wire::message::{JoinMe, Message, Report, Role};
+use crate::wire::message::{JoinRequest, Message, Report, Role};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    pub(super) fn copies_run(&self) -> bool {
+    pub(super) fn any_copy_runs(&self) -> bool {
         self.copies.iter().any(GuestCopy::runs)
     }
 
@@ -21,7 +21,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.leaseless_since = self.now;
             return;
         }
-        if !self.copies_run() {
+        if !self.any_copy_runs() {
             return;
         }
         self.counters.freezes += 1;
@@ -37,15 +37,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 });
             }
         }
-        self.stirred = true;
+        self.dirty = true;
     }
 
     /// Brings the copies in line with the cluster state.
-    pub(super) fn tend_copies(&mut self, out: &mut dyn Sink) {
+    pub(super) fn reconcile_copies(&mut self, out: &mut dyn Sink) {
         let holds = self.lease.holds(self.now);
         let confirmed = holds && self.confirmed > self.froze_at;
         let tenure = self.own_tenure();
-        let is_due = self.backups_at.take_if(|at| *at <= self.now).is_some();
+        let is_due = self.standbys_at.take_if(|at| *at <= self.now).is_some();
         for at in 0..G {
             let place = &self.cluster_state.guests[at];
             if place.guest.is_none() && self.copies[at].state == CopyState::None {
@@ -55,23 +55,23 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let id = GuestId(at as u16);
             let guest = place.guest.as_ref();
             let guest = guest.filter(|guest| self.is_ours(guest, tenure));
-            let charge = Charge {
+            let assignment = Assignment {
                 epoch: place.epoch,
                 tenure,
                 phase: guest.map(|guest| guest.phase),
                 origin: guest.map_or(Origin::Fresh {}, |guest| guest.origin.clone()),
-                order: guest.and_then(|guest| guest.moving.clone()),
-                shelter: self.cluster_state.protection_state(id).clone(),
-                holds,
+                migration: guest.and_then(|guest| guest.moving.clone()),
+                protection: self.cluster_state.protection_state(id).clone(),
+                has_lease: holds,
                 confirmed,
             };
-            self.tend_copy(id, &charge, out);
-            self.note_steady(id);
+            self.reconcile_copy(id, &assignment, out);
+            self.report_if_steady(id);
             self.report_copy(id, out);
             self.report_backup(id, is_due, out);
-            self.ask_for_hand_over(id, out);
+            self.request_handover(id, out);
         }
-        self.repeat_questions(out);
+        self.retry_set_requests(out);
     }
 
     fn is_ours(&self, guest: &Guest, tenure: Tenure) -> bool {
@@ -81,11 +81,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && tenure.0 != 0
     }
 
-    fn tend_copy(&mut self, id: GuestId, charge: &Charge, out: &mut dyn Sink) {
-        self.renew_copy(id, charge, out);
+    fn reconcile_copy(&mut self, id: GuestId, assignment: &Assignment, out: &mut dyn Sink) {
+        self.renew_copy(id, assignment, out);
         let copy = &mut self.copies[id.at()];
-        let current =
-            charge.phase.is_some() && copy.epoch == charge.epoch && copy.tenure == charge.tenure;
+        let current = assignment.phase.is_some()
+            && copy.epoch == assignment.epoch
+            && copy.tenure == assignment.tenure;
         #[cfg(feature = "mutations")]
         let current = if self.mutation == Some(super::Mutation::EpochIgnored)
             && copy.state != CopyState::None
@@ -96,30 +97,32 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             current
         };
         match copy.state {
-            CopyState::None if charge.phase.is_some() && !(current && copy.seen.is_some()) => {
+            CopyState::None
+                if assignment.phase.is_some() && !(current && copy.report.is_some()) =>
+            {
                 if !current {
                     *copy = GuestCopy {
-                        epoch: charge.epoch,
-                        tenure: charge.tenure,
+                        epoch: assignment.epoch,
+                        tenure: assignment.tenure,
                         ..GuestCopy::NONE
                     };
                 }
-                self.begin_copy(id, charge, out);
+                self.start_copy(id, assignment, out);
             }
             CopyState::None => {
                 if !current {
-                    copy.seen = None;
+                    copy.report = None;
                 }
             }
             CopyState::Starting | CopyState::Running
-                if !current || charge.phase == Some(Phase::Leaving) =>
+                if !current || assignment.phase == Some(Phase::Leaving) =>
             {
                 let epoch = copy.epoch;
-                copy.go();
+                copy.begin_destroy();
                 out.emit(Effect::Destroy { guest: id, epoch });
             }
             CopyState::Starting | CopyState::Running => {
-                if copy.frozen && charge.confirmed && copy.asked.is_none() {
+                if copy.frozen && assignment.confirmed && copy.handover.is_none() {
                     copy.frozen = false;
                     out.emit(Effect::Resume {
                         guest: id,
@@ -127,18 +130,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     });
                 }
                 // The driver copies a guest for one purpose at a time: what ends comes first.
-                self.end_backup(id, &charge.shelter, out);
-                self.tend_move(id, charge.order.as_ref(), out);
-                self.begin_backup(id, &charge.shelter, out);
+                self.end_backup(id, &assignment.protection, out);
+                self.poll_migration(id, assignment.migration.as_ref(), out);
+                self.begin_backup(id, &assignment.protection, out);
             }
             CopyState::Going => {}
         }
     }
 
     /// There is no copy of a guest that the cluster state gives to this board.
-    fn begin_copy(&mut self, id: GuestId, charge: &Charge, out: &mut dyn Sink) {
+    fn start_copy(&mut self, id: GuestId, assignment: &Assignment, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
-        let gone = match (charge.phase, &charge.origin) {
+        let gone = match (assignment.phase, &assignment.origin) {
             (Some(Phase::Leaving), _) => Some(Reason::Operator),
             // The copy that it was to keep ended before the cluster state said so.
             (_, Origin::Kept {}) => Some(Reason::Crashed),
@@ -147,28 +150,28 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             _ => None,
         };
         if let Some(reason) = gone {
-            copy.seen = Some(Seen::Gone { reason });
+            copy.report = Some(CopyReport::Gone { reason });
             copy.report_at = self.now;
-        } else if charge.holds {
+        } else if assignment.has_lease {
             copy.state = CopyState::Starting;
             out.emit(Effect::Start {
                 guest: id,
-                epoch: charge.epoch,
-                arrived: charge.arrived(),
+                epoch: assignment.epoch,
+                arrived: assignment.arrived(),
             });
         }
     }
 
     /// A guest that failed before and has run for long since is steady: so it is said once for each time that it was started, at the most.
-    fn note_steady(&mut self, id: GuestId) {
+    fn report_if_steady(&mut self, id: GuestId) {
         let failed = self
             .cluster_state
             .guest(id)
             .is_some_and(|guest| guest.failures > 0);
         let copy = &mut self.copies[id.at()];
         let steady = copy.state == CopyState::Running && self.now.since(copy.since) >= STEADY;
-        if failed && steady && copy.seen.is_none() {
-            copy.seen = Some(Seen::Steady);
+        if failed && steady && copy.report.is_none() {
+            copy.report = Some(CopyReport::Steady);
             copy.report_at = self.now;
         }
     }
@@ -176,7 +179,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Tells the leader what it does not know yet, until the cluster state shows it.
     fn report_copy(&mut self, id: GuestId, out: &mut dyn Sink) {
         let copy = &self.copies[id.at()];
-        let Some(seen) = copy.seen else {
+        let Some(seen) = copy.report else {
             return;
         };
         let (epoch, due) = (copy.epoch, copy.report_at <= self.now);
@@ -184,18 +187,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.cluster_state.epoch(id) != epoch
                 || guest.phase == Phase::Unowned
                 || match &seen {
-                    Seen::Running => guest.phase != Phase::Starting,
-                    Seen::Gone { .. } => false,
-                    Seen::Stays { id, .. } => {
+                    CopyReport::Running => guest.phase != Phase::Starting,
+                    CopyReport::Gone { .. } => false,
+                    CopyReport::Stays { id, .. } => {
                         guest.moving.as_ref().is_none_or(|order| order.id != *id)
                     }
-                    Seen::Steady => guest.failures == 0,
+                    CopyReport::Steady => guest.failures == 0,
                 }
         });
         if known {
             // That a copy is gone stays remembered: it is not to be begun again in this epoch.
-            if !matches!(seen, Seen::Gone { .. }) {
-                self.copies[id.at()].seen = None;
+            if !matches!(seen, CopyReport::Gone { .. }) {
+                self.copies[id.at()].report = None;
             }
             return;
         }
@@ -227,17 +230,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    pub(super) fn copy_started(&mut self, guest: GuestId, epoch: Epoch) {
+    pub(super) fn on_copy_started(&mut self, guest: GuestId, epoch: Epoch) {
         let Some(copy) = self.copies.get_mut(guest.at()) else {
             return;
         };
         if copy.epoch == epoch && copy.state == CopyState::Starting {
             (copy.state, copy.since) = (CopyState::Running, self.now);
-            self.observe(guest, epoch, Seen::Running);
+            self.queue_observation(guest, epoch, CopyReport::Running);
         }
     }
 
-    pub(super) fn copy_gone(&mut self, guest: GuestId, epoch: Epoch, reason: Reason) {
+    pub(super) fn on_copy_gone(&mut self, guest: GuestId, epoch: Epoch, reason: Reason) {
         let Some(copy) = self.copies.get_mut(guest.at()) else {
             return;
         };
@@ -245,8 +248,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         copy.state = CopyState::None;
-        (copy.frozen, copy.moving, copy.asked) = (false, None, None);
-        (copy.backup, copy.backup_seen) = (None, None);
+        (copy.frozen, copy.migration, copy.handover) = (false, None, None);
+        (copy.backup, copy.standby_report) = (None, None);
         let reason = match reason {
             // Boards of the last release, which may be in, could not read it.
             Reason::NoVolume if self.cluster_state.terms.version < 6 => Reason::StartFailed,
@@ -254,31 +257,31 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         if copy.tenure.0 == 0 {
             // It belonged to a history that is over: nobody is to be told.
-            self.stirred = true;
+            self.dirty = true;
             return;
         }
-        self.observe(guest, epoch, Seen::Gone { reason });
+        self.queue_observation(guest, epoch, CopyReport::Gone { reason });
     }
 
     /// Whatever runs here belongs to a history that is over.
     pub(super) fn destroy_copies(&mut self, out: &mut dyn Sink) {
         for at in 0..G {
             let copy = &mut self.copies[at];
-            if copy.runs() || copy.frozen || copy.asked.is_some() {
-                copy.go();
+            if copy.runs() || copy.frozen || copy.handover.is_some() {
+                copy.begin_destroy();
                 // G is a small capacity, far below 65,536.
                 out.emit(Effect::Destroy {
                     guest: GuestId(at as u16),
                     epoch: copy.epoch,
                 });
             }
-            copy.seen = None;
+            copy.report = None;
             copy.tenure = Tenure(0);
         }
     }
 
     /// Asks to be let in, when this board is out and has nothing left of a former tenure.
-    pub(super) fn ask_to_join(&mut self, out: &mut dyn Sink) {
+    pub(super) fn request_join(&mut self, out: &mut dyn Sink) {
         let Some(entry) = self.cluster_state.board(self.board) else {
             return;
         };
@@ -289,7 +292,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.era.is_blank() || entry.witness || !out_of_it || !clean {
             return;
         }
-        let join = JoinMe {
+        let join = JoinRequest {
             era: self.era,
             after: self.cluster_state.index,
             capacity: self.capacity.clone(),
@@ -306,7 +309,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 }
 
 /// What the cluster state says of a guest, and this board's lease of itself.
-pub(super) struct Charge {
+pub(super) struct Assignment {
     pub epoch: Epoch,
     /// This board's.
     pub tenure: Tenure,
@@ -314,13 +317,13 @@ pub(super) struct Charge {
     pub phase: Option<Phase>,
     pub origin: Origin,
     /// The move that was ordered.
-    pub order: Option<Migration>,
-    pub shelter: Shelter,
-    pub holds: bool,
+    pub migration: Option<Migration>,
+    pub protection: Shelter,
+    pub has_lease: bool,
     pub confirmed: bool,
 }
 
-impl Charge {
+impl Assignment {
     fn arrived(&self) -> Option<MigrationId> {
         match self.origin {
             Origin::Arrived { id } | Origin::Restored { id } => Some(id),

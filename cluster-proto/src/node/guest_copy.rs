@@ -19,7 +19,7 @@ pub enum CopyState {
 
 /// What this board asks the cluster state about a copy that it has stopped for good, unless the cluster state gives it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Asked {
+pub(super) struct HandoverRequest {
     /// The move of which the destination has all; none: the guest is to stay.
     pub complete: Option<MigrationId>,
     /// Why it is to stay.
@@ -28,20 +28,20 @@ pub(super) struct Asked {
 
 /// Those [`Observation`]s that tell of a copy itself. A node has one for each guest, and the others are large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Seen {
+pub(super) enum CopyReport {
     Running,
     Gone { reason: Reason },
     Stays { id: MigrationId, reason: Reason },
     Steady,
 }
 
-impl From<Seen> for Observation {
-    fn from(seen: Seen) -> Self {
+impl From<CopyReport> for Observation {
+    fn from(seen: CopyReport) -> Self {
         match seen {
-            Seen::Running => Self::Running {},
-            Seen::Gone { reason } => Self::Gone { reason },
-            Seen::Stays { id, reason } => Self::Stays { id, reason },
-            Seen::Steady => Self::Steady {},
+            CopyReport::Running => Self::Running {},
+            CopyReport::Gone { reason } => Self::Gone { reason },
+            CopyReport::Stays { id, reason } => Self::Stays { id, reason },
+            CopyReport::Steady => Self::Steady {},
         }
     }
 }
@@ -56,16 +56,16 @@ pub(super) struct GuestCopy {
     /// Since when it has run.
     pub since: Micros,
     /// What the leader is to be told.
-    pub seen: Option<Seen>,
+    pub report: Option<CopyReport>,
     pub report_at: Micros,
     /// The move that the driver was told of last, until it is told that it is over.
-    pub moving: Option<MigrationId>,
+    pub migration: Option<MigrationId>,
     /// Once it was asked, no word but the cluster state's lets the copy go on.
-    pub asked: Option<Asked>,
+    pub handover: Option<HandoverRequest>,
     /// The backup that the driver was told of last, until it is told that it is over.
     pub backup: Option<MigrationId>,
     /// What the leader is to be told of that backup: that it is ready, or why it is given up.
-    pub backup_seen: Option<Result<(), Reason>>,
+    pub standby_report: Option<Result<(), Reason>>,
 }
 
 impl GuestCopy {
@@ -75,37 +75,38 @@ impl GuestCopy {
         epoch: Epoch(0),
         tenure: Tenure(0),
         since: Micros(0),
-        seen: None,
+        report: None,
         report_at: Micros(0),
-        moving: None,
-        asked: None,
+        migration: None,
+        handover: None,
         backup: None,
-        backup_seen: None,
+        standby_report: None,
     };
 
     /// Whether it has effects while the lease holds.
     pub fn runs(&self) -> bool {
         matches!(self.state, CopyState::Starting | CopyState::Running)
             && !self.frozen
-            && self.asked.is_none()
+            && self.handover.is_none()
     }
 
     /// Whether the driver still has something to do for the move that it was told of.
-    pub fn is_moved(&self, id: MigrationId) -> bool {
-        let given_up = matches!(&self.seen, Some(Seen::Stays { id: over, .. }) if *over == id);
-        self.state == CopyState::Running && self.moving == Some(id) && !given_up
+    pub fn is_migrating(&self, id: MigrationId) -> bool {
+        let given_up =
+            matches!(&self.report, Some(CopyReport::Stays { id: over, .. }) if *over == id);
+        self.state == CopyState::Running && self.migration == Some(id) && !given_up
     }
 
     /// It is to go; nothing that it was asked or told counts any more.
-    pub fn go(&mut self) {
+    pub fn begin_destroy(&mut self) {
         self.state = CopyState::Going;
-        (self.seen, self.moving, self.asked) = (None, None, None);
-        (self.backup, self.backup_seen) = (None, None);
+        (self.report, self.migration, self.handover) = (None, None, None);
+        (self.backup, self.standby_report) = (None, None);
     }
 }
 
 /// Whether a guest that left its owner for this reason did so because of its board, and did not fail.
-pub(super) fn is_of_board(reason: Reason) -> bool {
+pub(super) fn is_board_failure(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::Silent

@@ -6,7 +6,7 @@
 use super::{Node, Sink};
 use crate::ids::Span;
 use crate::lease::promise_span;
-use crate::limits::QUORUM_PATIENCE;
+use crate::limits::QUORUM_TIMEOUT;
 use crate::state::types::Command;
 use crate::wire::auth::Authenticator;
 
@@ -14,20 +14,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Node<A, B, G, D, L>
 {
     /// How long a leader goes on that no majority echoes.
-    pub(super) fn quorum_patience(&self) -> Span {
-        self.pace.scaled(QUORUM_PATIENCE)
+    pub(super) fn quorum_timeout(&self) -> Span {
+        self.timing.scaled(QUORUM_TIMEOUT)
     }
 
     /// Takes up what the cluster state says; before it says anything, what the package says.
-    pub(super) fn keep_pace(&mut self) {
+    pub(super) fn adopt_timing(&mut self) {
         let terms = &self.cluster_state.terms;
         let is_agreed = self.cluster_state.index.0 > 0;
-        let pace = if is_agreed {
+        let timing = if is_agreed {
             terms.timing()
         } else {
-            self.described_pace
+            self.configured_timing
         };
-        let mut promise_ms = terms.promise_ms.max(self.described_pace.milliseconds());
+        let mut promise_ms = terms.promise_ms.max(self.configured_timing.milliseconds());
         // Others may have agreed to what stands in the log, and take leases by it.
         let mut index = self.log.last();
         while index > self.cluster_state.index {
@@ -39,7 +39,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::PaceUnpromised) {
-            promise_ms = self.described_pace.milliseconds();
+            promise_ms = self.configured_timing.milliseconds();
         }
         let promised = Span::millis(promise_ms.into());
         #[cfg(feature = "mutations")]
@@ -50,32 +50,32 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         #[cfg(not(feature = "mutations"))]
         let drift_ppm = self.drift_ppm;
-        let before = core::mem::replace(&mut self.promise, promise_span(promised, drift_ppm));
-        if self.promise > before {
+        let before = core::mem::replace(&mut self.promise_span, promise_span(promised, drift_ppm));
+        if self.promise_span > before {
             // Others may have promised for as long before this board knew.
-            self.keep_quiet();
+            self.hold_fences();
         }
-        if pace != self.pace {
-            self.pace = pace;
-            self.lease.shorten(self.now.after(pace.lease()));
+        if timing != self.timing {
+            self.timing = timing;
+            self.lease.shorten(self.now.after(timing.lease()));
             for peer in &mut self.peers {
-                peer.detector.keep(pace);
+                peer.detector.set_timing(timing);
             }
         }
     }
 
     /// As leader, has the cluster be as patient as the packages say, once all voters have the same.
-    pub(super) fn watch_pace(&mut self, out: &mut dyn Sink) {
+    pub(super) fn propose_timing(&mut self, out: &mut dyn Sink) {
         let terms = &self.cluster_state.terms;
         let (lease_ms, promise_ms) = (terms.lease_ms, terms.promise_ms);
-        let wanted = self.described_pace.milliseconds();
+        let wanted = self.configured_timing.milliseconds();
         let (is_time, promise_ms) = if wanted == lease_ms {
             let is_longer = promise_ms != lease_ms;
             (is_longer && self.all_have_applied(), lease_ms)
         } else {
-            (self.voters_are_alike(), promise_ms.max(wanted))
+            (self.voters_share_package(), promise_ms.max(wanted))
         };
-        if is_time && self.level() >= 6 && self.log.last() == self.cluster_state.index {
+        if is_time && self.common_version() >= 6 && self.log.last() == self.cluster_state.index {
             let lease_ms = wanted;
             let command = Command::Pace {
                 lease_ms,
@@ -86,14 +86,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whether every voter is heard and has this board's package.
-    fn voters_are_alike(&self) -> bool {
+    fn voters_share_package(&self) -> bool {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::PaceUnpromised) {
             return true;
         }
-        self.config.iter().all(|(_, board, memory)| {
-            let is_alike = self.heard_of(board).is_some_and(|it| {
-                (it.memory, it.manifest) == (memory, self.manifest) && it.era == self.era
+        self.config.iter().all(|(_, board, storage_id)| {
+            let is_alike = self.live_status(board).is_some_and(|it| {
+                (it.memory, it.manifest) == (storage_id, self.manifest) && it.era == self.era
             });
             board == self.board || is_alike
         })

@@ -1,35 +1,35 @@
 //! How patient a cluster is with its network: how long a lease is, and every interval that is in proportion to it.
 
 use crate::ids::Span;
-use crate::limits::{DETECT_MAX, DETECT_MIN, ERA_PATIENCE, LEASE};
+use crate::limits::{DETECT_MAX, DETECT_MIN, ERA_TIMEOUT, LEASE};
 
 /// The shortest and the longest lease that a description may ask for, milliseconds.
-pub const PATIENCE_MS_MIN: u16 = 250;
-/// See [`PATIENCE_MS_MIN`].
-pub const PATIENCE_MS_MAX: u16 = 10_000;
+pub const LEASE_MS_MIN: u16 = 250;
+/// See [`LEASE_MS_MIN`].
+pub const LEASE_MS_MAX: u16 = 10_000;
 
 /// How long a lease is. Heartbeats come as often in any cluster: a slow network is one on which some are late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Pace {
+pub struct Timing {
     lease_ms: u16,
 }
 
-impl Default for Pace {
+impl Default for Timing {
     fn default() -> Self {
-        Self::USUAL
+        Self::DEFAULT
     }
 }
 
-impl Pace {
+impl Timing {
     /// That of a cluster of which nothing is said.
-    pub const USUAL: Self = Self {
-        lease_ms: PATIENCE_MS_MIN,
+    pub const DEFAULT: Self = Self {
+        lease_ms: LEASE_MS_MIN,
     };
 
     /// One with a lease of so many milliseconds; none outside of the range.
     #[must_use]
     pub fn new(lease_ms: u16) -> Option<Self> {
-        let is_one = (PATIENCE_MS_MIN..=PATIENCE_MS_MAX).contains(&lease_ms);
+        let is_one = (LEASE_MS_MIN..=LEASE_MS_MAX).contains(&lease_ms);
         is_one.then_some(Self { lease_ms })
     }
 
@@ -60,13 +60,13 @@ impl Pace {
 
     /// How long a silence of leaders tells that a history has none.
     #[must_use]
-    pub fn era_patience(self) -> Span {
-        ERA_PATIENCE.max(Span(2 * self.lease().0))
+    pub fn era_timeout(self) -> Span {
+        ERA_TIMEOUT.max(Span(2 * self.lease().0))
     }
 }
 
 const _: () = assert!(
-    Pace::USUAL.lease().0 == LEASE.0,
+    Timing::DEFAULT.lease().0 == LEASE.0,
     "what is in proportion to the usual lease is as it is"
 );
 
@@ -76,18 +76,18 @@ mod tests {
 
     #[test]
     fn all_is_in_proportion_and_the_usual_pace_changes_nothing() {
-        let usual = Pace::USUAL;
+        let usual = Timing::DEFAULT;
         assert_eq!(usual.scaled(DETECT_MIN), DETECT_MIN);
         assert_eq!(usual.detection(), (DETECT_MIN, DETECT_MAX));
-        assert_eq!(usual.era_patience(), ERA_PATIENCE);
-        let slow = Pace::new(PATIENCE_MS_MAX).unwrap();
+        assert_eq!(usual.era_timeout(), ERA_TIMEOUT);
+        let slow = Timing::new(LEASE_MS_MAX).unwrap();
         assert_eq!(slow.lease(), Span::millis(10_000));
         assert_eq!(
             slow.detection(),
             (Span::millis(6_800), Span::millis(13_600))
         );
-        assert_eq!(slow.era_patience(), Span::millis(20_000));
-        assert_eq!(Pace::new(PATIENCE_MS_MIN - 1), None);
-        assert_eq!(Pace::new(PATIENCE_MS_MAX + 1), None);
+        assert_eq!(slow.era_timeout(), Span::millis(20_000));
+        assert_eq!(Timing::new(LEASE_MS_MIN - 1), None);
+        assert_eq!(Timing::new(LEASE_MS_MAX + 1), None);
     }
 }

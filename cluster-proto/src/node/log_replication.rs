@@ -7,12 +7,12 @@ use crate::state::page::Cursor;
 use crate::state::types::{Command, Entry, Operation};
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::Writer;
-use crate::wire::message::{AppendHead, Appended, Message, Role, read_entries};
+use crate::wire::message::{AppendHead, AppendResponse, Message, Role, read_entries};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// As leader, puts a log entry into its log. Returns whether there was room. It is sent by [`Self::spread`].
+    /// As leader, puts a log entry into its log. Returns whether there was room. It is sent by [`Self::broadcast_append`].
     pub(super) fn propose(&mut self, command: Command, out: &mut dyn Sink) -> bool {
         // The last places are kept for what begins a term, without which nothing of the former ones could be agreed.
         let waiting = self.log.last().0 - self.cluster_state.index.0;
@@ -21,7 +21,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             term: self.term,
             decree: command,
         };
-        if reserved || self.take_entry(entry, out).is_err() {
+        if reserved || self.append_entry(entry, out).is_err() {
             self.counters.log_full += 1;
             return false;
         }
@@ -30,7 +30,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Puts an entry behind the last of the log, with what follows from its being there.
-    fn take_entry(
+    fn append_entry(
         &mut self,
         entry: Entry,
         out: &mut dyn Sink,
@@ -40,69 +40,69 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         if self.log.last().next().0 - self.journaled_commit.0 >= L as u64 {
             // A log that is read back must not hold more than this one can.
-            self.note_agreed(out);
+            self.persist_commit(out);
         }
         if let Command::Fence { board, .. } = &entry.decree {
             self.pending_fences.set(*board, true);
         }
         let configured = match &entry.decree {
             Command::Configure {
-                seats,
+                seats: membership,
                 previous,
                 board,
-            } => Some((*seats, *previous, *board)),
+            } => Some((*membership, *previous, *board)),
             _ => None,
         };
-        let is_pace = matches!(&entry.decree, Command::Pace { .. });
+        let is_timing = matches!(&entry.decree, Command::Pace { .. });
         let index = self.log.push(entry)?;
-        if is_pace {
-            self.keep_pace();
+        if is_timing {
+            self.adopt_timing();
         }
-        if let Some((seats, previous, board)) = configured {
-            self.configure(index, seats, previous, board, out);
+        if let Some((membership, previous, board)) = configured {
+            self.adopt_membership(index, membership, previous, board, out);
         }
         self.persist_entry(index, out);
         Ok(index)
     }
 
     /// A configuration is in force as soon as it is in the log.
-    fn configure(
+    fn adopt_membership(
         &mut self,
         index: Index,
-        seats: crate::state::types::Seats,
+        membership: crate::state::types::Membership,
         previous: Index,
         board: BoardId,
         out: &mut dyn Sink,
     ) {
-        self.config = seats;
+        self.config = membership;
         self.config_at = index;
         self.newcomer = Some(board);
         // Promises that others gave under the former configuration are not to be outvoted by this one.
-        self.keep_quiet();
+        self.hold_fences();
         // It would not have been proposed before the one before it was agreed.
         self.commit_to(previous, out);
     }
 
     /// As leader, sends to everybody what it lacks.
-    pub(super) fn spread(&mut self, out: &mut dyn Sink) {
+    pub(super) fn broadcast_append(&mut self, out: &mut dyn Sink) {
         for at in 0..B {
             // B is at most 64.
             let board = BoardId(at as u8);
-            if board != self.board && self.met(board) {
-                self.feed(board, out);
+            if board != self.board && self.has_session(board) {
+                self.replicate_to(board, out);
             }
         }
     }
 
     /// Says at once who leads.
-    pub(super) fn announce(&mut self, out: &mut dyn Sink) {
-        self.beat_at = self.now;
-        self.beat(out);
-        self.spread(out);
+    pub(super) fn announce_leadership(&mut self, out: &mut dyn Sink) {
+        self.heartbeat_at = self.now;
+        self.send_heartbeat(out);
+        self.broadcast_append(out);
     }
 
     /// Sends `board` what it lacks, if it is time.
-    fn feed(&mut self, board: BoardId, out: &mut dyn Sink) {
+    fn replicate_to(&mut self, board: BoardId, out: &mut dyn Sink) {
         let (now, last, base, commit) = (self.now, self.log.last(), self.log.base(), self.commit);
         let peer = &mut self.peers[board.at()];
         if peer.status.is_none() || peer.version() < self.cluster_state.terms.version {
@@ -116,11 +116,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let known = said.map_or(commit, |it| it.2);
         let progress = &mut peer.progress;
         // One whose disk has failed has another memory, and is asked what it has with that.
-        let is_another = said.is_some_and(|it| it.0 == self.era && it.1 != progress.memory);
+        let is_another = said.is_some_and(|it| it.0 == self.era && it.1 != progress.storage_id);
         if (known < commit || is_another) && now.since(progress.sent_at) >= APPEND_RETRY {
             // It says itself that it did not hear what is agreed.
             let known = if is_another { Index(0) } else { known };
-            progress.told = progress.told.min(known);
+            progress.sent_commit = progress.sent_commit.min(known);
         }
         if progress.sent < progress.next.previous() {
             progress.sent = progress.next.previous();
@@ -139,7 +139,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         progress.page = None;
         let held = now < progress.hold_until;
-        if (progress.sent < last && !held) || progress.told < commit || (waits && late && !held) {
+        if (progress.sent < last && !held)
+            || progress.sent_commit < commit
+            || (waits && late && !held)
+        {
             self.send_append(board, held, out);
         }
     }
@@ -180,7 +183,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // While an earlier entry has no answer, what follows it does not put off that it is sent again.
             progress.sent_at = self.now;
         }
-        (progress.sent, progress.told) = (sent, self.commit);
+        (progress.sent, progress.sent_commit) = (sent, self.commit);
         self.send_board(board, &Message::Append(head, to.bytes()), out);
     }
 
@@ -191,7 +194,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         entries: &[u8],
         out: &mut dyn Sink,
     ) {
-        if !self.hear_from_leader(board, head.era, head.term, out) {
+        if !self.accept_leader(board, head.era, head.term, out) {
             return;
         }
         if self.contradicts_commit(head.previous, head.previous_term) {
@@ -208,15 +211,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 .last()
                 .min(head.previous.previous())
                 .max(self.cluster_state.index.min(head.previous.previous()));
-            self.answer_append(board, matched, false, Span(0), out);
+            self.send_append_response(board, matched, false, Span(0), out);
             return;
         }
-        let Some((matched, hold)) = self.take_entries(head, entries, out) else {
+        let Some((matched, hold)) = self.append_entries(head, entries, out) else {
             return self.leave_contradicted(out);
         };
         self.verified = self.verified.max(matched);
         self.commit_to(head.commit.min(self.verified), out);
-        self.confirm(head.commit);
+        self.confirm_ownership(head.commit);
         self.acknowledge(hold, out);
     }
 
@@ -237,7 +240,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Takes what is new of an append's entries, up to a fence that has to wait. Returns how far the log is the
     /// leader's, and the wait; `None` if an entry contradicts a committed one.
-    fn take_entries(
+    fn append_entries(
         &mut self,
         head: &AppendHead,
         entries: &[u8],
@@ -254,18 +257,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 continue;
             }
             if index <= self.log.last() {
-                self.drop_from(index, out);
+                self.truncate_from(index, out);
             }
             // One that is agreed without this voter breaks no promise of this voter.
             if let Command::Fence { board, tenure, .. } = &entry.decree
                 && index > head.commit
-                && let Some(hold) = self.holds_fence(*board, *tenure)
+                && let Some(hold) = self.fence_delay(*board, *tenure)
             {
                 self.counters.fence_held += 1;
-                self.unwanted.set(*board, true);
+                self.to_fence.set(*board, true);
                 return Some((matched, hold));
             }
-            if self.take_entry(entry, out).is_err() {
+            if self.append_entry(entry, out).is_err() {
                 break;
             }
             matched = index;
@@ -274,7 +277,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// How long this voter has to refuse a fence of `board`, if it has to.
-    pub(super) fn holds_fence(&self, board: BoardId, tenure: Tenure) -> Option<Span> {
+    pub(super) fn fence_delay(&self, board: BoardId, tenure: Tenure) -> Option<Span> {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::FenceAtOnce) {
             return None;
@@ -284,22 +287,23 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Drops entries that a newer leader replaces, with what followed from them.
-    fn drop_from(&mut self, index: Index, out: &mut dyn Sink) {
+    fn truncate_from(&mut self, index: Index, out: &mut dyn Sink) {
         self.counters.truncated += 1;
         self.log.truncate(index);
         self.find_config();
         self.find_fences();
-        self.persist_cut(index, out);
+        self.persist_truncation(index, out);
     }
 
     /// The configuration in force: the newest in the log, or else the cluster state's.
     pub(super) fn find_config(&mut self) {
         let newest = self.log.newest_membership(self.cluster_state.seats_at);
-        let (at, seats) = newest.unwrap_or((self.cluster_state.seats_at, self.cluster_state.seats));
+        let (at, membership) =
+            newest.unwrap_or((self.cluster_state.seats_at, self.cluster_state.seats));
         if at != self.config_at {
-            self.keep_quiet();
+            self.hold_fences();
         }
-        (self.config_at, self.config) = (at, seats);
+        (self.config_at, self.config) = (at, membership);
         self.newcomer = match self.log.get(at).map(|entry| &entry.decree) {
             Some(Command::Configure { board, .. }) => Some(*board),
             _ => None,
@@ -320,7 +324,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.pending_fences = fences;
     }
 
-    pub(super) fn answer_append(
+    pub(super) fn send_append_response(
         &mut self,
         board: BoardId,
         matched: Index,
@@ -328,10 +332,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         hold: Span,
         out: &mut dyn Sink,
     ) {
-        let reply = Appended {
+        let reply = AppendResponse {
             era: self.era,
             term: self.term,
-            memory: self.memory,
+            memory: self.storage_id,
             matched,
             fits,
             hold,
@@ -340,18 +344,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Follows the sender of an append or a page, if that is the leader. Returns whether the message is to be taken in.
-    pub(super) fn hear_from_leader(
+    pub(super) fn accept_leader(
         &mut self,
         board: BoardId,
         era: crate::ids::Era,
         term: Term,
         out: &mut dyn Sink,
     ) -> bool {
-        if !self.fits_era(era, out) {
+        if !self.check_era(era, out) {
             return false;
         }
         if term < self.term {
-            self.answer_append(board, Index(0), false, Span(0), out);
+            self.send_append_response(board, Index(0), false, Span(0), out);
             return false;
         }
         if term > self.term || self.leader != Some(board) {
@@ -359,19 +363,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 // Two leaders in one term: this cannot be; if it is, the one that notices steps down.
                 self.counters.contradictions += 1;
             }
-            self.follow(term, Some(board), out);
+            self.become_follower(term, Some(board), out);
         }
         (self.leader_heard, self.era_heard) = (self.now, self.now);
-        self.rest_election();
+        self.reset_election_timer();
         !self.is_listening()
     }
 
-    pub(super) fn on_appended(&mut self, board: BoardId, reply: &Appended, out: &mut dyn Sink) {
+    pub(super) fn on_append_response(
+        &mut self,
+        board: BoardId,
+        reply: &AppendResponse,
+        out: &mut dyn Sink,
+    ) {
         if reply.era != self.era {
             return;
         }
         if reply.term > self.term {
-            self.follow(reply.term, None, out);
+            self.become_follower(reply.term, None, out);
             return;
         }
         if self.role != Role::Leader || reply.term != self.term {
@@ -379,8 +388,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let (now, last) = (self.now, self.log.last());
         let progress = &mut self.peers[board.at()].progress;
-        if progress.memory != reply.memory {
-            (progress.memory, progress.matched) = (reply.memory, Index(0));
+        if progress.storage_id != reply.memory {
+            (progress.storage_id, progress.matched) = (reply.memory, Index(0));
         }
         self.lead_at = now;
         let matched = reply.matched.min(last);
@@ -403,16 +412,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             progress.hold_until = now.after(reply.hold);
             progress.sent = progress.matched;
         }
-        self.agree(out);
+        self.advance_commit(out);
     }
 
     /// As leader, finds what a majority has, and agrees to it.
-    pub(super) fn agree(&mut self, out: &mut dyn Sink) {
+    pub(super) fn advance_commit(&mut self, out: &mut dyn Sink) {
         loop {
             let mut index = self.log.last();
             while index > self.commit
                 && self.log.term_at(index) == Some(self.term)
-                && !self.is_held(index)
+                && !self.has_quorum(index)
             {
                 index = index.previous();
             }
@@ -425,7 +434,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Whether enough voters have the log up to `index`. What lets a newcomer in needs a majority of the others; what follows
     /// it, one with the newcomer.
-    fn is_held(&self, index: Index) -> bool {
+    fn has_quorum(&self, index: Index) -> bool {
         let uncounted = self.uncounted();
         let by_others = uncounted.is_none() || self.majority_has(index, uncounted);
         let by_all =
@@ -434,7 +443,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whoever is not counted in its own admission, while this leader's proposal of it is not agreed. A later leader counts it like
-    /// everybody, since the seat was emptied before without it.
+    /// everybody, since the voter slot was emptied before without it.
     pub(super) fn uncounted(&self) -> Option<BoardId> {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::AmnesiacCounts) {
@@ -447,29 +456,29 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Whether a majority of the members other than `uncounted` have the log up to `index`.
     fn majority_has(&self, index: Index, uncounted: Option<BoardId>) -> bool {
-        let has = |board: BoardId, memory: crate::ids::Memory| {
+        let has = |board: BoardId, storage_id: crate::ids::StorageId| {
             if board == self.board {
-                return memory == self.memory && self.durable_log() >= index;
+                return storage_id == self.storage_id && self.durable_log() >= index;
             }
             let Some(peer) = self.peers.get(board.at()) else {
                 return false;
             };
             #[cfg(feature = "mutations")]
-            let memory = if self.mutated(super::Mutation::AmnesiacCounts) {
-                peer.progress.memory
+            let storage_id = if self.mutated(super::Mutation::AmnesiacCounts) {
+                peer.progress.storage_id
             } else {
-                memory
+                storage_id
             };
-            peer.progress.memory == memory && peer.progress.matched >= index
+            peer.progress.storage_id == storage_id && peer.progress.matched >= index
         };
         let (mut members, mut holders) = (0, 0);
-        for (_, board, memory) in self
+        for (_, board, storage_id) in self
             .config
             .members()
-            .filter(|seat| Some(seat.1) != uncounted)
+            .filter(|slot| Some(slot.1) != uncounted)
         {
             members += 1;
-            holders += usize::from(has(board, memory));
+            holders += usize::from(has(board, storage_id));
         }
         holders > members / 2
     }
@@ -481,7 +490,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         self.commit = index;
-        let seats_at = self.cluster_state.seats_at;
+        let membership_at = self.cluster_state.seats_at;
         while self.cluster_state.index < self.commit {
             let next = self.cluster_state.index.next();
             let Some(entry) = self.log.get(next).cloned() else {
@@ -508,11 +517,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     .min(Index(self.log.last().0 - kept as u64)),
             );
         }
-        if self.cluster_state.seats_at > seats_at {
+        if self.cluster_state.seats_at > membership_at {
             // Whoever reads this back waits for the voters that there are.
-            self.note_agreed(out);
+            self.persist_commit(out);
         }
-        self.note_agreed_at_times(out);
+        self.persist_commit_if_due(out);
     }
 
     /// What follows from a cluster state that has moved.
@@ -520,13 +529,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !self.pending_fences.is_empty() {
             self.find_fences();
         }
-        self.keep_pace();
+        self.adopt_timing();
         let tenure = self.own_tenure();
         if self.lease.tenure() != tenure {
-            self.lease.enter(tenure, self.now);
+            self.lease.begin_tenure(tenure, self.now);
             self.leaseless_since = self.now;
         }
-        self.stirred = true;
+        self.dirty = true;
         self.lead_at = self.now;
     }
 }

@@ -7,15 +7,15 @@ use crate::wire::auth::Authenticator;
 use crate::wire::message::Status;
 
 /// The version of the protocol from which on boards know of it.
-const KNOWN_SINCE: u8 = 6;
+const MIN_VERSION: u8 = 6;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Whether this board leads, has nothing else to do, and may [`steer`](Self::steer).
+    /// Whether this board leads, has nothing else to do, and may [`propose_balancing`](Self::propose_balancing).
     #[must_use]
-    pub fn may_steer(&self) -> bool {
-        self.is_settled_leader() && self.level() >= KNOWN_SINCE
+    pub fn may_balance(&self) -> bool {
+        self.is_settled_leader() && self.common_version() >= MIN_VERSION
     }
 
     /// Whether this board leads a cluster of which nobody has decided anything yet: whoever led it before was lost before that.
@@ -26,24 +26,26 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         // The cluster state of a cluster that was founded from its description begins with log entry 1.
         let founded = Index(1);
-        (founded.next().0..self.begun.0).all(is_first) && self.level() >= KNOWN_SINCE
+        (founded.next().0..self.term_start.0).all(is_first) && self.common_version() >= MIN_VERSION
     }
 
     /// The boards that are heard.
     #[must_use]
-    pub fn company(&self) -> BoardSet {
+    pub fn live_boards(&self) -> BoardSet {
         // B is at most 64.
         let boards = (0..B as u8).map(BoardId);
-        boards.filter(|it| self.heard_of(*it).is_some()).collect()
+        boards
+            .filter(|it| self.live_status(*it).is_some())
+            .collect()
     }
 
     /// Whether all is well between the boards, as far as this one knows: all voters are there, each board hears each other one by all networks that both are on, and has a lease. Else the
     /// cluster has better things to do than to balance itself.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
-        let mut seats = self.cluster_state.seats.iter();
-        let all_vote = seats.all(|(_, board, memory)| {
-            memory.0 != 0 && (board == self.board || self.heard_of(board).is_some())
+    pub fn is_fully_connected(&self) -> bool {
+        let mut membership = self.cluster_state.seats.iter();
+        let all_vote = membership.all(|(_, board, storage_id)| {
+            storage_id.0 != 0 && (board == self.board || self.live_status(board).is_some())
         });
         let boards = || self.cluster_state.boards().map(|it| it.0);
         let hears_all = |one: BoardId| boards().all(|it| it == one || self.hears(one, it));
@@ -54,15 +56,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let has_lease = |it: &Status| it.tenure.0 == 0 || it.leaseless_ms == 0;
         all_vote
             && boards().all(hears_all)
-            && self.heard().all(has_lease)
+            && self.live_statuses().all(has_lease)
             && (self.own_tenure().0 == 0 || self.lease.holds(self.now))
             && self.linked().all(has_link)
             && self.cut_off().is_empty()
     }
 
     /// Says what a guest wants of the cores, thousandths of one, if that is known: guests go where they would not wait for each other, if they can.
-    pub fn note_wants(&mut self, guest: GuestId, wants: Option<u16>) {
-        if let Some(place) = self.wants.get_mut(guest.at()) {
+    pub fn set_cpu_demand(&mut self, guest: GuestId, wants: Option<u16>) {
+        if let Some(place) = self.cpu_demand.get_mut(guest.at()) {
             *place = wants;
         }
     }
@@ -72,7 +74,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ///
     /// # Panics
     /// If it is anything else.
-    pub fn steer(&mut self, command: Command, out: &mut dyn Sink) -> bool {
+    pub fn propose_balancing(&mut self, command: Command, out: &mut dyn Sink) -> bool {
         assert!(
             matches!(
                 command,
@@ -84,6 +86,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             ),
             "what else is to be done follows from the ledger"
         );
-        self.may_steer() && self.propose(command, out)
+        self.may_balance() && self.propose(command, out)
     }
 }

@@ -3,7 +3,7 @@
 use super::paths::by_link;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Micros};
-use crate::lease::{Promise, Under};
+use crate::lease::{Promise, PromiseBasis};
 use crate::limits::BOARDS_MAX;
 use crate::state::readiness::VolumeReport;
 use crate::state::types::Board;
@@ -17,16 +17,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Node<A, B, G, D, L>
 {
     /// Sends the heartbeat that is due, and does what is to be done as often.
-    pub(super) fn beat(&mut self, out: &mut dyn Sink) {
+    pub(super) fn send_heartbeat(&mut self, out: &mut dyn Sink) {
         // After a pause the rhythm starts anew; it does not catch up.
-        let planned = self.beat_at.after(self.heartbeat);
-        self.beat_at = if planned <= self.now {
+        let planned = self.heartbeat_at.after(self.heartbeat);
+        self.heartbeat_at = if planned <= self.now {
             self.now.after(self.heartbeat)
         } else {
             planned
         };
         self.retire_former_key();
-        self.tend_recovery(out);
+        self.poll_recovery(out);
         let status = self.status();
         let mut scratch = [0; ECHO * BOARDS_MAX];
         let note = self.announce_durable().or_else(|| self.edition_note());
@@ -36,13 +36,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             &Message::Heartbeat(status.clone(), echoes),
             out,
         );
-        self.send_copies(&status, echoes, out);
+        self.send_unicast_heartbeats(&status, echoes, out);
         self.promise_to_self(&status);
         self.introduce(out);
-        self.ask_to_join(out);
-        self.push_forwards(out);
+        self.request_join(out);
+        self.poll_forwards(out);
         self.save_announced_if_due(out);
-        self.stirred = true;
+        self.dirty = true;
     }
 
     /// What this board says about itself now.
@@ -55,7 +55,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Status {
             speaks: crate::wire::frame::NEWEST,
             era: self.era,
-            memory: self.memory,
+            memory: self.storage_id,
             term: self.term,
             role: self.role,
             // One that has no vote, or recovers, does not stand when its leader is lost, and would follow it for ever.
@@ -66,14 +66,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             last: self.log.last(),
             last_term: self.log.last_term(),
             votes: self.may_vote(),
-            reforming: self.founding.reform.is_some(),
+            reforming: self.bootstrap.reform.is_some(),
             tenure: self.own_tenure(),
             stamp: self.now,
             leaseless_ms: u16::try_from(leaseless).unwrap_or(u16::MAX),
             config_at: self.config_at,
             // One that is being fenced stays unwanted even when it is heard again: the log cannot go on before promises to it end.
             unwanted: if self.role == Role::Leader {
-                self.unwanted | self.pending_fences
+                self.to_fence | self.pending_fences
             } else {
                 BoardSet(0)
             },
@@ -88,7 +88,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         scratch: &'a mut [u8; ECHO * BOARDS_MAX],
     ) -> &'a [u8] {
         let mut to = Writer::new(scratch);
-        let tells = self.level() >= UNICAST_SINCE;
+        let tells = self.common_version() >= UNICAST_SINCE;
         for (at, peer) in self.peers.iter().enumerate() {
             let Some(status) = peer.status.as_ref() else {
                 continue;
@@ -96,11 +96,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let echo = Echo {
                 // B is at most 64.
                 board: BoardId(at as u8),
-                heard: peer.detector.hears(self.now),
+                heard: peer.detector.is_alive(self.now),
                 promised: peer.promised,
-                unicast: tells && peer.unicast.is_alone(self.now),
+                unicast: tells && peer.unicast.is_unicast_only(self.now),
                 paths: match tells && self.links.has(BoardId(at as u8)) {
-                    true => peer.courses.paths(self.now),
+                    true => peer.histories.paths(self.now),
                     false => Paths::Untold,
                 },
                 incarnation: peer.incarnation,
@@ -138,11 +138,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ) -> bool {
         self.may_vote()
             && self.recovery.is_none()
-            && self.founding.reform.is_none()
+            && self.bootstrap.reform.is_none()
             && status.era == self.era
             && status.tenure.0 != 0
             && !self.pending_fences.has(board)
-            && !self.unwanted.has(board)
+            && !self.to_fence.has(board)
             && self.cluster_state.board(board).is_some_and(|entry| {
                 entry.tenure == status.tenure && entry.incarnation == incarnation
             })
@@ -154,14 +154,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         self.promises
-            .promise(self.board, self.now.after(self.promise));
-        self.count_promise((self.board, self.memory), status, status.stamp);
+            .promise(self.board, self.now.after(self.promise_span));
+        self.count_promise((self.board, self.storage_id), status, status.stamp);
     }
 
     /// Counts a promise for the own heartbeat with `stamp`, by the voter that says `status` of itself. Returns whether the lease runs longer by it.
     fn count_promise(
         &mut self,
-        voter: (BoardId, crate::ids::Memory),
+        voter: (BoardId, crate::ids::StorageId),
         status: &Status,
         stamp: Micros,
     ) -> bool {
@@ -169,9 +169,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let same = self.log.term_at(status.last) == Some(status.last_term)
             || (self.log.last() < status.last && self.log.last_term() == status.last_term);
         let under = if status.config_at <= self.cluster_state.seats_at {
-            Under::Applied
+            PromiseBasis::Applied
         } else if status.config_at == self.config_at && same {
-            Under::Logged
+            PromiseBasis::Logged
         } else {
             return false;
         };
@@ -180,9 +180,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             stamp,
             under,
         };
-        let seats = (&self.cluster_state.seats, &self.config);
+        let membership = (&self.cluster_state.seats, &self.config);
         self.lease
-            .promised(&promise, seats, self.now, self.pace.lease())
+            .on_promise(&promise, membership, self.now, self.timing.lease())
     }
 
     pub(super) fn on_heartbeat(
@@ -197,12 +197,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         };
         self.newest_generation = self.newest_generation.max(status.era.generation);
-        if status.role == Role::Leader && !self.fits_era(status.era, out) {
+        if status.role == Role::Leader && !self.check_era(status.era, out) {
             return;
         }
         if self.role == Role::Leader && status.era == self.era && status.term > self.term {
             // Whoever has a newer term follows no older one. It stood with a majority's leave, so the cluster moves on to it.
-            self.follow(status.term, None, out);
+            self.become_follower(status.term, None, out);
         }
         let Some(peer) = self.peers.get_mut(board.at()) else {
             return;
@@ -215,10 +215,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // Overtaken by a newer one: nothing here is news.
             return;
         }
-        peer.detector.beat(now);
-        if status.reforming && self.founding.reform.is_none() {
+        peer.detector.on_heartbeat(now);
+        if status.reforming && self.bootstrap.reform.is_none() {
             // Whoever is reformed around counts on this when its heartbeat is echoed: no founding that was noted before is entered any more.
-            self.leave_founding(out);
+            self.withdraw_bootstrap_ack(out);
         }
         let promised = self.may_promise(board, incarnation, &status);
         if promised {
@@ -227,11 +227,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             #[cfg(not(feature = "mutations"))]
             let keeps = true;
             if keeps {
-                self.promises.promise(board, now.after(self.promise));
+                self.promises.promise(board, now.after(self.promise_span));
             }
         }
         if status.role == Role::Leader && status.era == self.era {
-            self.hear_leader(board, &status, out);
+            self.on_leader_heartbeat(board, &status, out);
         } else if self.leader == Some(board)
             && (status.era, status.term) == (self.era, self.term)
             && let Some(next) = status.leader
@@ -264,14 +264,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         for note in read_notes(echoes) {
             self.on_note(board, &note, out);
         }
-        self.note_answer(board, out);
+        self.on_recovery_answer(board, out);
     }
 
     /// Takes in a note from the heartbeat that `board` has just sent.
     fn on_note(&mut self, board: BoardId, note: &Note, out: &mut dyn Sink) {
         match *note {
             Note::Durable { index } => self.on_durable(board, index),
-            Note::Behind { memory, index } => self.on_behind(board, memory, index, out),
+            Note::Behind {
+                memory: storage_id,
+                index,
+            } => self.on_behind(board, storage_id, index, out),
             Note::Edition { edition } => self.peers[board.at()].edition = edition,
             Note::Volumes { report } => self.peers[board.at()].volumes = report,
             Note::ReturnBlocked { .. } => {}
@@ -301,18 +304,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let Some(echo) = own else { return hears };
         if let Some(peer) = self.peers.get_mut(board.at()) {
             let stamp = echo.stamp.min(self.now);
-            peer.unicast.take_echo(&echo, stamp > peer.echoed, self.now);
+            peer.unicast.on_echo(&echo, stamp > peer.echoed, self.now);
             peer.echoed = peer.echoed.max(stamp);
             peer.reached = echo.paths;
         }
         if echo.promised && status.era == self.era {
             #[cfg(feature = "mutations")]
-            let memory = self.counted_memory(&self.cluster_state.seats, board, status.memory);
+            let storage_id =
+                self.counted_storage_id(&self.cluster_state.seats, board, status.memory);
             #[cfg(not(feature = "mutations"))]
-            let memory = status.memory;
-            let longer = self.count_promise((board, memory), status, echo.stamp);
+            let storage_id = status.memory;
+            let longer = self.count_promise((board, storage_id), status, echo.stamp);
             if longer && self.froze_at >= self.confirmed {
-                self.stirred = true;
+                self.dirty = true;
             }
         }
         hears
@@ -320,40 +324,40 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The memory for which `board` is counted: its own, unless a test makes amnesiacs count.
     #[cfg(feature = "mutations")]
-    pub(super) fn counted_memory(
+    pub(super) fn counted_storage_id(
         &self,
-        seats: &crate::state::types::Seats,
+        membership: &crate::state::types::Membership,
         board: BoardId,
-        memory: crate::ids::Memory,
-    ) -> crate::ids::Memory {
+        storage_id: crate::ids::StorageId,
+    ) -> crate::ids::StorageId {
         if self.mutated(super::Mutation::AmnesiacCounts) {
-            seats.memory(board).unwrap_or(memory)
+            membership.storage_id(board).unwrap_or(storage_id)
         } else {
-            memory
+            storage_id
         }
     }
 
     /// A leader's heartbeat, in this era.
-    fn hear_leader(&mut self, board: BoardId, status: &Status, out: &mut dyn Sink) {
+    fn on_leader_heartbeat(&mut self, board: BoardId, status: &Status, out: &mut dyn Sink) {
         if status.term < self.term {
             return;
         }
         if status.term > self.term || self.leader != Some(board) {
-            self.follow(status.term, Some(board), out);
+            self.become_follower(status.term, Some(board), out);
         }
         self.leader_heard = self.now;
         self.era_heard = self.now;
-        self.unwanted = status.unwanted;
-        self.rest_election();
-        self.confirm(status.commit);
+        self.to_fence = status.unwanted;
+        self.reset_election_timer();
+        self.confirm_ownership(status.commit);
         self.commit_to(status.commit.min(self.verified), out);
     }
 
     /// A leader has told what is agreed: if this board has applied all of it, its copies may go on.
-    pub(super) fn confirm(&mut self, commit: crate::ids::Index) {
+    pub(super) fn confirm_ownership(&mut self, commit: crate::ids::Index) {
         if commit <= self.cluster_state.index {
             if self.confirmed <= self.froze_at {
-                self.stirred = true;
+                self.dirty = true;
             }
             self.confirmed = self.now;
         }

@@ -3,13 +3,15 @@
 use core::cmp::Reverse;
 
 use super::durable::Announced;
-use super::state::{Founding, Peer};
+use super::state::{BootstrapState, Peer};
 use super::{Effect, Node, Sink};
-use crate::ids::{BoardId, BoardSet, Era, Index, Memory, Term};
-use crate::state::types::{EventKind, Origin, Outcome, Phase, Reason, RequestId, Seats};
+use crate::ids::{BoardId, BoardSet, Era, Index, StorageId, Term};
+use crate::state::types::{EventKind, Membership, Origin, Outcome, Phase, Reason, RequestId};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::VERSION;
-use crate::wire::message::{Found, Message, Noted, PROPOSE_SINCE, Propose, Role, Status};
+use crate::wire::message::{
+    Bootstrap, BootstrapAck, BootstrapProposal, Message, PROPOSE_SINCE, Role, Status,
+};
 
 /// Ownership epochs of a history begin at its generation, shifted so far.
 const GENERATION_SHIFT: u32 = 32;
@@ -21,34 +23,34 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// for long.
     fn is_blank_voter(&self) -> bool {
         let silence = self.now.since(self.leader_heard);
-        (self.era.is_blank() || silence > self.pace.era_patience())
-            && self.virgin
-            && self.memory != Memory(0)
-            && self.now >= self.free_at
-            && self.cluster_state.seats.memory(self.board).is_some()
+        (self.era.is_blank() || silence > self.timing.era_timeout())
+            && self.has_initial_state
+            && self.storage_id != StorageId(0)
+            && self.now >= self.old_promises_end
+            && self.cluster_state.seats.storage_id(self.board).is_some()
     }
 
     /// Whether this voter has no entry of any history, and every promise that it may have given has run out.
     fn remembers_nothing(&self) -> bool {
         (self.log.last(), self.cluster_state.index) == (Index(0), Index(0))
-            && self.now >= self.free_at
+            && self.now >= self.old_promises_end
             && self.now >= self.promises.all_free_at()
     }
 
     /// Proposes a founding, when it is this board's turn and everybody is there.
-    pub(super) fn keep_founding(&mut self, out: &mut dyn Sink) {
-        if self.founding.reform.is_some() {
-            return self.keep_reform(out);
+    pub(super) fn poll_bootstrap(&mut self, out: &mut dyn Sink) {
+        if self.bootstrap.reform.is_some() {
+            return self.poll_reform(out);
         }
-        if self.now < self.beat_at {
+        if self.now < self.heartbeat_at {
             return;
         }
         if !self.is_blank_voter() {
-            return self.keep_return(out);
+            return self.poll_auto_reform(out);
         }
-        let patience = self.pace.era_patience();
-        let yielded_at = self.founding.yielded_at;
-        if yielded_at.is_some_and(|at| self.now.since(at) < patience) {
+        let timeout = self.timing.era_timeout();
+        let yielded_at = self.bootstrap.yielded_at;
+        if yielded_at.is_some_and(|at| self.now.since(at) < timeout) {
             return;
         }
         // Boards of version 5 do not yield: of those that have their package's cluster state the first one founds.
@@ -56,70 +58,70 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let peer = self.peers.get(board.at()).filter(|_| board < self.board);
             let peer = peer.filter(|peer| peer.version() < PROPOSE_SINCE);
             let status = peer.and_then(|peer| peer.status.as_ref());
-            status.is_some_and(|status| status.era.is_blank() && status.memory != Memory(0))
+            status.is_some_and(|status| status.era.is_blank() && status.memory != StorageId(0))
         };
         if self
             .cluster_state
             .seats
             .iter()
-            .any(|seat| comes_first(seat.1))
+            .any(|slot| comes_first(slot.1))
         {
             return;
         }
-        let Some(seats) = self.everybody() else {
+        let Some(membership) = self.blank_membership() else {
             return;
         };
-        let own = self.founding.answers.has(self.board);
-        let noted = self.founding.noted.filter(|_| own);
-        let current = noted.filter(|(_, noted)| *noted == seats);
+        let own = self.bootstrap.acks.has(self.board);
+        let noted = self.bootstrap.accepted.filter(|_| own);
+        let current = noted.filter(|(_, noted)| *noted == membership);
         let era = match current {
             Some((era, _)) => era,
             None => {
                 let era = Era {
                     generation: self.newest_generation + 1,
-                    nonce: self.random.name(),
+                    nonce: self.random.nonzero(),
                 };
-                self.founding = Founding {
-                    noted: Some((era, seats)),
-                    answers: BoardSet(self.board.bit()),
-                    ..Founding::NONE
+                self.bootstrap = BootstrapState {
+                    accepted: Some((era, membership)),
+                    acks: BoardSet(self.board.bit()),
+                    ..BootstrapState::NONE
                 };
                 era
             }
         };
-        let found = Found {
+        let found = Bootstrap {
             era,
-            seats,
+            seats: membership,
             manifest: self.manifest,
         };
         let own = self.board;
-        for (_, board, _) in seats.iter().filter(|seat| seat.1 != own) {
+        for (_, board, _) in membership.iter().filter(|slot| slot.1 != own) {
             let version = self.peers.get(board.at()).map_or(VERSION, Peer::version);
             let found = found.clone();
             let message = if version < PROPOSE_SINCE {
                 Message::Found(found)
             } else {
                 let edition = self.edition;
-                Message::Propose(Propose {
+                Message::Propose(BootstrapProposal {
                     found,
                     edition,
-                    ledger: self.first_sum,
+                    ledger: self.initial_checksum,
                 })
             };
             self.send_board(board, &message, out);
         }
-        self.complete_founding(out);
+        self.complete_bootstrap(out);
     }
 
     /// The memories of all configured voters, if each is there, remembers nothing, and has the same package, or may have an older one.
-    fn everybody(&self) -> Option<Seats> {
-        if self.hears_a_memory() {
+    fn blank_membership(&self) -> Option<Membership> {
+        if self.hears_existing_cluster() {
             return None;
         }
-        let mut seats = self.cluster_state.seats;
+        let mut membership = self.cluster_state.seats;
         for (_, board, _) in self.cluster_state.seats.iter() {
             if board == self.board {
-                seats = seats.with(board, self.memory);
+                membership = membership.with(board, self.storage_id);
                 continue;
             }
             let peer = self.peers.get(board.at())?;
@@ -129,168 +131,180 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let blank = status.last == Index(0)
                 && status.leader.is_none()
                 && (may_follow || status.manifest == self.manifest)
-                && peer.detector.hears(self.now);
+                && peer.detector.is_alive(self.now);
             if !blank {
                 return None;
             }
-            seats = seats.with(board, status.memory);
+            membership = membership.with(board, status.memory);
         }
-        Some(seats)
+        Some(membership)
     }
 
     /// Whether somebody is heard who remembers a cluster and votes there, or is about to go on with one, whatever this package says of him: nobody may found another beside that.
-    fn hears_a_memory(&self) -> bool {
+    fn hears_existing_cluster(&self) -> bool {
         // Another may still have a lease by what this one's former life has promised, if that cluster was more patient.
         let is_leased = |it: &Status| it.tenure.0 != 0 && it.leaseless_ms == 0;
-        self.heard()
+        self.live_statuses()
             .any(|it| it.reforming || is_leased(it) || it.votes && it.last.0 > 0)
     }
 
     /// What all say of themselves who are heard.
-    pub(super) fn heard(&self) -> impl Iterator<Item = &Status> {
-        self.peers.iter().filter_map(|peer| self.said_by(peer))
+    pub(super) fn live_statuses(&self) -> impl Iterator<Item = &Status> {
+        self.peers
+            .iter()
+            .filter_map(|peer| self.status_if_live(peer))
     }
 
     /// What this board says of itself, if it is heard.
-    pub(super) fn heard_of(&self, board: BoardId) -> Option<&Status> {
+    pub(super) fn live_status(&self, board: BoardId) -> Option<&Status> {
         self.peers
             .get(board.at())
-            .and_then(|peer| self.said_by(peer))
+            .and_then(|peer| self.status_if_live(peer))
     }
 
-    fn said_by<'a>(&self, peer: &'a Peer) -> Option<&'a Status> {
-        let is_heard = peer.detector.hears(self.now);
+    fn status_if_live<'a>(&self, peer: &'a Peer) -> Option<&'a Status> {
+        let is_heard = peer.detector.is_alive(self.now);
         peer.status.as_ref().filter(|_| is_heard)
     }
 
     /// Takes back the answer that this voter gave to a founding: whoever founds by it counts on a memory that is no more.
-    pub(super) fn leave_founding(&mut self, out: &mut dyn Sink) {
-        let noted = self.founding.noted.is_some();
-        self.founding = Founding::NONE;
+    pub(super) fn withdraw_bootstrap_ack(&mut self, out: &mut dyn Sink) {
+        let noted = self.bootstrap.accepted.is_some();
+        self.bootstrap = BootstrapState::NONE;
         // One that was given a history since needs its memory there.
         if noted && (self.log.last(), self.cluster_state.index) == (Index(0), Index(0)) {
-            let memory = self.new_memory();
-            self.leave_history(memory);
-            self.persist_anew(out);
+            let storage_id = self.new_storage_id();
+            self.leave_era(storage_id);
+            self.restart_journal(out);
         }
     }
 
     /// From a board of version 5.
-    pub(super) fn on_found(&mut self, board: BoardId, found: &Found, out: &mut dyn Sink) {
+    pub(super) fn on_bootstrap(&mut self, board: BoardId, found: &Bootstrap, out: &mut dyn Sink) {
         if found.manifest == self.manifest {
-            self.note_founding(board, found, (true, board < self.board), out);
+            self.accept_bootstrap(board, found, (true, board < self.board), out);
         }
     }
 
     /// Another description counts if it is newer and has the same voters: of two that name others, each could found a cluster without the other's voters.
-    pub(super) fn on_propose(&mut self, board: BoardId, propose: &Propose, out: &mut dyn Sink) {
-        let Propose {
+    pub(super) fn on_bootstrap_proposal(
+        &mut self,
+        board: BoardId,
+        propose: &BootstrapProposal,
+        out: &mut dyn Sink,
+    ) {
+        let BootstrapProposal {
             found,
             edition,
             ledger: state,
         } = propose;
-        let is_own_cluster_state = *state == self.first_sum;
+        let is_own_cluster_state = *state == self.initial_checksum;
         // One that was told of a history, and forgot it, has its own package's cluster state no more.
-        let follows = *edition > self.edition || !self.virgin;
-        let comes_first =
-            (*edition, Reverse(board)) > (self.edition, Reverse(self.board)) || !self.virgin;
+        let follows = *edition > self.edition || !self.has_initial_state;
+        let comes_first = (*edition, Reverse(board)) > (self.edition, Reverse(self.board))
+            || !self.has_initial_state;
         if found.manifest == self.manifest
-            || follows && found.seats.boards() == self.described.boards()
+            || follows && found.seats.boards() == self.configured_membership.boards()
         {
-            self.note_founding(board, found, (is_own_cluster_state, comes_first), out);
+            self.accept_bootstrap(board, found, (is_own_cluster_state, comes_first), out);
         }
     }
 
     /// Notes a founding, if this voter remembers nothing, and says so. While this board proposes one itself, it yields to those only that come first.
-    fn note_founding(
+    fn accept_bootstrap(
         &mut self,
         board: BoardId,
-        found: &Found,
+        found: &Bootstrap,
         (is_own_cluster_state, comes_first): (bool, bool),
         out: &mut dyn Sink,
     ) {
-        let names_us = found.seats.memory(self.board) == Some(self.memory);
+        let names_us = found.seats.storage_id(self.board) == Some(self.storage_id);
         // One that has joined a history, and has a leader there, is about to receive it.
         let is_led = !self.era.is_blank() && self.hears_leader();
-        let proposes = self.founding.answers.has(self.board);
-        if self.founding.reform.is_some()
+        let proposes = self.bootstrap.acks.has(self.board);
+        if self.bootstrap.reform.is_some()
             || is_led
             || !self.remembers_nothing()
             || !names_us
-            || self.hears_a_memory()
+            || self.hears_existing_cluster()
             || found.era.is_blank()
             || proposes && !comes_first
         {
             return;
         }
         let noted = Some((found.era, found.seats));
-        if self.founding.noted != noted {
-            self.founding = Founding {
-                noted,
-                yielded_at: self.founding.yielded_at,
-                ..Founding::NONE
+        if self.bootstrap.accepted != noted {
+            self.bootstrap = BootstrapState {
+                accepted: noted,
+                yielded_at: self.bootstrap.yielded_at,
+                ..BootstrapState::NONE
             };
         }
-        self.founding.is_own_cluster_state = is_own_cluster_state;
+        self.bootstrap.is_own_cluster_state = is_own_cluster_state;
         if comes_first {
-            self.founding.yielded_at = Some(self.now);
+            self.bootstrap.yielded_at = Some(self.now);
         }
         self.send_board(
             board,
-            &Message::Noted(Noted {
+            &Message::Noted(BootstrapAck {
                 era: found.era,
-                memory: self.memory,
+                memory: self.storage_id,
             }),
             out,
         );
     }
 
-    pub(super) fn on_noted(&mut self, board: BoardId, noted: &Noted, out: &mut dyn Sink) {
-        let Some((era, seats)) = self.founding.noted else {
+    pub(super) fn on_bootstrap_ack(
+        &mut self,
+        board: BoardId,
+        noted: &BootstrapAck,
+        out: &mut dyn Sink,
+    ) {
+        let Some((era, membership)) = self.bootstrap.accepted else {
             return;
         };
         // Only a founder has answers to collect; its own is the first.
-        let own = self.founding.answers.has(self.board);
+        let own = self.bootstrap.acks.has(self.board);
         if own
             && self.is_blank_voter()
             && noted.era == era
-            && seats.memory(board) == Some(noted.memory)
+            && membership.storage_id(board) == Some(noted.memory)
         {
-            self.founding.answers.set(board, true);
-            self.complete_founding(out);
+            self.bootstrap.acks.set(board, true);
+            self.complete_bootstrap(out);
         }
     }
 
-    fn complete_founding(&mut self, out: &mut dyn Sink) {
-        let Some((era, seats)) = self.founding.noted else {
+    fn complete_bootstrap(&mut self, out: &mut dyn Sink) {
+        let Some((era, membership)) = self.bootstrap.accepted else {
             return;
         };
-        let answered = seats
+        let answered = membership
             .iter()
-            .all(|(_, board, _)| self.founding.answers.has(board));
+            .all(|(_, board, _)| self.bootstrap.acks.has(board));
         // Whoever is to be reformed around has said so before it counts on this board's being blank.
-        if answered && self.everybody() == Some(seats) {
-            self.enter_first(era, seats, Reason::None, out);
-            self.lead_first(out);
+        if answered && self.blank_membership() == Some(membership) {
+            self.begin_era(era, membership, Reason::None, out);
+            self.lead_first_term(out);
         }
     }
 
-    /// Begins the history `era` with the cluster state as it stands and these seats.
-    pub(super) fn enter_first(
+    /// Begins the history `era` with the cluster state as it stands and these voter slots.
+    pub(super) fn begin_era(
         &mut self,
         era: Era,
-        seats: Seats,
+        membership: Membership,
         reason: Reason,
         out: &mut dyn Sink,
     ) {
         self.era = era;
         self.newest_generation = self.newest_generation.max(era.generation);
-        self.founding = Founding::NONE;
+        self.bootstrap = BootstrapState::NONE;
         (self.recovery, self.announced) = (None, Announced::NONE);
-        self.virgin = false;
+        self.has_initial_state = false;
         self.cluster_state.index = self.cluster_state.index.next();
         self.cluster_state.term = Term(1);
-        self.cluster_state.seats = seats;
+        self.cluster_state.seats = membership;
         self.cluster_state.seats_at = self.cluster_state.index;
         // Epochs grow from one history to the next, so that nobody obeys what an older one left behind.
         for place in &mut self.cluster_state.guests {
@@ -307,22 +321,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
         }
         // All voters found it together, and the first proposed it; in a reform there is no other.
-        let founder = seats.members().map(|(_, board, _)| board).min();
+        let founder = membership.members().map(|(_, board, _)| board).min();
         let founder = founder.unwrap_or(self.board);
         self.cluster_state
             .record_event(EventKind::Founded, reason, founder, None);
         self.log.restart(self.cluster_state.index, Term(1));
         self.commit = self.cluster_state.index;
-        (self.term, self.voted) = (Term(1), None);
+        (self.term, self.voted_for) = (Term(1), None);
         self.find_config();
         self.find_fences();
         self.after_apply();
-        self.persist_anew(out);
+        self.restart_journal(out);
     }
 
     /// The founder is the first leader: it votes for itself, and nobody else stands in the first term.
-    pub(super) fn lead_first(&mut self, out: &mut dyn Sink) {
-        self.voted = Some(self.board);
+    pub(super) fn lead_first_term(&mut self, out: &mut dyn Sink) {
+        self.voted_for = Some(self.board);
         self.persist_vote(out);
         self.role = Role::Leader;
         self.leader = Some(self.board);
@@ -331,7 +345,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whether a leader's message belongs to this board's history; joins it, or leaves the own one for it, by the rules.
-    pub(super) fn fits_era(&mut self, era: Era, out: &mut dyn Sink) -> bool {
+    pub(super) fn check_era(&mut self, era: Era, out: &mut dyn Sink) -> bool {
         if era == self.era {
             return !era.is_blank();
         }
@@ -346,16 +360,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.counters.eras_left += 1;
             self.destroy_copies(out);
             // The founders of that one count on the memory that it had.
-            let noted = self.founding.noted.is_some_and(|(noted, _)| noted == era);
-            let memory = if noted {
-                self.memory
+            let noted = self
+                .bootstrap
+                .accepted
+                .is_some_and(|(noted, _)| noted == era);
+            let storage_id = if noted {
+                self.storage_id
             } else {
-                self.new_memory()
+                self.new_storage_id()
             };
-            if self.virgin {
-                self.leave_history(memory);
+            if self.has_initial_state {
+                self.leave_era(storage_id);
             } else {
-                self.forget(memory);
+                self.reset_replicated_state(storage_id);
             }
             return self.join_era(era, out);
         }
@@ -366,42 +383,42 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// the other has been heard. There are two only when the operator reformed around a board that knew less than others
     /// who were off, and has vouched for that.
     fn may_yield(&mut self, era: Era) -> bool {
-        let (other, since, last) = self.foreign;
-        let goes_on = other == era && self.now.since(last) <= self.pace.era_patience();
+        let (other, since, last) = self.foreign_era;
+        let goes_on = other == era && self.now.since(last) <= self.timing.era_timeout();
         let since = if goes_on { since } else { self.now };
-        self.foreign = (era, since, self.now);
+        self.foreign_era = (era, since, self.now);
         !self.lease.holds(self.now)
-            && self.now.since(self.era_heard) > self.pace.era_patience()
-            && self.now.since(since) > self.pace.era_patience()
+            && self.now.since(self.era_heard) > self.timing.era_timeout()
+            && self.now.since(since) > self.timing.era_timeout()
             && self.role != Role::Leader
     }
 
     fn join_era(&mut self, era: Era, out: &mut dyn Sink) -> bool {
-        if let Some((noted, seats)) = self.founding.noted
+        if let Some((noted, membership)) = self.bootstrap.accepted
             && noted == era
-            && self.founding.is_own_cluster_state
-            && self.virgin
+            && self.bootstrap.is_own_cluster_state
+            && self.has_initial_state
         {
-            self.enter_first(era, seats, Reason::None, out);
+            self.begin_era(era, membership, Reason::None, out);
             return true;
         }
         // A newcomer, or a founder with an older package: the leader will send everything.
-        self.founding = Founding::NONE;
+        self.bootstrap = BootstrapState::NONE;
         self.era = era;
-        if !self.virgin {
+        if !self.has_initial_state {
             self.cluster_state.clear();
         }
-        (self.config, self.config_at, self.newcomer) = (Seats::NONE, Index(0), None);
+        (self.config, self.config_at, self.newcomer) = (Membership::NONE, Index(0), None);
         self.log.restart(Index(0), Term(0));
         self.commit = Index(0);
-        (self.term, self.voted) = (Term(0), None);
+        (self.term, self.voted_for) = (Term(0), None);
         self.staging_free();
-        self.persist_anew(out);
+        self.restart_journal(out);
         true
     }
 
     /// Tells whoever asked.
-    pub(super) fn tell(
+    pub(super) fn send_outcome(
         &mut self,
         id: &RequestId,
         outcome: Outcome,

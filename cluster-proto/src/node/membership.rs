@@ -1,10 +1,10 @@
-//! Who votes: voters that lost their memory get their seats back, others take the seats of boards that were removed, and once all are packed from another description the
-//! seats follow that. One seat changes at a time.
+//! Who votes: voters that lost their memory get their voter slots back, others take the voter slots of boards that were removed, and once all are packed from another description the
+//! voter slots follow that. One voter slot changes at a time.
 
 use super::{Node, Sink};
-use crate::ids::{BoardId, Memory};
-use crate::limits::{INTRODUCTION_GAP, SEATS};
-use crate::state::types::{Command, Operation, RequestId, Seats};
+use crate::ids::{BoardId, StorageId};
+use crate::limits::{INTRODUCTION_GAP, VOTER_SLOTS};
+use crate::state::types::{Command, Membership, Operation, RequestId};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::VERSION;
 
@@ -12,25 +12,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Node<A, B, G, D, L>
 {
     /// As leader, proposes the next change, once the one before is agreed.
-    pub(super) fn watch_seats(&mut self, out: &mut dyn Sink) {
+    pub(super) fn poll_membership(&mut self, out: &mut dyn Sink) {
         // A voter may hold a fence back for longer than a lease lasts. It would not know of a configuration behind it, and no promise under that would count for it.
         let is_fencing = !self.pending_fences.is_empty();
         if self.config_at > self.commit || self.is_removing() || is_fencing {
             return;
         }
-        let Some((seats, board)) = self.next_seats() else {
+        let Some((membership, board)) = self.next_membership() else {
             return;
         };
         if board == self.board {
-            // Whoever has no seat cannot lead: another voter removes this one's.
+            // Whoever has no voter slot cannot lead: another voter removes this one's.
             if let Some(next) = self.next_leader() {
-                self.leave_lead_to(next, out);
+                self.transfer_leadership(next, out);
             }
             return;
         }
         self.propose(
             Command::Configure {
-                seats,
+                seats: membership,
                 previous: self.config_at,
                 board,
             },
@@ -38,7 +38,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         );
     }
 
-    /// Whether a board is to be removed by what the log has and the cluster state has not: it would be given a seat that nobody takes from it.
+    /// Whether a board is to be removed by what the log has and the cluster state has not: it would be given a voter slot that nobody takes from it.
     fn is_removing(&self) -> bool {
         let dismisses = |command: &Command| {
             let Command::Operate { operation, .. } = command else {
@@ -50,63 +50,72 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         waiting.any(|(_, entry)| dismisses(&entry.decree))
     }
 
-    /// The next configuration, and whose seat is another in it. Whoever is gone loses its seat first, since it helps nobody to agree; whoever is still here
+    /// The next configuration, and whose voter slot is another in it. Whoever is gone loses its voter slot first, since it helps nobody to agree; whoever is still here
     /// keeps its own until all others have theirs.
-    fn next_seats(&self) -> Option<(Seats, BoardId)> {
-        let (seats, goal) = (self.config, self.voters());
+    fn next_membership(&self) -> Option<(Membership, BoardId)> {
+        let (membership, goal) = (self.config, self.desired_voters());
         let goal = goal.as_ref();
-        let is_to_vote = |board: BoardId| goal.is_none_or(|goal| goal.memory(board).is_some());
+        let is_to_vote = |board: BoardId| goal.is_none_or(|goal| goal.storage_id(board).is_some());
         let returned = || {
-            let back = |(_, board, memory)| Some((board, memory, self.caught_up(board)?));
-            let mut all = seats.iter().filter_map(back);
-            let (board, holder, memory) = all.find(|it| it.1 != it.2 && is_to_vote(it.0))?;
-            let next = if holder.0 == 0 { memory } else { Memory(0) };
+            let back = |(_, board, storage_id)| Some((board, storage_id, self.caught_up(board)?));
+            let mut all = membership.iter().filter_map(back);
+            let (board, holder, storage_id) = all.find(|it| it.1 != it.2 && is_to_vote(it.0))?;
+            let next = if holder.0 == 0 {
+                storage_id
+            } else {
+                StorageId(0)
+            };
             #[cfg(feature = "mutations")]
             let next = if self.mutated(super::Mutation::AmnesiacCounts) {
-                memory
+                storage_id
             } else {
                 next
             };
-            Some((seats.with(board, next), board))
+            Some((membership.with(board, next), board))
         };
         let surplus = |here: bool| {
             let is_here = |board| board == self.board || self.hears(self.board, board);
-            let mut all = seats.iter().map(|seat| seat.1);
+            let mut all = membership.iter().map(|slot| slot.1);
             let board = all.find(|board| !is_to_vote(*board) && is_here(*board) == here)?;
-            Some((seats.without(board), board))
+            Some((membership.without(board), board))
         };
         let lacking = || {
-            let named = goal.into_iter().flat_map(Seats::iter).map(|seat| seat.1);
+            let named = goal
+                .into_iter()
+                .flat_map(Membership::iter)
+                .map(|slot| slot.1);
             let known = named.filter(|board| self.cluster_state.board(*board).is_some());
-            known.filter(|board| seats.memory(*board).is_none())
+            known.filter(|board| membership.storage_id(*board).is_none())
         };
         let new = || {
             lacking().find_map(|board| {
-                let memory = self.caught_up(board)?;
-                let mut seats = seats;
-                seats.add(board).then(|| (seats.with(board, memory), board))
+                let storage_id = self.caught_up(board)?;
+                let mut membership = membership;
+                membership
+                    .add(board)
+                    .then(|| (membership.with(board, storage_id), board))
             })
         };
-        let all_sit = seats.iter().count() == SEATS || lacking().next().is_none();
+        let all_sit = membership.iter().count() == VOTER_SLOTS || lacking().next().is_none();
         returned()
             .or_else(|| surplus(false))
             .or_else(new)
             .or_else(|| surplus(true).filter(|_| all_sit))
-            .filter(|(seats, _)| seats.taken() > 0)
+            .filter(|(membership, _)| membership.taken() > 0)
     }
 
-    /// Who is to vote; none: who has a seat now. Blank boards found a cluster as their packages say, and no majority may form without those whom these name. So the
-    /// seats follow the packages once all concerned have the same, and before that only in the place of boards that were removed: without them nobody founds by an old package.
-    fn voters(&self) -> Option<Seats> {
+    /// Who is to vote; none: who has a voter slot now. Blank boards found a cluster as their packages say, and no majority may form without those whom these name. So the
+    /// voter slots follow the packages once all concerned have the same, and before that only in the place of boards that were removed: without them nobody founds by an old package.
+    fn desired_voters(&self) -> Option<Membership> {
         let alike = |board: BoardId| {
-            let status = self.heard_of(board);
+            let status = self.live_status(board);
             board == self.board || status.is_some_and(|status| status.manifest == self.manifest)
         };
-        let (seated, described) = (self.config.boards(), self.described.boards());
+        let (seated, described) = (self.config.boards(), self.configured_membership.boards());
         let known = self.cluster_state.board_set();
         let concerned = seated | described;
         if known.covers(described) && (concerned & known).iter().all(alike) {
-            return Some(self.described);
+            return Some(self.configured_membership);
         }
         if known.covers(concerned) {
             return None;
@@ -120,10 +129,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             boards.filter(|board| self.caught_up(*board).is_some())
         };
         let stay = (seated & known).iter();
-        let mut voters = Seats::NONE;
+        let mut voters = Membership::NONE;
         // A witness is there to vote.
         for board in stay.chain(ready(true)).chain(ready(false)) {
-            if voters.memory(board).is_none() && voters.iter().count() < described.len() {
+            if voters.storage_id(board).is_none() && voters.iter().count() < described.len() {
                 voters.add(board);
             }
         }
@@ -131,23 +140,23 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// The memory of another board that is heard and has all that is agreed.
-    fn caught_up(&self, board: BoardId) -> Option<Memory> {
+    fn caught_up(&self, board: BoardId) -> Option<StorageId> {
         let peer = self.peers.get(board.at()).filter(|_| board != self.board)?;
         let (status, progress) = (peer.status.as_ref()?, &peer.progress);
         let ready = status.era == self.era
-            && peer.detector.hears(self.now)
-            && progress.memory == status.memory
+            && peer.detector.is_alive(self.now)
+            && progress.storage_id == status.memory
             && progress.matched >= self.commit;
         ready.then_some(status.memory)
     }
 
     /// Another voter that could lead.
     fn next_leader(&self) -> Option<BoardId> {
-        let voters = self.voters();
-        let stays = |board| voters.is_none_or(|voters| voters.memory(board).is_some());
-        let mut others = self.config.members().filter(|seat| seat.1 != self.board);
-        let next = others.find(|seat| stays(seat.1) && self.caught_up(seat.1) == Some(seat.2));
-        next.map(|seat| seat.1)
+        let voters = self.desired_voters();
+        let stays = |board| voters.is_none_or(|voters| voters.storage_id(board).is_some());
+        let mut others = self.config.members().filter(|slot| slot.1 != self.board);
+        let next = others.find(|slot| stays(slot.1) && self.caught_up(slot.1) == Some(slot.2));
+        next.map(|slot| slot.1)
     }
 
     /// Has the cluster take note of this board, if its cluster state does not know it: its package alone brings it in.
@@ -155,22 +164,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let unknown =
             self.cluster_state.index.0 > 0 && self.cluster_state.board(self.board).is_none();
         let is_outdated = self.edition < self.cluster_state.terms.edition;
-        let is_time = self.now >= self.introduced.after(INTRODUCTION_GAP);
-        if !unknown || is_outdated || !is_time || self.level() == VERSION {
+        let is_time = self.now >= self.introduced_at.after(INTRODUCTION_GAP);
+        if !unknown || is_outdated || !is_time || self.common_version() == VERSION {
             return;
         }
-        self.introduced = self.now;
+        self.introduced_at = self.now;
         let id = RequestId {
             operator: self.incarnation.0,
             request: self.now.0,
         };
-        let (name, witness) = self.own.clone();
+        let (name, witness) = self.identity.clone();
         let admit = Operation::Admit {
             board: self.board,
             name,
             witness,
             edition: self.edition,
         };
-        self.order(id, admit, None, out);
+        self.submit_operation(id, admit, None, out);
     }
 }

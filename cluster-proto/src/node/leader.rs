@@ -1,66 +1,66 @@
 //! What a leader does: watches the boards, fences the lost, lets boards and voters in, and gives guests to boards.
 
-use super::copy::is_of_board;
+use super::guest_copy::is_board_failure;
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Memory, Micros, Span};
-use crate::limits::{DETECT_MIN, LEASELESS_PATIENCE, REPORT_GAP};
+use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros, Span, StorageId};
+use crate::limits::{DETECT_MIN, LEASELESS_TIMEOUT, REPORT_GAP};
 use crate::placement::{Choice, PlacementHints, choose_except, choose_live_except, fits_except};
 use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
-use crate::wire::message::{HandOver, JoinMe, Report, Role};
+use crate::wire::message::{HandOver, JoinRequest, Report, Role};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
     /// Everything that is due now.
-    pub(super) fn lead(&mut self, out: &mut dyn Sink) {
+    pub(super) fn poll_leader(&mut self, out: &mut dyn Sink) {
         if self.now < self.lead_at {
             return;
         }
         self.lead_at = self.now.after(self.heartbeat);
-        self.agree(out);
-        if self.commit >= self.begun {
-            self.confirmed = self.confirmed.max(self.contact());
-            let away = self.watch_boards(out);
-            self.watch_seats(out);
-            self.watch_pace(out);
+        self.advance_commit(out);
+        if self.commit >= self.term_start {
+            self.confirmed = self.confirmed.max(self.last_quorum_contact());
+            let away = self.fence_lost_boards(out);
+            self.poll_membership(out);
+            self.propose_timing(out);
             self.watch_reachability(away, out);
             // One step at a time: a decision is taken on a cluster state that has all earlier ones in it.
             if self.cluster_state.index == self.log.last() && !self.log.is_full() {
                 self.place_guests(away, out);
-                self.date_events(out);
+                self.timestamp_events(out);
             }
-            self.agree(out);
+            self.advance_commit(out);
         }
-        self.spread(out);
+        self.broadcast_append(out);
         self.lead_at = self.lead_at.max(Micros(self.now.0 + 1));
     }
 
     /// Wants fenced who is lost, and fences whom no promise protects any more. Returns who is disarmed and away: such a board keeps its guests, and
     /// gets no others.
-    fn watch_boards(&mut self, out: &mut dyn Sink) -> BoardSet {
+    fn fence_lost_boards(&mut self, out: &mut dyn Sink) -> BoardSet {
         let mut away = BoardSet(0);
         for at in 0..B {
             // B is at most 64.
             let board = BoardId(at as u8);
-            let mut reason = self.lost(board);
+            let mut reason = self.loss_reason(board);
             // One that has forgotten its guests has none to keep.
             if self.is_disarmed(board) && reason != Some(Reason::Rebooted) {
                 away.set(board, reason.is_some());
                 reason = None;
             }
             let wanted = reason.is_some();
-            if wanted && !self.unwanted.has(board) {
+            if wanted && !self.to_fence.has(board) {
                 // Say so at once, so that promises end everywhere at the same time.
-                self.beat_at = self.beat_at.min(self.now);
+                self.heartbeat_at = self.heartbeat_at.min(self.now);
             }
-            self.unwanted.set(board, wanted);
+            self.to_fence.set(board, wanted);
             let Some(reason) = reason else { continue };
             if self.pending_fences.has(board) {
                 continue;
             }
             let tenure = self.cluster_state.tenure(board);
-            match self.holds_fence(board, tenure) {
+            match self.fence_delay(board, tenure) {
                 Some(wait) => self.lead_at = self.lead_at.min(self.now.after(wait)),
                 None => {
                     self.propose(
@@ -83,7 +83,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Why `board`, which is in, is lost to the cluster, if it is.
-    fn lost(&mut self, board: BoardId) -> Option<Reason> {
+    fn loss_reason(&mut self, board: BoardId) -> Option<Reason> {
         let entry = self.cluster_state.board(board)?;
         if entry.tenure.0 == 0 {
             return None;
@@ -105,7 +105,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return Some(Reason::Silent);
         }
         let unmet =
-            self.now.since(self.led_since) < self.quorum_patience() && peer.incarnation.0 == 0;
+            self.now.since(self.led_since) < self.quorum_timeout() && peer.incarnation.0 == 0;
         if unmet && !self.is_disarmed(board) {
             // A leader that has only just met its peers waits for this one to speak, before it fences it.
             return None;
@@ -116,28 +116,28 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .as_ref()
             .filter(|status| status.tenure == tenure);
         let leaseless = present.map_or(0, |status| u64::from(status.leaseless_ms));
-        let heard_here = peer.detector.hears(self.now);
+        let heard_here = peer.detector.is_alive(self.now);
         // Voters that have restarted promise only once they follow a leader, so the time before this one does not
         // count.
         let leaseless = Span::millis(leaseless).min(self.now.since(self.led_since));
-        if heard_here && leaseless > self.pace.scaled(LEASELESS_PATIENCE) {
+        if heard_here && leaseless > self.timing.scaled(LEASELESS_TIMEOUT) {
             return Some(Reason::Leaseless);
         }
         if let Some(deadline) = peer.detector.deadline().filter(|_| heard_here) {
             self.lead_at = self.lead_at.min(Micros(deadline.0 + 1));
         }
-        let listens_until = self.woke_at.after(self.pace.scaled(DETECT_MIN));
+        let listens_until = self.woke_at.after(self.timing.scaled(DETECT_MIN));
         if self.now < listens_until {
             // Whoever has just slept has heard nobody, and that says nothing of them.
             self.lead_at = self.lead_at.min(listens_until);
             return None;
         }
-        let heard = self.heard_by(board, heard_here);
+        let heard = self.voters_hearing(board, heard_here);
         (heard < self.config.majority()).then_some(Reason::Silent)
     }
 
     /// How many voters hear `board`, itself among them if it votes.
-    fn heard_by(&self, board: BoardId, heard_here: bool) -> usize {
+    fn voters_hearing(&self, board: BoardId, heard_here: bool) -> usize {
         let hears = |voter: BoardId| {
             if voter == self.board {
                 return heard_here;
@@ -145,21 +145,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let Some(peer) = self.peers.get(voter.at()) else {
                 return false;
             };
-            if !peer.detector.hears(self.now) {
+            if !peer.detector.is_alive(self.now) {
                 return false;
             }
             peer.hears.has(board)
         };
-        let counts =
-            |voter: BoardId, memory: Memory| voter == self.board || self.remembers(voter, memory);
-        let others = || self.config.members().filter(|seat| seat.1 != board);
+        let counts = |voter: BoardId, storage_id: StorageId| {
+            voter == self.board || self.has_storage_id(voter, storage_id)
+        };
+        let others = || self.config.members().filter(|slot| slot.1 != board);
         let heard = others()
-            .filter(|&(_, voter, memory)| counts(voter, memory) && hears(voter))
+            .filter(|&(_, voter, storage_id)| counts(voter, storage_id) && hears(voter))
             .count();
-        heard + usize::from(heard > 0 && self.config.members().any(|seat| seat.1 == board))
+        heard + usize::from(heard > 0 && self.config.members().any(|slot| slot.1 == board))
     }
 
-    pub(super) fn on_join(&mut self, board: BoardId, join: &JoinMe, out: &mut dyn Sink) {
+    pub(super) fn on_join(&mut self, board: BoardId, join: &JoinRequest, out: &mut dyn Sink) {
         if !self.leads() || join.era != self.era {
             return;
         }
@@ -264,17 +265,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Takes the most important step towards every guest being where it should be.
     fn place_guests(&mut self, away: BoardSet, out: &mut dyn Sink) {
         // Where guests are that is cut off from their network, they stay; others are not sent there.
-        let wants = self.wants;
+        let wants = self.cpu_demand;
         let avoid = PlacementHints {
             away: away | self.cut_off(),
             wants: &wants,
         };
         let placement = self.next_placement(avoid);
-        let departure = placement.or_else(|| self.next_departure(away, avoid));
+        let departure = placement.or_else(|| self.next_evacuation(away, avoid));
         if let Some(command) = departure.or_else(|| self.next_backup(avoid.away)) {
             match &command {
                 Command::Place { guest, .. } => self.backoff[guest.at()].tried(),
-                Command::Send { guest, .. } => self.move_backoff[guest.at()].tried(),
+                Command::Send { guest, .. } => self.migration_backoff[guest.at()].tried(),
                 Command::Back { guest, .. } => self.backup_backoff[guest.at()].tried(),
                 _ => {}
             }
@@ -289,14 +290,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let mut last = None;
         while let Some((priority, id)) = self.next_waiting(last) {
             last = Some((priority, id));
-            if !self.may_try(id) || self.awaits_replica(id) {
+            if !self.may_restart(id) || self.awaits_replica(id) {
                 continue;
             }
             let away = avoid.away | self.unready_boards(id);
             match choose_except(&self.cluster_state, id, PlacementHints { away, ..avoid }) {
                 Choice::Board(board) if self.endangers_backup(id, board) => {}
                 Choice::Board(board) if self.awaits_joining_board(id, board) => {}
-                Choice::Board(board) if !self.unwanted.has(board) && !cleared.has(board) => {
+                Choice::Board(board) if !self.to_fence.has(board) && !cleared.has(board) => {
                     let (epoch, tenure) = (
                         self.cluster_state.epoch(id),
                         self.cluster_state.tenure(board),
@@ -343,23 +344,23 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Whether a guest that failed so often may be tried again now. One that lost its place by no fault of its own waits for nothing.
-    fn may_try(&mut self, id: GuestId) -> bool {
+    fn may_restart(&mut self, id: GuestId) -> bool {
         let guest = self.cluster_state.guest(id);
-        let guest = guest.filter(|guest| !is_of_board(guest.reason));
+        let guest = guest.filter(|guest| !is_board_failure(guest.reason));
         let failures = guest.map_or(0, |guest| guest.failures);
         let until = self.backoff[id.at()].until(failures, self.now);
-        self.is_time(until)
+        self.is_due(until)
     }
 
     /// Whether a guest whose moves were given up so often may be moved now.
-    fn may_move(&mut self, id: GuestId) -> bool {
+    fn may_migrate(&mut self, id: GuestId) -> bool {
         let stays = self.cluster_state.guest(id).map_or(0, |guest| guest.stays);
-        let until = self.move_backoff[id.at()].until(stays, self.now);
-        self.is_time(until)
+        let until = self.migration_backoff[id.at()].until(stays, self.now);
+        self.is_due(until)
     }
 
     /// Whether a pause is over; if not, looks again when it is.
-    pub(super) fn is_time(&mut self, until: Micros) -> bool {
+    pub(super) fn is_due(&mut self, until: Micros) -> bool {
         if self.now < until {
             self.lead_at = self.lead_at.min(until);
         }
@@ -367,7 +368,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// The next guest that should leave a drained board, one after another. One whose board is away leaves when that is back, and nobody waits for it.
-    fn next_departure(&mut self, away: BoardSet, avoid: PlacementHints<'_>) -> Option<Command> {
+    fn next_evacuation(&mut self, away: BoardSet, avoid: PlacementHints<'_>) -> Option<Command> {
         let drains = |guest: &Guest| match &guest.moving {
             Some(order) => order.reason == Reason::Drained,
             None => guest.phase == Phase::Leaving && guest.reason == Reason::Drained,
@@ -381,11 +382,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return None;
         }
         // G is a small capacity, far below 65,536.
-        (0..G).find_map(|at| self.departure(GuestId(at as u16), away, avoid))
+        (0..G).find_map(|at| self.evacuation(GuestId(at as u16), away, avoid))
     }
 
     /// How a guest leaves its board, if that is drained: while it runs, or, where that cannot be, to be started elsewhere.
-    fn departure(
+    fn evacuation(
         &mut self,
         id: GuestId,
         away: BoardSet,
@@ -401,7 +402,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (epoch, reason) = (self.cluster_state.epoch(id), Reason::Drained);
         match choose_live_except(&self.cluster_state, id, avoid).filter(|_| movable) {
             Some(to) if self.endangers_backup(id, to) => None,
-            Some(to) => self.may_move(id).then(|| Command::Send {
+            Some(to) => self.may_migrate(id).then(|| Command::Send {
                 guest: id,
                 epoch,
                 to,

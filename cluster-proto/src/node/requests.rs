@@ -12,22 +12,24 @@ use crate::wire::frame::{Party, Recipient, SERVICES_SINCE, VERSION, VERSION_6};
 use crate::wire::message::{Answer, ECHO, Forward, Message, PageHead, Request, Role};
 
 /// How long a board tries to have a command agreed before it says that it cannot.
-const PATIENCE: Span = Span::millis(5_000);
+const TIMEOUT: Span = Span::millis(5_000);
 /// The same while there is no leader: an election takes a fraction of it. Below the turn that a tool gives a board, so that no other is asked for nothing.
-const LEADERLESS_PATIENCE: Span = Span::millis(1_500);
+const LEADERLESS_TIMEOUT: Span = Span::millis(1_500);
 /// Between two tries.
-const RETRY: Span = Span::millis(100);
+const RETRY_INTERVAL: Span = Span::millis(100);
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
     pub(super) fn on_request(&mut self, number: u8, request: Request, out: &mut dyn Sink) {
         match request {
-            Request::Order { id, operation } => self.order(id, operation, Some(number), out),
-            Request::Reform { id, lost } => self.order_reform(id, lost, Some(number), out),
-            Request::Show { from } => self.show(number, VERSION, from, out),
-            Request::ShowAll { from } => self.show(number, VERSION_6, from, out),
-            Request::ShowFor { version, from } => self.show(number, version, from, out),
+            Request::Order { id, operation } => {
+                self.submit_operation(id, operation, Some(number), out)
+            }
+            Request::Reform { id, lost } => self.request_reform(id, lost, Some(number), out),
+            Request::Show { from } => self.send_state_page(number, VERSION, from, out),
+            Request::ShowAll { from } => self.send_state_page(number, VERSION_6, from, out),
+            Request::ShowFor { version, from } => self.send_state_page(number, version, from, out),
             Request::ShowPeers {} => {
                 let mut scratch = [0; ECHO * BOARDS_MAX];
                 let echoes = self.write_echoes(self.return_blocked_note(), &mut scratch);
@@ -41,9 +43,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    fn show(&mut self, number: u8, version: u8, from: Cursor, out: &mut dyn Sink) {
-        let mut room = [0; _];
-        let (page, next) = self.cluster_state.write_sent_page(version, from, &mut room);
+    fn send_state_page(&mut self, number: u8, version: u8, from: Cursor, out: &mut dyn Sink) {
+        let mut buffer = [0; _];
+        let (page, next) = self
+            .cluster_state
+            .write_sent_page(version, from, &mut buffer);
         let head = PageHead {
             era: self.era,
             term: self.term,
@@ -60,7 +64,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Takes an order from this board's driver (no number) or an operator.
-    pub(super) fn order(
+    pub(super) fn submit_operation(
         &mut self,
         id: RequestId,
         operation: Operation,
@@ -69,12 +73,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ) {
         if let Some(answered) = self.cluster_state.answer(&id) {
             let outcome = answered.outcome.clone();
-            self.tell(&id, outcome, operator, out);
+            self.send_outcome(&id, outcome, operator, out);
             return;
         }
         if !self.all_understand(operation.version()) {
             let why = Denied::OldRelease;
-            self.tell(&id, Outcome::Refused { why }, operator, out);
+            self.send_outcome(&id, Outcome::Refused { why }, operator, out);
             return;
         }
         if let Some(waiting) = self.forwards.iter_mut().find(|waiting| waiting.id == id) {
@@ -87,17 +91,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             operator,
             since: self.now,
             sent_at: crate::ids::Micros(0),
-            handed_on: false,
+            forwarded: false,
         };
         if self.forwards.push(forwarding).is_err() {
-            self.tell(&id, Outcome::Refused { why: Denied::Busy }, operator, out);
+            self.send_outcome(&id, Outcome::Refused { why: Denied::Busy }, operator, out);
             return;
         }
-        self.push_forwards(out);
+        self.poll_forwards(out);
     }
 
     /// As leader, has an order agreed, unless it is on its way. Returns whether it is in the log, of which a later leader may take it, too.
-    pub(super) fn decree_order(
+    pub(super) fn propose_operation(
         &mut self,
         id: RequestId,
         operation: Operation,
@@ -112,7 +116,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         if let Command::Operate { operation, .. } = &command
-            && operation.version() > self.level()
+            && operation.version() > self.common_version()
         {
             // A board came meanwhile that does not know it.
             return false;
@@ -133,7 +137,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn all_understand(&self, version: u8) -> bool {
         let is_first_use = version >= SERVICES_SINCE && version > self.cluster_state.terms.version;
         let mut others = self.cluster_state.board_set().without(self.board).iter();
-        version <= self.level()
+        version <= self.common_version()
             && (!is_first_use || others.all(|it| self.peers[it.at()].version() >= version))
     }
 
@@ -155,7 +159,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if away.is_empty() || is_moving {
             return operation;
         }
-        let wants = &self.wants;
+        let wants = &self.cpu_demand;
         Operation::Migrate {
             guest,
             to: choose_live_except(&self.cluster_state, guest, PlacementHints { away, wants }),
@@ -165,17 +169,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Sends waiting orders on their way, again after a while; gives up after a long one. Of one that was handed on nobody can say then that it
     /// changes nothing, so nothing is said.
-    pub(super) fn push_forwards(&mut self, out: &mut dyn Sink) {
+    pub(super) fn poll_forwards(&mut self, out: &mut dyn Sink) {
         let mut at = 0;
         while let Some(waiting) = self.forwards.get(at).cloned() {
-            let patience = if waiting.handed_on || self.leader.is_some() {
-                PATIENCE
+            let timeout = if waiting.forwarded || self.leader.is_some() {
+                TIMEOUT
             } else {
-                LEADERLESS_PATIENCE
+                LEADERLESS_TIMEOUT
             };
-            if self.now.since(waiting.since) > patience {
+            if self.now.since(waiting.since) > timeout {
                 self.forwards.swap_remove(at);
-                if waiting.handed_on {
+                if waiting.forwarded {
                     continue;
                 }
                 let why = if self.leader.is_some() {
@@ -183,11 +187,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 } else {
                     Denied::NoLeader
                 };
-                self.tell(&waiting.id, Outcome::Refused { why }, waiting.operator, out);
+                self.send_outcome(&waiting.id, Outcome::Refused { why }, waiting.operator, out);
                 continue;
             }
             at += 1;
-            if self.now.since(waiting.sent_at) < RETRY && waiting.sent_at.0 != 0 {
+            if self.now.since(waiting.sent_at) < RETRY_INTERVAL && waiting.sent_at.0 != 0 {
                 continue;
             }
             if let Some(waiting) = self.forwards.get_mut(at - 1) {
@@ -200,11 +204,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     self.send_board(leader, &Message::Forward(forward), out);
                     true
                 }
-                None => self.decree_order(id, operation, out),
+                None => self.propose_operation(id, operation, out),
             };
             let order = self.forwards.iter_mut().find(|it| it.id == waiting.id);
             if let Some(order) = order.filter(|_| handed_on) {
-                order.handed_on = true;
+                order.forwarded = true;
             }
         }
     }
@@ -215,7 +219,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         };
         let operator = self.forwards.swap_remove(at).operator;
-        self.tell(id, outcome, operator, out);
+        self.send_outcome(id, outcome, operator, out);
     }
 
     pub(super) fn send_answer(

@@ -8,17 +8,17 @@ use crate::state::types::{Backup, Command, Observation, Reason, Shelter};
 use crate::wire::auth::Authenticator;
 
 /// The version of the protocol from which on boards know of backups.
-const KNOWN_SINCE: u8 = 6;
+const MIN_VERSION: u8 = 6;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
     /// Tells the driver that a copy's backup is over, once the cluster state says so.
-    pub(super) fn end_backup(&mut self, id: GuestId, shelter: &Shelter, out: &mut dyn Sink) {
-        let agreed = shelter.backup.map(|it| it.id);
+    pub(super) fn end_backup(&mut self, id: GuestId, protection: &Shelter, out: &mut dyn Sink) {
+        let agreed = protection.backup.map(|it| it.id);
         let copy = &mut self.copies[id.at()];
         if let Some(over) = copy.backup.take_if(|it| Some(*it) != agreed) {
-            copy.backup_seen = None;
+            copy.standby_report = None;
             out.emit(Effect::Unprotect {
                 guest: id,
                 epoch: copy.epoch,
@@ -28,10 +28,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Tells the driver of a new backup, once the copy runs.
-    pub(super) fn begin_backup(&mut self, id: GuestId, shelter: &Shelter, out: &mut dyn Sink) {
+    pub(super) fn begin_backup(&mut self, id: GuestId, protection: &Shelter, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
         let is_free = copy.state == CopyState::Running && copy.runs() && copy.backup.is_none();
-        if let Some(backup) = shelter.backup.filter(|_| is_free) {
+        if let Some(backup) = protection.backup.filter(|_| is_free) {
             let epoch = copy.epoch;
             copy.backup = Some(backup.id);
             out.emit(Effect::Protect {
@@ -39,17 +39,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 epoch,
                 id: backup.id,
                 to: backup.board,
-                wanted: shelter.wanted,
+                wanted: protection.wanted,
             });
             #[cfg(feature = "mutations")]
             if self.mutated(super::Mutation::BackedAtOnce) {
-                self.note_backup((id, epoch, backup.id), Ok(()));
+                self.on_standby_event((id, epoch, backup.id), Ok(()));
             }
         }
     }
 
     /// The driver has news of a copy's backup. One that it has given up stays so.
-    pub(super) fn note_backup(
+    pub(super) fn on_standby_event(
         &mut self,
         (guest, epoch, id): (GuestId, Epoch, MigrationId),
         seen: Result<(), Reason>,
@@ -57,11 +57,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if let Some(copy) = self.copies.get_mut(guest.at())
             && copy.epoch == epoch
             && copy.backup == Some(id)
-            && !matches!(copy.backup_seen, Some(Err(_)))
+            && !matches!(copy.standby_report, Some(Err(_)))
         {
-            copy.backup_seen = Some(seen);
-            self.backups_at = Some(self.now);
-            self.stirred = true;
+            copy.standby_report = Some(seen);
+            self.standbys_at = Some(self.now);
+            self.dirty = true;
         }
     }
 
@@ -72,13 +72,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let Some(Backup { id, ready, .. }) = backup.filter(|it| Some(it.id) == copy.backup) else {
             return;
         };
-        let seen = match copy.backup_seen {
+        let seen = match copy.standby_report {
             Some(Ok(())) if !ready => Observation::Backed { id },
             // An owner without a lease may be the one that is cut off. Then the backup is about to be needed.
             Some(Err(reason)) if !copy.frozen => Observation::Unbacked { id, reason },
             _ => return,
         };
-        self.backups_at.get_or_insert(self.now.after(REPORT_GAP));
+        self.standbys_at.get_or_insert(self.now.after(REPORT_GAP));
         if is_due {
             self.report(guest, copy.epoch, seen, out);
         }
@@ -92,7 +92,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .backup
             .is_some_and(|it| it.ready);
         let guest = self.cluster_state.guest(id);
-        is_ready && guest.is_some_and(|it| self.unwanted.has(it.owner))
+        is_ready && guest.is_some_and(|it| self.to_fence.has(it.owner))
     }
 
     /// Whether guest `id` would take the room of such a backup on `board`.
@@ -105,40 +105,40 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The next backup that is to be named, or given up because its board is drained and another can take its place.
     pub(super) fn next_backup(&mut self, away: BoardSet) -> Option<Command> {
-        let away = away | self.unwanted;
+        let away = away | self.to_fence;
         // G is a small capacity, far below 65,536.
-        (0..G).find_map(|at| self.backup(GuestId(at as u16), away))
+        (0..G).find_map(|at| self.standby_command(GuestId(at as u16), away))
     }
 
-    fn backup(&mut self, id: GuestId, away: BoardSet) -> Option<Command> {
+    fn standby_command(&mut self, id: GuestId, away: BoardSet) -> Option<Command> {
         if !self.cluster_state.is_protected(id) {
             return None;
         }
-        let (guest, shelter) = (
+        let (guest, protection) = (
             self.cluster_state.guest(id)?,
             self.cluster_state.protection_state(id),
         );
         let is_drained = |board| self.cluster_state.board(board).is_some_and(|it| it.drained);
-        let wants_one = shelter.backup.is_none_or(|it| is_drained(it.board));
-        let runs = guest.is_settled() && !self.unwanted.has(guest.owner);
-        if !wants_one || !runs || self.level() < KNOWN_SINCE {
+        let wants_one = protection.backup.is_none_or(|it| is_drained(it.board));
+        let runs = guest.is_settled() && !self.to_fence.has(guest.owner);
+        if !wants_one || !runs || self.common_version() < MIN_VERSION {
             return None;
         }
         let to = choose_backup(&self.cluster_state, id, away)?;
-        if let Some(backup) = shelter.backup {
+        if let Some(backup) = protection.backup {
             return Some(Command::Unback {
                 guest: id,
                 id: backup.id,
                 reason: Reason::Drained,
             });
         }
-        let lapses = match shelter.lapse {
+        let lapses = match protection.lapse {
             // That one has not failed.
             Reason::Drained => 0,
-            _ => shelter.lapses,
+            _ => protection.lapses,
         };
         let until = self.backup_backoff[id.at()].until(lapses, self.now);
-        self.is_time(until).then(|| Command::Back {
+        self.is_due(until).then(|| Command::Back {
             guest: id,
             epoch: self.cluster_state.epoch(id),
             to,

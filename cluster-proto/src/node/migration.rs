@@ -1,7 +1,7 @@
 //! Copies that move while they run: the driver is told, what it reports is passed on, and a copy for which the hand-over was asked waits for the cluster state.
 
-use super::agent::Charge;
-use super::copy::{Asked, GuestCopy, Seen};
+use super::guest_copy::{CopyReport, GuestCopy, HandoverRequest};
+use super::guests::Assignment;
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{Epoch, GuestId, MigrationId, Tenure};
 use crate::limits::REPORT_GAP;
@@ -59,11 +59,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     #[must_use]
     pub fn is_handing_over(&self, guest: GuestId) -> bool {
         let copy = self.copies.get(guest.at());
-        copy.is_some_and(|copy| copy.asked.is_some())
+        copy.is_some_and(|copy| copy.handover.is_some())
     }
 
     /// The cluster state leaves a guest here for whose hand-over this board had asked: its copy goes on in the next epoch.
-    pub(super) fn renew_copy(&mut self, id: GuestId, charge: &Charge, out: &mut dyn Sink) {
+    pub(super) fn renew_copy(&mut self, id: GuestId, charge: &Assignment, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
         let kept = charge.phase.is_some()
             && charge.origin == Origin::Kept {}
@@ -90,27 +90,32 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Tells the driver which move it is to carry out, and which no longer.
-    pub(super) fn tend_move(&mut self, id: GuestId, order: Option<&Migration>, out: &mut dyn Sink) {
+    pub(super) fn poll_migration(
+        &mut self,
+        id: GuestId,
+        order: Option<&Migration>,
+        out: &mut dyn Sink,
+    ) {
         let copy = &mut self.copies[id.at()];
         if copy.state != CopyState::Running
-            || copy.asked.is_some()
-            || copy.moving == order.map(|order| order.id)
+            || copy.handover.is_some()
+            || copy.migration == order.map(|order| order.id)
         {
             return;
         }
         let epoch = copy.epoch;
-        if let Some(over) = copy.moving {
-            if copy.is_moved(over) {
+        if let Some(over) = copy.migration {
+            if copy.is_migrating(over) {
                 out.emit(Effect::Abandon {
                     guest: id,
                     epoch,
                     id: over,
                 });
             }
-            copy.moving = None;
+            copy.migration = None;
         }
         if let Some(order) = order.filter(|_| !copy.frozen) {
-            copy.moving = Some(order.id);
+            copy.migration = Some(order.id);
             out.emit(Effect::Move {
                 guest: id,
                 epoch,
@@ -122,24 +127,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// The destination has all: from here on only the cluster state lets this copy go on.
-    pub(super) fn copy_ready(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
+    pub(super) fn on_migration_ready(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
         let now = self.now;
         let Some(copy) = self.copies.get_mut(guest.at()) else {
             return;
         };
-        if copy.epoch == epoch && copy.is_moved(id) && copy.asked.is_none() {
-            copy.asked = Some(Asked {
+        if copy.epoch == epoch && copy.is_migrating(id) && copy.handover.is_none() {
+            copy.handover = Some(HandoverRequest {
                 complete: Some(id),
                 reason: Reason::None,
             });
             copy.report_at = now;
-            self.stirred = true;
+            self.dirty = true;
         }
     }
 
     /// A move is given up. One for which the hand-over was asked is not over with that: the question may be on its way, and the cluster state answers the
     /// first that reaches it.
-    pub(super) fn copy_stays(
+    pub(super) fn on_migration_aborted(
         &mut self,
         guest: GuestId,
         epoch: Epoch,
@@ -150,30 +155,35 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let Some(copy) = self.copies.get_mut(guest.at()) else {
             return;
         };
-        if copy.epoch != epoch || !copy.is_moved(id) {
+        if copy.epoch != epoch || !copy.is_migrating(id) {
             return;
         }
-        match &mut copy.asked {
+        match &mut copy.handover {
             Some(asked) => {
-                *asked = Asked {
+                *asked = HandoverRequest {
                     complete: None,
                     reason,
                 };
             }
-            None => copy.seen = Some(Seen::Stays { id, reason }),
+            None => copy.report = Some(CopyReport::Stays { id, reason }),
         }
         copy.report_at = now;
-        self.stirred = true;
+        self.dirty = true;
     }
 
     /// The deliberate fault of a source that does not wait for the cluster state.
     #[cfg(feature = "mutations")]
-    pub(super) fn regret_at_once(&mut self, guest: GuestId, id: MigrationId, out: &mut dyn Sink) {
+    pub(super) fn resume_unconfirmed(
+        &mut self,
+        guest: GuestId,
+        id: MigrationId,
+        out: &mut dyn Sink,
+    ) {
         let at_once = self.mutated(super::Mutation::RegretAtOnce);
         if let Some(copy) = self.copies.get_mut(guest.at())
             && at_once
-            && copy.moving == Some(id)
-            && copy.asked.take().is_some()
+            && copy.migration == Some(id)
+            && copy.handover.take().is_some()
         {
             let epoch = copy.epoch;
             out.emit(Effect::Abandon { guest, epoch, id });
@@ -181,9 +191,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Asks the leader which copy is the guest, until the cluster state has answered.
-    pub(super) fn ask_for_hand_over(&mut self, id: GuestId, out: &mut dyn Sink) {
+    pub(super) fn request_handover(&mut self, id: GuestId, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
-        let Some(asked) = copy.asked.filter(|_| copy.report_at <= self.now) else {
+        let Some(asked) = copy.handover.filter(|_| copy.report_at <= self.now) else {
             return;
         };
         copy.report_at = self.now.after(REPORT_GAP);
