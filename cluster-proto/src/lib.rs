@@ -8,24 +8,24 @@
 //!
 //! A newcomer reads: [`ids`], [`limits`] and [`timing`] (quantities, capacities and intervals), [`wire`] (frames and messages), [`detector`],
 //! [`lease`] and [`log`] (the three small machines), [`state`], [`placement`], [`shares`] and [`contention`] (what is agreed, and what follows from it), [`node`] (all of it together), and [`client`] (an operator's side of it). Apart from these stand
-//! [`manifest`] and [`package`], what a board is told when it boots, and [`first_ledger`], which makes the first cluster state of it. [`agent`] is a node with what every driver of one needs,
-//! [`service`] what boards and tools tell one another beside the protocol, [`bulk`] the stream of a guest that moves, [`replication`] its volumes on two boards, [`guest_from_state`] a guest as the cluster state alone has it, [`guest_from_manifest`] one of a manifest as the cluster state has it, [`area`] a voter's journal on a raw disk,
+//! [`manifest`] and [`package`], what a board is told when it boots, and [`initial_state`], which makes the first cluster state of it. [`agent`] is a node with what every driver of one needs,
+//! [`service`] what boards and tools tell one another beside the protocol, [`bulk`] the stream of a guest that moves, [`replication`] its volumes on two boards, [`guest_from_state`] a guest as the cluster state alone has it, [`guest_from_manifest`] one of a manifest as the cluster state has it, [`journal_area`] a voter's journal on a raw disk,
 //! [`ntp`] how a board asks a server for the time of day, [`igmp`] how it tells switches of its multicast group.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
 pub mod agent;
-pub mod area;
 pub mod balance;
 pub mod bulk;
 pub mod client;
 pub mod contention;
 pub mod detector;
-pub mod first_ledger;
 pub mod guest_from_manifest;
 pub mod guest_from_state;
 pub mod ids;
 pub mod igmp;
+pub mod initial_state;
+pub mod journal_area;
 pub mod lease;
 pub mod limits;
 pub mod log;

@@ -1,6 +1,6 @@
 //! The time of day from an NTP server: a client as simple as RFC 5905, section 14, allows, and the answer of a server for tests.
 //!
-//! [`Client::ask`] makes requests when they are due, [`Client::hear`] reads replies; who sends them sees to addresses and ports. A request carries a random
+//! [`Client::poll_request`] makes requests when they are due, [`Client::on_reply`] reads replies; who sends them sees to addresses and ports. A request carries a random
 //! number where its time belongs, which the server returns: so nobody who has not seen the request can answer it. A reply is checked as RFC 4330, section 5, says.
 //!
 //! NTP is not authenticated here. Who can read what a board sends to its server can tell it any time.
@@ -45,7 +45,7 @@ const SERVER: u8 = 4;
 
 /// What became of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Response {
     /// Now it is so many milliseconds since 1970 (UTC).
     Time(u64),
     /// The server wants no more questions, and is asked no more.
@@ -58,14 +58,14 @@ pub enum Heard {
 #[derive(Clone, Debug)]
 pub struct Client {
     /// The request that waits for its reply: its random number, and when it was sent.
-    asked: Option<(u64, Micros)>,
+    pending: Option<(u64, Micros)>,
     due: Micros,
     /// One more than how many of the [first requests](FIRST_REQUESTS) are left; zero once all had their time, or the server has spoken.
     first: u8,
     /// The last gap; the next is twice as long.
     gap: Span,
     /// The shortest gap to an answered request's next: longer when the server said that it is asked too often.
-    least: Span,
+    min_gap: Span,
 }
 
 impl Client {
@@ -73,11 +73,11 @@ impl Client {
     #[must_use]
     pub const fn new() -> Self {
         Self {
-            asked: None,
+            pending: None,
             due: Micros(0),
             first: FIRST_REQUESTS + 1,
             gap: FIRST_GAP,
-            least: GAP,
+            min_gap: GAP,
         }
     }
 
@@ -89,7 +89,7 @@ impl Client {
     /// The link has come up. Requests may have been lost, so the quick ones start over, unless the server has refused
     /// or has asked for fewer.
     pub fn link_up(&mut self, now: Micros) {
-        if self.due != NEVER && self.least == GAP {
+        if self.due != NEVER && self.min_gap == GAP {
             (self.due, self.first, self.gap) = (now, FIRST_REQUESTS + 1, FIRST_GAP);
         }
     }
@@ -97,26 +97,26 @@ impl Client {
     /// Whether who needs the time should wait for the first answer: that is [`FIRST_REQUESTS`] times [`FIRST_GAP`], and
     /// an eighth, at most, from the first request on.
     #[must_use]
-    pub fn is_expectant(&self) -> bool {
+    pub fn is_first_reply_pending(&self) -> bool {
         self.first > 0
     }
 
-    /// When [`Client::ask`] has a request; never, once the server has refused.
+    /// When [`Client::poll_request`] has a request; never, once the server has refused.
     #[must_use]
     pub fn deadline(&self) -> Micros {
         self.due
     }
 
     /// The next request, if it is due. `random` is different each time, and nobody's to guess.
-    pub fn ask(&mut self, now: Micros, random: u64) -> Option<[u8; PACKET]> {
+    pub fn poll_request(&mut self, now: Micros, random: u64) -> Option<[u8; PACKET]> {
         if now < self.due {
             return None;
         }
         self.first = self.first.saturating_sub(1);
         if self.first == 0 {
-            self.gap = Span(self.gap.0 * 2).min(self.least);
+            self.gap = Span(self.gap.0 * 2).min(self.min_gap);
         }
-        self.asked = Some((random, now));
+        self.pending = Some((random, now));
         // Up to an eighth more, so that boards that boot together do not ask together for ever.
         let spread = Span(self.gap.0 / 8 * (random & 0xff) / 0x100);
         self.due = now.after(self.gap).after(spread);
@@ -127,43 +127,43 @@ impl Client {
     }
 
     /// Reads a reply that came from the server's address and port.
-    pub fn hear(&mut self, now: Micros, packet: &[u8]) -> Heard {
-        let Some((stamp, sent)) = self.asked else {
-            return Heard::Nothing;
+    pub fn on_reply(&mut self, now: Micros, packet: &[u8]) -> Response {
+        let Some((stamp, sent)) = self.pending else {
+            return Response::Nothing;
         };
         let Some(reply) = Reply::read(packet).filter(|reply| reply.originate == stamp) else {
-            return Heard::Nothing;
+            return Response::Nothing;
         };
-        (self.asked, self.first) = (None, 0);
+        (self.pending, self.first) = (None, 0);
         match reply.stratum {
-            0 => self.obey(reply.reference),
+            0 => self.on_kiss_code(reply.reference),
             1..16 => match reply.unix_ms(now.since(sent)) {
                 Some(unix_ms) => {
-                    self.gap = self.least;
+                    self.gap = self.min_gap;
                     self.due = self.due.max(sent.after(self.gap));
-                    Heard::Time(unix_ms)
+                    Response::Time(unix_ms)
                 }
-                None => Heard::Nothing,
+                None => Response::Nothing,
             },
-            _ => Heard::Nothing,
+            _ => Response::Nothing,
         }
     }
 
     /// What a server says instead of the time (RFC 5905, section 7.4).
-    fn obey(&mut self, code: [u8; 4]) -> Heard {
+    fn on_kiss_code(&mut self, code: [u8; 4]) -> Response {
         match &code {
             b"DENY" | b"RSTR" => {
                 self.due = NEVER;
-                return Heard::Refused;
+                return Response::Refused;
             }
             b"RATE" => {
-                self.least = Span(self.least.0 * 2).min(MAX_GAP);
-                self.due = self.due.after(self.least);
-                self.gap = self.least;
+                self.min_gap = Span(self.min_gap.0 * 2).min(MAX_GAP);
+                self.due = self.due.after(self.min_gap);
+                self.gap = self.min_gap;
             }
             _ => {}
         }
-        Heard::Nothing
+        Response::Nothing
     }
 }
 
@@ -269,7 +269,9 @@ mod tests {
     /// A client with a request on its way, and the server's reply.
     fn asked() -> (Client, [u8; PACKET]) {
         let mut client = Client::new();
-        let request = client.ask(SENT, 0x1234_5678_9abc_de00).expect("it is due");
+        let request = client
+            .poll_request(SENT, 0x1234_5678_9abc_de00)
+            .expect("it is due");
         let reply = answer(&request, NOW).expect("it is a request");
         (client, reply)
     }
@@ -278,16 +280,20 @@ mod tests {
     fn a_reply_tells_the_time_half_a_round_trip_later() {
         let (mut client, reply) = asked();
         let now = NOW.as_millis() as u64 + 10;
-        assert!(client.is_expectant());
-        assert_eq!(client.hear(CAME, &reply), Heard::Time(now));
-        assert!(!client.is_expectant());
-        assert_eq!(client.hear(CAME, &reply), Heard::Nothing, "it counts once");
+        assert!(client.is_first_reply_pending());
+        assert_eq!(client.on_reply(CAME, &reply), Response::Time(now));
+        assert!(!client.is_first_reply_pending());
+        assert_eq!(
+            client.on_reply(CAME, &reply),
+            Response::Nothing,
+            "it counts once"
+        );
         assert_eq!(client.deadline(), SENT.after(GAP));
     }
 
     /// The seconds at which a client asks a server that never answers, from `start` on.
     fn requests(client: &mut Client, start: u64, seconds: u64) -> Vec<u64> {
-        let asks = |second: &u64| client.ask(Micros(second * 1_000_000), 0).is_some();
+        let asks = |second: &u64| client.poll_request(Micros(second * 1_000_000), 0).is_some();
         (start..start + seconds).filter(asks).collect()
     }
 
@@ -307,9 +313,9 @@ mod tests {
         assert_eq!(requests(&mut late, 0, 6), []);
         late.link_up(Micros(6_000_000));
         assert_eq!(requests(&mut late, 6, 2), [6, 7]);
-        assert!(late.is_expectant());
+        assert!(late.is_first_reply_pending());
         assert_eq!(requests(&mut never, 0, 15), [10, 11, 12, 13, 14]);
-        assert!(!never.is_expectant());
+        assert!(!never.is_first_reply_pending());
     }
 
     #[test]
@@ -318,7 +324,7 @@ mod tests {
             let (mut client, mut reply) = asked();
             reply[1] = 0;
             reply[12..16].copy_from_slice(code);
-            client.hear(CAME, &reply);
+            client.on_reply(CAME, &reply);
             let due = client.deadline();
             client.link_up(CAME);
             assert_eq!(client.deadline(), due);
@@ -332,7 +338,7 @@ mod tests {
         let received = u64::from_be_bytes(reply[40..].try_into().unwrap()) - (1 << 25);
         reply[32..40].copy_from_slice(&received.to_be_bytes());
         let now = NOW.as_millis() as u64 + 6;
-        assert_eq!(client.hear(CAME, &reply), Heard::Time(now));
+        assert_eq!(client.on_reply(CAME, &reply), Response::Time(now));
     }
 
     #[test]
@@ -345,15 +351,15 @@ mod tests {
                 _ => 4_133_894_400,
             };
             client.due = SENT;
-            let request = client.ask(SENT, seconds).expect("it is due");
+            let request = client.poll_request(SENT, seconds).expect("it is due");
             let reply = answer(&request, Duration::from_secs(seconds)).expect("a request");
-            let told = client.hear(SENT, &reply);
-            assert_eq!(told, Heard::Time(seconds * 1_000), "{day}");
+            let told = client.on_reply(SENT, &reply);
+            assert_eq!(told, Response::Time(seconds * 1_000), "{day}");
         }
         client.due = SENT;
-        let request = client.ask(SENT, 1).expect("it is due");
+        let request = client.poll_request(SENT, 1).expect("it is due");
         let reply = answer(&request, Duration::from_millis(END_MS)).expect("a request");
-        assert_eq!(client.hear(SENT, &reply), Heard::Nothing, "2101");
+        assert_eq!(client.on_reply(SENT, &reply), Response::Nothing, "2101");
     }
 
     #[test]
@@ -371,12 +377,12 @@ mod tests {
         for (at, value, why) in changes {
             let (mut client, mut reply) = asked();
             reply[at] = value;
-            assert_eq!(client.hear(CAME, &reply), Heard::Nothing, "{why}");
+            assert_eq!(client.on_reply(CAME, &reply), Response::Nothing, "{why}");
         }
         let (mut client, reply) = asked();
-        assert_eq!(client.hear(CAME, &reply[..47]), Heard::Nothing);
+        assert_eq!(client.on_reply(CAME, &reply[..47]), Response::Nothing);
         let late = SENT.after(MAX_ROUND_TRIP).after(Span(1));
-        assert_eq!(client.hear(late, &reply), Heard::Nothing);
+        assert_eq!(client.on_reply(late, &reply), Response::Nothing);
     }
 
     #[test]
@@ -384,42 +390,45 @@ mod tests {
         let mut client = Client::new();
         let (mut now, mut gaps) = (Micros(1), std::vec::Vec::new());
         for number in 0..12 {
-            assert_eq!(client.is_expectant(), number <= FIRST_REQUESTS);
-            assert!(client.ask(now, 0).is_some());
-            assert!(client.ask(now, 0).is_none(), "one request at a time");
+            assert_eq!(client.is_first_reply_pending(), number <= FIRST_REQUESTS);
+            assert!(client.poll_request(now, 0).is_some());
+            assert!(
+                client.poll_request(now, 0).is_none(),
+                "one request at a time"
+            );
             gaps.push(client.deadline().since(now).0 / 1_000_000);
             now = client.deadline();
         }
         assert_eq!(gaps, [1, 1, 1, 1, 2, 4, 8, 16, 32, 64, 64, 64]);
-        client.ask(now, 0xff);
+        client.poll_request(now, 0xff);
         assert!(client.deadline().since(now) > GAP, "not all at once");
     }
 
     #[test]
     fn a_server_that_wants_rest_gets_it() {
         let kiss = |client: &mut Client, now, code: &[u8; 4]| {
-            let request = client.ask(now, 0x100).expect("it is due");
+            let request = client.poll_request(now, 0x100).expect("it is due");
             let mut reply = answer(&request, NOW).expect("it is a request");
             reply[1] = 0;
             reply[12..16].copy_from_slice(code);
-            client.hear(now, &reply)
+            client.on_reply(now, &reply)
         };
         let mut client = Client::new();
-        assert_eq!(kiss(&mut client, SENT, b"RATE"), Heard::Nothing);
+        assert_eq!(kiss(&mut client, SENT, b"RATE"), Response::Nothing);
         assert!(client.deadline() >= SENT.after(Span(GAP.0 * 2)));
         let now = client.deadline();
-        let request = client.ask(now, 0x200).expect("it is due");
+        let request = client.poll_request(now, 0x200).expect("it is due");
         let reply = answer(&request, NOW).expect("it is a request");
-        assert!(matches!(client.hear(now, &reply), Heard::Time(_)));
+        assert!(matches!(client.on_reply(now, &reply), Response::Time(_)));
         assert!(client.deadline() >= now.after(Span(GAP.0 * 2)), "for good");
         let now = client.deadline();
-        assert_eq!(kiss(&mut client, now, b"DENY"), Heard::Refused);
-        assert_eq!(client.ask(Micros(u64::MAX - 1), 1), None);
+        assert_eq!(kiss(&mut client, now, b"DENY"), Response::Refused);
+        assert_eq!(client.poll_request(Micros(u64::MAX - 1), 1), None);
     }
 
     #[test]
     fn a_server_answers_requests_alone() {
-        let request = Client::new().ask(SENT, 9).expect("it is due");
+        let request = Client::new().poll_request(SENT, 9).expect("it is due");
         let reply = answer(&request, NOW).expect("it is a request");
         assert_eq!(answer(&reply, NOW), None);
         assert_eq!(answer(&request[1..], NOW), None);

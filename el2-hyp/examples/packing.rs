@@ -4,11 +4,11 @@
 use std::process::ExitCode;
 
 use el2_hyp::record::Encoder;
-use el2_hyp::record::units::{Batch, Packer, Tally, UNIT_BYTES, Unit};
+use el2_hyp::record::units::{Batch, Packer, Stats, UNIT_BYTES, Unit};
 
 /// The units of `memory` as a record has them: what they were, and their bytes.
-fn write(memory: &[Unit], mut packer: Option<&mut Packer>) -> (Tally, usize) {
-    let (mut all, mut bytes) = (Tally::default(), 0);
+fn write(memory: &[Unit], mut packer: Option<&mut Packer>) -> (Stats, usize) {
+    let (mut all, mut bytes) = (Stats::default(), 0);
     let mut buffer = vec![0; 64 << 10];
     let mut units = (0..).zip(memory).peekable();
     while units.peek().is_some() {
@@ -19,10 +19,10 @@ fn write(memory: &[Unit], mut packer: Option<&mut Packer>) -> (Tally, usize) {
         {
             batch.put(number, |to| *to = *unit);
         }
-        let tally = batch.finish();
-        all.zeros += tally.zeros;
-        all.plain += tally.plain;
-        all.packed += tally.packed;
+        let stats = batch.finish();
+        all.zeros += stats.zeros;
+        all.plain += stats.plain;
+        all.packed += stats.packed;
         bytes += encoder.finish().expect("there was room");
     }
     (all, bytes)
@@ -41,13 +41,13 @@ fn main() -> ExitCode {
         let (units, _) = memory.as_chunks::<UNIT_BYTES>();
         let (_, without) = write(units, None);
         let start = std::time::Instant::now();
-        let (tally, with) = write(units, Some(&mut packer));
+        let (stats, with) = write(units, Some(&mut packer));
         let each = start.elapsed().as_nanos() / units.len().max(1) as u128;
         println!(
             "{name}: {} pages of zeros, {} as they are, {} packed; {without} bytes without packing, {with} with ({:.1} % less); {each} ns a page here",
-            tally.zeros,
-            tally.plain,
-            tally.packed,
+            stats.zeros,
+            stats.plain,
+            stats.packed,
             100.0 * (1.0 - with as f64 / without.max(1) as f64),
         );
     }

@@ -39,7 +39,7 @@ pub fn run(host: &CoreHost) -> ! {
             && let Some(work) = begun.take()
         {
             let since = timer::now();
-            begun = go_on(host, work, since + turn);
+            begun = poll(host, work, since + turn);
             // A vCPU's turn is as long: steps may be longer than a turn. Also when that was all, for what comes next.
             let now = timer::now();
             own.work_at
@@ -59,9 +59,9 @@ pub fn run(host: &CoreHost) -> ! {
 }
 
 /// Goes on with long work until `end`, by the counter, or until the core is asked to look at something. None when there is no more to do for now.
-fn go_on(host: &CoreHost, mut work: Work, end: u64) -> Option<Work> {
+fn poll(host: &CoreHost, mut work: Work, end: u64) -> Option<Work> {
     loop {
-        work = work.go_on(host)?;
+        work = work.poll(host)?;
         host.look_up();
         if host.is_asked() || timer::now() >= end {
             return Some(work);

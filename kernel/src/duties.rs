@@ -71,8 +71,8 @@ fn serve_disk(host: &impl Host, disk: &'static BoardDisk) {
         journal::lose_disk();
     } else {
         // Before the guests: they ask for one request at a time.
-        journal::go_on();
-        volumes::go_on();
+        journal::poll();
+        volumes::poll();
     }
     disk.tell_guests(host, served.is_broken);
     if served.is_broken {

@@ -5,7 +5,9 @@
 //! **Locks.** The agent's, this one, the disk's.
 
 use cluster_proto::agent::JournalLost;
-use cluster_proto::area::{self, AREA_BYTES, AREA_SECTORS, Area, Found, JournalWriter, Write};
+use cluster_proto::journal_area::{
+    self, AREA_BYTES, AREA_SECTORS, Area, Found, JournalWriter, Write,
+};
 use cluster_proto::node::Journal;
 use cluster_proto::service::damage::Subject;
 use el2_hyp::addr::{PAGE_SIZE, Pa};
@@ -90,7 +92,7 @@ pub fn open(owner: u64, recall: impl FnOnce(Found<'_>)) -> Result<(), &'static s
         // SAFETY: the frames were taken for this, are never given back, and the disk is done with them. `room` is not used after this function.
         unsafe { core::slice::from_raw_parts_mut(frame.0 as *mut u8, AREA_BYTES) }
     });
-    let (found, newest) = area::find([&mut *staging, room], owner);
+    let (found, newest) = journal_area::find([&mut *staging, room], owner);
     // What cannot be read may have been the newest. Writing it anew often mends a sector.
     let found = if readable { found } else { Found::Damaged };
     if matches!(found, Found::Damaged) {
@@ -119,7 +121,7 @@ fn segment(at: Pa, bytes: usize) -> Segment {
     }
 }
 
-/// Takes a record. [`go_on`] has it written.
+/// Takes a record. [`poll`] has it written.
 pub fn write(place: Journal, record: &[u8]) {
     if let Some(desk) = &mut *DESK.lock()
         && desk.lost.is_none()
@@ -148,9 +150,9 @@ pub fn has_news() -> bool {
 }
 
 /// Has written what waits for it, if the disk is free for that.
-pub fn go_on() {
+pub fn poll() {
     if let (Some(desk), Some(disk)) = (&mut *DESK.lock(), disk::disk()) {
-        desk.go_on(disk);
+        desk.poll(disk);
     }
 }
 
@@ -195,7 +197,7 @@ impl Desk {
         }
     }
 
-    fn go_on(&mut self, disk: &BoardDisk) {
+    fn poll(&mut self, disk: &BoardDisk) {
         while self.lost.is_none() {
             let told = match (self.step, self.place) {
                 (Step::Writing | Step::Flushing, _) => {

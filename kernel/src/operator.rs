@@ -104,7 +104,7 @@ fn tell_status() {
     load::tell_status();
     power::tell_status();
     health::tell_status();
-    agent::tell_status();
+    agent::log_status();
     replication::tell_status();
     protection::tally::tell_status();
     if let Some(network) = net::network() {

@@ -140,13 +140,13 @@ pub fn step(step: CardStep, digest: &Digest, find: impl FnOnce() -> Option<Seale
 }
 
 /// Goes on with what is under way, and ends a trial that nobody has kept.
-pub fn go_on() {
+pub fn poll() {
     if let Some(card) = &mut *CARD.lock() {
         if card.until.is_some_and(|until| until <= timer::now()) {
             warn!("this image was not kept");
             power::restart();
         }
-        card.go_on();
+        card.poll();
     }
 }
 
@@ -155,7 +155,7 @@ pub fn completed(good: bool) {
     if let Some(card) = &mut *CARD.lock() {
         card.waits = false;
         card.completed(good);
-        card.go_on();
+        card.poll();
     }
 }
 
@@ -202,7 +202,7 @@ impl Card {
             CardStep::GoBack if self.until.is_some() => power::restart(),
             CardStep::Keep | CardStep::GoBack => {}
         }
-        self.go_on();
+        self.poll();
     }
 
     fn length(&self) -> u32 {
@@ -226,7 +226,7 @@ impl Card {
     }
 
     /// Gives the disk the next request, if it can take it.
-    fn go_on(&mut self) {
+    fn poll(&mut self) {
         let (Some(job), false) = (self.job, self.waits) else {
             return;
         };

@@ -49,12 +49,12 @@ pub fn next() -> Option<Work> {
 
 impl Work {
     /// Goes on by a step. None when there is no more to do, or nothing for now.
-    pub fn go_on(self, host: &impl Host) -> Option<Self> {
+    pub fn poll(self, host: &impl Host) -> Option<Self> {
         match self {
-            Self::Placing(placing) => placing.go_on(host).map(Self::Placing),
-            Self::Carrying(end) => end.go_on(host).map(Self::Carrying),
-            Self::Watching(watch) => watch.go_on().map(Self::Watching),
-            Self::Packing(packing) => packing.go_on(host).map(Self::Packing),
+            Self::Placing(placing) => placing.poll(host).map(Self::Placing),
+            Self::Carrying(end) => end.poll(host).map(Self::Carrying),
+            Self::Watching(watch) => watch.poll().map(Self::Watching),
+            Self::Packing(packing) => packing.poll(host).map(Self::Packing),
         }
     }
 }

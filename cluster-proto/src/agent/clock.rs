@@ -1,7 +1,7 @@
 //! The time of day: which of those who tell it is to be believed, and who else is to know.
 //!
 //! A board has no clock of its own that says what day it is. It is told by an NTP server, by a witness, whose machine has one, or by an operator's tool; its own counter goes on from there. The best
-//! that is known is kept alone ([`Clock::take`]), since whoever knows better says so again:
+//! that is known is kept alone ([`Clock::offer`]), since whoever knows better says so again:
 //!
 //! - A better [`Source`] is believed at once, and keeps those behind it out for as long as it says something ([`FRESH`]).
 //! - Of sources of one kind, and once the better one is silent, the newest word counts. One that contradicts what is known is believed when it has been said
@@ -11,9 +11,9 @@
 //!
 //! Nothing rests on any of it but the dates of events.
 
-use super::{Agent, Hands};
+use super::{Agent, AgentHost};
 use crate::ids::{BoardId, Micros, Span};
-use crate::service::Parcel;
+use crate::service::ServiceMessage;
 use crate::service::time::{Source, TimeOfDay, is_time};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::Party;
@@ -23,45 +23,45 @@ pub const FRESH: Span = Span::millis(600_000);
 /// What is known is told on after so long, and at once to a new leader or when it is news.
 pub const PASS_ON: Span = Span::millis(60_000);
 /// Who knows nothing asks the leader again after so long.
-const ASK_AGAIN: Span = Span::millis(10_000);
+const RETRY_INTERVAL: Span = Span::millis(10_000);
 /// What differs by less contradicts nothing. More is allowed with age: see [`DRIFT`].
-const AGREED_MS: u64 = 5_000;
+const TOLERANCE_MS: u64 = 5_000;
 /// The counter by which the time goes on may be wrong by one part in so many.
 const DRIFT: u64 = 2_000;
 /// What contradicts has to be said again, so much later.
-const TWICE: Span = Span::millis(5_000);
+const CONFIRM_AFTER: Span = Span::millis(5_000);
 /// Less than that is no difference in age: the way from board to board takes some time.
-const SAME: Span = Span::millis(1_000);
-/// A board that has not been told the time for so long does not wait for it any longer: see [`Agent::date_or_not`].
-const UNTOLD: Span = Span::millis(60_000);
+const AGE_TOLERANCE: Span = Span::millis(1_000);
+/// A board that has not been told the time for so long does not wait for it any longer: see [`Agent::poll_timestamps`].
+const WAIT_TIMEOUT: Span = Span::millis(60_000);
 /// Between two looks whether events can be dated.
-const LOOK: Span = Span::millis(1_000);
+const POLL_PERIOD: Span = Span::millis(1_000);
 /// The version of the protocol from which on boards know when things happened.
 const DATED_SINCE: u8 = 6;
 
 /// What somebody said.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Word {
+struct TimeSample {
     /// What it was, and how old it was then.
-    said: TimeOfDay,
+    time: TimeOfDay,
     /// When it came, by this board's clock.
-    came: Micros,
+    received_at: Micros,
 }
 
-impl Word {
+impl TimeSample {
     /// The same now: later and older.
     fn at(&self, now: Micros) -> TimeOfDay {
-        let passed = now.since(self.came);
+        let passed = now.since(self.received_at);
         TimeOfDay {
-            unix_ms: self.said.unix_ms.saturating_add(passed.0 / 1_000),
-            source: self.said.source,
-            age: Span(self.said.age.0.saturating_add(passed.0)),
+            unix_ms: self.time.unix_ms.saturating_add(passed.0 / 1_000),
+            source: self.time.source,
+            age: Span(self.time.age.0.saturating_add(passed.0)),
         }
     }
 }
 
 /// How good what was said is; less is better.
-fn class(time: &TimeOfDay) -> u8 {
+fn rank(time: &TimeOfDay) -> u8 {
     if time.age <= FRESH {
         time.source as u8
     } else {
@@ -72,23 +72,23 @@ fn class(time: &TimeOfDay) -> u8 {
 /// Whether two say the same, so far as `older` can be right after so long.
 fn agree(older: &TimeOfDay, newer: &TimeOfDay) -> bool {
     let drift = older.age.0 / 1_000 / DRIFT;
-    older.unix_ms.abs_diff(newer.unix_ms) <= AGREED_MS.saturating_add(drift)
+    older.unix_ms.abs_diff(newer.unix_ms) <= TOLERANCE_MS.saturating_add(drift)
 }
 
 /// What a board knows of the time of day.
 #[derive(Debug)]
 pub(super) struct Clock {
-    known: Option<Word>,
+    known: Option<TimeSample>,
     /// What contradicts that, and was said once.
-    doubted: Option<Word>,
+    unconfirmed: Option<TimeSample>,
     /// When what is known is told on.
     due: Micros,
     /// Who led when it was told last.
     leader: Option<BoardId>,
     /// When to look next whether events can be dated.
-    look_at: Micros,
+    poll_at: Micros,
     /// Since when this board waits for the time.
-    untold: Option<Micros>,
+    waiting_since: Option<Micros>,
     /// Until then events are given no time, whatever is known.
     undated_until: Micros,
 }
@@ -98,57 +98,62 @@ impl Clock {
     pub(super) const fn new() -> Self {
         Self {
             known: None,
-            doubted: None,
+            unconfirmed: None,
             due: Micros(0),
             leader: None,
-            look_at: Micros(0),
-            untold: None,
+            poll_at: Micros(0),
+            waiting_since: None,
             undated_until: Micros(0),
         }
     }
 
     /// Takes in what somebody says; whether it counts from now on.
-    fn take(&mut self, now: Micros, said: TimeOfDay) -> bool {
+    fn offer(&mut self, now: Micros, said: TimeOfDay) -> bool {
         if !is_time(said.unix_ms) {
             return false;
         }
-        let word = Word { said, came: now };
+        let sample = TimeSample {
+            time: said,
+            received_at: now,
+        };
         let Some(known) = self.known.map(|known| known.at(now)) else {
-            self.know(word);
+            self.accept(sample);
             self.due = now;
             return true;
         };
-        let is_newer = said.age.0.saturating_add(SAME.0) < known.age.0;
-        if class(&said) > class(&known) || (class(&said) == class(&known) && !is_newer) {
+        let is_newer = said.age.0.saturating_add(AGE_TOLERANCE.0) < known.age.0;
+        if rank(&said) > rank(&known) || (rank(&said) == rank(&known) && !is_newer) {
             return false;
         }
         let is_better = (said.source as u8) < known.source as u8;
         let agrees = agree(&known, &said);
-        if !is_better && !agrees && !self.is_repeated(now, word) {
+        if !is_better && !agrees && !self.is_repeated(now, sample) {
             return false;
         }
         let is_news = is_better || !agrees;
-        self.know(word);
+        self.accept(sample);
         if is_news {
             self.due = now;
         }
         true
     }
 
-    fn know(&mut self, word: Word) {
-        (self.known, self.doubted) = (Some(word), None);
+    fn accept(&mut self, sample: TimeSample) {
+        (self.known, self.unconfirmed) = (Some(sample), None);
     }
 
     /// Whether what contradicts was said before, and not just now. If not, it is kept for the next time.
-    fn is_repeated(&mut self, now: Micros, word: Word) -> bool {
-        let before = self.doubted.map(|before| before.at(now));
+    fn is_repeated(&mut self, now: Micros, sample: TimeSample) -> bool {
+        let before = self.unconfirmed.map(|before| before.at(now));
         let before = before.filter(|before| {
-            before.source == word.said.source && agree(before, &word.said) && before.age <= FRESH
+            before.source == sample.time.source
+                && agree(before, &sample.time)
+                && before.age <= FRESH
         });
         match before {
-            Some(before) => before.age.0 >= word.said.age.0.saturating_add(TWICE.0),
+            Some(before) => before.age.0 >= sample.time.age.0.saturating_add(CONFIRM_AFTER.0),
             None => {
-                self.doubted = Some(word);
+                self.unconfirmed = Some(sample);
                 false
             }
         }
@@ -159,14 +164,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Agent<A, B, G, D, L>
 {
     /// A source of this board's own says that it is `unix_ms` milliseconds after 1970 (UTC).
-    pub fn tell_time(&mut self, now: Micros, source: Source, unix_ms: u64) {
+    pub fn set_time(&mut self, now: Micros, source: Source, unix_ms: u64) {
         let age = Span(0);
         let said = TimeOfDay {
             unix_ms,
             source,
             age,
         };
-        self.hear_time(now, said);
+        self.on_time(now, said);
     }
 
     /// How late it is, as far as this board knows.
@@ -175,42 +180,42 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.clock.known.map(|known| known.at(now))
     }
 
-    fn hear_time(&mut self, now: Micros, said: TimeOfDay) {
-        if self.clock.take(now, said) && self.clock.undated_until == Micros(0) {
+    fn on_time(&mut self, now: Micros, said: TimeOfDay) {
+        if self.clock.offer(now, said) && self.clock.undated_until == Micros(0) {
             self.node.set_time(now, said.unix_ms);
         }
     }
 
     /// Somebody says how late it is, or asks.
-    pub(super) fn on_time_parcel<H: Hands<B, G, D>>(
+    pub(super) fn on_time_message<H: AgentHost<B, G, D>>(
         &mut self,
         from: Party,
-        parcel: &Parcel<'_>,
-        hands: &mut H,
+        message: &ServiceMessage<'_>,
+        host: &mut H,
     ) {
-        match *parcel {
-            Parcel::Time {
+        match *message {
+            ServiceMessage::Time {
                 time: Some(mut time),
             } => {
                 if let Party::Operator(_) = from {
                     // It is asked for nobody else's.
                     time.source = Source::Tool;
                 }
-                self.hear_time(self.now, time);
+                self.on_time(self.now, time);
             }
-            Parcel::AskTime {} => {
+            ServiceMessage::AskTime {} => {
                 let time = self.time_of_day(self.now);
-                self.post(from, &Parcel::Time { time }, hands);
+                self.send_message(from, &ServiceMessage::Time { time }, host);
             }
             _ => {}
         }
     }
 
     /// Tells those who are to know how late it is, when that is due.
-    pub(super) fn pass_time_on<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
-        if self.now >= self.clock.look_at {
-            self.clock.look_at = self.now.after(LOOK);
-            self.date_or_not();
+    pub(super) fn share_time<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+        if self.now >= self.clock.poll_at {
+            self.clock.poll_at = self.now.after(POLL_PERIOD);
+            self.poll_timestamps();
         }
         let (own, leader) = (self.node.board(), self.node.leader());
         if self.now < self.clock.due && leader == self.clock.leader {
@@ -218,15 +223,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let leads = leader == Some(own);
         let time = self.time_of_day(self.now);
-        let pause = if time.is_some() { PASS_ON } else { ASK_AGAIN };
+        let pause = if time.is_some() {
+            PASS_ON
+        } else {
+            RETRY_INTERVAL
+        };
         (self.clock.due, self.clock.leader) = (self.now.after(pause), leader);
         if self.node.common_version() < DATED_SINCE {
             return;
         }
-        let parcel = match time {
-            Some(_) => Parcel::Time { time },
+        let message = match time {
+            Some(_) => ServiceMessage::Time { time },
             None if leads => return,
-            None => Parcel::AskTime {},
+            None => ServiceMessage::AskTime {},
         };
         for at in 0..B {
             // B is at most 64.
@@ -237,22 +246,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 leader == Some(board)
             };
             if is_to_know && board != own {
-                self.post(Party::Board(board), &parcel, hands);
+                self.send_message(Party::Board(board), &message, host);
             }
         }
     }
 
     /// A leader gives the time to all events that have none, once it can. Those that are old by then must not get it: while nobody says how late it is, or a board
     /// does not know of dates, the node is told a time that is none, and gives that.
-    fn date_or_not(&mut self) {
+    fn poll_timestamps(&mut self) {
         let now = self.now;
         let time = self.time_of_day(now);
-        let untold = self.clock.untold.unwrap_or(now);
-        self.clock.untold = time.is_none().then_some(untold);
-        let is_untold = time.is_none() && now.since(untold) >= UNTOLD;
+        let untold = self.clock.waiting_since.unwrap_or(now);
+        self.clock.waiting_since = time.is_none().then_some(untold);
+        let is_untold = time.is_none() && now.since(untold) >= WAIT_TIMEOUT;
         if self.node.common_version() < DATED_SINCE {
             // Once everybody knows of dates, the leader has a moment to see to the old events.
-            self.clock.undated_until = now.after(LOOK).after(LOOK);
+            self.clock.undated_until = now.after(POLL_PERIOD).after(POLL_PERIOD);
             self.node.set_time(now, 0);
         } else if is_untold {
             self.node.set_time(now, 0);
@@ -291,19 +300,19 @@ mod tests {
     /// A clock that was told at zero that it is [`DAY`].
     fn told(source: Source) -> Clock {
         let mut clock = Clock::new();
-        assert!(clock.take(at(0), said(source, DAY, 0)));
+        assert!(clock.offer(at(0), said(source, DAY, 0)));
         clock
     }
 
     #[test]
     fn a_better_source_is_believed_at_once_and_keeps_others_out_while_it_speaks() {
         let mut clock = told(Source::Tool);
-        assert!(clock.take(at(1), said(Source::Witness, DAY + HOUR, 0)));
-        assert!(clock.take(at(2), said(Source::Ntp, DAY, 0)));
-        assert!(!clock.take(at(60_000), said(Source::Witness, DAY + 60_000, 0)));
-        assert!(clock.take(at(64_000), said(Source::Ntp, DAY + 64_000, 0)));
+        assert!(clock.offer(at(1), said(Source::Witness, DAY + HOUR, 0)));
+        assert!(clock.offer(at(2), said(Source::Ntp, DAY, 0)));
+        assert!(!clock.offer(at(60_000), said(Source::Witness, DAY + 60_000, 0)));
+        assert!(clock.offer(at(64_000), said(Source::Ntp, DAY + 64_000, 0)));
         let later = 64_000 + FRESH.0 / 1_000 + 1;
-        assert!(clock.take(at(later), said(Source::Witness, DAY + later, 0)));
+        assert!(clock.offer(at(later), said(Source::Witness, DAY + later, 0)));
         let known = clock.known.expect("just told").at(at(later + 500));
         assert_eq!(known, said(Source::Witness, DAY + later + 500, 500));
     }
@@ -313,26 +322,26 @@ mod tests {
         for source in [Source::Ntp, Source::Tool] {
             let mut clock = told(source);
             let wrong = |ms| said(source, DAY + HOUR + ms, 0);
-            assert!(!clock.take(at(10_000), wrong(10_000)));
+            assert!(!clock.offer(at(10_000), wrong(10_000)));
             // The same word by way of another board.
             let echo = said(source, DAY + HOUR + 12_000, 2_000);
-            assert!(!clock.take(at(12_000), echo));
-            assert!(clock.take(at(16_000), wrong(16_000)), "{source:?}");
+            assert!(!clock.offer(at(12_000), echo));
+            assert!(clock.offer(at(16_000), wrong(16_000)), "{source:?}");
         }
         // The right one in between counts, and the wrong one begins anew.
         let mut clock = told(Source::Tool);
-        assert!(!clock.take(at(10_000), said(Source::Tool, DAY - HOUR, 0)));
-        assert!(clock.take(at(20_000), said(Source::Tool, DAY + 20_500, 0)));
-        assert!(!clock.take(at(30_000), said(Source::Tool, DAY - HOUR + 20_000, 0)));
+        assert!(!clock.offer(at(10_000), said(Source::Tool, DAY - HOUR, 0)));
+        assert!(clock.offer(at(20_000), said(Source::Tool, DAY + 20_500, 0)));
+        assert!(!clock.offer(at(30_000), said(Source::Tool, DAY - HOUR + 20_000, 0)));
     }
 
     #[test]
     fn a_clock_that_was_never_set_is_none() {
         let mut clock = Clock::new();
         for wrong in [0, FIRST_MS - 1, END_MS, u64::MAX] {
-            assert!(!clock.take(at(1), said(Source::Ntp, wrong, 0)));
+            assert!(!clock.offer(at(1), said(Source::Ntp, wrong, 0)));
         }
-        assert!(clock.take(at(1), said(Source::Ntp, END_MS - 1, 0)));
+        assert!(clock.offer(at(1), said(Source::Ntp, END_MS - 1, 0)));
         // A board may run on for long after the last word, and ages may be any number.
         let end = clock.known.expect("just told").at(Micros(u64::MAX));
         assert!(end.unix_ms >= END_MS && end.age.0 > 0);
@@ -340,7 +349,7 @@ mod tests {
             age: Span(u64::MAX),
             ..said(Source::Ntp, DAY, 0)
         };
-        assert!(!clock.take(at(2), old));
+        assert!(!clock.offer(at(2), old));
     }
 
     /// The dates of events, hours behind [`DAY`], as the leader's cluster state has them.
@@ -369,7 +378,7 @@ mod tests {
         let follower = (0..3).find(|&at| !lab.agents[at].node().leads());
         let follower = follower.expect("two of them");
         let now = Micros(lab.now);
-        lab.agents[follower].tell_time(now, Source::Ntp, DAY + HOUR + 10_000);
+        lab.agents[follower].set_time(now, Source::Ntp, DAY + HOUR + 10_000);
         lab.run(Span::millis(1_000));
         let all = dates(&lab);
         assert!(
@@ -398,7 +407,7 @@ mod tests {
         let before = dates(&lab).len();
         let (board, on) = (BoardId(1), true);
         let tool = said(Source::Ntp, DAY + 2 * HOUR, 0);
-        while !lab.post(0, &Parcel::Time { time: Some(tool) }) {
+        while !lab.post(0, &ServiceMessage::Time { time: Some(tool) }) {
             lab.run(Span::millis(5));
         }
         lab.run(Span::millis(1_000));
@@ -414,11 +423,11 @@ mod tests {
         let all = dates(&lab);
         assert!(all[..before].iter().all(Option::is_none), "{all:?}");
         assert_eq!(all[before..], [Some(2)]);
-        lab.parcels.clear();
-        lab.post(0, &Parcel::AskTime {});
+        lab.messages.clear();
+        lab.post(0, &ServiceMessage::AskTime {});
         lab.run(Span::millis(5));
-        let answer = Parcel::get(&lab.parcels[0].1);
-        let Ok(Parcel::Time { time: Some(time) }) = answer else {
+        let answer = ServiceMessage::get(&lab.messages[0].1);
+        let Ok(ServiceMessage::Time { time: Some(time) }) = answer else {
             panic!("{answer:?}");
         };
         assert!(time.unix_ms.abs_diff(DAY + 2 * HOUR) < 10_000);

@@ -1,9 +1,9 @@
 //! Answers to what an operator would otherwise need a serial cable for: the board's log, its alerts, and console input.
 
-use super::parcels::written;
-use super::{Agent, Hands};
+use super::messages::encode_optional;
+use super::{Agent, AgentHost};
 use crate::service::alerts::{self, AlertPage};
-use crate::service::{CONSOLE_BYTES, Parcel};
+use crate::service::{CONSOLE_BYTES, ServiceMessage};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::Party;
 
@@ -11,44 +11,44 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Agent<A, B, G, D, L>
 {
     /// Answers one of these requests.
-    pub(super) fn on_console_request<H: Hands<B, G, D>>(
+    pub(super) fn on_console_request<H: AgentHost<B, G, D>>(
         &mut self,
         tool: Party,
-        request: &Parcel<'_>,
-        hands: &mut H,
+        request: &ServiceMessage<'_>,
+        host: &mut H,
     ) {
         match *request {
-            Parcel::Input {
+            ServiceMessage::Input {
                 guest,
                 stream,
                 from,
                 bytes,
             } => {
-                let feed = |new: &[u8]| hands.offer_input(guest, new);
+                let feed = |new: &[u8]| host.offer_input(guest, new);
                 let next = self.input.deliver(stream, from, bytes, feed);
-                self.post(tool, &Parcel::InputAck { stream, next }, hands);
+                self.send_message(tool, &ServiceMessage::InputAck { stream, next }, host);
             }
-            Parcel::AskLog { from } => {
+            ServiceMessage::AskLog { from } => {
                 let mut buffer = [0; CONSOLE_BYTES];
-                let range = hands.read_log(from, &mut buffer);
-                let log = Parcel::Log {
+                let range = host.read_log(from, &mut buffer);
+                let log = ServiceMessage::Log {
                     incarnation: self.node.incarnation(),
                     from: range.from,
                     end: range.end,
                     bytes: &buffer[..range.length],
                 };
-                self.post(tool, &log, hands);
+                self.send_message(tool, &log, host);
             }
-            Parcel::AskAlert { index } => {
+            ServiceMessage::AskAlert { index } => {
                 let now = self.now;
                 let alert = match (self.twin.alert(now), index.checked_sub(1)) {
-                    (None, _) => hands.alert(index),
+                    (None, _) => host.alert(index),
                     (Some(twin), None) => Some(twin),
-                    (Some(_), Some(index)) => hands.alert(index),
+                    (Some(_), Some(index)) => host.alert(index),
                 };
                 let mut buffer = [0; alerts::MAX_BYTES];
-                let page = written(Some(&AlertPage { now, alert }), &mut buffer);
-                self.post(tool, &Parcel::Alert { index, page }, hands);
+                let page = encode_optional(Some(&AlertPage { now, alert }), &mut buffer);
+                self.send_message(tool, &ServiceMessage::Alert { index, page }, host);
             }
             _ => {}
         }

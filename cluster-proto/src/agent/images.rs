@@ -8,10 +8,10 @@ mod keeping;
 
 use heapless::Vec;
 
-use super::{Agent, Hands};
+use super::{Agent, AgentHost};
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
 use crate::service::fetch::{Fetch, State, TIMEOUT};
-use crate::service::{PIECE, Parcel, Unwanted, WINDOW, piece_range};
+use crate::service::{PIECE, ServiceMessage, Unwanted, WINDOW, piece_range};
 use crate::state::ClusterState;
 use crate::state::types::{Digest, Image};
 use crate::wire::auth::Authenticator;
@@ -90,14 +90,19 @@ impl Images {
 }
 
 /// The first image that a guest needs and that is not here.
-pub(super) fn first_missing<H: Hands<B, G, D>, const B: usize, const G: usize, const D: usize>(
+pub(super) fn first_missing<
+    H: AgentHost<B, G, D>,
+    const B: usize,
+    const G: usize,
+    const D: usize,
+>(
     state: &ClusterState<B, G, D>,
     guest: GuestId,
-    hands: &H,
+    host: &H,
 ) -> Option<Digest> {
     let missing = state
         .images_of(guest)
-        .find(|digest| !hands.has_image(digest));
+        .find(|digest| !host.has_image(digest));
     missing.copied()
 }
 
@@ -111,30 +116,30 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Has an image sent for that a guest lacks which has waited since `since`. From when on it is to be counted now, since something may have come; none if it waits in vain.
-    pub(super) fn await_image<H: Hands<B, G, D>>(
+    pub(super) fn await_image<H: AgentHost<B, G, D>>(
         &mut self,
         digest: &Digest,
         since: Micros,
-        hands: &mut H,
+        host: &mut H,
     ) -> Option<Micros> {
-        let since = match self.want_image(digest, false, hands) {
+        let since = match self.want_image(digest, false, host) {
             Ok(()) => since.max(self.images.came),
             // Somebody may come who has it.
             Err(Unwanted::Silent) => since,
             Err(_) => return None,
         };
-        (self.now.since(since) < super::PATIENCE).then_some(since)
+        (self.now.since(since) < super::START_TIMEOUT).then_some(since)
     }
 
     /// Sees to it that an image comes, now or after the one that is on its way.
     ///
     /// # Errors
     /// Why it will not; `Silent` if nobody is known who has it.
-    fn want_image<H: Hands<B, G, D>>(
+    fn want_image<H: AgentHost<B, G, D>>(
         &mut self,
         digest: &Digest,
         spare: bool,
-        hands: &mut H,
+        host: &mut H,
     ) -> Result<(), Unwanted> {
         for of_tool in [false, true] {
             if let Some(one) = self.incoming(of_tool)
@@ -154,20 +159,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let source = self.next_source(&mut untried).ok_or(Unwanted::Silent)?;
         match &self.images.wanted {
             Some(other) if other.spare && !spare => {
-                hands.end_image(other.fetch.digest(), false);
+                host.end_image(other.fetch.digest(), false);
                 self.images.wanted = None;
             }
             Some(_) => return Ok(()),
             None => {}
         }
-        self.make_room((digest, length), spare, hands)?;
+        self.make_room((digest, length), spare, host)?;
         self.images.wanted = Some(Incoming {
             fetch: Fetch::new(*digest, length, now),
             source: Party::Board(source),
             untried,
             spare,
         });
-        self.tend_images(hands);
+        self.tend_images(host);
         Ok(())
     }
 
@@ -186,7 +191,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Asks for what is due, and gives up who is silent.
-    pub(super) fn tend_images<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
+    pub(super) fn tend_images<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         if let Some(mut incoming) = self.images.wanted.take() {
             if incoming.fetch.is_stuck(self.now) {
                 match self.next_source(&mut incoming.untried) {
@@ -195,7 +200,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                         incoming.fetch.turn(self.now);
                         self.images.wanted = Some(incoming);
                     }
-                    None => hands.end_image(incoming.fetch.digest(), false),
+                    None => host.end_image(incoming.fetch.digest(), false),
                 }
             } else {
                 self.images.wanted = Some(incoming);
@@ -204,9 +209,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if let Some(incoming) = self.images.offered.take() {
             if incoming.fetch.is_stuck(self.now) {
                 let digest = *incoming.fetch.digest();
-                hands.end_image(&digest, false);
+                host.end_image(&digest, false);
                 let why = Unwanted::Silent;
-                self.post(incoming.source, &Parcel::Refuse { digest, why }, hands);
+                self.send_message(
+                    incoming.source,
+                    &ServiceMessage::Refuse { digest, why },
+                    host,
+                );
             } else {
                 self.images.offered = Some(incoming);
             }
@@ -219,10 +228,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 Some((one.source, again, ask))
             });
             if let Some((source, again, ask)) = asked {
-                if again && let Some(at) = self.book.find(Recipient::One(source)) {
-                    hands.doubt_link(at);
+                if again && let Some(at) = self.peers.find(Recipient::One(source)) {
+                    host.doubt_link(at);
                 }
-                self.post(source, &ask, hands);
+                self.send_message(source, &ask, host);
             }
         }
     }
@@ -236,24 +245,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// What concerns images.
-    pub(super) fn on_image_parcel<H: Hands<B, G, D>>(
+    pub(super) fn on_image_parcel<H: AgentHost<B, G, D>>(
         &mut self,
         from: Party,
-        parcel: &Parcel<'_>,
-        hands: &mut H,
+        message: &ServiceMessage<'_>,
+        host: &mut H,
     ) {
-        match *parcel {
-            Parcel::Ask {
+        match *message {
+            ServiceMessage::Ask {
                 digest,
                 first,
                 wanted,
-            } => self.give(from, &digest, first, wanted, hands),
-            Parcel::Piece {
+            } => self.give(from, &digest, first, wanted, host),
+            ServiceMessage::Piece {
                 digest,
                 number,
                 bytes,
-            } => self.take_piece(from, &digest, number, bytes, hands),
-            Parcel::NotHere { digest } => {
+            } => self.take_piece(from, &digest, number, bytes, host),
+            ServiceMessage::NotHere { digest } => {
                 // As if it had been silent for too long.
                 let long_ago = Micros(self.now.0.saturating_sub(TIMEOUT.0));
                 if let Some(one) = &mut self.images.wanted
@@ -264,24 +273,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     one.fetch.turn(long_ago);
                     self.images.deny(board, &digest, self.now);
                 }
-                self.tend_images(hands);
+                self.tend_images(host);
             }
-            Parcel::Offer { digest, length } => self.on_offer(from, digest, length, hands),
+            ServiceMessage::Offer { digest, length } => self.on_offer(from, digest, length, host),
             _ => {}
         }
     }
 
     /// Gives pieces of an image that is here.
-    fn give<H: Hands<B, G, D>>(
+    fn give<H: AgentHost<B, G, D>>(
         &mut self,
         to: Party,
         digest: &Digest,
         first: u32,
         wanted: u16,
-        hands: &mut H,
+        host: &mut H,
     ) {
-        let Some(length) = hands.image_length(digest) else {
-            return self.post(to, &Parcel::NotHere { digest: *digest }, hands);
+        let Some(length) = host.image_length(digest) else {
+            return self.send_message(to, &ServiceMessage::NotHere { digest: *digest }, host);
         };
         let numbers = (0..WINDOW).filter(|bit| wanted >> bit & 1 != 0);
         for number in numbers.filter_map(|bit| first.checked_add(bit)) {
@@ -289,25 +298,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let Some((from, size)) = piece_range(number, length) else {
                 return;
             };
-            if !hands.read(digest, from, &mut bytes[..size]) {
+            if !host.read(digest, from, &mut bytes[..size]) {
                 return;
             }
-            let piece = Parcel::Piece {
+            let piece = ServiceMessage::Piece {
                 digest: *digest,
                 number,
                 bytes: &bytes[..size],
             };
-            self.post(to, &piece, hands);
+            self.send_message(to, &piece, host);
         }
     }
 
-    fn take_piece<H: Hands<B, G, D>>(
+    fn take_piece<H: AgentHost<B, G, D>>(
         &mut self,
         from: Party,
         digest: &Digest,
         number: u32,
         bytes: &[u8],
-        hands: &mut H,
+        host: &mut H,
     ) {
         let now = self.now;
         for of_tool in [false, true] {
@@ -316,82 +325,82 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             if one.source != from || one.fetch.digest() != digest {
                 continue;
             }
-            let state = one.fetch.take(number, bytes, now, hands);
+            let state = one.fetch.take(number, bytes, now, host);
             if state != State::Going {
                 *slot = None;
-                self.finish(from, digest, state, hands);
+                self.finish(from, digest, state, host);
             }
             if of_tool {
                 self.images.given.note(digest, now);
             }
             self.images.came = now;
         }
-        self.tend_images(hands);
+        self.tend_images(host);
     }
 
     /// An image came to its end.
-    fn finish<H: Hands<B, G, D>>(
+    fn finish<H: AgentHost<B, G, D>>(
         &mut self,
         from: Party,
         digest: &Digest,
         state: State,
-        hands: &mut H,
+        host: &mut H,
     ) {
         let whole = state == State::Whole;
-        hands.end_image(digest, whole);
+        host.end_image(digest, whole);
         if whole {
-            self.announce(digest, hands);
+            self.announce(digest, host);
         }
         if let Party::Operator(_) = from {
-            let length = hands.image_length(digest).filter(|_| whole);
+            let length = host.image_length(digest).filter(|_| whole);
             let answer = match length {
-                Some(bytes) => Parcel::Have {
+                Some(bytes) => ServiceMessage::Have {
                     digest: *digest,
                     bytes,
                 },
-                None => Parcel::Refuse {
+                None => ServiceMessage::Refuse {
                     digest: *digest,
                     why: Unwanted::Digest,
                 },
             };
-            self.post(from, &answer, hands);
+            self.send_message(from, &answer, host);
         }
     }
 
     /// A tool has an image to give.
-    fn on_offer<H: Hands<B, G, D>>(
+    fn on_offer<H: AgentHost<B, G, D>>(
         &mut self,
         from: Party,
         digest: Digest,
         length: u32,
-        hands: &mut H,
+        host: &mut H,
     ) {
         if !matches!(from, Party::Operator(_)) {
             return;
         }
         self.images.given.note(&digest, self.now);
-        if let Some(bytes) = hands.image_length(&digest) {
+        if let Some(bytes) = host.image_length(&digest) {
             // The first announcement may have been lost with a leader.
-            self.announce(&digest, hands);
-            return self.post(from, &Parcel::Have { digest, bytes }, hands);
+            self.announce(&digest, host);
+            return self.send_message(from, &ServiceMessage::Have { digest, bytes }, host);
         }
         if let Some(one) = &mut self.images.offered
             && *one.fetch.digest() == digest
         {
             let bytes = one.fetch.have();
             one.source = from;
-            return self.post(from, &Parcel::Have { digest, bytes }, hands);
+            return self.send_message(from, &ServiceMessage::Have { digest, bytes }, host);
         }
         if let Some(one) = &self.images.wanted
             && *one.fetch.digest() == digest
         {
             // It comes from another board.
             let bytes = one.fetch.have();
-            return self.post(from, &Parcel::Have { digest, bytes }, hands);
+            return self.send_message(from, &ServiceMessage::Have { digest, bytes }, host);
         }
         let outcome = match self.images.offered {
             Some(_) => Err(Unwanted::Busy),
-            None => self.make_room((&digest, length), false, hands),
+            None => self.make_room((&digest, length), false, host),
         };
         match outcome {
             Ok(()) => {
@@ -401,10 +410,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     untried: BoardSet(0),
                     spare: false,
                 });
-                self.post(from, &Parcel::Have { digest, bytes: 0 }, hands);
-                self.tend_images(hands);
+                self.send_message(from, &ServiceMessage::Have { digest, bytes: 0 }, host);
+                self.tend_images(host);
             }
-            Err(why) => self.post(from, &Parcel::Refuse { digest, why }, hands),
+            Err(why) => self.send_message(from, &ServiceMessage::Refuse { digest, why }, host),
         }
     }
 }

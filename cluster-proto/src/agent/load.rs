@@ -2,65 +2,65 @@
 //!
 //! Nothing is agreed about it, and nothing here rests on it. Boards that do not know of it are told nothing, and tell nothing.
 
-use super::parcels::written;
-use super::{Agent, Hands};
+use super::messages::encode_optional;
+use super::{Agent, AgentHost};
 use crate::ids::{BoardId, Micros};
-use crate::service::Parcel;
+use crate::service::ServiceMessage;
 use crate::service::load::{BoardLoad, Courses, MAX_LOAD, PERIOD, STALE, Totals, follow};
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::whole;
 use crate::wire::frame::Party;
 
 /// The version of the protocol from which on boards know what a load is.
-const KNOWN_SINCE: u8 = 6;
+const MIN_VERSION: u8 = 6;
 
 /// What a board knows of loads.
 #[derive(Debug)]
 pub(super) struct Loads<const B: usize> {
     /// When it last took in what it knows.
-    minded: Option<Micros>,
+    polled_at: Option<Micros>,
     /// When it looked at itself last, and what it had counted by then.
-    looked: Option<(Micros, Totals)>,
+    last_sample: Option<(Micros, Totals)>,
     /// What boards said of themselves last, and when that came; its own is among them.
-    told: [Option<(Micros, BoardLoad)>; B],
+    reports: [Option<(Micros, BoardLoad)>; B],
     /// Its own last minutes.
-    courses: Courses,
+    history: Courses,
 }
 
 impl<const B: usize> Loads<B> {
     /// Nothing.
     pub(super) const fn new() -> Self {
         Self {
-            minded: None,
-            looked: None,
-            told: [const { None }; B],
-            courses: Courses::new(),
+            polled_at: None,
+            last_sample: None,
+            reports: [const { None }; B],
+            history: Courses::new(),
         }
     }
 
     /// This board's own last minutes.
-    pub(super) fn courses(&self) -> &Courses {
-        &self.courses
+    pub(super) fn history(&self) -> &Courses {
+        &self.history
     }
 
     /// What boards have said last, and when.
-    pub(super) fn told(&self) -> impl Iterator<Item = (BoardId, Micros, &BoardLoad)> {
+    pub(super) fn reports(&self) -> impl Iterator<Item = (BoardId, Micros, &BoardLoad)> {
         // B is at most 64.
-        let told = self.told.iter().enumerate();
-        told.filter_map(|(at, told)| {
-            let (since, load) = told.as_ref()?;
+        let reports = self.reports.iter().enumerate();
+        reports.filter_map(|(at, reports)| {
+            let (since, load) = reports.as_ref()?;
             Some((BoardId(at as u8), *since, load))
         })
     }
 
     /// What a board said last, unless that is stale.
     pub(super) fn recent(&self, board: BoardId, now: Micros) -> Option<&BoardLoad> {
-        let (at, load) = self.told.get(board.at())?.as_ref()?;
+        let (at, load) = self.reports.get(board.at())?.as_ref()?;
         (now.since(*at) < STALE).then_some(load)
     }
 
-    fn take(&mut self, board: BoardId, now: Micros, load: BoardLoad) {
-        if let Some(place) = self.told.get_mut(board.at()) {
+    fn record(&mut self, board: BoardId, now: Micros, load: BoardLoad) {
+        if let Some(place) = self.reports.get_mut(board.at()) {
             *place = Some((now, load));
         }
     }
@@ -76,42 +76,42 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Another board says how busy it is.
-    pub(super) fn hear_load(&mut self, from: Party, load: &[u8]) {
+    pub(super) fn on_load_report(&mut self, from: Party, load: &[u8]) {
         if let (Party::Board(board), Ok(load)) = (from, whole(load))
             && board != self.node.board()
         {
-            self.loads.take(board, self.now, load);
+            self.loads.record(board, self.now, load);
         }
     }
 
     /// Looks how busy boards are, when that is due, tells the others of this one, and does what follows.
-    pub(super) fn tend_load<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
-        let minded = self.loads.minded;
-        if minded.is_some_and(|at| self.now.since(at) < PERIOD) {
+    pub(super) fn poll_load<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+        let polled_at = self.loads.polled_at;
+        if polled_at.is_some_and(|at| self.now.since(at) < PERIOD) {
             return;
         }
-        self.loads.minded = Some(self.now);
-        if let Some(load) = self.own_load(hands) {
+        self.loads.polled_at = Some(self.now);
+        if let Some(load) = self.own_load(host) {
             let own = self.node.board();
-            if self.node.common_version() >= KNOWN_SINCE {
+            if self.node.common_version() >= MIN_VERSION {
                 let mut room = [0; MAX_LOAD];
-                let load = written(Some(&load), &mut room);
+                let load = encode_optional(Some(&load), &mut room);
                 for board in self.node.live_boards().iter().filter(|it| *it != own) {
-                    self.post(Party::Board(board), &Parcel::Load { load }, hands);
+                    self.send_message(Party::Board(board), &ServiceMessage::Load { load }, host);
                 }
             }
-            self.loads.take(own, self.now, load);
+            self.loads.record(own, self.now, load);
         }
-        self.steer(hands);
+        self.poll_balancer(host);
     }
 
     /// How busy this board was since it looked last; nothing of one that runs no guests.
-    fn own_load<H: Hands<B, G, D>>(&mut self, hands: &mut H) -> Option<BoardLoad> {
-        let totals = hands.totals()?;
-        let (since, before) = self.loads.looked.replace((self.now, totals))?;
-        let (_, totals) = self.loads.looked.as_ref()?;
+    fn own_load<H: AgentHost<B, G, D>>(&mut self, host: &mut H) -> Option<BoardLoad> {
+        let totals = host.totals()?;
+        let (since, before) = self.loads.last_sample.replace((self.now, totals))?;
+        let (_, totals) = self.loads.last_sample.as_ref()?;
         let load = BoardLoad::between(&before, totals, self.now.since(since));
-        follow(&mut self.loads.courses, &load);
+        follow(&mut self.loads.history, &load);
         Some(load)
     }
 }
@@ -191,13 +191,13 @@ mod tests {
         let used = to.used();
         let own = agent.load(BoardId(leader as u8)).cloned();
         for length in (0..used).chain([used + 1]) {
-            agent.hear_load(Party::Board(board), &room[..length]);
+            agent.on_load_report(Party::Board(board), &room[..length]);
         }
         // Nobody speaks for a board but itself, and no board for one that there cannot be.
         room[2] ^= 1;
-        agent.hear_load(Party::Operator(200), &room[..used]);
-        agent.hear_load(Party::Board(BoardId(leader as u8)), &room[..used]);
-        agent.hear_load(Party::Board(BoardId(63)), &room[..used]);
+        agent.on_load_report(Party::Operator(200), &room[..used]);
+        agent.on_load_report(Party::Board(BoardId(leader as u8)), &room[..used]);
+        agent.on_load_report(Party::Board(BoardId(63)), &room[..used]);
         assert_eq!(agent.load(board), Some(&before));
         assert_eq!(agent.load(BoardId(leader as u8)).cloned(), own);
     }

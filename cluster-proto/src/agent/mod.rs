@@ -1,28 +1,28 @@
 //! A node with hands: the part of a board, or of a witness, that turns what the protocol wants into calls, the same wherever it runs.
 //!
-//! Datagrams, time and what became of guests go in; a [`Hands`] is called. What the protocol leaves to its driver is here: where everybody lives
-//! ([`book`]), images that a guest needs and that are not here ([`images`]), the time of day ([`clock`]), how busy boards are ([`load`]), starts that wait for them, permits published whenever they change, and consoles.
+//! Datagrams, time and what became of guests go in; a [`AgentHost`] is called. What the protocol leaves to its driver is here: where everybody lives
+//! ([`peers`]), images that a guest needs and that are not here ([`images`]), the time of day ([`clock`]), how busy boards are ([`load`]), starts that wait for them, permits published whenever they change, and consoles.
 //! It touches no clock, socket or heap, so a test drives several of them over a network of its own.
 //!
 //! A driver calls [`Agent::receive`] for each datagram, [`Agent::tick`] at [`Agent::deadline`] at the latest and when its disk has written something of the journal,
 //! and [`Agent::local`] when one of its guests started or is gone.
 
+mod balancing;
 #[cfg(test)]
-mod backup_tests;
-pub mod book;
-mod claim;
+mod balancing_tests;
 pub mod clock;
 mod console;
-mod hands;
+mod host;
 #[cfg(test)]
 mod image_tests;
 pub mod images;
 #[cfg(test)]
 mod lab;
 mod load;
+mod messages;
 #[cfg(test)]
-mod move_tests;
-mod parcels;
+mod migration_tests;
+pub mod peers;
 #[cfg(test)]
 mod readiness_tests;
 #[cfg(test)]
@@ -33,12 +33,12 @@ mod restore_tests;
 #[cfg(test)]
 mod service_tests;
 mod services;
-mod steering;
 #[cfg(test)]
-mod steering_tests;
+mod standby_tests;
 #[cfg(test)]
 mod tests;
 mod twin;
+mod upgrade_lock;
 
 use heapless::Deque;
 
@@ -50,25 +50,25 @@ use crate::state::ClusterState;
 use crate::state::types::{Operation, Reason, RequestId, SetChange};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{MAX_BODY, Party, Recipient};
-use book::{Book, Destination, Endpoint, Linked};
-use claim::Claim;
+use balancing::BalancerState;
 use clock::Clock;
-pub use hands::{Awaiting, Brought, Guests, Hands, JournalLost, NoGuests};
+pub use host::{AgentHost, ArrivalStatus, GuestHost, JournalLost, NoGuests, RestoreProgress};
 use images::Images;
 use load::Loads;
+use peers::{Destination, Endpoint, Linked, PeerTable};
 pub use repairs::Provision;
 use repairs::Repairs;
-use steering::Helm;
 use twin::TwinDetector;
+use upgrade_lock::UpgradeLock;
 
 /// How long a guest waits for an image that it lacks, or for the tool that is to bring it, while nothing comes.
-const PATIENCE: Span = Span::millis(5_000);
+const START_TIMEOUT: Span = Span::millis(5_000);
 /// How soon a board that was too busy to start a guest is asked again.
-const BUSY_GAP: Span = Span::millis(1);
+const BUSY_RETRY: Span = Span::millis(1);
 
 /// A copy that is to start and waits for images, or for what a tool brings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Pending {
+struct PendingStart {
     epoch: Epoch,
     frozen: bool,
     arrived: Option<MigrationId>,
@@ -86,57 +86,57 @@ struct Inbox {
 /// A node and what it needs to live on a board: `B` boards, `G` guests, `D` volumes, `L` log entries.
 pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usize> {
     node: Node<A, B, G, D, L>,
-    book: Book<B>,
+    peers: PeerTable<B>,
     images: Images,
     clock: Clock,
     loads: Loads<B>,
-    helm: Helm<B, G>,
+    balancer: BalancerState<B, G>,
     repairs: Repairs<G>,
     /// How many orders it has given itself.
-    orders: u64,
-    pending: [Option<Pending>; G],
+    own_requests: u64,
+    pending: [Option<PendingStart>; G],
     /// When a start for which the board was too busy is tried again.
     retry_at: Option<Micros>,
     poll_backends_at: Micros,
     /// The newest move to here of each guest that lacked an image, and since when it waits for that.
-    lacking: [(MigrationId, Micros); G],
+    image_waits: [(MigrationId, Micros); G],
     permits: [(Epoch, Micros); G],
     inbox: Inbox,
-    later: Deque<Local, G>,
+    deferred: Deque<Local, G>,
     now: Micros,
     twin: TwinDetector,
     input: InputStreams,
-    upgrades: Claim,
+    upgrade_lock: UpgradeLock,
 }
 
 /// Where effects go while the node is busy.
-struct Out<'a, H, const B: usize, const G: usize, const D: usize> {
-    hands: &'a mut H,
-    book: &'a Book<B>,
-    pending: &'a mut [Option<Pending>; G],
+struct EffectSink<'a, H, const B: usize, const G: usize, const D: usize> {
+    host: &'a mut H,
+    peers: &'a PeerTable<B>,
+    pending: &'a mut [Option<PendingStart>; G],
     inbox: &'a mut Inbox,
-    later: &'a mut Deque<Local, G>,
+    deferred: &'a mut Deque<Local, G>,
     now: Micros,
 }
 
-impl<H: Hands<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
-    for Out<'_, H, B, G, D>
+impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
+    for EffectSink<'_, H, B, G, D>
 {
     fn emit(&mut self, effect: Effect<'_>) {
         match effect {
             Effect::Send { to, frame } => {
-                if let Some(to) = self.book.find(to) {
-                    self.hands.send(to, frame);
+                if let Some(to) = self.peers.find(to) {
+                    self.host.send(to, frame);
                 }
             }
-            Effect::Persist { place, record } => self.hands.persist(place, record),
+            Effect::Persist { place, record } => self.host.persist(place, record),
             Effect::Start {
                 guest,
                 epoch,
                 arrived,
             } => {
                 if let Some(slot) = self.pending.get_mut(guest.at()) {
-                    *slot = Some(Pending {
+                    *slot = Some(PendingStart {
                         epoch,
                         frozen: false,
                         arrived,
@@ -151,20 +151,20 @@ impl<H: Hands<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
                 to,
                 downtime,
             } => {
-                if let Some(at) = self.book.find(Recipient::One(Party::Board(to))) {
-                    self.hands.send_guest(guest, epoch, id, to, at, downtime);
+                if let Some(at) = self.peers.find(Recipient::One(Party::Board(to))) {
+                    self.host.send_guest(guest, epoch, id, to, at, downtime);
                 }
             }
-            Effect::Abandon { guest, epoch, id } => self.hands.abandon_move(guest, epoch, id),
+            Effect::Abandon { guest, epoch, id } => self.host.abandon_move(guest, epoch, id),
             Effect::Protect {
                 guest,
                 epoch,
                 id,
                 to,
                 wanted,
-            } => match self.book.find(Recipient::One(Party::Board(to))) {
+            } => match self.peers.find(Recipient::One(Party::Board(to))) {
                 Some(at @ Destination::One(_)) => {
-                    self.hands.protect((guest, epoch, id), (to, at), wanted)
+                    self.host.protect((guest, epoch, id), (to, at), wanted)
                 }
                 // A guest's memory is not for everybody. The next board has its turn.
                 _ => {
@@ -175,28 +175,28 @@ impl<H: Hands<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
                         id,
                         reason,
                     };
-                    let room = self.later.push_back(unbacked).is_ok();
+                    let room = self.deferred.push_back(unbacked).is_ok();
                     assert!(room, "more backups are given up than there are guests");
                 }
             },
-            Effect::Unprotect { guest, epoch, id } => self.hands.unprotect(guest, epoch, id),
-            Effect::Withdraw { address, vlan } => self.hands.withdraw_address(address, vlan),
-            Effect::Renew { guest, from, to } => self.hands.renew(guest, from, to),
-            Effect::Freeze { guest, epoch } => match self.waiting(guest, epoch) {
+            Effect::Unprotect { guest, epoch, id } => self.host.unprotect(guest, epoch, id),
+            Effect::Withdraw { address, vlan } => self.host.withdraw_address(address, vlan),
+            Effect::Renew { guest, from, to } => self.host.renew(guest, from, to),
+            Effect::Freeze { guest, epoch } => match self.pending_start(guest, epoch) {
                 Some(pending) => pending.frozen = true,
-                None => self.hands.freeze(guest, epoch),
+                None => self.host.freeze(guest, epoch),
             },
             Effect::Resume { guest, epoch } => {
                 let now = self.now;
-                match self.waiting(guest, epoch) {
+                match self.pending_start(guest, epoch) {
                     // Nothing was tried while it was frozen, so that time does not count.
                     Some(pending) => (pending.frozen, pending.since) = (false, now),
-                    None => self.hands.resume(guest, epoch),
+                    None => self.host.resume(guest, epoch),
                 }
             }
             Effect::Destroy { guest, epoch } => {
-                if self.waiting(guest, epoch).is_none() {
-                    return self.hands.destroy(guest, epoch);
+                if self.pending_start(guest, epoch).is_none() {
+                    return self.host.destroy(guest, epoch);
                 }
                 self.pending[guest.at()] = None;
                 let gone = Local::Gone {
@@ -205,7 +205,7 @@ impl<H: Hands<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
                     reason: Reason::Operator,
                 };
                 // A guest is destroyed once before the agent settles.
-                let room = self.later.push_back(gone).is_ok();
+                let room = self.deferred.push_back(gone).is_ok();
                 assert!(room, "more guests are gone than there are");
             }
             // The agent's own orders are repeated by need, not by their outcome.
@@ -219,8 +219,8 @@ impl<H: Hands<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
     }
 }
 
-impl<H, const B: usize, const G: usize, const D: usize> Out<'_, H, B, G, D> {
-    fn waiting(&mut self, guest: GuestId, epoch: Epoch) -> Option<&mut Pending> {
+impl<H, const B: usize, const G: usize, const D: usize> EffectSink<'_, H, B, G, D> {
+    fn pending_start(&mut self, guest: GuestId, epoch: Epoch) -> Option<&mut PendingStart> {
         let pending = self.pending.get_mut(guest.at())?.as_mut()?;
         (pending.epoch == epoch).then_some(pending)
     }
@@ -231,12 +231,12 @@ macro_rules! node_and_out {
     ($agent:expr, $hands:expr) => {
         (
             &mut $agent.node,
-            &mut Out {
-                hands: $hands,
-                book: &$agent.book,
+            &mut EffectSink {
+                host: $hands,
+                peers: &$agent.peers,
                 pending: &mut $agent.pending,
                 inbox: &mut $agent.inbox,
-                later: &mut $agent.later,
+                deferred: &mut $agent.deferred,
                 now: $agent.now,
             },
         )
@@ -252,28 +252,28 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub const fn new() -> Self {
         Self {
             node: Node::new(),
-            book: Book::new(),
+            peers: PeerTable::new(),
             images: Images::new(),
             clock: Clock::new(),
             loads: Loads::new(),
-            helm: Helm::NEW,
+            balancer: BalancerState::NEW,
             repairs: Repairs::NONE,
-            orders: 0,
+            own_requests: 0,
             pending: [const { None }; G],
             retry_at: None,
             poll_backends_at: Micros(0),
-            lacking: [(MigrationId(0), Micros(0)); G],
+            image_waits: [(MigrationId(0), Micros(0)); G],
             permits: [(Epoch(0), Micros(0)); G],
             inbox: Inbox {
                 from: None,
                 bytes: [0; MAX_BODY],
                 length: 0,
             },
-            later: Deque::new(),
+            deferred: Deque::new(),
             now: Micros(0),
             twin: TwinDetector::NEW,
             input: InputStreams::new(),
-            upgrades: Claim::NONE,
+            upgrade_lock: UpgradeLock::NONE,
         }
     }
 
@@ -284,19 +284,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         now: Micros,
         first: impl FnOnce(&mut ClusterState<B, G, D>),
     ) {
-        self.book.forget();
+        self.peers.clear();
         self.images.forget();
         self.clock = Clock::new();
         self.loads = Loads::new();
-        self.helm = Helm::NEW;
+        self.balancer = BalancerState::NEW;
         self.repairs = Repairs::NONE;
         self.pending.fill(None);
         self.poll_backends_at = now;
         self.retry_at = None;
-        self.lacking.fill((MigrationId(0), Micros(0)));
+        self.image_waits.fill((MigrationId(0), Micros(0)));
         self.permits.fill((Epoch(0), Micros(0)));
-        self.later.clear();
-        (self.now, self.twin, self.upgrades) = (now, TwinDetector::NEW, Claim::NONE);
+        self.deferred.clear();
+        (self.now, self.twin, self.upgrade_lock) = (now, TwinDetector::NEW, UpgradeLock::NONE);
         self.input = InputStreams::new();
         self.node.boot(setup, now, first);
     }
@@ -311,7 +311,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     station: [0; 6],
                 };
                 // A manifest has at most 16 boards.
-                self.book.expect(BoardId(at as u8), endpoint);
+                self.peers.expect(BoardId(at as u8), endpoint);
             }
         }
     }
@@ -324,7 +324,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// The other boards on the cluster's own link, if this board is on it ([`Node::expect_links`]).
     pub fn linked(&self) -> impl Iterator<Item = Linked> {
         let linked = self.node.linked();
-        linked.filter_map(|(board, state)| self.book.linked(board, state))
+        linked.filter_map(|(board, state)| self.peers.linked(board, state))
     }
 
     /// The node, to be asked and, by a driver that has a journal, to be given it back.
@@ -336,7 +336,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Where a board is to be found.
     #[must_use]
     pub fn find(&self, board: BoardId) -> Option<Destination> {
-        self.book.find(Recipient::One(Party::Board(board)))
+        self.peers.find(Recipient::One(Party::Board(board)))
     }
 
     /// Where another board is that speaks under this one's number, if there is one: both were started with the same package.
@@ -347,7 +347,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The Ethernet addresses from which other boards and witnesses were heard; zeros where a socket sees to it.
     pub fn stations(&self) -> impl Iterator<Item = [u8; 6]> {
-        self.book.stations()
+        self.peers.stations()
     }
 
     /// The node, for its journal's records.
@@ -356,101 +356,101 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// A datagram came from `from`. Returns whether it was authentic and fresh.
-    pub fn receive<H: Hands<B, G, D>>(
+    pub fn receive<H: AgentHost<B, G, D>>(
         &mut self,
         now: Micros,
         from: Endpoint,
         datagram: &[u8],
-        hands: &mut H,
+        host: &mut H,
     ) -> bool {
-        self.receive_by(Path::Network, now, from, datagram, hands)
+        self.receive_by(Path::Network, now, from, datagram, host)
     }
 
     /// The same, of a board with two networks: by which it came.
-    pub fn receive_by<H: Hands<B, G, D>>(
+    pub fn receive_by<H: AgentHost<B, G, D>>(
         &mut self,
         path: Path,
         now: Micros,
         from: Endpoint,
         datagram: &[u8],
-        hands: &mut H,
+        host: &mut H,
     ) -> bool {
         self.now = self.now.max(now);
-        self.book.begin(path, datagram, from);
-        let (node, out) = node_and_out!(self, hands);
+        self.peers.begin_datagram(path, datagram, from);
+        let (node, out) = node_and_out!(self, host);
         let (twins, twice) = (node.counters().twin, node.counters().twice);
         let accepted = node.receive_by(path, now, datagram, out);
         if node.counters().twin > twins
             && let Some(origin) = crate::wire::frame::origin(datagram)
         {
-            self.twin.hear(self.now, path, from, origin);
+            self.twin.on_frame(self.now, path, from, origin);
         }
         let is_first = accepted || node.counters().twice > twice;
-        let written = self.ask_disk(hands);
-        self.book.end(is_first);
+        let written = self.poll_journal(host);
+        self.peers.end_datagram(is_first);
         if let Some(from) = self.inbox.from.take() {
-            self.open(from, hands);
+            self.dispatch_message(from, host);
         }
         if accepted || written {
-            self.settle(hands);
+            self.finish_input(host);
         }
         accepted
     }
 
     /// Time has passed.
-    pub fn tick<H: Hands<B, G, D>>(&mut self, now: Micros, hands: &mut H) {
+    pub fn tick<H: AgentHost<B, G, D>>(&mut self, now: Micros, host: &mut H) {
         self.now = self.now.max(now);
         if self.node.deadline() <= now {
-            self.report_volumes(hands);
-            let (node, out) = node_and_out!(self, hands);
+            self.report_volumes(host);
+            let (node, out) = node_and_out!(self, host);
             node.tick(now, out);
         }
-        self.ask_disk(hands);
-        self.settle(hands);
+        self.poll_journal(host);
+        self.finish_input(host);
     }
 
     /// Something became of one of this board's copies.
-    pub fn local<H: Hands<B, G, D>>(&mut self, now: Micros, event: Local, hands: &mut H) {
+    pub fn local<H: AgentHost<B, G, D>>(&mut self, now: Micros, event: Local, host: &mut H) {
         self.now = self.now.max(now);
-        let (node, out) = node_and_out!(self, hands);
+        let (node, out) = node_and_out!(self, host);
         node.local(now, event, out);
-        self.ask_disk(hands);
-        self.settle(hands);
+        self.poll_journal(host);
+        self.finish_input(host);
     }
 
     /// A guest that runs here asks for another in-sync set of its volumes ([`Node::request_in_sync_set`]).
-    pub fn ask_for_set<H: Hands<B, G, D>>(
+    pub fn request_in_sync_set<H: AgentHost<B, G, D>>(
         &mut self,
         now: Micros,
         copy: (GuestId, Epoch),
         change: SetChange,
-        hands: &mut H,
+        host: &mut H,
     ) {
         self.now = self.now.max(now);
-        let (node, out) = node_and_out!(self, hands);
+        let (node, out) = node_and_out!(self, host);
         node.request_in_sync_set(now, copy, change, out);
-        self.ask_disk(hands);
-        self.settle(hands);
+        self.poll_journal(host);
+        self.finish_input(host);
     }
 
     /// Has something agreed that this board orders itself. What comes of it shows in the cluster state.
-    fn order<H: Hands<B, G, D>>(&mut self, operation: Operation, hands: &mut H) {
-        self.orders += 1;
+    fn submit_operation<H: AgentHost<B, G, D>>(&mut self, operation: Operation, host: &mut H) {
+        self.own_requests += 1;
         let id = RequestId {
             operator: self.node.incarnation().0,
-            request: self.orders,
+            request: self.own_requests,
         };
         let now = self.now;
-        let (node, out) = node_and_out!(self, hands);
+        let (node, out) = node_and_out!(self, host);
         node.command(now, id, operation, out);
     }
 
     /// Tells the node what of its journal is durable now, if there is news. That may lead to more of it.
-    fn ask_disk<H: Hands<B, G, D>>(&mut self, hands: &mut H) -> bool {
+    fn poll_journal<H: AgentHost<B, G, D>>(&mut self, host: &mut H) -> bool {
         let mut written = false;
         loop {
-            let progress = hands.persisted();
-            let (node, out) = node_and_out!(self, hands);
+            let progress = host.persisted();
+            let (node, out) = node_and_out!(self, host);
             match progress {
                 Ok(0) => return written,
                 Ok(count) => node.persisted(self.now, count, out),
@@ -468,56 +468,61 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Does what follows from the input that was just taken in.
-    fn settle<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
-        self.tend_images(hands);
+    fn finish_input<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+        self.tend_images(host);
         self.retry_at = None;
         for at in 0..G {
             if let Some(pending) = self.pending[at].filter(|pending| !pending.frozen) {
                 // G is a small capacity, far below 65,536.
-                self.try_start(GuestId(at as u16), pending, hands);
+                self.try_start(GuestId(at as u16), pending, host);
             }
         }
-        self.look_at_image(hands);
-        self.pass_time_on(hands);
-        self.tend_load(hands);
-        self.tend_replicas(hands);
-        self.poll_backends(hands);
-        while let Some(event) = self.later.pop_front() {
-            let (node, out) = node_and_out!(self, hands);
+        self.look_at_image(host);
+        self.share_time(host);
+        self.poll_load(host);
+        self.poll_replicas(host);
+        self.poll_backends(host);
+        while let Some(event) = self.deferred.pop_front() {
+            let (node, out) = node_and_out!(self, host);
             node.local(self.now, event, out);
         }
-        self.publish_permits(hands);
+        self.publish_permits(host);
     }
 
     /// Starts a guest whose images are here, or sees to it that the next one comes. What arrived waits for none: the board took it with all that it needs.
-    fn try_start<H: Hands<B, G, D>>(&mut self, guest: GuestId, pending: Pending, hands: &mut H) {
+    fn try_start<H: AgentHost<B, G, D>>(
+        &mut self,
+        guest: GuestId,
+        pending: PendingStart,
+        host: &mut H,
+    ) {
         let (epoch, arrived) = (pending.epoch, pending.arrived);
         let file = arrived.filter(|id| id.is_of_file());
-        let brought = file.map_or(Brought::All, |id| hands.brought(guest, epoch, id));
-        let is_late = self.now.since(pending.since) >= PATIENCE;
+        let brought = file.map_or(RestoreProgress::All, |id| host.brought(guest, epoch, id));
+        let is_late = self.now.since(pending.since) >= START_TIMEOUT;
         let state = self.node.cluster_state();
         let stands = state.guest(guest).is_some() && state.epoch(guest) == epoch;
-        let missing = || images::first_missing(state, guest, hands);
+        let missing = || images::first_missing(state, guest, host);
         let missing = if arrived.is_none() { missing() } else { None };
         let outcome = match missing {
             // The cluster state has gone on; what it says now comes as an effect.
             _ if !stands => Err(Reason::StartFailed),
-            _ if brought == Brought::Refused => Err(Reason::NotRestored),
-            _ if brought != Brought::All => match self.wait_for_tool(guest, brought) {
+            _ if brought == RestoreProgress::Refused => Err(Reason::NotRestored),
+            _ if brought != RestoreProgress::All => match self.wait_for_tool(guest, brought) {
                 true => return,
                 false => Err(Reason::NotRestored),
             },
-            None => match hands.start(guest, epoch, arrived, state) {
+            None => match host.start(guest, epoch, arrived, state) {
                 // The board is still making room for it, or its copy ready.
                 Err(Reason::Busy) if !is_late => {
-                    self.retry_at = Some(self.now.after(BUSY_GAP));
+                    self.retry_at = Some(self.now.after(BUSY_RETRY));
                     return;
                 }
                 outcome => outcome,
             },
-            Some(digest) => match self.await_image(&digest, pending.since, hands) {
+            Some(digest) => match self.await_image(&digest, pending.since, host) {
                 Some(since) => {
-                    self.pending[guest.at()] = Some(Pending { since, ..pending });
+                    self.pending[guest.at()] = Some(PendingStart { since, ..pending });
                     return;
                 }
                 None => Err(Reason::NoImage),
@@ -532,51 +537,50 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 epoch,
                 reason,
             };
-            let room = self.later.push_back(gone).is_ok();
+            let room = self.deferred.push_back(gone).is_ok();
             assert!(room, "more guests are gone than there are");
         }
     }
 
     /// Whether a guest that a tool is to bring is waited for any longer.
-    fn wait_for_tool(&mut self, guest: GuestId, brought: Brought) -> bool {
+    fn wait_for_tool(&mut self, guest: GuestId, brought: RestoreProgress) -> bool {
         let now = self.now;
         let Some(pending) = &mut self.pending[guest.at()] else {
             return false;
         };
-        if brought == Brought::Some {
+        if brought == RestoreProgress::Some {
             pending.since = now;
         }
-        now.since(pending.since) < PATIENCE
+        now.since(pending.since) < START_TIMEOUT
     }
 
     /// Somebody asks whether the copy of a guest that move `id` of epoch `epoch` brings is wanted here. Images that a guest needs beside it are sent for.
-    pub fn await_guest<H: Hands<B, G, D>>(
+    pub fn await_guest<H: AgentHost<B, G, D>>(
         &mut self,
         now: Micros,
         (guest, epoch, id): (GuestId, Epoch, MigrationId),
-        hands: &mut H,
-    ) -> Awaiting {
+        host: &mut H,
+    ) -> ArrivalStatus {
         self.now = self.now.max(now);
         match self.node.arrival(guest, epoch, id) {
-            Arrival::NotYet => Awaiting::NotYet,
-            Arrival::Over => Awaiting::Over,
-            Arrival::Awaited => {
-                match images::first_missing(self.node.cluster_state(), guest, hands) {
-                    None => Awaiting::Here,
-                    Some(digest) => {
-                        let (known, since) = self.lacking[guest.at()];
-                        let since = if known == id { since } else { now };
-                        let since = self.await_image(&digest, since, hands);
-                        self.lacking[guest.at()] = (id, since.unwrap_or(Micros(0)));
-                        since.map_or(Awaiting::Over, |_| Awaiting::NotYet)
-                    }
+            Arrival::NotYet => ArrivalStatus::NotYet,
+            Arrival::Over => ArrivalStatus::Over,
+            Arrival::Awaited => match images::first_missing(self.node.cluster_state(), guest, host)
+            {
+                None => ArrivalStatus::Here,
+                Some(digest) => {
+                    let (known, since) = self.image_waits[guest.at()];
+                    let since = if known == id { since } else { now };
+                    let since = self.await_image(&digest, since, host);
+                    self.image_waits[guest.at()] = (id, since.unwrap_or(Micros(0)));
+                    since.map_or(ArrivalStatus::Over, |_| ArrivalStatus::NotYet)
                 }
-            }
+            },
         }
     }
 
     /// Tells the hands which copies may have effects, and until when, wherever that has changed.
-    fn publish_permits<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
+    fn publish_permits<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         for at in 0..G {
             // G is a small capacity, far below 65,536.
             let guest = GuestId(at as u16);
@@ -591,7 +595,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let until = permit.map_or(Micros(0), |permit| permit.until());
             if *held != (epoch, until) {
                 *held = (epoch, until);
-                hands.permit(guest, epoch, until);
+                host.permit(guest, epoch, until);
             }
         }
     }

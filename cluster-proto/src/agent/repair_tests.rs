@@ -55,7 +55,7 @@ fn lacking(replace_after_s: u32) -> (Lab, [usize; 3]) {
         sizes: [8].into_iter().collect(),
     };
     let copy = (guest, node.cluster_state().epoch(guest));
-    lab.agents[owner].ask_for_set(Micros(lab.now), copy, change, &mut lab.bodies[owner]);
+    lab.agents[owner].request_in_sync_set(Micros(lab.now), copy, change, &mut lab.bodies[owner]);
     lab.until("a set", SOON, |lab| set(lab, owner).generation == 1);
     (lab, [owner, 1 - owner, 2])
 }

@@ -1,7 +1,7 @@
 //! Agents of a guest that goes to or comes from a file: what hands are told, and what whatever goes wrong leaves behind.
 
 use super::lab::Lab;
-use super::{Brought, PATIENCE};
+use super::{RestoreProgress, START_TIMEOUT};
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, Span};
 use crate::state::types::{Class, Denied, Operation, Outcome, Phase, Reason, Wanted};
 
@@ -53,8 +53,10 @@ fn a_guest_starts_when_all_of_it_has_come_and_is_wanted_from_then_on() {
     let (mut lab, epoch) = coming();
     let starts = lab.bodies[1].started.len();
     // While it comes it is waited for, however long that takes.
-    lab.bodies[1].brought.insert(GUEST, (ID, Brought::Some));
-    lab.run(Span(2 * PATIENCE.0));
+    lab.bodies[1]
+        .brought
+        .insert(GUEST, (ID, RestoreProgress::Some));
+    lab.run(Span(2 * START_TIMEOUT.0));
     assert_eq!(lab.bodies[1].started.len(), starts, "not before it is here");
     let guest = lab.agents[0]
         .node()
@@ -65,7 +67,9 @@ fn a_guest_starts_when_all_of_it_has_come_and_is_wanted_from_then_on() {
         (guest.phase, guest.wanted),
         (Phase::Starting, Wanted::Stopped)
     );
-    lab.bodies[1].brought.insert(GUEST, (ID, Brought::All));
+    lab.bodies[1]
+        .brought
+        .insert(GUEST, (ID, RestoreProgress::All));
     lab.bodies[1].arrived.insert(GUEST, ID);
     lab.until("a running guest", Span::millis(1_000), runs);
     lab.run(Span::millis(200));
@@ -80,11 +84,11 @@ fn a_guest_starts_when_all_of_it_has_come_and_is_wanted_from_then_on() {
 }
 
 /// What a board has of it, and what becomes of the guest then.
-fn comes_to_nothing(brought: Brought) {
+fn comes_to_nothing(brought: RestoreProgress) {
     let (mut lab, _) = coming();
     let started: usize = lab.bodies.iter().map(|body| body.started.len()).sum();
     lab.bodies[1].brought.insert(GUEST, (ID, brought));
-    let long = Span(PATIENCE.0 + 2_000_000);
+    let long = Span(START_TIMEOUT.0 + 2_000_000);
     lab.until("a stopped guest", long, is_stopped);
     lab.run(Span::millis(3_000));
     assert!(is_stopped(&lab));
@@ -109,23 +113,27 @@ fn comes_to_nothing(brought: Brought) {
 
 #[test]
 fn what_is_refused_leaves_the_guest_stopped() {
-    comes_to_nothing(Brought::Refused);
+    comes_to_nothing(RestoreProgress::Refused);
 }
 
 #[test]
 fn a_tool_that_brings_nothing_leaves_the_guest_stopped() {
-    comes_to_nothing(Brought::Nothing);
+    comes_to_nothing(RestoreProgress::Nothing);
 }
 
 #[test]
 fn an_operator_ends_the_waiting() {
     let (mut lab, _) = coming();
-    lab.bodies[1].brought.insert(GUEST, (ID, Brought::Some));
+    lab.bodies[1]
+        .brought
+        .insert(GUEST, (ID, RestoreProgress::Some));
     let (guest, wanted) = (GUEST, Wanted::Stopped);
     lab.order(Operation::Want { guest, wanted });
     lab.until("a stopped guest", Span::millis(1_000), is_stopped);
     // What has come by then is nobody's.
-    lab.bodies[1].brought.insert(GUEST, (ID, Brought::All));
+    lab.bodies[1]
+        .brought
+        .insert(GUEST, (ID, RestoreProgress::All));
     lab.bodies[1].arrived.insert(GUEST, ID);
     lab.run(Span::millis(1_000));
     assert!(is_stopped(&lab) && lab.bodies[1].copies.is_empty());
@@ -134,7 +142,9 @@ fn an_operator_ends_the_waiting() {
 #[test]
 fn a_board_that_is_lost_leaves_the_guest_stopped() {
     let (mut lab, epoch) = coming();
-    lab.bodies[1].brought.insert(GUEST, (ID, Brought::Some));
+    lab.bodies[1]
+        .brought
+        .insert(GUEST, (ID, RestoreProgress::Some));
     lab.turn_off(1);
     lab.until("a stopped guest", Span::millis(3_000), is_stopped);
     lab.run(Span::millis(2_000));

@@ -4,7 +4,7 @@ use std::vec::Vec;
 
 use super::lab::{B, D, G, Lab};
 use crate::ids::{BoardId, GroupId, GuestId, GuestSet, Micros, ServiceId, Span};
-use crate::service::Parcel;
+use crate::service::ServiceMessage;
 use crate::service::balancing::{BackendReport, GuestReport, ServiceReport};
 use crate::state::ClusterState;
 use crate::state::types::{
@@ -190,13 +190,14 @@ fn a_tool_gets_a_back_ends_report_from_its_board_alone() {
     }];
     let owner = state(&lab).guest(SERVER).unwrap().owner.at();
     for (board, service) in [(0, WWW), (1, WWW), (2, WWW), (owner, ServiceId(200))] {
-        lab.parcels.clear();
+        lab.messages.clear();
         // The first request may only open a session.
         for _ in 0..2 {
-            lab.post(board, &Parcel::AskService { service });
+            lab.post(board, &ServiceMessage::AskService { service });
             lab.run(Span::millis(50));
         }
-        let Ok(Parcel::Service { report, .. }) = Parcel::get(&lab.parcels[0].1) else {
+        let Ok(ServiceMessage::Service { report, .. }) = ServiceMessage::get(&lab.messages[0].1)
+        else {
             panic!("another answer");
         };
         let expected = if (board, service) == (owner, WWW) {

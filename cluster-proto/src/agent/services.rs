@@ -1,9 +1,9 @@
 //! Passes what the data plane knows of services on to the node and to tools.
 
-use super::parcels::written;
-use super::{Agent, Hands, Out, node_and_out};
+use super::messages::encode_optional;
+use super::{Agent, AgentHost, EffectSink, node_and_out};
 use crate::ids::{GuestId, GuestSet, ServiceId, Span};
-use crate::service::Parcel;
+use crate::service::ServiceMessage;
 use crate::service::balancing::{
     GuestReport, MAX_LEARNED_ADDRESSES, MAX_SERVICE_REPORT, ServiceReport,
 };
@@ -16,7 +16,7 @@ const POLL_PERIOD: Span = Span::millis(100);
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    pub(super) fn poll_backends<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
+    pub(super) fn poll_backends<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         if self.now < self.poll_backends_at || !self.node.cluster_state().has_services() {
             return;
         }
@@ -24,8 +24,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         for service in ServiceId::all() {
             for guest in self.own_backends(service).iter() {
                 // A back end that the data plane does not know has no verdict and no connections.
-                let report = hands.backend_report(service, guest).unwrap_or_default();
-                let (node, out) = node_and_out!(self, hands);
+                let report = host.backend_report(service, guest).unwrap_or_default();
+                let (node, out) = node_and_out!(self, host);
                 node.report_backend(self.now, service, guest, &report, out);
             }
         }
@@ -46,41 +46,41 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     // Not inlined, so that its buffers are not on the stack for every service message.
     #[inline(never)]
-    pub(super) fn send_service_report<H: Hands<B, G, D>>(
+    pub(super) fn send_service_report<H: AgentHost<B, G, D>>(
         &mut self,
         to: Party,
         service: ServiceId,
-        hands: &mut H,
+        host: &mut H,
     ) {
         let mut report = ServiceReport::default();
         if self.node.announces(service, self.now) {
-            report.announcer = hands.announcer_report(service);
+            report.announcer = host.announcer_report(service);
         }
         let backends = self.own_backends(service).iter().filter_map(|guest| {
-            let report = hands.backend_report(service, guest)?;
+            let report = host.backend_report(service, guest)?;
             Some(GuestReport { guest, report })
         });
         report
             .backends
             .extend(backends.take(report.backends.capacity()));
         let mut buffer = [0; MAX_SERVICE_REPORT];
-        let report = written(Some(&report), &mut buffer);
-        self.post(to, &Parcel::Service { service, report }, hands);
+        let report = encode_optional(Some(&report), &mut buffer);
+        self.send_message(to, &ServiceMessage::Service { service, report }, host);
     }
 
     #[inline(never)]
-    pub(super) fn send_learned_addresses<H: Hands<B, G, D>>(
+    pub(super) fn send_learned_addresses<H: AgentHost<B, G, D>>(
         &mut self,
         to: Party,
         guest: GuestId,
-        hands: &mut H,
+        host: &mut H,
     ) {
         let known = self.node.cluster_state().guest(guest);
         let learned = known
-            .map(|_| hands.learned_addresses(guest))
+            .map(|_| host.learned_addresses(guest))
             .unwrap_or_default();
         let mut buffer = [0; MAX_LEARNED_ADDRESSES];
-        let addresses = written(Some(&learned), &mut buffer);
-        self.post(to, &Parcel::Addresses { guest, addresses }, hands);
+        let addresses = encode_optional(Some(&learned), &mut buffer);
+        self.send_message(to, &ServiceMessage::Addresses { guest, addresses }, host);
     }
 }

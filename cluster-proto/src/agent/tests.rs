@@ -1,11 +1,11 @@
 //! Agents whose boards die, sleep, refuse and forget.
 
-use super::book::Endpoint;
 use super::lab::*;
+use super::peers::Endpoint;
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
 use crate::limits::HEARTBEAT;
 use crate::node::{LinkState, Path};
-use crate::service::{Parcel, Unwanted};
+use crate::service::{ServiceMessage, Unwanted};
 use crate::state::types::{Operation, Outcome, Phase, Wanted};
 
 #[test]
@@ -185,36 +185,36 @@ fn a_console_is_read_and_typed_at_where_the_guest_is() {
     });
     let owner = lab.owner().expect("just seen");
     let guest = GuestId(0);
-    while !lab.post(owner, &Parcel::Listen { guest, from: 2 }) {
+    while !lab.post(owner, &ServiceMessage::Listen { guest, from: 2 }) {
         lab.run(Span::millis(5));
     }
     lab.post(
         owner,
-        &Parcel::Type {
+        &ServiceMessage::Type {
             guest,
             bytes: b"root",
         },
     );
     lab.run(Span::millis(5));
-    let said = Parcel::get(&lab.parcels[0].1);
+    let said = ServiceMessage::get(&lab.messages[0].1);
     assert_eq!(
         said,
-        Ok(Parcel::Said {
+        Ok(ServiceMessage::Said {
             guest,
             from: 2,
             bytes: b"gin: "
         })
     );
     assert_eq!(lab.bodies[owner].typed, b"root");
-    lab.parcels.clear();
+    lab.messages.clear();
     let other = (owner + 1) % 3;
-    while !lab.post(other, &Parcel::Listen { guest, from: 0 }) {
+    while !lab.post(other, &ServiceMessage::Listen { guest, from: 0 }) {
         lab.run(Span::millis(5));
     }
     lab.run(Span::millis(5));
     assert_eq!(
-        Parcel::get(&lab.parcels[0].1),
-        Ok(Parcel::Elsewhere { guest })
+        ServiceMessage::get(&lab.messages[0].1),
+        Ok(ServiceMessage::Elsewhere { guest })
     );
 }
 

@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use super::book::Endpoint;
+use super::peers::Endpoint;
 use crate::ids::{Incarnation, Micros, Span};
 use crate::limits::TWIN_FRAMES;
 use crate::node::Path;
@@ -54,7 +54,13 @@ impl TwinDetector {
 
     /// Such a frame came. A few may be stragglers of this board's former incarnation, and a replayed one counts
     /// only once.
-    pub fn hear(&mut self, now: Micros, path: Path, from: Endpoint, origin: (Incarnation, u64)) {
+    pub fn on_frame(
+        &mut self,
+        now: Micros,
+        path: Path,
+        from: Endpoint,
+        origin: (Incarnation, u64),
+    ) {
         if !self.advances(origin) {
             // Of a frame that comes by both networks, the link's copy may be the first.
             if path == Path::Network
@@ -137,7 +143,7 @@ mod tests {
     fn hear(detector: &mut TwinDetector, second: u64) -> Micros {
         let now = Micros(second * 1_000_000);
         for frame in 0..15 {
-            detector.hear(
+            detector.on_frame(
                 now,
                 Path::Network,
                 THERE,
@@ -152,7 +158,7 @@ mod tests {
         let mut detector = TwinDetector::NEW;
         for _ in 0..100 {
             let now = hear(&mut detector, 1);
-            detector.hear(now, Path::Network, THERE, (Incarnation(8), 1));
+            detector.on_frame(now, Path::Network, THERE, (Incarnation(8), 1));
             assert_eq!(detector.alert(now), None);
         }
     }

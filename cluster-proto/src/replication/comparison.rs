@@ -36,7 +36,7 @@ impl Comparison {
     /// All of it.
     pub const DONE: u16 = 1000;
 
-    fn is_under_way(&self) -> bool {
+    fn is_in_flight(&self) -> bool {
         self.done < Self::DONE && !self.is_broken
     }
 }
@@ -80,7 +80,7 @@ impl Comparing {
 
     /// Whether it is that board's turn.
     fn is_at(&self, board: BoardId) -> bool {
-        self.told.is_under_way() && self.left.iter().next() == Some(board)
+        self.told.is_in_flight() && self.left.iter().next() == Some(board)
     }
 }
 
@@ -89,7 +89,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// is. Who asks again gives the same number. Of two who ask at the same time both hear of the first one's. None: no other copy is in step.
     pub fn compare(&mut self, id: u64, mends: bool) -> Option<Comparison> {
         if let Some(known) = &mut self.comparing {
-            if known.told.is_under_way() && known.id != id {
+            if known.told.is_in_flight() && known.id != id {
                 known.joined = id;
             }
             if [known.id, known.joined].contains(&id) {
@@ -122,7 +122,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Once, when one has ended: what it found.
     pub fn take_compared(&mut self) -> Option<Comparison> {
         let comparing = self.comparing.as_mut();
-        let ended = comparing.filter(|it| !it.told.is_under_way() && !it.is_known)?;
+        let ended = comparing.filter(|it| !it.told.is_in_flight() && !it.is_known)?;
         ended.is_known = true;
         Some(ended.told)
     }

@@ -158,7 +158,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
             desk.tells |= incoming.seen(Verdict::Going) == before;
             self.untold = self.untold.saturating_add(1);
         }
-        self.go_on(board);
+        self.poll(board);
     }
 
     /// Whether the owner is to be told something now: a record is whole, a chunk lacks, or it has waited for long enough.
@@ -215,14 +215,14 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
     }
 
     /// Gives the disk what it may have. To be called again when that has room.
-    pub fn go_on(&mut self, board: &mut impl Board) {
-        self.desk.go_on(board);
+    pub fn poll(&mut self, board: &mut impl Board) {
+        self.desk.poll(board);
     }
 
     /// The disk is done with a request. `key` is the stream's.
     pub fn complete(&mut self, board: &mut impl Board, key: &Key, tag: Tag, well: bool) {
         self.desk.complete(board, key, tag, well);
-        self.go_on(board);
+        self.poll(board);
     }
 
     /// The disk does nothing any more: what it had has failed.
@@ -468,7 +468,7 @@ impl Desk {
         Ok(())
     }
 
-    fn go_on(&mut self, board: &mut impl Board) {
+    fn poll(&mut self, board: &mut impl Board) {
         let operation = |entry: &super::order::Entry<Part>| match entry.part {
             Part::Write { come } => (come == entry.run.bytes()).then_some(Operation::Write),
             Part::Compare { .. } | Part::Fetch { .. } | Part::Lost { .. } => Some(Operation::Read),

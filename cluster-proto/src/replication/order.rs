@@ -249,9 +249,9 @@ impl<T> Order<T> {
 
     /// Whether sectors are under way.
     #[must_use]
-    pub fn overlaps(&self, run: &Run, is_under_way: impl Fn(&Entry<T>) -> bool) -> bool {
+    pub fn overlaps(&self, run: &Run, is_in_flight: impl Fn(&Entry<T>) -> bool) -> bool {
         let mut entries = self.entries.iter();
-        entries.any(|entry| entry.run.overlaps(run) && is_under_way(entry))
+        entries.any(|entry| entry.run.overlaps(run) && is_in_flight(entry))
     }
 
     /// Gives the disk what waits for it and may go. `operation` says what is to be done with an entry, if anything; `keeps` whether one that the disk is done with still keeps others from

@@ -548,7 +548,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// How many writes and other things are under way, and how many bytes of memory they have.
     #[must_use]
-    pub fn under_way(&self) -> (usize, usize) {
+    pub fn in_flight(&self) -> (usize, usize) {
         (ENTRIES - self.order.room(), self.order.used())
     }
 

@@ -223,12 +223,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let (with, is_sweep) = (stream.board, stream.progress != Progress::InStep);
         let is_all = !is_sweep || stream.scope == Scope::All;
         let entries = self.order.iter();
-        let mut under_way = entries.filter(|it| it.part.compares_with(with)).count();
+        let mut in_flight = entries.filter(|it| it.part.compares_with(with)).count();
         // Others wait while this looks for what may differ.
         for _ in 0..LOOKS {
             let (volume, first) = place;
             let Some(&sectors) = self.sizes.get(usize::from(volume)) else {
-                match (under_way, is_sweep) {
+                match (in_flight, is_sweep) {
                     (0, true) if self.compare_tail(at) => {
                         self.settle(at, is_all, board);
                         self.end_sweep(at);
@@ -247,10 +247,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 sectors: (sectors - first).min((PIECE / SECTOR) as u64) as u32,
             };
             if is_all || board.changes().may_differ(at, &run) {
-                if under_way == COMPARES || !self.push_compare(at, run) {
+                if in_flight == COMPARES || !self.push_compare(at, run) {
                     return;
                 }
-                under_way += 1;
+                in_flight += 1;
             }
             let next = first + u64::from(run.sectors);
             place = match next < sectors {

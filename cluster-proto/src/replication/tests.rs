@@ -119,21 +119,18 @@ fn of_overlapping_writes_the_later_one_waits() {
         assert!(order.push(run, run.bytes(), ()).is_some());
     }
     let write = |_: &_| Some(Operation::Write);
-    let mut go_on = |order: &mut Order<()>| {
+    let mut poll = |order: &mut Order<()>| {
         assert!(order.submit(&mut disk, write, |_| false));
         std::mem::take(&mut disk.begun)
     };
-    let begun = go_on(&mut order);
+    let begun = poll(&mut order);
     assert_eq!(
         begun.iter().map(|it| it.2).collect::<Vec<_>>(),
         [run(0, 8), run(9, 1)]
     );
     order.complete(begun[0].0, true);
-    assert_eq!(go_on(&mut order)[0].2, run(7, 2));
-    assert!(
-        go_on(&mut order).is_empty(),
-        "the last waits for the second"
-    );
+    assert_eq!(poll(&mut order)[0].2, run(7, 2));
+    assert!(poll(&mut order).is_empty(), "the last waits for the second");
 }
 
 #[test]

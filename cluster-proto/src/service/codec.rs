@@ -1,10 +1,10 @@
-//! Parcels as bytes: a number for each kind, and its fields in their order.
+//! Service messages as bytes: a number for each kind, and its fields in their order.
 
 use super::contents::CHUNK_PIECE;
-use super::{ASK, CONSOLE_BYTES, PIECE, Parcel};
+use super::{ASK, CONSOLE_BYTES, PIECE, ServiceMessage};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
-impl<'a> Parcel<'a> {
+impl<'a> ServiceMessage<'a> {
     /// Writes it.
     ///
     /// # Errors
@@ -334,7 +334,7 @@ impl<'a> Parcel<'a> {
     pub fn get(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
         let from = &mut from;
-        let parcel = match u8::get(from)? {
+        let message = match u8::get(from)? {
             ASK => Self::Ask {
                 digest: Wire::get(from)?,
                 first: Wire::get(from)?,
@@ -557,7 +557,7 @@ impl<'a> Parcel<'a> {
             _ => return Err(Malformed::Range),
         };
         from.end()?;
-        Ok(parcel)
+        Ok(message)
     }
 }
 

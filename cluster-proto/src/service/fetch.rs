@@ -5,7 +5,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use super::{PIECE, Parcel, WINDOW, piece_range, pieces};
+use super::{PIECE, ServiceMessage, WINDOW, piece_range, pieces};
 use crate::ids::{Micros, Span};
 use crate::state::types::Digest;
 
@@ -109,13 +109,13 @@ impl Fetch {
     }
 
     /// What to ask the source now, if anything.
-    pub fn ask(&mut self, now: Micros) -> Option<Parcel<'static>> {
+    pub fn ask(&mut self, now: Micros) -> Option<ServiceMessage<'static>> {
         let due = self.asked_at.is_none_or(|at| now.since(at) >= RETRY);
         if !due || self.missing == 0 {
             return None;
         }
         self.asked_at = Some(now);
-        Some(Parcel::Ask {
+        Some(ServiceMessage::Ask {
             digest: self.digest,
             first: self.first,
             wanted: self.missing,
@@ -225,7 +225,7 @@ mod tests {
         let mut fetch = Fetch::new(digest, source.len() as u32, now);
         let mut here = Bytes(std::vec![0; source.len()]);
         for _ in 0..100_000 {
-            if let Some(Parcel::Ask { first, wanted, .. }) = fetch.ask(now)
+            if let Some(ServiceMessage::Ask { first, wanted, .. }) = fetch.ask(now)
                 && !lost()
             {
                 let numbers = (0..WINDOW).rev().filter(|bit| wanted >> bit & 1 != 0);

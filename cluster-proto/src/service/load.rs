@@ -235,8 +235,8 @@ mod tests {
         assert_eq!(of(WEB), Some((250, 150)));
         assert_eq!(of(JOB), Some((500, 0)), "it came meanwhile");
         // One that was made anew has begun to count anew.
-        let anew = totals(15_000, &[(WEB, 200, 0)]);
-        let load = BoardLoad::between(&now, &anew, Span::millis(2_000));
+        let again = totals(15_000, &[(WEB, 200, 0)]);
+        let load = BoardLoad::between(&now, &again, Span::millis(2_000));
         assert_eq!(load.guests.len(), 1);
         assert_eq!((load.used, load.guests[0].used), (0, 100));
     }

@@ -1,6 +1,6 @@
 //! What boards and tools tell one another beside the protocol: images, piece by piece, guests' consoles, how moves go ([`progress`]), and [`checkpoints`], what passes guests' network cards ([`cards`]), how busy boards and guests are ([`load`]), how warm boards are ([`health`]), which guests sleep or are [`silent`], whose disks are full ([`overlays`]), which [`volumes`] there are, which image a board runs and which one its [`card`] is to have, and how late it is ([`time`]).
 //!
-//! None of it decides anything about the cluster. It travels as parcels ([`crate::node::Effect::Parcel`]) in the protocol's own frames, so whoever sends
+//! None of it decides anything about the cluster. It travels as service messages ([`crate::node::Effect::Parcel`]) in the protocol's own frames, so whoever sends
 //! is authenticated, and nothing here is believed of a stranger. Nothing here is relied on to arrive: who wants something asks again.
 //!
 //! **Images are pulled.** Who lacks an image asks for a window of pieces and gets them in any order ([`fetch::Fetch`]); the other side keeps nothing
@@ -55,7 +55,7 @@ pub const WINDOW: u32 = 16;
 pub const IMAGE_MAX: u32 = 1 << 30;
 /// Why a board could not start a guest, as its console says it; what is longer is cut.
 pub type Unstarted = heapless::String<240>;
-/// Bytes of a console in one parcel.
+/// Bytes of a console in one service message.
 pub const CONSOLE_BYTES: usize = 1_024;
 
 const _: () = assert!(1 + 32 + 4 + PIECE <= MAX_BODY && 1 + 2 + 8 + CONSOLE_BYTES <= MAX_BODY);
@@ -103,7 +103,7 @@ choice! {
     }
 }
 
-/// The first byte of an [`Ask`](Parcel::Ask).
+/// The first byte of an [`Ask`](ServiceMessage::Ask).
 const ASK: u8 = 0;
 
 /// Whether a frame that has just come looks to ask for pieces of an image.
@@ -112,9 +112,9 @@ pub fn is_ask(frame: &[u8]) -> bool {
     is_service_message(frame) && frame.get(HEADER) == Some(&ASK)
 }
 
-/// A parcel's contents.
+/// A service message's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Parcel<'a> {
+pub enum ServiceMessage<'a> {
     /// Asks for pieces of an image.
     Ask {
         /// Of which.

@@ -1,4 +1,4 @@
-//! Parcels as bytes.
+//! Service messages as bytes.
 
 use super::time::Source;
 use super::*;
@@ -7,49 +7,49 @@ use crate::wire::codec::{Malformed, Reader, Wire, Writer};
 
 const DIGEST: Digest = [7; 32];
 
-fn all() -> std::vec::Vec<Parcel<'static>> {
+fn all() -> std::vec::Vec<ServiceMessage<'static>> {
     let guest = GuestId(3);
     std::vec![
-        Parcel::Ask {
+        ServiceMessage::Ask {
             digest: DIGEST,
             first: 16,
             wanted: 0x8001
         },
-        Parcel::Piece {
+        ServiceMessage::Piece {
             digest: DIGEST,
             number: 9,
             bytes: &[1, 2, 3]
         },
-        Parcel::NotHere { digest: DIGEST },
-        Parcel::Offer {
+        ServiceMessage::NotHere { digest: DIGEST },
+        ServiceMessage::Offer {
             digest: DIGEST,
             length: 70_000
         },
-        Parcel::Have {
+        ServiceMessage::Have {
             digest: DIGEST,
             bytes: 1_280
         },
-        Parcel::Refuse {
+        ServiceMessage::Refuse {
             digest: DIGEST,
             why: Unwanted::Busy
         },
-        Parcel::Listen { guest, from: 99 },
-        Parcel::Said {
+        ServiceMessage::Listen { guest, from: 99 },
+        ServiceMessage::Said {
             guest,
             from: 98,
             bytes: b"login: "
         },
-        Parcel::Type {
+        ServiceMessage::Type {
             guest,
             bytes: b"root\n"
         },
-        Parcel::Elsewhere { guest },
-        Parcel::Follow { guest },
-        Parcel::Goes {
+        ServiceMessage::Elsewhere { guest },
+        ServiceMessage::Follow { guest },
+        ServiceMessage::Goes {
             guest,
             progress: None,
         },
-        Parcel::Goes {
+        ServiceMessage::Goes {
             guest,
             progress: Some(Progress::new(
                 MigrationId(44),
@@ -57,111 +57,111 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
                 progress::Step::Asks
             )),
         },
-        Parcel::Save {
+        ServiceMessage::Save {
             guest,
             epoch: Epoch(7),
             id: MigrationId::of_file(9)
         },
-        Parcel::NotSaved {
+        ServiceMessage::NotSaved {
             guest,
             id: MigrationId::of_file(9),
             why: Unsaved::Busy
         },
-        Parcel::Time { time: None },
-        Parcel::Time {
+        ServiceMessage::Time { time: None },
+        ServiceMessage::Time {
             time: Some(TimeOfDay {
                 unix_ms: time::FIRST_MS,
                 source: Source::Witness,
                 age: Span::millis(9),
             }),
         },
-        Parcel::AskTime {},
-        Parcel::AskGear { guest },
-        Parcel::AskCards { guest },
-        Parcel::AskAsleep {},
-        Parcel::Asleep {
+        ServiceMessage::AskTime {},
+        ServiceMessage::AskGear { guest },
+        ServiceMessage::AskCards { guest },
+        ServiceMessage::AskAsleep {},
+        ServiceMessage::Asleep {
             guests: 1 << 63 | 1
         },
-        Parcel::Wake { guest },
-        Parcel::Awake { guest },
-        Parcel::AskSilent {},
-        Parcel::Silent { guests: &[0, 0] },
-        Parcel::AskCheckpoints {},
-        Parcel::Checkpoints { guests: &[0, 0] },
-        Parcel::AskDamage { from: 7 },
-        Parcel::Damage {
+        ServiceMessage::Wake { guest },
+        ServiceMessage::Awake { guest },
+        ServiceMessage::AskSilent {},
+        ServiceMessage::Silent { guests: &[0, 0] },
+        ServiceMessage::AskCheckpoints {},
+        ServiceMessage::Checkpoints { guests: &[0, 0] },
+        ServiceMessage::AskDamage { from: 7 },
+        ServiceMessage::Damage {
             from: 7,
             page: &[1]
         },
-        Parcel::AskFull {},
-        Parcel::Full { disks: &[0, 0] },
-        Parcel::AskVolumes { from: 12 },
-        Parcel::Volumes { volumes: &[1] },
-        Parcel::Volume { order: &[2] },
-        Parcel::VolumeIs {
+        ServiceMessage::AskFull {},
+        ServiceMessage::Full { disks: &[0, 0] },
+        ServiceMessage::AskVolumes { from: 12 },
+        ServiceMessage::Volumes { volumes: &[1] },
+        ServiceMessage::Volume { order: &[2] },
+        ServiceMessage::VolumeIs {
             id: 1 << 63,
             state: volumes::VolumeState::refused(volumes::VolumeTrouble::Disk)
         },
-        Parcel::Contents {
+        ServiceMessage::Contents {
             id: 1,
             chunk: 70_000,
             piece: 63,
             asks: true,
             bytes: &[4]
         },
-        Parcel::AskContents {
+        ServiceMessage::AskContents {
             id: 1,
             chunk: 2,
             pieces: 1 << 63
         },
-        Parcel::Input {
+        ServiceMessage::Input {
             guest,
             stream: 5,
             from: 6,
             bytes: b"ls"
         },
-        Parcel::InputAck { stream: 5, next: 8 },
-        Parcel::AskLog { from: 3 },
-        Parcel::Log {
+        ServiceMessage::InputAck { stream: 5, next: 8 },
+        ServiceMessage::AskLog { from: 3 },
+        ServiceMessage::Log {
             incarnation: Incarnation(9),
             from: 3,
             end: 70,
             bytes: b"4 cores"
         },
-        Parcel::AskAlert { index: 1 },
-        Parcel::Alert {
+        ServiceMessage::AskAlert { index: 1 },
+        ServiceMessage::Alert {
             index: 1,
             page: &[0; 9]
         },
-        Parcel::AskService {
+        ServiceMessage::AskService {
             service: ServiceId(2)
         },
-        Parcel::Service {
+        ServiceMessage::Service {
             service: ServiceId(2),
             report: &[0; 3]
         },
-        Parcel::AskAddresses { guest },
-        Parcel::Addresses {
+        ServiceMessage::AskAddresses { guest },
+        ServiceMessage::Addresses {
             guest,
             addresses: &[0; 2]
         },
-        Parcel::AskHealth {},
-        Parcel::Health { health: None },
-        Parcel::Health {
+        ServiceMessage::AskHealth {},
+        ServiceMessage::Health { health: None },
+        ServiceMessage::Health {
             health: Some(health::BoardHealth {
                 temperature: 48_312,
                 slowed: 1,
                 slowed_earlier: 5,
             }),
         },
-        Parcel::AskRenewals {},
-        Parcel::Compare {
+        ServiceMessage::AskRenewals {},
+        ServiceMessage::Compare {
             guest,
             id: 3,
             mends: true,
         },
-        Parcel::Compared { id: 3, state: None },
-        Parcel::Compared {
+        ServiceMessage::Compared { id: 3, state: None },
+        ServiceMessage::Compared {
             id: 3,
             state: Some(Comparison {
                 differing_on: crate::ids::BoardSet(6),
@@ -173,30 +173,30 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
                 is_broken: true,
             }),
         },
-        Parcel::Renewals { renewals: &[0, 0] },
-        Parcel::AskUnstarted { guest },
-        Parcel::Unstarted { guest, why: b"no" },
-        Parcel::AskLoad {},
-        Parcel::Load { load: &[1] },
-        Parcel::AskCourses {},
-        Parcel::Courses { courses: &[0, 0] },
-        Parcel::AskCounts { guest: None },
-        Parcel::AskCounts { guest: Some(guest) },
-        Parcel::Counts {
+        ServiceMessage::Renewals { renewals: &[0, 0] },
+        ServiceMessage::AskUnstarted { guest },
+        ServiceMessage::Unstarted { guest, why: b"no" },
+        ServiceMessage::AskLoad {},
+        ServiceMessage::Load { load: &[1] },
+        ServiceMessage::AskCourses {},
+        ServiceMessage::Courses { courses: &[0, 0] },
+        ServiceMessage::AskCounts { guest: None },
+        ServiceMessage::AskCounts { guest: Some(guest) },
+        ServiceMessage::Counts {
             guest: Some(guest),
             counts: &[7]
         },
-        Parcel::AskImage {
+        ServiceMessage::AskImage {
             tool: 1 << 63,
             seconds: 30
         },
-        Parcel::Image { id: 5, tool: 6 },
-        Parcel::Card {
+        ServiceMessage::Image { id: 5, tool: 6 },
+        ServiceMessage::Card {
             step: CardStep::Try,
             digest: DIGEST,
             seal: Seal::NONE
         },
-        Parcel::CardIs {
+        ServiceMessage::CardIs {
             state: CardState {
                 sectors: 1 << 20,
                 can_try: true,
@@ -211,24 +211,24 @@ fn all() -> std::vec::Vec<Parcel<'static>> {
 
 #[test]
 fn what_is_written_is_read() {
-    for parcel in all() {
+    for message in all() {
         let mut room = [0; MAX_BODY];
         let mut to = Writer::new(&mut room);
-        parcel.put(&mut to).expect("room for a parcel");
-        assert_eq!(Parcel::get(to.bytes()), Ok(parcel));
+        message.put(&mut to).expect("room for a parcel");
+        assert_eq!(ServiceMessage::get(to.bytes()), Ok(message));
     }
 }
 
 #[test]
 fn the_largest_fit_a_frame() {
     let mut room = [0; MAX_BODY];
-    let piece = Parcel::Piece {
+    let piece = ServiceMessage::Piece {
         digest: DIGEST,
         number: u32::MAX,
         bytes: &[0; PIECE],
     };
     assert!(piece.put(&mut Writer::new(&mut room)).is_ok());
-    let said = Parcel::Said {
+    let said = ServiceMessage::Said {
         guest: GuestId(1),
         from: u64::MAX,
         bytes: &[0; CONSOLE_BYTES],
@@ -381,41 +381,41 @@ fn what_a_full_board_tells_of_its_load_has_room() {
 
 #[test]
 fn what_is_cut_off_or_too_long_is_refused() {
-    for parcel in all() {
+    for message in all() {
         let mut room = [0; MAX_BODY];
         let mut to = Writer::new(&mut room);
-        parcel.put(&mut to).expect("room for a parcel");
+        message.put(&mut to).expect("room for a parcel");
         let used = to.used();
         let open_ended = matches!(
-            parcel,
-            Parcel::Piece { .. }
-                | Parcel::Said { .. }
-                | Parcel::Type { .. }
-                | Parcel::Silent { .. }
-                | Parcel::Input { .. }
-                | Parcel::Log { .. }
-                | Parcel::Alert { .. }
-                | Parcel::Full { .. }
-                | Parcel::Checkpoints { .. }
-                | Parcel::Damage { .. }
-                | Parcel::Volumes { .. }
-                | Parcel::Volume { .. }
-                | Parcel::Renewals { .. }
-                | Parcel::Unstarted { .. }
-                | Parcel::Contents { .. }
-                | Parcel::Load { .. }
-                | Parcel::Courses { .. }
-                | Parcel::Service { .. }
-                | Parcel::Addresses { .. }
-                | Parcel::Counts { .. }
+            message,
+            ServiceMessage::Piece { .. }
+                | ServiceMessage::Said { .. }
+                | ServiceMessage::Type { .. }
+                | ServiceMessage::Silent { .. }
+                | ServiceMessage::Input { .. }
+                | ServiceMessage::Log { .. }
+                | ServiceMessage::Alert { .. }
+                | ServiceMessage::Full { .. }
+                | ServiceMessage::Checkpoints { .. }
+                | ServiceMessage::Damage { .. }
+                | ServiceMessage::Volumes { .. }
+                | ServiceMessage::Volume { .. }
+                | ServiceMessage::Renewals { .. }
+                | ServiceMessage::Unstarted { .. }
+                | ServiceMessage::Contents { .. }
+                | ServiceMessage::Load { .. }
+                | ServiceMessage::Courses { .. }
+                | ServiceMessage::Service { .. }
+                | ServiceMessage::Addresses { .. }
+                | ServiceMessage::Counts { .. }
         );
-        assert!(open_ended || Parcel::get(&room[..used - 1]).is_err());
-        assert!(open_ended || Parcel::get(&room[..used + 1]).is_err());
+        assert!(open_ended || ServiceMessage::get(&room[..used - 1]).is_err());
+        assert!(open_ended || ServiceMessage::get(&room[..used + 1]).is_err());
     }
     let mut long = [1; 1 + 32 + 4 + PIECE + 1];
     long[0] = 1;
-    assert_eq!(Parcel::get(&long), Err(Malformed::Long));
-    assert_eq!(Parcel::get(&[200]), Err(Malformed::Range));
+    assert_eq!(ServiceMessage::get(&long), Err(Malformed::Long));
+    assert_eq!(ServiceMessage::get(&[200]), Err(Malformed::Range));
 }
 
 #[test]
@@ -430,12 +430,15 @@ fn pieces_cover_an_image() {
 
 #[test]
 fn a_frame_that_asks_for_an_image_is_told_from_others() {
-    for parcel in all() {
+    for message in all() {
         let mut frame = [0; HEADER + 2 * PIECE];
         frame[3] = crate::wire::message::KIND_SERVICE_MESSAGE;
         let mut body = Writer::new(&mut frame[HEADER..]);
-        parcel.put(&mut body).expect("room");
-        assert_eq!(is_ask(&frame), matches!(parcel, Parcel::Ask { .. }));
+        message.put(&mut body).expect("room");
+        assert_eq!(
+            is_ask(&frame),
+            matches!(message, ServiceMessage::Ask { .. })
+        );
         frame[3] += 1;
         assert!(!is_ask(&frame));
     }

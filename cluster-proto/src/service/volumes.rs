@@ -9,7 +9,7 @@ use crate::manifest::MAX_DISKS;
 use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
 
-/// Volumes in one parcel, at most.
+/// Volumes in one service message, at most.
 pub const VOLUMES_AT_ONCE: usize = 12;
 /// Bytes of the longest name, encoded.
 const NAME: usize = 2 + crate::manifest::Name::MAX_BYTES;

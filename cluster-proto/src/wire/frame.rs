@@ -163,7 +163,7 @@ pub(crate) fn origin(frame: &[u8]) -> Option<(Incarnation, u64)> {
     Some((Incarnation(word(12)?), word(20)?))
 }
 
-/// Whether a frame is, or says that it is, a parcel, which is long, and which nobody relies on.
+/// Whether a frame is, or says that it is, a service message, which is long, and which nobody relies on.
 #[must_use]
 pub fn is_service_message(frame: &[u8]) -> bool {
     frame.get(3) == Some(&KIND_SERVICE_MESSAGE)

@@ -438,7 +438,7 @@ pub enum Message<'a> {
 
 /// The kind of [`Hello`], the only message that is looked at without a session.
 pub const KIND_HELLO: u8 = 1;
-/// The kind of a parcel.
+/// The kind of a service message.
 pub const KIND_SERVICE_MESSAGE: u8 = 18;
 
 impl<'a> Message<'a> {

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::path::Path;
 
-use cluster_proto::first_ledger::{InitialStateError, initial_state};
 use cluster_proto::ids::GuestId;
+use cluster_proto::initial_state::{InitialStateError, initial_state};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::manifest::{
     Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Workload,

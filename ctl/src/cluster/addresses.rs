@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::balancing::LearnedAddresses;
 use cluster_proto::wire::codec::whole;
 use cluster_proto::wire::frame::SERVICES_SINCE;
@@ -167,13 +167,17 @@ fn ask_owner(
     guest: GuestId,
 ) -> Result<Option<LearnedAddresses>, Failure> {
     for _ in 0..ATTEMPTS {
-        let answer = session.told(owner, &Parcel::AskAddresses { guest }, |it| match it {
-            Parcel::Addresses {
-                guest: of,
-                addresses,
-            } if of == guest => whole(addresses).ok(),
-            _ => None,
-        })?;
+        let answer = session.told(
+            owner,
+            &ServiceMessage::AskAddresses { guest },
+            |it| match it {
+                ServiceMessage::Addresses {
+                    guest: of,
+                    addresses,
+                } if of == guest => whole(addresses).ok(),
+                _ => None,
+            },
+        )?;
         if answer.is_some() {
             return Ok(answer);
         }

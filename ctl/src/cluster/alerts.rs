@@ -3,7 +3,7 @@
 use std::fmt;
 
 use cluster_proto::ids::{BoardId, Micros};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::alerts::{self, AlertPage};
 use cluster_proto::wire::codec::whole;
 use hearth_common::report::Failure;
@@ -80,8 +80,10 @@ pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<Alert>, Failure
     let mut all = Vec::new();
     for board in boards {
         for index in 0..=u8::MAX {
-            let page = session.told(board, &Parcel::AskAlert { index }, |it| match it {
-                Parcel::Alert { index: of, page } if of == index => whole::<AlertPage>(page).ok(),
+            let page = session.told(board, &ServiceMessage::AskAlert { index }, |it| match it {
+                ServiceMessage::Alert { index: of, page } if of == index => {
+                    whole::<AlertPage>(page).ok()
+                }
                 _ => None,
             })?;
             let Some((alert, now)) = page.and_then(|it| Some((it.alert?, it.now))) else {

@@ -1,7 +1,7 @@
 //! A guest's network cards: what its board dropped of what they sent, and which key of the description would allow it.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::cards::{CardCounts, Cards};
 use cluster_proto::wire::codec::{Reader, Wire as _};
 use hearth_common::report::Failure;
@@ -42,12 +42,16 @@ pub fn ask(session: &mut Session, look: &Look, guest: GuestId) -> Result<Vec<Car
     let Some(owner) = owner.filter(|owner| look.speaks(*owner, SPOKEN_SINCE)) else {
         return Ok(Vec::new());
     };
-    let counted = session.told(owner, &Parcel::AskCards { guest }, |parcel| match parcel {
-        Parcel::Counted { guest: of, cards } if of == guest => {
-            Some(Cards::get(&mut Reader::new(cards)).unwrap_or_default())
-        }
-        _ => None,
-    });
+    let counted = session.told(
+        owner,
+        &ServiceMessage::AskCards { guest },
+        |message| match message {
+            ServiceMessage::Counted { guest: of, cards } if of == guest => {
+                Some(Cards::get(&mut Reader::new(cards)).unwrap_or_default())
+            }
+            _ => None,
+        },
+    );
     Ok(counted?.iter().flatten().map(Card::of).collect())
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Span};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::time::{Source, TimeOfDay, is_time};
 use hearth_common::report::Failure;
 use lab_clock::{Instant, moment};
@@ -62,7 +62,7 @@ impl Session {
             let speaks = report.as_ref().map_or(0, |report| report.status.speaks);
             if speaks >= SPOKEN_SINCE {
                 // A description has at most 16.
-                self.post(BoardId(at as u8), &Parcel::Time { time })?;
+                self.post(BoardId(at as u8), &ServiceMessage::Time { time })?;
             }
         }
         Ok(())
@@ -75,14 +75,14 @@ impl Session {
     pub fn cluster_time(&mut self, board: BoardId) -> Result<Option<ClusterTime>, Failure> {
         let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
-            self.post(board, &Parcel::AskTime {})?;
+            self.post(board, &ServiceMessage::AskTime {})?;
             let again = Instant::now() + AGAIN;
             while Instant::now() < again {
                 let left = again.saturating_duration_since(Instant::now());
                 let Some((from, bytes)) = self.parcel(left)? else {
                     continue;
                 };
-                if let Ok(Parcel::Time { time }) = Parcel::get(&bytes)
+                if let Ok(ServiceMessage::Time { time }) = ServiceMessage::get(&bytes)
                     && from == board
                 {
                     return Ok(Some(ClusterTime::of(time, own_ms())));

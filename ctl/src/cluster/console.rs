@@ -7,7 +7,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId};
-use cluster_proto::service::{CONSOLE_BYTES, Parcel};
+use cluster_proto::service::{CONSOLE_BYTES, ServiceMessage};
 use cluster_proto::state::types::{Origin, Phase, Protection};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
@@ -242,7 +242,7 @@ impl Listening {
         if self.input.may_be_in_flight() {
             let probe = self.input.probe(self.guest);
             let ack = self.session.told(self.board, &probe, |it| match it {
-                Parcel::InputAck { stream, next } => Some((stream, next)),
+                ServiceMessage::InputAck { stream, next } => Some((stream, next)),
                 _ => None,
             });
             // A board that is lost cannot say, and its guest goes on without its last moments.
@@ -258,7 +258,7 @@ impl Listening {
         for bytes in self.input.take_for_old_board().chunks(CONSOLE_BYTES) {
             let guest = self.guest;
             self.session
-                .post(self.board, &Parcel::Type { guest, bytes })?;
+                .post(self.board, &ServiceMessage::Type { guest, bytes })?;
         }
         Ok(())
     }
@@ -270,7 +270,7 @@ impl Listening {
             self.session.post(self.board, &request)?;
         }
         self.session
-            .post(self.board, &Parcel::Listen { guest, from })?;
+            .post(self.board, &ServiceMessage::Listen { guest, from })?;
         let until = Instant::now() + AGAIN;
         loop {
             let left = until.saturating_duration_since(Instant::now());
@@ -280,17 +280,19 @@ impl Listening {
             let Some((board, bytes)) = self.session.parcel(left)? else {
                 continue;
             };
-            match Parcel::get(&bytes) {
-                Ok(Parcel::Said { guest, from, bytes })
+            match ServiceMessage::get(&bytes) {
+                Ok(ServiceMessage::Said { guest, from, bytes })
                     if guest == self.guest && board == self.board && from >= self.position =>
                 {
                     self.position = from + bytes.len() as u64;
                     return Ok(Answered::Said(bytes.to_vec()));
                 }
-                Ok(Parcel::InputAck { stream, next }) if board == self.board => {
+                Ok(ServiceMessage::InputAck { stream, next }) if board == self.board => {
                     self.input.acknowledge(stream, next);
                 }
-                Ok(Parcel::Elsewhere { guest }) if guest == self.guest && board == self.board => {
+                Ok(ServiceMessage::Elsewhere { guest })
+                    if guest == self.guest && board == self.board =>
+                {
                     return Ok(Answered::Elsewhere);
                 }
                 _ => {}

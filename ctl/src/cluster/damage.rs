@@ -4,7 +4,7 @@ use std::fmt;
 
 use cluster_proto::ids::{BoardId, GuestId, Micros};
 use cluster_proto::replication::BLOCK;
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::damage::{DamagePage, Finding, MAX_FINDINGS, Outcome, Subject};
 use cluster_proto::state::types::VolumeKind;
 use cluster_proto::wire::codec::whole;
@@ -167,10 +167,16 @@ pub fn ask(
     let mut from = 0;
     // A board that keeps finding damage must not keep the tool reading.
     for _ in 0..MAX_FINDINGS {
-        let page = session.told(board, &Parcel::AskDamage { from }, |parcel| match parcel {
-            Parcel::Damage { from: of, page } if of == from => whole::<DamagePage>(page).ok(),
-            _ => None,
-        })?;
+        let page = session.told(
+            board,
+            &ServiceMessage::AskDamage { from },
+            |message| match message {
+                ServiceMessage::Damage { from: of, page } if of == from => {
+                    whole::<DamagePage>(page).ok()
+                }
+                _ => None,
+            },
+        )?;
         let Some(page) = page else { break };
         damage.get_or_insert_default().add(look, board, &page);
         match page.findings.last() {

@@ -1,6 +1,6 @@
 //! How warm boards are, and what holds their cores back, as their firmware tells.
 
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::health::BoardHealth;
 use hearth_common::report::Failure;
 
@@ -15,10 +15,14 @@ impl View {
     /// The way there is broken.
     pub fn ask_health(&mut self, session: &mut Session, look: &Look) -> Result<(), Failure> {
         for board in telling(look) {
-            let told = session.told(board, &Parcel::AskHealth {}, |parcel| match parcel {
-                Parcel::Health { health } => Some(health),
-                _ => None,
-            })?;
+            let told = session.told(
+                board,
+                &ServiceMessage::AskHealth {},
+                |message| match message {
+                    ServiceMessage::Health { health } => Some(health),
+                    _ => None,
+                },
+            )?;
             if let Some(health) = told.flatten() {
                 self.take_health(&session.name(board), &health);
             }

@@ -1,7 +1,7 @@
 //! How busy boards and guests are, as their boards tell: `docs/load.md`.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::load::{BoardLoad, Courses};
 use cluster_proto::wire::codec::whole;
 use hearth_common::report::Failure;
@@ -22,10 +22,14 @@ pub fn telling(look: &Look) -> Vec<BoardId> {
 /// # Errors
 /// The way there is broken.
 fn ask(session: &mut Session, board: BoardId) -> Result<Option<BoardLoad>, Failure> {
-    let told = session.told(board, &Parcel::AskLoad {}, |parcel| match parcel {
-        Parcel::Load { load } => Some(whole(load).ok()),
-        _ => None,
-    });
+    let told = session.told(
+        board,
+        &ServiceMessage::AskLoad {},
+        |message| match message {
+            ServiceMessage::Load { load } => Some(whole(load).ok()),
+            _ => None,
+        },
+    );
     Ok(told?.flatten())
 }
 
@@ -46,10 +50,14 @@ pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<(BoardId, Board
 /// # Errors
 /// The way there is broken.
 pub fn ask_courses(session: &mut Session, board: BoardId) -> Result<Courses, Failure> {
-    let told = session.told(board, &Parcel::AskCourses {}, |parcel| match parcel {
-        Parcel::Courses { courses } => Some(whole(courses).ok()),
-        _ => None,
-    });
+    let told = session.told(
+        board,
+        &ServiceMessage::AskCourses {},
+        |message| match message {
+            ServiceMessage::Courses { courses } => Some(whole(courses).ok()),
+            _ => None,
+        },
+    );
     Ok(told?.flatten().unwrap_or_default())
 }
 

@@ -1,7 +1,7 @@
 //! Guests' disks in memory that are full or nearly so, as their boards tell.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::overlays::{FullDisk, FullDisks};
 use cluster_proto::wire::codec::{Reader, Wire as _};
 use hearth_common::report::Failure;
@@ -31,13 +31,19 @@ pub fn ask(
     look: &Look,
     only: Option<BoardId>,
 ) -> Result<Vec<(GuestId, Overlay)>, Failure> {
-    ask_owners(session, look, only, &Parcel::AskFull {}, |parcel| {
-        let Parcel::Full { disks } = parcel else {
-            return None;
-        };
-        let disks = FullDisks::get(&mut Reader::new(disks)).ok()?;
-        Some(disks.iter().map(|it| (it.guest, Overlay::of(it))).collect())
-    })
+    ask_owners(
+        session,
+        look,
+        only,
+        &ServiceMessage::AskFull {},
+        |message| {
+            let ServiceMessage::Full { disks } = message else {
+                return None;
+            };
+            let disks = FullDisks::get(&mut Reader::new(disks)).ok()?;
+            Some(disks.iter().map(|it| (it.guest, Overlay::of(it))).collect())
+        },
+    )
 }
 
 impl Overlay {

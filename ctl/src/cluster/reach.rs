@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::{Board, MAX_BOARDS};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use hearth_common::report::{Answer, Failure};
 use hearth_common::source::Source;
 use hearth_common::wire::{PORT, UdpWire, Wire};
@@ -253,7 +253,7 @@ impl Reach {
 fn number_of(session: &mut Session) -> Result<Option<BoardId>, Failure> {
     session.answering()?;
     for number in (0..).map(BoardId).take(MAX_BOARDS) {
-        if session.post(number, &Parcel::AskTime {})? {
+        if session.post(number, &ServiceMessage::AskTime {})? {
             return Ok(Some(number));
         }
     }

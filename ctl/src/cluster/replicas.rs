@@ -3,7 +3,7 @@
 use std::fmt;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::volumes::{Renewal, Renewals};
 use cluster_proto::state::types::{
     self, Phase, Reason, ReplicaObstacle, ReplicaRules, VolumeKind, Wanted,
@@ -139,17 +139,23 @@ pub fn renewing(
     if look.ledger.guests().all(|it| alone(look, it.0).is_none()) {
         return Ok(Vec::new());
     }
-    ask_owners(session, look, only, &Parcel::AskRenewals {}, |parcel| {
-        let Parcel::Renewals { renewals } = parcel else {
-            return None;
-        };
-        let renewals = whole::<Renewals>(renewals).ok()?;
-        let shown = |it: &Renewal| Renewing {
-            percent: it.done / 10,
-            seconds_left: it.left_s,
-        };
-        Some(renewals.iter().map(|it| (it.guest, shown(it))).collect())
-    })
+    ask_owners(
+        session,
+        look,
+        only,
+        &ServiceMessage::AskRenewals {},
+        |message| {
+            let ServiceMessage::Renewals { renewals } = message else {
+                return None;
+            };
+            let renewals = whole::<Renewals>(renewals).ok()?;
+            let shown = |it: &Renewal| Renewing {
+                percent: it.done / 10,
+                seconds_left: it.left_s,
+            };
+            Some(renewals.iter().map(|it| (it.guest, shown(it))).collect())
+        },
+    )
 }
 
 fn standing(look: &Look, id: GuestId, board: BoardId) -> Standing {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name};
 use cluster_proto::bulk::{Chunk, Incoming, MAX_RING, Refusal, Saved, Verdict};
 use cluster_proto::ids::{BoardId, MigrationId};
-use cluster_proto::service::{Parcel, Unsaved};
+use cluster_proto::service::{ServiceMessage, Unsaved};
 use cluster_proto::state::types::Phase;
 use el2_hyp::record::MAX_SECTION;
 use hearth_common::interrupt::Interrupt;
@@ -289,7 +289,7 @@ impl Saving<'_> {
                 aside.remind(self.session)?;
             }
             let heard = self.hear()?;
-            self.hear_parcels()?;
+            self.hear_service_messages()?;
             if heard || self.said.elapsed() > TELL_EVERY {
                 self.say(Verdict::Going)?;
             }
@@ -314,7 +314,7 @@ impl Saving<'_> {
             return Ok(());
         }
         let Name { guest, epoch, id } = self.name;
-        let question = Parcel::Save { guest, epoch, id };
+        let question = ServiceMessage::Save { guest, epoch, id };
         // Not before the board knows this tool: then it is asked again.
         if self.session.post(self.board, &question)? {
             self.asked = Some(Instant::now());
@@ -340,9 +340,10 @@ impl Saving<'_> {
     }
 
     /// Hears whether the board will not.
-    fn hear_parcels(&mut self) -> Result<(), Failure> {
+    fn hear_service_messages(&mut self) -> Result<(), Failure> {
         while let Some((from, bytes)) = self.session.next_parcel() {
-            let Ok(Parcel::NotSaved { guest, id, why }) = Parcel::get(&bytes) else {
+            let Ok(ServiceMessage::NotSaved { guest, id, why }) = ServiceMessage::get(&bytes)
+            else {
                 continue;
             };
             if from != self.board || (guest, id) != (self.name.guest, self.name.id) {

@@ -1,7 +1,7 @@
 //! Guests that run and give no sign of life, as their boards tell.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::silent::SilentGuests;
 use cluster_proto::wire::codec::{Reader, Wire as _};
 use hearth_common::report::Failure;
@@ -18,13 +18,19 @@ pub fn ask(
     look: &Look,
     only: Option<BoardId>,
 ) -> Result<Vec<(GuestId, u32)>, Failure> {
-    ask_owners(session, look, only, &Parcel::AskSilent {}, |parcel| {
-        let Parcel::Silent { guests } = parcel else {
-            return None;
-        };
-        let guests = SilentGuests::get(&mut Reader::new(guests)).ok()?;
-        Some(guests.iter().map(|it| (it.guest, it.seconds)).collect())
-    })
+    ask_owners(
+        session,
+        look,
+        only,
+        &ServiceMessage::AskSilent {},
+        |message| {
+            let ServiceMessage::Silent { guests } = message else {
+                return None;
+            };
+            let guests = SilentGuests::get(&mut Reader::new(guests)).ok()?;
+            Some(guests.iter().map(|it| (it.guest, it.seconds)).collect())
+        },
+    )
 }
 
 /// What boards tell of guests of their own: those that answer, know the time of day's version and have a guest, or `only` one.
@@ -35,8 +41,8 @@ pub fn ask_owners<T>(
     session: &mut Session,
     look: &Look,
     only: Option<BoardId>,
-    question: &Parcel<'_>,
-    answer: impl Fn(Parcel<'_>) -> Option<Vec<(GuestId, T)>>,
+    question: &ServiceMessage<'_>,
+    answer: impl Fn(ServiceMessage<'_>) -> Option<Vec<(GuestId, T)>>,
 ) -> Result<Vec<(GuestId, T)>, Failure> {
     let mut all = Vec::new();
     for (board, _) in look.ledger.boards() {

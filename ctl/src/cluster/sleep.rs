@@ -2,7 +2,7 @@
 
 use clap::Args;
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::Phase;
 use hearth_common::report::{Answer, Failure};
 
@@ -25,10 +25,14 @@ impl Session {
     /// # Errors
     /// The way there is broken.
     pub fn asleep(&mut self, board: BoardId) -> Result<u64, Failure> {
-        let told = self.told(board, &Parcel::AskAsleep {}, |parcel| match parcel {
-            Parcel::Asleep { guests } => Some(guests),
-            _ => None,
-        });
+        let told = self.told(
+            board,
+            &ServiceMessage::AskAsleep {},
+            |message| match message {
+                ServiceMessage::Asleep { guests } => Some(guests),
+                _ => None,
+            },
+        );
         Ok(told?.unwrap_or(0))
     }
 }
@@ -56,11 +60,15 @@ fn wake_one(session: &mut Session, name: &str) -> Result<Answer, Failure> {
     if !look.is_asleep(guest) {
         return Ok(Done::new(format!("{name} does not sleep")).into());
     }
-    let awake = session.told(board, &Parcel::Wake { guest }, |parcel| match parcel {
-        Parcel::Awake { guest: of } if of == guest => Some(true),
-        Parcel::Elsewhere { guest: of } if of == guest => Some(false),
-        _ => None,
-    })?;
+    let awake = session.told(
+        board,
+        &ServiceMessage::Wake { guest },
+        |message| match message {
+            ServiceMessage::Awake { guest: of } if of == guest => Some(true),
+            ServiceMessage::Elsewhere { guest: of } if of == guest => Some(false),
+            _ => None,
+        },
+    )?;
     let board = look.board_name(board);
     match awake {
         Some(true) => Ok(Done::new(format!("{name} wakes, on {board}")).into()),

@@ -1,7 +1,7 @@
 //! Why boards could not start a guest, in their own words.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::Phase;
 use hearth_common::report::Failure;
 
@@ -26,9 +26,9 @@ pub fn ask(
         if !look.speaks(board, SPOKEN_SINCE) {
             continue;
         }
-        let question = Parcel::AskUnstarted { guest: id };
-        let told = session.told(board, &question, |parcel| match parcel {
-            Parcel::Unstarted { guest, why } if guest == id => {
+        let question = ServiceMessage::AskUnstarted { guest: id };
+        let told = session.told(board, &question, |message| match message {
+            ServiceMessage::Unstarted { guest, why } if guest == id => {
                 Some(String::from_utf8_lossy(why).into_owned())
             }
             _ => None,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::Image;
-use cluster_proto::service::{PIECE, Parcel, Unwanted, WINDOW, piece_range};
+use cluster_proto::service::{PIECE, ServiceMessage, Unwanted, WINDOW, piece_range};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
@@ -76,7 +76,7 @@ impl Upload<'_> {
         let mut offered: Option<Instant> = None;
         loop {
             if offered.is_none_or(|at| at.elapsed() > AGAIN) {
-                let offer = Parcel::Offer {
+                let offer = ServiceMessage::Offer {
                     digest: self.image.digest.0,
                     length: self.image.length,
                 };
@@ -95,8 +95,8 @@ impl Upload<'_> {
             if from != self.board {
                 continue;
             }
-            match Parcel::get(&bytes) {
-                Ok(Parcel::Ask {
+            match ServiceMessage::get(&bytes) {
+                Ok(ServiceMessage::Ask {
                     digest,
                     first,
                     wanted,
@@ -104,13 +104,13 @@ impl Upload<'_> {
                     (heard, offered) = (Instant::now(), Some(Instant::now()));
                     self.give(first, wanted)?;
                 }
-                Ok(Parcel::Have { digest, bytes }) if digest == self.image.digest.0 => {
+                Ok(ServiceMessage::Have { digest, bytes }) if digest == self.image.digest.0 => {
                     heard = Instant::now();
                     if bytes == self.image.length {
                         return Ok(true);
                     }
                 }
-                Ok(Parcel::Refuse { digest, why }) if digest == self.image.digest.0 => {
+                Ok(ServiceMessage::Refuse { digest, why }) if digest == self.image.digest.0 => {
                     heard = Instant::now();
                     self.refused(why, begun)?;
                 }
@@ -132,7 +132,7 @@ impl Upload<'_> {
             self.content
                 .read_at(bytes, from.into())
                 .map_err(|error| Failure::file("read", self.path, error))?;
-            let piece = Parcel::Piece {
+            let piece = ServiceMessage::Piece {
                 digest: self.image.digest.0,
                 number,
                 bytes,

@@ -3,8 +3,8 @@
 use std::io;
 use std::net::SocketAddrV4;
 
-use cluster_proto::agent::book::Destination;
-use cluster_proto::agent::{Hands, JournalLost, NoGuests};
+use cluster_proto::agent::peers::Destination;
+use cluster_proto::agent::{AgentHost, JournalLost, NoGuests};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::node::Journal as Place;
 use hearth_common::wire::Wire;
@@ -35,7 +35,7 @@ impl Host {
 
 impl NoGuests for Host {}
 
-impl Hands<BOARDS, GUESTS, VOLUMES> for Host {
+impl AgentHost<BOARDS, GUESTS, VOLUMES> for Host {
     fn send(&mut self, to: Destination, frame: &[u8]) {
         if self.broken.is_some() {
             return;

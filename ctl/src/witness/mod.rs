@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster_proto::agent::Agent;
-use cluster_proto::agent::book::Endpoint;
-use cluster_proto::first_ledger::initial_state;
+use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
+use cluster_proto::initial_state::initial_state;
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::manifest::ManifestView;
 use cluster_proto::node::{FrameKey, Recovered, Setup};
@@ -131,7 +131,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     let mut tell_at = Instant::now();
     while !interrupt.wait(Duration::ZERO) {
         if Instant::now() >= tell_at {
-            agent.tell_time(now(), Source::Witness, own_ms());
+            agent.set_time(now(), Source::Witness, own_ms());
             tell_at = Instant::now() + TELL_TIME;
         }
         turn(&mut agent, &mut host);

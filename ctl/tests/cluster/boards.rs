@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use cluster_proto::agent::book::{Destination, Endpoint};
-use cluster_proto::agent::{Agent, Brought, Guests, Hands};
-use cluster_proto::first_ledger::initial_state;
+use cluster_proto::agent::peers::{Destination, Endpoint};
+use cluster_proto::agent::{Agent, AgentHost, GuestHost, RestoreProgress};
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MigrationId, ServiceId};
+use cluster_proto::initial_state::initial_state;
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{FrameKey, Journal, Local, Setup};
 use cluster_proto::package::Package;
@@ -163,7 +163,7 @@ impl Store for Body {
     }
 }
 
-impl Hands<BOARDS, GUESTS, VOLUMES> for Body {
+impl AgentHost<BOARDS, GUESTS, VOLUMES> for Body {
     fn send(&mut self, to: Destination, frame: &[u8]) {
         match to {
             Destination::Everyone => {
@@ -190,7 +190,7 @@ impl Hands<BOARDS, GUESTS, VOLUMES> for Body {
     }
 }
 
-impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
+impl GuestHost<BOARDS, GUESTS, VOLUMES> for Body {
     fn start(
         &mut self,
         guest: GuestId,
@@ -311,8 +311,8 @@ impl Guests<BOARDS, GUESTS, VOLUMES> for Body {
 
     fn abandon_move(&mut self, _: GuestId, _: Epoch, _: MigrationId) {}
 
-    fn brought(&self, _: GuestId, _: Epoch, _: MigrationId) -> Brought {
-        Brought::Nothing
+    fn brought(&self, _: GuestId, _: Epoch, _: MigrationId) -> RestoreProgress {
+        RestoreProgress::Nothing
     }
 
     fn save(&mut self, _: GuestId, _: Epoch, _: MigrationId, _: Destination) -> Option<Unsaved> {
@@ -842,7 +842,7 @@ fn keep_in_step(agent: &mut Board, body: &mut Body, now: Micros) {
             );
             let from = known.generation;
             let to = from + 1;
-            agent.ask_for_set(
+            agent.request_in_sync_set(
                 now,
                 (guest, epoch),
                 SetChange {

@@ -3,7 +3,7 @@
 //! The guest sets an offset and turns it on; from then on it has to refresh it within that time, again and again. When it does not, the interrupt WS0 comes up; when it does not
 //! for as long again, so does WS1, and that ends the guest. Its count is the guest's own counter.
 //!
-//! A guest that was kept from running, because it was frozen or stopped for its move, could not refresh: its time [begins anew](Watchdog::begin_anew) when it goes on.
+//! A guest that was kept from running, because it was frozen or stopped for its move, could not refresh: its time [begins anew](Watchdog::begin_again) when it goes on.
 
 mod record;
 #[cfg(test)]
@@ -108,7 +108,7 @@ impl Watchdog {
     }
 
     /// The guest goes on at `now` and could not refresh before: it has all of its time again.
-    pub fn begin_anew(&mut self, now: u64) {
+    pub fn begin_again(&mut self, now: u64) {
         self.refresh(now);
     }
 

@@ -78,7 +78,7 @@ impl Guest {
     /// The guest goes on after it was kept from running: its watchdog waits for all of its time again.
     pub fn forgive_watchdog(&self) {
         let now = self.virtual_now();
-        self.watchdog.lock().begin_anew(now);
+        self.watchdog.lock().begin_again(now);
     }
 
     fn set_watchdog_line<H: Host>(&self, host: &H, level: bool) {

@@ -5,7 +5,7 @@ use core::ops::Range;
 
 use super::codec::{Malformed, NoRoom, require};
 use super::section::{Kind, Writer};
-use super::units::{Batch, Content, Packer, Tally, UNIT_BYTES, Units};
+use super::units::{Batch, Content, Packer, Stats, UNIT_BYTES, Units};
 use crate::addr::Ipa;
 use crate::memory::GuestMemory;
 use crate::volume::overlay::{Now, Overlay};
@@ -16,7 +16,7 @@ pub struct Written {
     /// Its bytes, head and all; none if there was no unit.
     pub bytes: usize,
     /// Its units.
-    pub tally: Tally,
+    pub tally: Stats,
 }
 
 /// Writes one section of pages of `memory`, counted from its start: those that `next` names, in ascending order, until there are no more or no room for
@@ -97,7 +97,7 @@ fn write_units(
     packer: Option<&mut Packer>,
     mut put: impl FnMut(&mut Batch<'_, '_>, u32),
 ) -> Result<Written, NoRoom> {
-    let mut tally = Tally::default();
+    let mut stats = Stats::default();
     let before = writer.count();
     let bytes = writer.section(buffer, kind, index, |to| {
         let mut batch = Batch::new(to, packer);
@@ -110,14 +110,17 @@ fn write_units(
                 None => break,
             }
         }
-        tally = batch.finish();
+        stats = batch.finish();
     })?;
-    if tally == Tally::default() {
+    if stats == Stats::default() {
         // A section of nothing is not sent, and so has no number.
         writer.resume_at(before);
         return Ok(Written::default());
     }
-    Ok(Written { bytes, tally })
+    Ok(Written {
+        bytes,
+        tally: stats,
+    })
 }
 
 /// Puts pages into `memory`. What is zero already is not written: fresh memory is.

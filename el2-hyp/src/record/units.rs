@@ -67,7 +67,7 @@ impl Packer {
 
 /// What a batch had.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct Stats {
     /// Units of zeros.
     pub zeros: u32,
     /// Units that were sent as they are.
@@ -82,7 +82,7 @@ pub struct Batch<'a, 'b> {
     packer: Option<&'a mut Packer>,
     /// A run of zeros that is not written yet: its first unit, and how many.
     run: Option<(u32, u16)>,
-    tally: Tally,
+    stats: Stats,
 }
 
 impl<'a, 'b> Batch<'a, 'b> {
@@ -92,7 +92,7 @@ impl<'a, 'b> Batch<'a, 'b> {
             to,
             packer,
             run: None,
-            tally: Tally::default(),
+            stats: Stats::default(),
         }
     }
 
@@ -129,13 +129,13 @@ impl<'a, 'b> Batch<'a, 'b> {
         self.to.u32(number);
         match packed {
             Some(packed) => {
-                self.tally.packed += 1;
+                self.stats.packed += 1;
                 self.to.u8(form::PACKED);
                 self.to.u16(packed.len() as u16);
                 self.to.bytes(packed);
             }
             None => {
-                self.tally.plain += 1;
+                self.stats.plain += 1;
                 self.to.u8(form::PLAIN);
                 self.to.advance(UNIT_BYTES);
             }
@@ -150,7 +150,7 @@ impl<'a, 'b> Batch<'a, 'b> {
     }
 
     fn put_zero(&mut self, number: u32) {
-        self.tally.zeros += 1;
+        self.stats.zeros += 1;
         match &mut self.run {
             Some((first, count)) if number == *first + u32::from(*count) && *count < u16::MAX => {
                 *count += 1;
@@ -164,11 +164,11 @@ impl<'a, 'b> Batch<'a, 'b> {
     }
 
     /// Ends the batch; what it had.
-    pub fn finish(mut self) -> Tally {
+    pub fn finish(mut self) -> Stats {
         if let Some((first, count)) = self.run.take() {
             write_run(self.to, first, count);
         }
-        self.tally
+        self.stats
     }
 }
 
@@ -287,7 +287,7 @@ mod tests {
         unit
     }
 
-    fn write(units: &[(u32, Unit)], packs: bool) -> (Vec<u8>, Tally) {
+    fn write(units: &[(u32, Unit)], packs: bool) -> (Vec<u8>, Stats) {
         let mut buffer = vec![0; 1 << 20];
         let mut packer = Packer::new();
         let mut encoder = Encoder::new(&mut buffer);
@@ -296,10 +296,10 @@ mod tests {
             assert!(batch.has_room());
             batch.put(*number, |to| *to = *unit);
         }
-        let tally = batch.finish();
+        let stats = batch.finish();
         let length = encoder.finish().unwrap();
         buffer.truncate(length);
-        (buffer, tally)
+        (buffer, stats)
     }
 
     fn read(bytes: &[u8], limit: u32) -> Vec<(u32, Unit)> {
@@ -322,9 +322,9 @@ mod tests {
         #[test]
         fn units_come_back(kinds in prop::collection::btree_map(0..500_u32, (0..3_u8, any::<u32>()), 0..60), packs: bool) {
             let units: Vec<_> = kinds.iter().map(|(n, (kind, seed))| (*n, unit(*kind, *seed))).collect();
-            let (bytes, tally) = write(&units, packs);
-            prop_assert_eq!(tally.zeros + tally.plain + tally.packed, units.len() as u32);
-            prop_assert_eq!(tally.packed > 0, packs && kinds.values().any(|(kind, _)| *kind == 1));
+            let (bytes, stats) = write(&units, packs);
+            prop_assert_eq!(stats.zeros + stats.plain + stats.packed, units.len() as u32);
+            prop_assert_eq!(stats.packed > 0, packs && kinds.values().any(|(kind, _)| *kind == 1));
             prop_assert!(read(&bytes, 500) == units);
             if let Some((last, _)) = units.last() {
                 prop_assert!(Units::read(&bytes, *last).is_err());
@@ -346,8 +346,8 @@ mod tests {
     #[test]
     fn a_run_of_zeros_is_seven_bytes() {
         let units: Vec<_> = (5..5000).map(|n| (n, unit(0, 0))).collect();
-        let (bytes, tally) = write(&units, true);
-        assert_eq!(tally.zeros, 4995);
+        let (bytes, stats) = write(&units, true);
+        assert_eq!(stats.zeros, 4995);
         assert_eq!(bytes, [5, 0, 0, 0, 0, 0x83, 0x13]);
         let long: Vec<_> = (0..70_000).map(|n| (n, unit(0, 0))).collect();
         assert_eq!(write(&long, false).0.len(), 14);

@@ -6,12 +6,12 @@ use el2_hyp::frame::{Mac, Vlan};
 use el2_hyp::host::Host;
 use el2_hyp::switch::{Loss, Snapshot};
 
-use super::state::{Hands, Known};
-use super::{BoardAgent, BoardLedger};
+use super::state::{AddressRevision, AgentHost};
+use super::{BoardAgent, BoardClusterState};
 use crate::net::addresses::packed;
 
 /// A sum that another set of numbers, or another order, hardly has.
-fn sum(all: impl Iterator<Item = u64>) -> u64 {
+fn fingerprint(all: impl Iterator<Item = u64>) -> u64 {
     // FNV-1a's prime.
     all.fold(1, |sum, number| {
         (sum ^ number).wrapping_mul(0x100_0000_01b3)
@@ -19,7 +19,9 @@ fn sum(all: impl Iterator<Item = u64>) -> u64 {
 }
 
 /// The addresses that the cluster state's guests and services have, and those that guests' cards may have besides.
-fn of_guests(state: &BoardLedger) -> (impl Iterator<Item = Mac>, impl Iterator<Item = Mac>) {
+fn guest_addresses(
+    state: &BoardClusterState,
+) -> (impl Iterator<Item = Mac>, impl Iterator<Item = Mac>) {
     let owned = state.guests().flat_map(|(id, _, guest)| {
         let more = state
             .device_spec(id)
@@ -34,14 +36,14 @@ fn of_guests(state: &BoardLedger) -> (impl Iterator<Item = Mac>, impl Iterator<I
 }
 
 /// The VLANs that the cluster state's guests are in by their cards' rules.
-fn vlans(state: &BoardLedger) -> impl Iterator<Item = Vlan> {
+fn vlans(state: &BoardClusterState) -> impl Iterator<Item = Vlan> {
     let device_spec = state.guests().filter_map(|it| state.device_spec(it.0));
     let vlans = device_spec.flat_map(|device_spec| &device_spec.rules);
     vlans.filter_map(|rules| rules.vlan).map(Vlan::new)
 }
 
 /// What an operator is told of a card.
-pub fn counts((nic, seen): (&Nic, Snapshot)) -> CardCounts {
+pub fn nic_counts((nic, seen): (&Nic, Snapshot)) -> CardCounts {
     let lost = |reason| seen.lost(reason);
     CardCounts {
         mac: nic.mac.octets(),
@@ -59,24 +61,24 @@ pub fn counts((nic, seen): (&Nic, Snapshot)) -> CardCounts {
     }
 }
 
-impl<H: Host> Hands<'_, H> {
+impl<H: Host> AgentHost<'_, H> {
     /// Tells the switch the VLANs and addresses of the cluster state's guests, of the package's, which the cluster state of an older release does not have all, and of the boards
     /// that were heard, if any of that is new.
-    pub fn keep_addresses(&mut self, agent: &BoardAgent) {
+    pub fn sync_reserved_addresses(&mut self, agent: &BoardAgent) {
         let state = agent.node().cluster_state();
         let boards = || agent.stations().map(Mac).filter(|mac| mac.number() != 0);
         let (index, before) = (state.index, self.state.addresses);
         let guests = match index == before.index {
             true => before.guests,
             false => {
-                let (owned, listed) = of_guests(state);
+                let (owned, listed) = guest_addresses(state);
                 let vlans = vlans(state).map(|vlan| vlan.number().into());
-                sum(owned.chain(listed).map(Mac::number).chain(vlans))
+                fingerprint(owned.chain(listed).map(Mac::number).chain(vlans))
             }
         };
-        let known = Known {
+        let known = AddressRevision {
             index,
-            boards: sum(boards().map(Mac::number)),
+            boards: fingerprint(boards().map(Mac::number)),
             guests,
         };
         self.state.addresses = known;
@@ -87,7 +89,7 @@ impl<H: Host> Hands<'_, H> {
             return;
         };
         let mut reserved = packed(package);
-        let (owned, listed) = of_guests(state);
+        let (owned, listed) = guest_addresses(state);
         reserved.owned.extend(owned.chain(boards()));
         reserved.listed.extend(listed);
         // A package may be of another day, and close what is open now.

@@ -3,8 +3,8 @@
 use core::iter::zip;
 use core::net::Ipv4Addr;
 
-use cluster_proto::agent::Awaiting;
-use cluster_proto::agent::book::Endpoint;
+use cluster_proto::agent::ArrivalStatus;
+use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name, claim};
 use cluster_proto::bulk::{Refusal, Seen, Verdict};
 use cluster_proto::ids::{Epoch, Era, GuestId, Micros, MigrationId};
@@ -14,8 +14,8 @@ use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
 use super::copy::GuestCopy;
-use super::state::Hands;
-use super::{BoardAgent, BoardLedger};
+use super::state::AgentHost;
+use super::{BoardAgent, BoardClusterState};
 use crate::guests;
 use crate::migration::ends::{self, End};
 use crate::migration::stream::Way;
@@ -24,7 +24,7 @@ use crate::net::datagram::Room;
 use crate::protection::Backup;
 use crate::{info, random, warn};
 
-impl<H: Host> Hands<'_, H> {
+impl<H: Host> AgentHost<'_, H> {
     /// Looks at what asks to be let in, and answers.
     pub fn answer_knocks(&mut self, agent: &mut BoardAgent, now: Micros) {
         let mut room = [0; MAX_FRAME];
@@ -46,8 +46,8 @@ impl<H: Host> Hands<'_, H> {
             let Name { guest, epoch, id } = name;
             let is_backup = is_backup(agent.node().cluster_state(), name);
             let verdict = match agent.await_guest(now, (guest, epoch, id), self) {
-                Awaiting::Over => Verdict::Refused(Refusal::Unawaited),
-                Awaiting::Here if is_backup || lanes::count().1 < lanes::MAX_ARRIVALS => {
+                ArrivalStatus::Over => Verdict::Refused(Refusal::Unawaited),
+                ArrivalStatus::Here if is_backup || lanes::count().1 < lanes::MAX_ARRIVALS => {
                     let state = agent.node().cluster_state();
                     match self.begin_arrival(state, key.clone(), from) {
                         Ok(()) => continue,
@@ -55,7 +55,7 @@ impl<H: Host> Hands<'_, H> {
                     }
                 }
                 // It asks again.
-                Awaiting::Here | Awaiting::NotYet => Verdict::Going,
+                ArrivalStatus::Here | ArrivalStatus::NotYet => Verdict::Going,
             };
             let seen = Seen {
                 next: 0,
@@ -69,19 +69,19 @@ impl<H: Host> Hands<'_, H> {
 
     fn begin_arrival(
         &mut self,
-        state: &BoardLedger,
+        state: &BoardClusterState,
         key: Key,
         from: Endpoint,
     ) -> Result<(), Verdict> {
         const NO_ROOM: Verdict = Verdict::Refused(Refusal::NoRoom);
         let guest = key.name().guest;
-        let Some(source) = self.state.describe(state, guest) else {
+        let Some(source) = self.state.source_of(state, guest) else {
             warn!("guest {guest} is not let in: the ledger's description makes no guest here");
             return Err(NO_ROOM);
         };
         let name = source.guest.name.clone();
         let made = guests::create_for_arrival(source).or_else(|why| {
-            let again = self.state.describe_without_spares(state, guest);
+            let again = self.state.source_without_spares(state, guest);
             guests::create_for_arrival(again.ok_or(why)?)
         });
         match made {
@@ -183,13 +183,13 @@ impl<H: Host> Hands<'_, H> {
 }
 
 /// Whether the stream of that name is for a guest's backup.
-fn is_backup(state: &BoardLedger, name: Name) -> bool {
+fn is_backup(state: &BoardClusterState, name: Name) -> bool {
     let backup = state.protection_state(name.guest).backup;
     backup.is_some_and(|it| it.id == name.id)
 }
 
 /// Whether a place is about to be free: its guest is being taken apart, or it has a backup that the cluster state has given up.
-pub(super) fn is_making_room(state: &BoardLedger) -> bool {
+pub(super) fn is_making_room(state: &BoardClusterState) -> bool {
     let is_given_up = |(place, name)| lanes::keeps_copy(place) && !is_backup(state, name);
     guests::is_leaving() || lanes::arrivals().any(is_given_up)
 }

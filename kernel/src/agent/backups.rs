@@ -1,13 +1,13 @@
 //! Backups of this board's guests: ordered, begun when the guest is free for it, and ended.
 
-use cluster_proto::agent::book::{Destination, Endpoint};
+use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::ids::Era;
 use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
-use super::copy::OrderedBackup;
-use super::state::Hands;
+use super::copy::PendingStandby;
+use super::state::AgentHost;
 use crate::clock::now;
 use crate::guests::{self, Stays};
 use crate::migration::ends::{self, End};
@@ -18,14 +18,14 @@ use crate::protection::Protector;
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{info, warn};
 
-impl<H: Host> Hands<'_, H> {
+impl<H: Host> AgentHost<'_, H> {
     /// Begins to protect guests for which that was ordered, unless they are copied otherwise, or about to be.
     pub fn begin_backups(&mut self, era: Era) {
         for place in 0..MAX_BOARD_GUESTS {
             let Some(copy) = &mut self.state.copies[place] else {
                 continue;
             };
-            let Some(order) = copy.backup.filter(|_| now() >= copy.kept_for_save) else {
+            let Some(order) = copy.backup.filter(|_| now() >= copy.reserved_until) else {
                 continue;
             };
             let marked = match guests::begin_copy(place) {
@@ -47,7 +47,7 @@ impl<H: Host> Hands<'_, H> {
         &self,
         place: usize,
         (era, name): (Era, Name),
-        order: OrderedBackup,
+        order: PendingStandby,
     ) -> Result<(), Reason> {
         let (Some(secret), Some(slot), Destination::One(peer)) =
             (&self.state.secret, guests::find(place), order.at)

@@ -1,6 +1,6 @@
 //! What the board keeps of each copy of a guest that it has.
 
-use cluster_proto::agent::book::Destination;
+use cluster_proto::agent::peers::Destination;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId};
 use cluster_proto::service::Unsaved;
 use cluster_proto::state::types::{Protection, Reason, Share};
@@ -13,11 +13,11 @@ pub struct GuestCopy {
     /// Why it goes, once it does.
     pub reason: Reason,
     /// A move that was ordered and has not begun.
-    pub ordered: Option<Ordered>,
+    pub migration: Option<PendingMigration>,
     /// A backup that was ordered and has not begun.
-    pub backup: Option<OrderedBackup>,
+    pub backup: Option<PendingStandby>,
     /// Until then none begins: a tool wants the guest saved, and the log of what it writes serves one at a time.
-    pub kept_for_save: Micros,
+    pub reserved_until: Micros,
     /// What it has of the board's cores.
     pub share: Share,
     /// The last time that it was to be saved: the name that a tool gave it, and why it was not, if it was not.
@@ -31,9 +31,9 @@ impl GuestCopy {
             guest,
             epoch,
             reason: Reason::Operator,
-            ordered: None,
+            migration: None,
             backup: None,
-            kept_for_save: Micros(0),
+            reserved_until: Micros(0),
             share: Share::DEFAULT,
             save: None,
         }
@@ -42,7 +42,7 @@ impl GuestCopy {
 
 /// An ordered move.
 #[derive(Clone, Copy)]
-pub struct Ordered {
+pub struct PendingMigration {
     pub id: MigrationId,
     pub to: BoardId,
     pub at: Destination,
@@ -52,7 +52,7 @@ pub struct Ordered {
 
 /// An ordered backup.
 #[derive(Clone, Copy)]
-pub struct OrderedBackup {
+pub struct PendingStandby {
     pub id: MigrationId,
     pub to: BoardId,
     pub at: Destination,

@@ -1,6 +1,6 @@
 //! Guests that move to other boards: each when it is its turn.
 
-use cluster_proto::agent::book::{Destination, Endpoint};
+use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::ids::Era;
 use cluster_proto::node::Local;
@@ -8,8 +8,8 @@ use cluster_proto::service::progress::Step;
 use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
-use super::copy::Ordered;
-use super::state::Hands;
+use super::copy::PendingMigration;
+use super::state::AgentHost;
 use crate::guests::{self, Stays};
 use crate::migration::ends::{self, End};
 use crate::migration::stream::Way;
@@ -18,14 +18,14 @@ use crate::net::datagram::BULK_PORT;
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{info, warn};
 
-impl<H: Host> Hands<'_, H> {
+impl<H: Host> AgentHost<'_, H> {
     /// Begins moves that were ordered and wait for their turn.
     pub fn begin_moves(&mut self, era: Era) {
         for place in 0..MAX_BOARD_GUESTS {
             let Some(copy) = &mut self.state.copies[place] else {
                 continue;
             };
-            let Some(ordered) = copy.ordered else {
+            let Some(ordered) = copy.migration else {
                 continue;
             };
             // It goes when it is saved, and its checkpoints have ended.
@@ -39,7 +39,7 @@ impl<H: Host> Hands<'_, H> {
             if hold::waits(hold::Step::Ordered, place).is_some() {
                 continue;
             }
-            copy.ordered = None;
+            copy.migration = None;
             let (guest, epoch, id) = (copy.guest, copy.epoch, ordered.id);
             if let Err(reason) = self.begin_move(place, (era, Name { guest, epoch, id }), ordered) {
                 news::tell(Local::Stays {
@@ -56,7 +56,7 @@ impl<H: Host> Hands<'_, H> {
         &mut self,
         place: usize,
         (era, name): (Era, Name),
-        order: Ordered,
+        order: PendingMigration,
     ) -> Result<(), Reason> {
         let secret = self.state.secret.as_ref().ok_or(Reason::CannotMove)?;
         let Destination::One(peer) = order.at else {

@@ -8,7 +8,7 @@ use el2_hyp::switch::counters::LOSSES;
 use el2_hyp::switch::{Loss, PortId, Snapshot};
 use el2_hyp::volume::SECTOR_BYTES;
 
-use super::state::Hands;
+use super::state::AgentHost;
 use crate::load::{idle, times};
 use crate::{disk, guests, memory, smp};
 
@@ -45,7 +45,7 @@ impl Traffic {
     }
 }
 
-impl<H: Host> Hands<'_, H> {
+impl<H: Host> AgentHost<'_, H> {
     /// What the board has counted of its load.
     pub(super) fn load_totals(&self) -> Totals {
         let now = timer::now();
@@ -70,7 +70,7 @@ impl<H: Host> Hands<'_, H> {
 
     /// All that was counted of a guest that is here.
     pub(super) fn guest_counts(&self, guest: GuestId) -> Option<Counts> {
-        let slot = self.state.home_of(guest).and_then(guests::find)?;
+        let slot = self.state.slot_of_any_epoch(guest).and_then(guests::find)?;
         let (used_us, waited_us) = times(slot, timer::now());
         let ports = slot.ports().iter().map(|&port| self.network.counted(port));
         let traffic = ports.fold(Traffic::default(), Traffic::add);

@@ -1,6 +1,6 @@
 //! The board's part in its cluster: the protocol's agent, with the board's hands.
 //!
-//! - here: its life on core 0, which alone runs it. - [`hands`]: what it does to the board. - [`state`]: what it keeps of it, with its [`copy`] of each guest. - [`addresses`]: which are whose. - [`view`]: a guest of the cluster state as a board starts it.
+//! - here: its life on core 0, which alone runs it. - [`host`]: what it does to the board. - [`state`]: what it keeps of it, with its [`copy`] of each guest. - [`addresses`]: which are whose. - [`view`]: a guest of the cluster state as a board starts it.
 //! - [`load`]: how busy the board is. - [`arrivals`], [`departures`]: guests that come and go. - [`saves`]: guests that are saved to files. - [`backups`]: guests that are protected. - [`volumes`]: those that another board has, too.
 //! - [`services`]: the balancer's configuration and reports.
 //!
@@ -14,20 +14,20 @@ mod arrivals;
 mod backups;
 mod copy;
 mod departures;
-mod hands;
+mod host;
 mod load;
 mod saves;
 mod services;
+mod source;
 mod state;
-mod view;
 mod volumes;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cluster_proto::agent::Agent;
-use cluster_proto::area::{self, Found};
-use cluster_proto::first_ledger::{InitialStateError, initial_state};
 use cluster_proto::ids::{BoardId, Incarnation};
+use cluster_proto::initial_state::{InitialStateError, initial_state};
+use cluster_proto::journal_area::{self, Found};
 use cluster_proto::limits;
 use cluster_proto::node::{FrameKey, JournalError, Path, Recovered, Setup};
 use cluster_proto::package::Package;
@@ -50,10 +50,11 @@ use crate::net;
 use crate::net::datagram::FRAME_BYTES;
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{alert, day, guests, info, journal, led, memory, random, smp, upgrade, warn};
-use state::{Hands, State};
+use state::{AgentHost, State};
 
 /// The cluster state of a board.
-pub type BoardLedger = ClusterState<{ limits::BOARDS }, { limits::GUESTS }, { limits::VOLUMES }>;
+pub type BoardClusterState =
+    ClusterState<{ limits::BOARDS }, { limits::GUESTS }, { limits::VOLUMES }>;
 type BoardAgent =
     Agent<ClusterKey, { limits::BOARDS }, { limits::GUESTS }, { limits::VOLUMES }, { limits::LOG }>;
 
@@ -66,12 +67,12 @@ struct Member {
     agent: BoardAgent,
     state: State,
     /// What the console was told last.
-    told: Told,
+    logged: LoggedStatus,
 }
 
 /// What the operator at the console is told of when it changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Told {
+struct LoggedStatus {
     leader: Option<BoardId>,
     term: u64,
     leads: bool,
@@ -87,7 +88,7 @@ struct Told {
 static MEMBER: Mutex<Member> = Mutex::new(Member {
     agent: Agent::new(),
     state: State::new(),
-    told: Told {
+    logged: LoggedStatus {
         leader: None,
         term: 0,
         leads: false,
@@ -141,7 +142,7 @@ pub fn initialise(package: &Package<'static>, hardware: Hardware) {
         )
     };
     let member = &mut *MEMBER.lock();
-    if let Err(error) = begin_life(&mut member.agent, &mut setup, package) {
+    if let Err(error) = start_incarnation(&mut member.agent, &mut setup, package) {
         warn!("the boot package makes no cluster: {error}");
         return;
     }
@@ -152,7 +153,7 @@ pub fn initialise(package: &Package<'static>, hardware: Hardware) {
         );
     }
     if setup.journal {
-        remember(&mut member.agent, &mut setup, package);
+        recover(&mut member.agent, &mut setup, package);
     }
     member.agent.expect(package.manifest(), net::datagram::PORT);
     member.agent.expect_links(settings.links);
@@ -166,7 +167,7 @@ pub fn initialise(package: &Package<'static>, hardware: Hardware) {
 }
 
 /// Begins a life of its own, with a memory of nothing but the package.
-fn begin_life(
+fn start_incarnation(
     agent: &mut BoardAgent,
     setup: &mut Setup,
     package: &Package<'static>,
@@ -182,9 +183,9 @@ fn begin_life(
 }
 
 /// Goes on with what the former life wrote on the disk; without that this one knows only its package.
-fn remember(agent: &mut BoardAgent, setup: &mut Setup, package: &Package<'static>) {
+fn recover(agent: &mut BoardAgent, setup: &mut Setup, package: &Package<'static>) {
     let station = net::network().map_or([0; 6], net::Network::station);
-    let owner = area::owner(
+    let owner = journal_area::owner(
         setup.key.cluster,
         setup.board,
         agent.node().manifest(),
@@ -216,7 +217,7 @@ fn remember(agent: &mut BoardAgent, setup: &mut Setup, package: &Package<'static
         setup.journal = false;
     }
     if outcome != Ok(Recovered::Remembered) {
-        let again = begin_life(agent, setup, package);
+        let again = start_incarnation(agent, setup, package);
         debug_assert!(again.is_ok(), "it was a moment ago");
     }
 }
@@ -278,7 +279,7 @@ pub fn serve(host: &impl Host) {
 fn take_turn(host: &impl Host, network: &'static net::Network) {
     let member = &mut *MEMBER.lock();
     let view = network.view(host);
-    let mut hands = Hands {
+    let mut hands = AgentHost {
         state: &mut member.state,
         host,
         network,
@@ -286,17 +287,17 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     };
     let agent = &mut member.agent;
     if let Some((at, unix_ms)) = net::ntp::take() {
-        agent.tell_time(at, Source::Ntp, unix_ms);
+        agent.set_time(at, Source::Ntp, unix_ms);
     }
-    let mut room = [0; FRAME_BYTES];
+    let mut buffer = [0; FRAME_BYTES];
     // In turn, so that who floods one network keeps nothing back that comes by the other.
     let paths = [Path::Network, Path::Link];
     let paths = &paths[..1 + usize::from(network.has_link())];
     for _ in 0..BATCH {
         let mut has_come = false;
         for &path in paths {
-            if let Some((from, length)) = network.next_datagram(path, &mut room) {
-                agent.receive_by(path, now(), from, &room[..length], &mut hands);
+            if let Some((from, length)) = network.next_datagram(path, &mut buffer) {
+                agent.receive_by(path, now(), from, &buffer[..length], &mut hands);
                 has_come = true;
             }
         }
@@ -317,7 +318,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     if let Some(time) = agent.time_of_day(now()) {
         day::tell(now(), time.unix_ms);
     }
-    if !agent.node().keeps_former_key() && hands.state.leave_former_key() {
+    if !agent.node().keeps_former_key() && hands.state.retire_former_key() {
         // Their streams would go on under the former key for ever.
         (0..MAX_BOARD_GUESTS).for_each(backups::renew);
     }
@@ -325,10 +326,10 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     hands.begin_moves(agent.node().era());
     hands.begin_backups(agent.node().era());
     hands.drop_arrivals(agent);
-    hands.share_out(agent.node().cluster_state());
+    hands.apply_shares(agent.node().cluster_state());
     hands.keep_volumes(agent);
-    hands.keep_addresses(agent);
-    hands.keep_services(agent);
+    hands.sync_reserved_addresses(agent);
+    hands.sync_services(agent);
     if network.has_link() {
         network.keep_linked(agent.linked());
     }
@@ -336,10 +337,10 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     let deadline = poll_at.into_iter().fold(agent.deadline(), Ord::min);
     DUE.store(ticks_at(deadline), Ordering::Relaxed);
     view.finish();
-    journal::go_on();
-    upgrade::go_on();
-    crate::volumes::go_on();
-    tell(agent, &mut member.told, network.station());
+    journal::poll();
+    upgrade::poll();
+    crate::volumes::poll();
+    log_changes(agent, &mut member.logged, network.station());
 }
 
 /// The guest machine that guests are started as while all boards know that version of the protocol: one that each board can take on.
@@ -354,10 +355,10 @@ fn machine_for(level: u8) -> Version {
 }
 
 /// Tells the console what has changed.
-fn tell(agent: &BoardAgent, told: &mut Told, own: [u8; 6]) {
+fn log_changes(agent: &BoardAgent, logged: &mut LoggedStatus, own: [u8; 6]) {
     let node = agent.node();
     let leads = node.role() == Role::Leader && node.leads();
-    let seen = Told {
+    let seen = LoggedStatus {
         leader: node.leader(),
         term: node.term().0,
         leads,
@@ -366,10 +367,10 @@ fn tell(agent: &BoardAgent, told: &mut Told, own: [u8; 6]) {
         journals_dropped: node.counters().journals_dropped,
         twin: agent.twin().map(|twin| twin.station),
     };
-    if seen == *told {
+    if seen == *logged {
         return;
     }
-    let before = core::mem::replace(told, seen);
+    let before = core::mem::replace(logged, seen);
     led::note_place(match (seen.leased, seen.leads) {
         (false, _) => led::Place::Outside,
         (true, false) => led::Place::Member,
@@ -415,7 +416,7 @@ fn tell(agent: &BoardAgent, told: &mut Told, own: [u8; 6]) {
 }
 
 /// Tells the operator at the console how the cluster looks from here.
-pub fn tell_status() {
+pub fn log_status() {
     if !is_member() {
         return;
     }

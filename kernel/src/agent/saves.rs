@@ -2,7 +2,7 @@
 
 use core::net::Ipv4Addr;
 
-use cluster_proto::agent::book::Destination;
+use cluster_proto::agent::peers::Destination;
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::ids::{Epoch, Era, GuestId, MigrationId, Span};
 use cluster_proto::service::Unsaved;
@@ -10,7 +10,7 @@ use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
 use super::backups;
-use super::state::Hands;
+use super::state::AgentHost;
 use crate::clock::now;
 use crate::guests;
 use crate::info;
@@ -22,10 +22,10 @@ use crate::volumes::moment;
 /// A tool that was told to wait asks again within this.
 const ASKS_AGAIN: Span = Span::millis(2_000);
 
-impl<H: Host> Hands<'_, H> {
+impl<H: Host> AgentHost<'_, H> {
     /// A tool wants a guest saved, and repeats that to hear how it ended. What there is to say, if anything.
     pub(super) fn save_guest(&mut self, name: Name, at: Destination) -> Option<Unsaved> {
-        let Some(place) = self.state.place_of(name.guest, name.epoch) else {
+        let Some(place) = self.state.slot_of(name.guest, name.epoch) else {
             return Some(Unsaved::NotHere);
         };
         let known = self.state.copies[place].and_then(|copy| copy.save);
@@ -48,7 +48,7 @@ impl<H: Host> Hands<'_, H> {
             return Err(Unsaved::NotHere);
         };
         let slot = guests::find(place).ok_or(Unsaved::NotHere)?;
-        let ordered = self.state.copies[place].is_some_and(|copy| copy.ordered.is_some());
+        let ordered = self.state.copies[place].is_some_and(|copy| copy.migration.is_some());
         if ordered || lanes::count().0 >= lanes::MAX_DEPARTURES {
             return Err(Unsaved::Busy);
         }
@@ -56,7 +56,7 @@ impl<H: Host> Hands<'_, H> {
             return Err(Unsaved::Pinned);
         }
         if let Some(copy) = &mut self.state.copies[place]
-            && core::mem::replace(&mut copy.kept_for_save, now().after(ASKS_AGAIN)) <= now()
+            && core::mem::replace(&mut copy.reserved_until, now().after(ASKS_AGAIN)) <= now()
         {
             backups::renew(place);
         }
@@ -84,7 +84,7 @@ impl<H: Host> Hands<'_, H> {
         id: MigrationId,
         why: Unsaved,
     ) {
-        if let Some(place) = self.state.place_of(guest, epoch)
+        if let Some(place) = self.state.slot_of(guest, epoch)
             && let Some(copy) = &mut self.state.copies[place]
             && copy.save.is_some_and(|save| save.0 == id)
         {

@@ -17,8 +17,8 @@ use el2_hyp::gate::Ticks;
 use el2_hyp::host::Host;
 use heapless::Vec;
 
-use super::state::Hands;
-use super::{BoardAgent, BoardLedger};
+use super::state::AgentHost;
+use super::{BoardAgent, BoardClusterState};
 use crate::clock::{now, ticks_at};
 use crate::guests::{self, Slot};
 use crate::{alert, memory, random};
@@ -70,7 +70,7 @@ impl BalancerSync {
         describe_nics_at: Micros(0),
     };
 
-    /// When [`Hands::keep_services`] has to run next, if the board has ever had a service.
+    /// When [`AgentHost::sync_services`] has to run next, if the board has ever had a service.
     pub fn deadline(&self) -> Option<Micros> {
         self.is_enabled.then_some(self.poll_at)
     }
@@ -102,10 +102,10 @@ fn vlan_of(number: Option<u16>) -> Vlan {
     number.map_or(Vlan::NONE, Vlan::new)
 }
 
-impl<H: Host> Hands<'_, H> {
+impl<H: Host> AgentHost<'_, H> {
     /// Gives the balancer what has changed, extends its permit with the lease, and polls it when that is due.
     #[inline(never)]
-    pub fn keep_services(&mut self, agent: &BoardAgent) {
+    pub fn sync_services(&mut self, agent: &BoardAgent) {
         let (node, balancer, sync) = (
             agent.node(),
             self.network.balancer(),
@@ -179,7 +179,7 @@ impl<H: Host> Hands<'_, H> {
     ) -> Option<BackendReport> {
         let mut ports = self
             .state
-            .home_of(guest)
+            .slot_of_any_epoch(guest)
             .and_then(guests::find)?
             .ports()
             .iter();
@@ -201,7 +201,7 @@ impl<H: Host> Hands<'_, H> {
 
     /// As many of each NIC's learned addresses as a report holds, the IPv4 ones first.
     pub(super) fn report_addresses(&self, guest: GuestId) -> LearnedAddresses {
-        let slot = self.state.home_of(guest).and_then(guests::find);
+        let slot = self.state.slot_of_any_epoch(guest).and_then(guests::find);
         let nics = slot
             .into_iter()
             .flat_map(|slot| slot.guest.learned_addresses());
@@ -224,7 +224,11 @@ impl<H: Host> Hands<'_, H> {
     }
 }
 
-fn describe_service(state: &BoardLedger, id: ServiceId, is_announced: bool) -> Option<Service> {
+fn describe_service(
+    state: &BoardClusterState,
+    id: ServiceId,
+    is_announced: bool,
+) -> Option<Service> {
     let service = state.service(id)?;
     let spec = &service.spec;
     let (mut candidates, mut macs) = (0, [Mac([0; 6]); balancer::MAX_BACKENDS]);
@@ -262,7 +266,7 @@ fn describe_service(state: &BoardLedger, id: ServiceId, is_announced: bool) -> O
     })
 }
 
-fn describe_nics(balancer: &Balancer, state: &BoardLedger, guest: GuestId, slot: &Slot) {
+fn describe_nics(balancer: &Balancer, state: &BoardClusterState, guest: GuestId, slot: &Slot) {
     let nics = slot
         .source()
         .guest

@@ -18,7 +18,7 @@ use el2_hyp::record::intake::Parts;
 
 use super::copy::GuestCopy;
 use super::services::BalancerSync;
-use super::{BoardLedger, view};
+use super::{BoardClusterState, source};
 use crate::images::{Images, Source};
 use crate::net::Network;
 use crate::net::ports::View;
@@ -26,14 +26,14 @@ use crate::queue::MAX_BOARD_GUESTS;
 
 /// For what the switch was told last.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Known {
+pub struct AddressRevision {
     pub(super) index: Index,
     /// A sum of the addresses of the boards that were heard, and one of the cluster state's.
     pub(super) boards: u64,
     pub(super) guests: u64,
 }
 
-impl Known {
+impl AddressRevision {
     pub const NOTHING: Self = Self {
         index: Index(0),
         boards: 0,
@@ -55,7 +55,7 @@ pub struct State {
     /// Guests that have come and are to go on, by place; their copies are there.
     pub(super) arrived: [Option<(Name, Box<Parts>)>; MAX_BOARD_GUESTS],
     /// Guests that could not be started here, the last ones, and why.
-    pub(super) unstarted: Vec<(GuestId, Unstarted)>,
+    pub(super) start_errors: Vec<(GuestId, Unstarted)>,
     /// In which history guests come.
     pub(super) era: Era,
     /// As which version of the guest machine guests are started.
@@ -69,7 +69,7 @@ pub struct State {
     /// The package's keys, the former one too.
     pub(super) keys: [Option<FrameKey>; 2],
     /// For what the switch was told whose addresses are whose.
-    pub(super) addresses: Known,
+    pub(super) addresses: AddressRevision,
     pub(super) balancer: BalancerSync,
 }
 
@@ -81,21 +81,21 @@ impl State {
             images: Images::new(),
             copies: [None; MAX_BOARD_GUESTS],
             arrived: [const { None }; MAX_BOARD_GUESTS],
-            unstarted: Vec::new(),
+            start_errors: Vec::new(),
             era: Era::BLANK,
             machine: Version::V2,
             authority: Authority::new(),
             secret: None,
             next_key: None,
             keys: [None; 2],
-            addresses: Known::NOTHING,
+            addresses: AddressRevision::NOTHING,
             balancer: BalancerSync::NEW,
         }
     }
 
     /// Begins with what the package brings, in the cluster with that key. Guests move under the former one, if it counts still.
     pub fn begin(&mut self, package: &Package<'static>, key: FrameKey, former: Option<FrameKey>) {
-        self.move_under(former.unwrap_or(key));
+        self.set_stream_key(former.unwrap_or(key));
         self.next_key = former.map(|_| key);
         self.keys = [Some(key), former];
         self.images.add_package(package);
@@ -103,48 +103,52 @@ impl State {
     }
 
     /// Has guests move under the package's own key, since no board needs the former one any more. Whether that is news.
-    pub fn leave_former_key(&mut self) -> bool {
+    pub fn retire_former_key(&mut self) -> bool {
         let next = self.next_key.take();
-        next.inspect(|key| self.move_under(*key)).is_some()
+        next.inspect(|key| self.set_stream_key(*key)).is_some()
     }
 
-    fn move_under(&mut self, key: FrameKey) {
+    fn set_stream_key(&mut self, key: FrameKey) {
         self.secret = Some(Box::new(Secret::new(&key.key, key.cluster)));
     }
 
     /// A guest of the cluster state as this board makes it, none if it cannot.
-    pub(super) fn describe(&self, state: &BoardLedger, guest: GuestId) -> Option<Box<Source>> {
-        let found = view::find(self.package.as_ref()?, &self.images, state, guest)?;
+    pub(super) fn source_of(
+        &self,
+        state: &BoardClusterState,
+        guest: GuestId,
+    ) -> Option<Box<Source>> {
+        let found = source::find(self.package.as_ref()?, &self.images, state, guest)?;
         Some(Box::new(found))
     }
 
     /// The same, after images have made room that this board keeps only as copies for guests of others. Those that nobody names yet may be on their way to a new guest.
-    pub(super) fn describe_without_spares(
+    pub(super) fn source_without_spares(
         &mut self,
-        state: &BoardLedger,
+        state: &BoardClusterState,
         guest: GuestId,
     ) -> Option<Box<Source>> {
         let board = BoardId(self.package.as_ref()?.board_number().0);
         let needed = |digest: &Digest| !state.is_spare(digest, board);
         self.images.drop_unless(&needed);
-        self.describe(state, guest)
+        self.source_of(state, guest)
     }
 
     /// Remembers why a guest could not be started here, or that it was.
     pub(super) fn note_start(&mut self, guest: GuestId, why: Option<&dyn Display>) {
-        self.unstarted.retain(|it| it.0 != guest);
+        self.start_errors.retain(|it| it.0 != guest);
         let Some(why) = why else { return };
-        if self.unstarted.len() == MAX_BOARD_GUESTS {
-            self.unstarted.remove(0);
+        if self.start_errors.len() == MAX_BOARD_GUESTS {
+            self.start_errors.remove(0);
         }
         let why = why.to_string();
         let mut cut = Unstarted::new();
         // What finds no room is left out.
         let _ = why.chars().try_for_each(|it| cut.push(it));
-        self.unstarted.push((guest, cut));
+        self.start_errors.push((guest, cut));
     }
 
-    pub(super) fn place_of(&self, guest: GuestId, epoch: Epoch) -> Option<usize> {
+    pub(super) fn slot_of(&self, guest: GuestId, epoch: Epoch) -> Option<usize> {
         let is_it = |copy: &Option<GuestCopy>| {
             copy.is_some_and(|copy| copy.guest == guest && copy.epoch == epoch)
         };
@@ -152,14 +156,14 @@ impl State {
     }
 
     /// Where a guest lives, in whatever epoch.
-    pub(super) fn home_of(&self, guest: GuestId) -> Option<usize> {
+    pub(super) fn slot_of_any_epoch(&self, guest: GuestId) -> Option<usize> {
         let is_it = |copy: &Option<GuestCopy>| copy.is_some_and(|copy| copy.guest == guest);
         self.copies.iter().position(is_it)
     }
 }
 
 /// The board, as the agent reaches it for one look.
-pub struct Hands<'a, H> {
+pub struct AgentHost<'a, H> {
     pub state: &'a mut State,
     pub host: &'a H,
     pub network: &'static Network,

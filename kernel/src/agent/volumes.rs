@@ -4,11 +4,11 @@ use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
 use super::BoardAgent;
-use super::state::Hands;
+use super::state::AgentHost;
 use crate::clock::now;
 use crate::{guests, replication};
 
-impl<H: Host> Hands<'_, H> {
+impl<H: Host> AgentHost<'_, H> {
     /// Takes the word of either to the other.
     pub(super) fn keep_volumes(&mut self, agent: &mut BoardAgent) {
         if let Some(secret) = &self.state.secret {
@@ -18,12 +18,12 @@ impl<H: Host> Hands<'_, H> {
                 incarnation: node.incarnation(),
                 era: node.era(),
                 secret,
-                place_of: &|guest| self.state.home_of(guest),
+                place_of: &|guest| self.state.slot_of_any_epoch(guest),
             };
             replication::follow(node.cluster_state(), &own, &|board| agent.find(board));
         }
         for (guest, epoch, change) in replication::questions() {
-            agent.ask_for_set(now(), (guest, epoch), change, self);
+            agent.request_in_sync_set(now(), (guest, epoch), change, self);
         }
         while let Some(place) = replication::next_unfit() {
             if let Some(copy) = &mut self.state.copies[place] {

@@ -375,7 +375,7 @@ fn release(id: usize, note: impl FnOnce(&Slot, &mut Life)) {
     if was_held {
         slot.guest.forgive_watchdog();
         if let Some(listening) = &mut life.listening {
-            listening.begin_anew();
+            listening.begin_again();
         }
         life.enforce(slot);
     }

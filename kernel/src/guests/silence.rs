@@ -40,7 +40,7 @@ impl Listening {
     }
 
     /// It goes on after it was kept from running, and has all of its time again.
-    pub fn begin_anew(&mut self) {
+    pub fn begin_again(&mut self) {
         self.since = timer::now();
     }
 

@@ -21,7 +21,7 @@ pub fn next_to_place() -> Option<Placing> {
 
 impl Placing {
     /// Goes on by a step. None when there is no more to do.
-    pub fn go_on(mut self, host: &impl Host) -> Option<Self> {
+    pub fn poll(mut self, host: &impl Host) -> Option<Self> {
         if life::is_abandoned(self.slot) {
             return None;
         }

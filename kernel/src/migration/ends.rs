@@ -147,7 +147,7 @@ impl End {
     }
 
     /// Goes on by a step. None when there is no more to do for now.
-    pub fn go_on(mut self, host: &impl Host) -> Option<Self> {
+    pub fn poll(mut self, host: &impl Host) -> Option<Self> {
         let pause = match &mut self {
             Self::Departure(it) => it.turn(host),
             Self::Arrival(it) => it.turn(host),

@@ -2,7 +2,7 @@
 
 use core::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_proto::agent::book::Endpoint;
+use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::MAX_FRAME;
 use el2_hyp::lock::Mutex;
 use heapless::Deque;

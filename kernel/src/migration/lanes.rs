@@ -8,8 +8,8 @@
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 
-use cluster_proto::agent::Brought;
-use cluster_proto::agent::book::Endpoint;
+use cluster_proto::agent::RestoreProgress;
+use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{Key, MAX_FRAME, Name, claim};
 use el2_hyp::lock::Mutex;
 use el2_hyp::migration::sender::Report;
@@ -265,13 +265,13 @@ pub fn report(place: usize, name: Name) -> Option<Report> {
 }
 
 /// How much of a guest has come.
-pub fn brought(name: Name) -> Brought {
+pub fn brought(name: Name) -> RestoreProgress {
     let much = |lane: &mut Lane| match lane.whole {
-        _ if lane.is_refused => Brought::Refused,
-        Some(_) => Brought::All,
-        None => Brought::Some,
+        _ if lane.is_refused => RestoreProgress::Refused,
+        Some(_) => RestoreProgress::All,
+        None => RestoreProgress::Some,
     };
-    at_lane(name, false, much).map_or(Brought::Nothing, |(_, much)| much)
+    at_lane(name, false, much).map_or(RestoreProgress::Nothing, |(_, much)| much)
 }
 
 /// The guest that has come, if all of it has. Its lane is closed.

@@ -7,7 +7,7 @@
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_proto::agent::book::Endpoint;
+use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::CHUNK;
 use cluster_proto::bulk::frame::{Body, Key, Name, Secret};
 use cluster_proto::ids::{Epoch, Era, GuestId, MigrationId};
@@ -16,7 +16,7 @@ use el2_hyp::arch::monitor;
 use el2_hyp::host::{Host, Network as _};
 use el2_hyp::lock::Mutex;
 use el2_hyp::record::content::write_pages;
-use el2_hyp::record::units::{Packer, Tally};
+use el2_hyp::record::units::{Packer, Stats};
 use el2_hyp::record::{MAX_SECTION, Writer};
 
 use super::room;
@@ -88,7 +88,7 @@ pub fn begin(slot: &Slot) -> Result<(), Stays> {
 /// What one way to send pages has taken.
 #[derive(Clone, Copy, Default)]
 struct Way {
-    tally: Tally,
+    stats: Stats,
     bytes: u64,
     /// Instructions of EL2 for the sections, and for their way to the card.
     written: u64,
@@ -109,7 +109,7 @@ pub struct Packing {
 
 impl Packing {
     /// Goes on by a step. None when there is no more to do.
-    pub fn go_on(mut self: Box<Self>, host: &impl Host) -> Option<Box<Self>> {
+    pub fn poll(mut self: Box<Self>, host: &impl Host) -> Option<Box<Self>> {
         let slot = guests::is_copied(self.id);
         let pages = slot.map(|slot| (slot.guest.memory.size() / PAGE_SIZE) as u32);
         let Some((slot, pages)) = slot.zip(pages).filter(|(_, pages)| self.page < *pages) else {
@@ -150,9 +150,9 @@ impl Packing {
         way.written += u64::from(between.wrapping_sub(begun));
         way.sent += u64::from(instructions().wrapping_sub(between));
         way.bytes += written.bytes as u64;
-        way.tally.zeros += written.tally.zeros;
-        way.tally.plain += written.tally.plain;
-        way.tally.packed += written.tally.packed;
+        way.stats.zeros += written.tally.zeros;
+        way.stats.plain += written.tally.plain;
+        way.stats.packed += written.tally.packed;
     }
 
     fn send(&mut self, host: &impl Host, bytes: usize) {
@@ -173,12 +173,12 @@ impl Packing {
 
     fn tell(&self) {
         let (plain, packed) = (&self.plain, &self.packed);
-        let pages = u64::from(plain.tally.plain).max(1);
+        let pages = u64::from(plain.stats.plain).max(1);
         info!(
             "packing: {} pages of zeros, {} others, {} packed: {} bytes, {} packed; a page takes {} instructions to pack, {} to send, {} to send packed",
-            plain.tally.zeros,
-            plain.tally.plain,
-            packed.tally.packed,
+            plain.stats.zeros,
+            plain.stats.plain,
+            packed.stats.packed,
             plain.bytes,
             packed.bytes,
             packed.written.saturating_sub(plain.written) / pages,

@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use cluster_proto::agent::book::Endpoint;
+use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME};
 use cluster_proto::bulk::{Chunk, Incoming, MAX_RING, Outgoing, Verdict};
 use cluster_proto::ids::Span;

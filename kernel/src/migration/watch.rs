@@ -90,7 +90,7 @@ pub struct Watch {
 
 impl Watch {
     /// Goes on by a step. None when there is no more to do, or nothing before the next interval.
-    pub fn go_on(mut self: Box<Self>) -> Option<Box<Self>> {
+    pub fn poll(mut self: Box<Self>) -> Option<Box<Self>> {
         if self.step() {
             return None;
         }

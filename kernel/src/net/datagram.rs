@@ -5,7 +5,7 @@
 
 use core::ops::RangeInclusive;
 
-use cluster_proto::agent::book::{Destination, Endpoint};
+use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::node::Path;
 use smoltcp::phy::{Checksum, ChecksumCapabilities};
 use smoltcp::wire::{

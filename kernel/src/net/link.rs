@@ -10,7 +10,7 @@
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_proto::agent::book::{Destination, Endpoint, Linked};
+use cluster_proto::agent::peers::{Destination, Endpoint, Linked};
 use cluster_proto::limits::BOARDS;
 use cluster_proto::node::{LinkState, Path};
 use cluster_proto::wire::frame::{is_for_board, is_service_message};

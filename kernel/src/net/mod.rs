@@ -26,7 +26,7 @@ use alloc::boxed::Box;
 use core::num::NonZeroU64;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use cluster_proto::agent::book::{Endpoint, Linked};
+use cluster_proto::agent::peers::{Endpoint, Linked};
 use cluster_proto::bulk::frame::claim;
 use cluster_proto::ids::Micros;
 use cluster_proto::manifest::Ipv4Cidr;

@@ -3,7 +3,7 @@
 //! A datagram whose station is not known is lost, as any may be; what goes to somebody unheard is sent again and again. So nothing waits here, and a board that is
 //! off keeps nothing back that is for others.
 
-use cluster_proto::agent::book::Endpoint;
+use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::limits::BOARDS;
 use cluster_proto::manifest::Ipv4Cidr;
 use smoltcp::wire::{

@@ -6,7 +6,7 @@ use alloc::boxed::Box;
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::ids::Micros;
-use cluster_proto::ntp::{Client, Heard, PACKET, PORT};
+use cluster_proto::ntp::{Client, PACKET, PORT, Response};
 use el2_hyp::lock::Mutex;
 use smoltcp::iface::{SocketHandle, SocketSet, SocketStorage};
 use smoltcp::socket::udp::{PacketBuffer, PacketMetadata, Socket};
@@ -86,12 +86,12 @@ impl Asker {
             return;
         }
         let random = u64::from_le_bytes(random::draw());
-        if let Some(request) = self.client.ask(now, random) {
+        if let Some(request) = self.client.poll_request(now, random) {
             let socket = sockets.get_mut::<Socket<'_>>(self.socket);
             // One that finds no room waits behind another, and would be late: the next will do.
             let _ = socket.send_slice(&request, self.server);
         }
-        if is_awaited() && !self.client.is_expectant() {
+        if is_awaited() && !self.client.is_first_reply_pending() {
             info!("the time server {} does not answer yet", self.server.addr);
             IS_AWAITED.store(false, Ordering::Relaxed);
         }
@@ -105,20 +105,20 @@ impl Asker {
                 continue;
             }
             let server = self.server.addr;
-            match self.client.hear(now, reply) {
-                Heard::Time(unix_ms) => {
+            match self.client.on_reply(now, reply) {
+                Response::Time(unix_ms) => {
                     *HEARD.lock() = Some((now, unix_ms));
                     day::hear_server(now, unix_ms);
                     if !core::mem::replace(&mut self.told, true) {
                         info!("the time server {server} answers");
                     }
                 }
-                Heard::Refused => {
+                Response::Refused => {
                     info!("the time server {server} refuses, and is asked no more");
                 }
-                Heard::Nothing => {}
+                Response::Nothing => {}
             }
-            IS_AWAITED.store(self.client.is_expectant(), Ordering::Relaxed);
+            IS_AWAITED.store(self.client.is_first_reply_pending(), Ordering::Relaxed);
         }
     }
 

@@ -1,6 +1,6 @@
 //! How the board's own datagrams leave: by which card, and to which station.
 
-use cluster_proto::agent::book::{Destination, Endpoint};
+use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME};
 use el2_hyp::arch::timer;
 use el2_hyp::host::Host;

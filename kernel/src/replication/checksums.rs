@@ -150,7 +150,7 @@ pub fn find(at: Sector) -> Poll<Option<Sum>> {
 }
 
 /// Gives the disk their next request, if there is one.
-pub fn go_on(now: Micros) {
+pub fn poll(now: Micros) {
     let state = &mut *STATE.lock();
     let kept = state.kept.as_mut().filter(|_| !state.has_ended);
     let Some((kept, disk)) = kept.filter(|it| !it.sums.is_underway()).zip(disk()) else {

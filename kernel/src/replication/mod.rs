@@ -15,7 +15,7 @@ mod store;
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
-use cluster_proto::agent::book::{Destination, Endpoint};
+use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::{Secret, claim};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, Span};
 use cluster_proto::limits::BOARD_REPLICAS;
@@ -30,7 +30,7 @@ use el2_hyp::lock::Mutex;
 use el2_hyp::machine::VIRTIO_SLOTS;
 use el2_hyp::volume::{Extent, Sector};
 
-use crate::agent::BoardLedger;
+use crate::agent::BoardClusterState;
 use crate::clock::{now, ticks_at};
 use crate::disk::{self, Holder, NoVolume, Purpose};
 use crate::queue::MAX_BOARD_GUESTS;
@@ -194,7 +194,11 @@ pub struct Own<'a> {
 }
 
 /// Brings the sets in line with the cluster state. `find` knows where boards are.
-pub fn follow(state: &BoardLedger, own: &Own<'_>, find: &dyn Fn(BoardId) -> Option<Destination>) {
+pub fn follow(
+    state: &BoardClusterState,
+    own: &Own<'_>,
+    find: &dyn Fn(BoardId) -> Option<Destination>,
+) {
     if FOLLOWED.swap(state.index.0, Ordering::Relaxed) == state.index.0 {
         return;
     }
@@ -258,7 +262,7 @@ pub fn look_again() {
 
 /// What a set is to know of the cluster state; none if this board is to have no replica of it.
 fn known(
-    state: &BoardLedger,
+    state: &BoardClusterState,
     own: &Own<'_>,
     id: GuestId,
     find: &dyn Fn(BoardId) -> Option<Destination>,
@@ -289,12 +293,16 @@ fn known(
 }
 
 /// The names of a guest's replicated volumes.
-fn volumes(state: &BoardLedger, id: GuestId) -> impl Iterator<Item = &str> {
+fn volumes(state: &BoardClusterState, id: GuestId) -> impl Iterator<Item = &str> {
     state.replicated(id).map(|volume| volume.name.as_str())
 }
 
 /// The names of a guest's local volumes on a board.
-fn local_volumes(state: &BoardLedger, id: GuestId, board: BoardId) -> impl Iterator<Item = &str> {
+fn local_volumes(
+    state: &BoardClusterState,
+    id: GuestId,
+    board: BoardId,
+) -> impl Iterator<Item = &str> {
     let is_its =
         move |it: &&Volume| (it.guest, it.kind, it.board) == (id, VolumeKind::Local, board);
     let its = state.volumes.iter().flatten().filter(is_its);
@@ -305,7 +313,11 @@ fn local_volumes(state: &BoardLedger, id: GuestId, board: BoardId) -> impl Itera
 ///
 /// # Errors
 /// [`NoVolume`], `Taken` also while the set of its former volumes still has something under way.
-pub fn prepare(state: &BoardLedger, id: GuestId, place: Option<usize>) -> Result<(), NoVolume> {
+pub fn prepare(
+    state: &BoardClusterState,
+    id: GuestId,
+    place: Option<usize>,
+) -> Result<(), NoVolume> {
     let mut free = None;
     for (at, place) in SETS.iter().enumerate() {
         match &*place.lock() {
@@ -342,7 +354,7 @@ pub fn prepare(state: &BoardLedger, id: GuestId, place: Option<usize>) -> Result
 }
 
 /// Whether a guest could ever get the volumes that were [prepared](prepare) for it on this board. Else it would boot for nothing.
-pub fn may_count(state: &BoardLedger, id: GuestId) -> bool {
+pub fn may_count(state: &BoardClusterState, id: GuestId) -> bool {
     let mark = |place: &Mutex<Option<Box<Set>>>| {
         Some(place.lock().as_ref().filter(|it| it.guest == id)?.mark())
     };
@@ -454,7 +466,7 @@ pub fn serve(host: &impl Host) {
             continue;
         };
         if is_passing {
-            passage::go_on(host, place);
+            passage::poll(host, place);
             due = due.min(now().after(PASSAGE_GAP));
         }
         let mut answers = requests::Answers::new();
@@ -476,7 +488,7 @@ pub fn serve(host: &impl Host) {
             found.guest.resume_disks(host);
         }
     }
-    checksums::go_on(now());
+    checksums::poll(now());
     DUE.store(ticks_at(due), Ordering::Relaxed);
     if let Some(disk) = disk::disk() {
         disk.begin();

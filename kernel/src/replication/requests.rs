@@ -145,7 +145,7 @@ impl Requests {
 
     /// Gives the owner what it takes now. Writes and flushes keep their order, but that a flush, which is for writes that were answered, waits for no checkpoint. Reads go to the disk when nobody writes there, and writes wait for reads: what the guest finds is what
     /// other replicas have, too.
-    pub fn go_on<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
+    pub fn poll<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
         &mut self,
         (set, owner): (usize, &mut Owner<R>),
         board: &mut impl Board,
@@ -282,7 +282,7 @@ impl Requests {
         while let Some(&place) = self.order.get(at) {
             let request = self.places[usize::from(place)].as_mut();
             match request {
-                Some(request) if request.is_under_way(has_owner) => {
+                Some(request) if request.is_in_flight(has_owner) => {
                     (request.taken, request.has_failed) = (u32::MAX, true);
                     at += 1;
                 }
@@ -298,7 +298,7 @@ impl Requests {
 
 impl Request {
     /// Whether an answer is to come: of the disk, or of an owner if there is one.
-    fn is_under_way(&self, has_owner: bool) -> bool {
+    fn is_in_flight(&self, has_owner: bool) -> bool {
         let is_read = self.reading == Reading::First;
         self.parts > 0
             && if self.kind == Kind::Read {

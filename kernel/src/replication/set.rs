@@ -6,7 +6,7 @@ mod tell;
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU32, Ordering};
 
-use cluster_proto::agent::book::Endpoint;
+use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::{Body, Key, Name, Secret};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MigrationId, Span};
@@ -400,7 +400,7 @@ impl Set {
                     others: &known.others,
                 };
                 self.requests
-                    .go_on((self.at, owner), &mut self.store, answers);
+                    .poll((self.at, owner), &mut self.store, answers);
                 let room = &mut self.room;
                 let next = owner.turn(now, &its, &mut self.store, &mut |to, key, body| {
                     if let Some(at) = known.at(to) {
@@ -409,7 +409,7 @@ impl Set {
                 });
                 due = due.min(next);
                 self.requests
-                    .go_on((self.at, owner), &mut self.store, answers);
+                    .poll((self.at, owner), &mut self.store, answers);
                 tell::comparisons(self.guest, owner);
                 if let Some(why) = owner.unfit()
                     && !self.has_told
@@ -421,7 +421,7 @@ impl Set {
                 }
             }
             Role::Follower(follower) => {
-                follower.go_on(&mut self.store);
+                follower.poll(&mut self.store);
                 if let Some(disk) = crate::disk::disk().filter(|_| follower.has_failed()) {
                     disk.note_failure();
                 }

@@ -96,13 +96,13 @@ pub fn change(order: &VolumeOrder) -> VolumeState {
     match &mut maker.job {
         _ if is_known => {}
         Some(job) if job.order.id == order.id => job.hear(),
-        // A tool that was refused does not wait: a parcel of it that comes late must not begin anything.
+        // A tool that was refused does not wait: a service message of it that comes late must not begin anything.
         Some(_) => maker.note(order.id, VolumeState::refused(VolumeTrouble::Busy)),
         None => match Job::new(order) {
             Ok(job) => {
                 maker.job = Some(job);
                 IS_BUSY.store(true, Ordering::Relaxed);
-                maker.go_on();
+                maker.poll();
             }
             Err(trouble) => maker.note(order.id, VolumeState::refused(trouble)),
         },
@@ -115,7 +115,7 @@ pub fn fill(id: u64, place: (u32, u8), bytes: &[u8]) -> VolumeState {
     let maker = &mut *MAKER.lock();
     if let Some(job) = maker.job.as_mut().filter(|job| job.order.id == id) {
         job.take(place, bytes);
-        maker.go_on();
+        maker.poll();
     }
     maker.state(id)
 }
@@ -125,7 +125,7 @@ pub fn seek(id: u64, chunk: u32) -> VolumeState {
     let maker = &mut *MAKER.lock();
     if let Some(job) = maker.job.as_mut().filter(|job| job.order.id == id) {
         job.seek(chunk);
-        maker.go_on();
+        maker.poll();
     }
     maker.state(id)
 }
@@ -139,17 +139,17 @@ pub fn read(id: u64, piece: u8, to: &mut [u8; CHUNK_PIECE]) {
 }
 
 /// Goes on with what is under way, if anything is: the disk may have had no room, or the tool may have gone.
-pub fn go_on() {
+pub fn poll() {
     if !IS_BUSY.load(Ordering::Relaxed) {
         return;
     }
     if let Some(disk) = disk() {
-        moment::go_on(disk);
+        moment::poll(disk);
     }
     let maker = &mut *MAKER.lock();
     let is_left = maker.job.as_ref().is_some_and(Job::is_left);
     maker.end_if(is_left, End::Refused(VolumeTrouble::Silent));
-    maker.go_on();
+    maker.poll();
     let has_job = maker.job.is_some();
     let has_sums = disk().is_some_and(|disk| sums::poll(disk, has_job));
     IS_BUSY.store(has_job || has_sums || moment::is_kept(), Ordering::Relaxed);
@@ -158,7 +158,7 @@ pub fn go_on() {
 /// The disk has done what this asked for, or has failed.
 pub fn completed(well: bool) {
     if let Some(disk) = disk() {
-        moment::go_on(disk);
+        moment::poll(disk);
     }
     let maker = &mut *MAKER.lock();
     if let Some(job) = &mut maker.job {
@@ -171,7 +171,7 @@ pub fn completed(well: bool) {
             maker.end_if(true, end);
         }
     }
-    maker.go_on();
+    maker.poll();
 }
 
 impl Maker {
@@ -209,7 +209,7 @@ impl Maker {
         })
     }
 
-    fn go_on(&mut self) {
+    fn poll(&mut self) {
         while let Some(job) = &mut self.job
             && !job.waits
             && let Some(disk) = disk()

@@ -152,7 +152,7 @@ pub fn end() {
 }
 
 /// Has the disk take what need not wait any more, as far as it has room. If it is broken, devices are told of that, and not of each request.
-pub fn go_on(disk: &BoardDisk) {
+pub fn poll(disk: &BoardDisk) {
     if IS_KEPT.load(Ordering::Relaxed) {
         release(&mut MOMENT.lock(), disk);
     }

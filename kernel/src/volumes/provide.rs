@@ -10,12 +10,12 @@ use el2_hyp::volume::Label;
 use el2_hyp::volume::table::UNIT_SECTORS;
 
 use super::MAKER;
-use crate::agent::BoardLedger;
+use crate::agent::BoardClusterState;
 use crate::disk::{BoardDisk, Holder, disk};
 use crate::random;
 
 /// What the disk has of a guest's volumes. One that is being made or filled is not in the table yet.
-pub fn readiness(state: &BoardLedger, guest: GuestId) -> Readiness {
+pub fn readiness(state: &BoardClusterState, guest: GuestId) -> Readiness {
     let Some(disk) = disk() else {
         return Readiness::Missing;
     };
@@ -40,7 +40,7 @@ pub fn readiness(state: &BoardLedger, guest: GuestId) -> Readiness {
 /// # Errors
 /// Why the disk cannot have them.
 pub fn provide(
-    state: &BoardLedger,
+    state: &BoardClusterState,
     (board, guest): (BoardId, GuestId),
     wish: Provision,
 ) -> Result<(), ReplicaObstacle> {

@@ -2,7 +2,7 @@
 #![no_main]
 
 use cluster_proto::ids::{Micros, Span};
-use cluster_proto::ntp::{Client, FIRST_GAP, Heard, PACKET, answer};
+use cluster_proto::ntp::{Client, FIRST_GAP, PACKET, Response, answer};
 use cluster_proto::service::time::is_time;
 use libfuzzer_sys::fuzz_target;
 
@@ -12,7 +12,7 @@ fuzz_target!(|data: &[u8]| {
     while let [pause, keeps, length, tail @ ..] = rest {
         let (reply, tail) = tail.split_at(usize::from(*length).min(tail.len()));
         rest = tail;
-        let asked = client.ask(now, u64::from(*pause) << 8 | 1);
+        let asked = client.poll_request(now, u64::from(*pause) << 8 | 1);
         if asked.is_some() {
             assert!(client.deadline() >= now.after(FIRST_GAP));
         }
@@ -26,7 +26,7 @@ fuzz_target!(|data: &[u8]| {
             packet[24..32].copy_from_slice(&request[40..]);
             packet[0] = packet[0] & !7 | 4;
         }
-        if let Heard::Time(unix_ms) = client.hear(now, &packet) {
+        if let Response::Time(unix_ms) = client.on_reply(now, &packet) {
             assert!(is_time(unix_ms));
         }
         let _ = answer(&packet, core::time::Duration::from_secs(u64::from(*keeps)));

@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use cluster_proto::first_ledger::initial_state;
+use cluster_proto::initial_state::initial_state;
 use cluster_proto::manifest::ManifestView;
 use cluster_proto::package::crc32c;
 use cluster_proto::state::ClusterState;

@@ -25,7 +25,7 @@ const CHUNKS: usize = 16;
 /// A disk that answers when it is told to.
 struct Disk {
     memory: Vec<u8>,
-    under_way: Vec<Tag>,
+    in_flight: Vec<Tag>,
     changes: Changes<Vec<u64>>,
 }
 
@@ -34,21 +34,21 @@ impl Disk {
         Self {
             changes: Changes::new(Regions::of(&SIZES), |words| vec![0; words]),
             memory: vec![0; RING],
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
         }
     }
 
     fn begin(&mut self, tag: Tag) -> bool {
-        let has_room = self.under_way.len() < 8;
+        let has_room = self.in_flight.len() < 8;
         if has_room {
-            self.under_way.push(tag);
+            self.in_flight.push(tag);
         }
         has_room
     }
 
     fn answer(&mut self, which: u8) -> Option<Tag> {
-        let count = self.under_way.len();
-        (count > 0).then(|| self.under_way.swap_remove(usize::from(which) % count))
+        let count = self.in_flight.len();
+        (count > 0).then(|| self.in_flight.swap_remove(usize::from(which) % count))
     }
 }
 
@@ -176,7 +176,7 @@ fn follow(steps: &[Step], key: &Key) {
         follower.answer(&mut |_| {});
     }
     follower.end();
-    follower.go_on(&mut disk);
+    follower.poll(&mut disk);
     while let Some(tag) = disk.answer(0) {
         follower.complete(&mut disk, key, tag, true);
     }

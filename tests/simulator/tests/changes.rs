@@ -37,7 +37,7 @@ fn world(packed: [u8; 5], seed: u64) -> World {
 }
 
 /// Packs these boards anew from a description that names so many, and starts one after another from that.
-fn pack_anew(
+fn pack_again(
     world: &mut World,
     boards: impl Iterator<Item = usize>,
     named: u8,
@@ -98,7 +98,7 @@ fn a_new_board_needs_its_package_alone_and_votes_when_all_are_packed_so() {
             assert!(entry.is_some_and(|it| it.tenure.0 != 0), "seed {seed}");
         }
         assert_eq!(voters(&world), [0, 1, 2], "seed {seed}");
-        let packed = pack_anew(&mut world, 0..3, 5);
+        let packed = pack_again(&mut world, 0..3, 5);
         assert_eq!(packed, Ok(()), "seed {seed}");
         assert_eq!(voters(&world), [0, 1, 2, 3, 4], "seed {seed}");
     }

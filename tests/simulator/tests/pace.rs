@@ -14,7 +14,7 @@ const WHOLE: u64 = 200_000_000;
 const SETTLED: u64 = 10_000_000;
 
 /// Three boards, which are packed anew one after another for a lease of so many milliseconds each time; what the lease is then.
-fn packed_anew(seed: u64, leases: &[u16]) -> Result<Vec<u16>, Violation> {
+fn packed_again(seed: u64, leases: &[u16]) -> Result<Vec<u16>, Violation> {
     let (mut cast, _) = design(seed);
     (cast.boards, cast.witness, cast.seatless) = (3, seed.is_multiple_of(3), false);
     (cast.disks, cast.guests) = (if cast.witness { 0b100 } else { 0 }, 2);
@@ -103,7 +103,7 @@ fn the_lease_is_what_all_packages_say() {
     let leases = [1_000, LEASE_MS_MAX, 250];
     for seed in 1..=12 {
         assert_eq!(
-            packed_anew(seed, &leases),
+            packed_again(seed, &leases),
             Ok(leases.to_vec()),
             "seed {seed}"
         );

@@ -75,7 +75,7 @@ fn a_frozen_guest_stands_still_and_goes_on() {
 }
 
 /// A guest with all that one can have is made anew, running, frozen and stopped; the board has as much memory as before, and the other guest does not notice.
-fn made_anew(name: &str, machine: Machine) {
+fn made_again(name: &str, machine: Machine) {
     let guests = [
         Guest::debian("web", 2, "count").card(),
         Guest::debian("db", 2, "count").card(),
@@ -125,7 +125,7 @@ fn a_guest_is_made_anew_again_and_again() {
         ("made_anew_gicv2_1_core", Machine::virt(1).gic(2)),
     ];
     for (name, machine) in some(&kinds, 1) {
-        made_anew(name, *machine);
+        made_again(name, *machine);
     }
 }
 

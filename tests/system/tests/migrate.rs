@@ -136,7 +136,7 @@ fn asked(test: &str) -> (Cluster, &'static str) {
 }
 
 /// Begins to move it to the next board, and is back when its memory is on the way.
-fn under_way(cluster: &Cluster, from: &str) -> Child {
+fn in_flight(cluster: &Cluster, from: &str) -> Child {
     let order = order(cluster, "web", from);
     cluster.said(next(from), "guest web comes from board");
     order
@@ -160,7 +160,7 @@ fn judge(cluster: &Cluster, test: &str, boots: &str, stall: &str) {
 fn a_guest_is_started_anew_when_its_board_is_lost_in_the_middle_of_a_move() {
     let test = "migrate_source_killed";
     let (cluster, at) = asked(test);
-    let order = under_way(&cluster, at);
+    let order = in_flight(&cluster, at);
     cluster.good(&["lab", "kill", at]);
     let said = comes_to(order, 1);
     assert!(said.contains("web did not move, and left"), "{said}");
@@ -176,7 +176,7 @@ fn a_guest_is_started_anew_when_its_board_is_lost_in_the_middle_of_a_move() {
 /// A move whose destination is lost in the middle, by these verbs with its name, and comes back by others.
 fn stays_when_the_destination_is_lost(test: &str, lose: &[&str], find: &[&str]) {
     let (cluster, at) = asked(test);
-    let order = under_way(&cluster, at);
+    let order = in_flight(&cluster, at);
     cluster.good(&[lose, &[next(at)]].concat());
     let said = comes_to(order, 1);
     assert!(said.contains(&format!("web stays on {at}")), "{said}");
@@ -205,7 +205,7 @@ fn a_guest_stays_when_its_destination_is_cut_off_in_the_middle_of_a_move() {
 fn a_guest_stays_when_its_move_is_called_off() {
     let test = "migrate_cancelled";
     let (cluster, at) = asked(test);
-    let order = under_way(&cluster, at);
+    let order = in_flight(&cluster, at);
     let said = cluster.good(&["migrate", "web", "--cancel"]);
     assert!(said.contains(&format!("web stays on {at}")), "{said}");
     let said = comes_to(order, 1);

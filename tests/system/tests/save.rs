@@ -65,7 +65,7 @@ fn stop(cluster: &Cluster) {
 }
 
 /// Begins to have `mover` go on from its file on a board, and is back when it is on its way there.
-fn under_way(cluster: &Cluster, to: &str) -> Child {
+fn in_flight(cluster: &Cluster, to: &str) -> Child {
     let words = ["guest", "restore", "mover", "--from", FILE, "--to", to];
     let mut command = cluster.command(&words);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -307,7 +307,7 @@ fn a_guest_is_stopped_when_its_board_is_lost_while_it_comes_from_a_file() {
     let (least, most) = save(&cluster, test, at);
     stop(&cluster);
     let to = next(at);
-    let order = under_way(&cluster, to);
+    let order = in_flight(&cluster, to);
     cluster.good(&["lab", "kill", to]);
     let output = order.wait_with_output().expect("an order that ends");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -358,7 +358,7 @@ fn a_guest_is_stopped_when_the_tool_is_lost_that_brings_it() {
     save(&cluster, test, at);
     stop(&cluster);
     let to = next(at);
-    let mut order = under_way(&cluster, to);
+    let mut order = in_flight(&cluster, to);
     order.kill().expect("it ran");
     order.wait().expect("it is gone");
     let is_stopped = || cluster.good(&["why", "mover"]).contains("mover is stopped");

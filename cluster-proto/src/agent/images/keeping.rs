@@ -4,7 +4,7 @@
 
 use heapless::Vec;
 
-use super::super::{Agent, Hands};
+use super::super::{Agent, AgentHost};
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 use crate::limits::IMAGES_PER_GUEST;
 use crate::service::{IMAGE_MAX, Unwanted};
@@ -59,7 +59,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// Looks at one of the cluster state's images: lets go of it if no guest needs it any more, corrects what is said there of this board, and fetches it if this board is to keep a copy for
     /// guests of others.
-    pub(in crate::agent) fn look_at_image<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
+    pub(in crate::agent) fn look_at_image<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         let (due, at) = self.images.look;
         let (state, board) = (self.node.cluster_state(), self.node.board());
         if self.now < due || state.tenure(board).0 == 0 || self.node.leader().is_none() {
@@ -72,44 +72,44 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         };
         if !state.names_image(&digest)
-            && hands.is_fetched(&digest)
+            && host.is_fetched(&digest)
             && !self.images.given.are_awaited(self.now)
         {
-            hands.drop_images(&|other| *other != digest);
+            host.drop_images(&|other| *other != digest);
         }
-        self.announce(&digest, hands);
+        self.announce(&digest, host);
         let state = self.node.cluster_state();
         if self.images.wanted.is_none()
-            && !hands.has_image(&digest)
+            && !host.has_image(&digest)
             && state.next_holder(&digest) == Some(board)
         {
             // If it cannot be had now, there is another look.
-            let _ = self.want_image(&digest, true, hands);
+            let _ = self.want_image(&digest, true, host);
         }
     }
 
     /// Has room made for an image, at the cost of those that no guest needs any more; and unless it is `spare` itself, at that of copies for guests of others.
-    pub(super) fn make_room<H: Hands<B, G, D>>(
+    pub(super) fn make_room<H: AgentHost<B, G, D>>(
         &mut self,
         (digest, length): (&Digest, u32),
         spare: bool,
-        hands: &mut H,
+        host: &mut H,
     ) -> Result<(), Unwanted> {
         if !(1..=IMAGE_MAX).contains(&length) {
             return Err(Unwanted::Length);
         }
-        if hands.begin_image(digest, length) {
+        if host.begin_image(digest, length) {
             return Ok(());
         }
         let (state, board) = (self.node.cluster_state(), self.node.board());
         let awaited = |digest: &Digest| self.images.given.awaits(digest, self.now);
-        hands.drop_images(&|digest| state.names_image(digest) || awaited(digest));
-        if hands.begin_image(digest, length) {
+        host.drop_images(&|digest| state.names_image(digest) || awaited(digest));
+        if host.begin_image(digest, length) {
             return Ok(());
         }
         if !spare {
-            hands.drop_images(&|digest| !state.is_spare(digest, board) || awaited(digest));
-            if hands.begin_image(digest, length) {
+            host.drop_images(&|digest| !state.is_spare(digest, board) || awaited(digest));
+            if host.begin_image(digest, length) {
                 return Ok(());
             }
         }
@@ -117,28 +117,28 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Has it agreed whether this board holds an image, and whether it took memory for it, if the cluster state says otherwise.
-    pub(super) fn announce<H: Hands<B, G, D>>(&mut self, digest: &Digest, hands: &mut H) {
-        let (board, length) = (self.node.board(), hands.image_length(digest));
+    pub(super) fn announce<H: AgentHost<B, G, D>>(&mut self, digest: &Digest, host: &mut H) {
+        let (board, length) = (self.node.board(), host.image_length(digest));
         let known = self.known(digest).map_or(BoardSet(0), |image| image.held);
         // In this order, so that nobody takes it for one of the package meanwhile.
         let notes = [
-            (fetched_marker(board), hands.is_fetched(digest)),
+            (fetched_marker(board), host.is_fetched(digest)),
             (board, length.is_some()),
         ];
         for (board, holds) in notes {
             if known.has(board) != holds {
                 let size = length.map_or(0, u64::from);
-                self.note_held((digest, size), board, holds, hands);
+                self.note_held((digest, size), board, holds, host);
             }
         }
     }
 
-    fn note_held<H: Hands<B, G, D>>(
+    fn note_held<H: AgentHost<B, G, D>>(
         &mut self,
         (digest, size): (&Digest, u64),
         board: BoardId,
         holds: bool,
-        hands: &mut H,
+        host: &mut H,
     ) {
         let operation = Operation::HoldImage {
             digest: *digest,
@@ -146,6 +146,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             board,
             holds,
         };
-        self.order(operation, hands);
+        self.submit_operation(operation, host);
     }
 }

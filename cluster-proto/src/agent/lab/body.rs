@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::vec::Vec;
 
 use super::{B, D, G};
-use crate::agent::book::Destination;
-use crate::agent::{Brought, Guests, Hands, Provision};
+use crate::agent::peers::Destination;
+use crate::agent::{AgentHost, GuestHost, Provision, RestoreProgress};
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use crate::node::{Journal, Local};
 use crate::service::Unsaved;
@@ -42,7 +42,7 @@ pub struct Body {
     pub moves: BTreeMap<GuestId, (Epoch, MigrationId, BoardId)>,
     pub arrived: BTreeMap<GuestId, MigrationId>,
     /// What a tool has brought.
-    pub brought: BTreeMap<GuestId, (MigrationId, Brought)>,
+    pub brought: BTreeMap<GuestId, (MigrationId, RestoreProgress)>,
     /// What it has counted of its load.
     pub totals: Option<Totals>,
     /// What a tool wants saved.
@@ -70,7 +70,7 @@ impl Store for Body {
     }
 }
 
-impl Hands<B, G, D> for Body {
+impl AgentHost<B, G, D> for Body {
     fn send(&mut self, to: Destination, frame: &[u8]) {
         self.sent.push((to, frame.to_vec()));
     }
@@ -79,7 +79,7 @@ impl Hands<B, G, D> for Body {
     }
 }
 
-impl Guests<B, G, D> for Body {
+impl GuestHost<B, G, D> for Body {
     fn backend_report(&self, _: ServiceId, _: GuestId) -> Option<BackendReport> {
         self.backend
     }
@@ -150,9 +150,9 @@ impl Guests<B, G, D> for Body {
         let order = self.moves.remove(&guest).expect("a move");
         assert_eq!((order.0, order.1), (epoch, id));
     }
-    fn brought(&self, guest: GuestId, _: Epoch, id: MigrationId) -> Brought {
+    fn brought(&self, guest: GuestId, _: Epoch, id: MigrationId) -> RestoreProgress {
         let here = self.brought.get(&guest).filter(|brought| brought.0 == id);
-        here.map_or(Brought::Nothing, |brought| brought.1)
+        here.map_or(RestoreProgress::Nothing, |brought| brought.1)
     }
     fn save(
         &mut self,

@@ -8,11 +8,11 @@ use std::vec::Vec;
 use sha2::Digest as _;
 
 use super::Agent;
-use super::book::{Destination, Endpoint};
+use super::peers::{Destination, Endpoint};
 use crate::client::{Client, Question, Reply};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros, Span};
 use crate::node::{FrameKey, Path, Setup};
-use crate::service::{Parcel, Unwanted};
+use crate::service::{ServiceMessage, Unwanted};
 use crate::state::ClusterState;
 use crate::state::types::{
     Board, Capacity, Digest, GuestSpec, Image, Name, Operation, Outcome, Phase,
@@ -59,7 +59,7 @@ pub struct Lab {
     pub lives: u64,
     pub tool: Client<ClusterKey>,
     pub outcome: Option<Outcome>,
-    pub parcels: Vec<(BoardId, Vec<u8>)>,
+    pub messages: Vec<(BoardId, Vec<u8>)>,
     pub loses: u32,
     pub dice: u32,
     /// By which networks boards reach one another; tools are on the first.
@@ -100,7 +100,7 @@ impl Lab {
             lives: 0,
             tool: Client::new(ClusterKey::new(&KEY), &KEY, CLUSTER, everything, 77),
             outcome: None,
-            parcels: Vec::new(),
+            messages: Vec::new(),
             loses: 0,
             dice: 1,
             paths: vec![Path::Network],
@@ -268,7 +268,7 @@ impl Lab {
             });
         match reply {
             Some(Reply::Outcome(_, outcome)) => self.outcome = Some(outcome),
-            Some(Reply::Parcel(board, bytes)) => self.parcels.push((board, bytes.to_vec())),
+            Some(Reply::Parcel(board, bytes)) => self.messages.push((board, bytes.to_vec())),
             _ => {}
         }
         self.tool_sends(out);
@@ -290,10 +290,10 @@ impl Lab {
         }
     }
 
-    pub fn post(&mut self, board: usize, parcel: &Parcel<'_>) -> bool {
+    pub fn post(&mut self, board: usize, message: &ServiceMessage<'_>) -> bool {
         let mut room = [0; MAX_BODY];
         let mut to = Writer::new(&mut room);
-        parcel.put(&mut to).expect("room");
+        message.put(&mut to).expect("room");
         let mut out = Vec::new();
         let sent = self.tool.send_service_message(
             BoardId(board as u8),
@@ -350,9 +350,9 @@ impl Lab {
         let length = bytes.len() as u32;
         for _ in 0..4_000 {
             self.run(Span::millis(2));
-            for (_, parcel) in std::mem::take(&mut self.parcels) {
-                match Parcel::get(&parcel).expect("a parcel") {
-                    Parcel::Ask {
+            for (_, message) in std::mem::take(&mut self.messages) {
+                match ServiceMessage::get(&message).expect("a parcel") {
+                    ServiceMessage::Ask {
                         digest: asked,
                         first,
                         wanted,
@@ -367,7 +367,7 @@ impl Lab {
                             let bytes = &bytes[from as usize..][..size];
                             assert!(self.post(
                                 board,
-                                &Parcel::Piece {
+                                &ServiceMessage::Piece {
                                     digest,
                                     number,
                                     bytes
@@ -375,14 +375,14 @@ impl Lab {
                             ));
                         }
                     }
-                    Parcel::Have { bytes, .. } if bytes == length => return Ok(()),
-                    Parcel::Have { .. } => {}
-                    Parcel::Refuse { why, .. } => return Err(why),
+                    ServiceMessage::Have { bytes, .. } if bytes == length => return Ok(()),
+                    ServiceMessage::Have { .. } => {}
+                    ServiceMessage::Refuse { why, .. } => return Err(why),
                     other => panic!("unasked for: {other:?}"),
                 }
             }
             if self.now % 100_000 < 2_000 {
-                self.post(board, &Parcel::Offer { digest, length });
+                self.post(board, &ServiceMessage::Offer { digest, length });
             }
         }
         panic!("the upload does not end");

@@ -278,12 +278,12 @@ fn longest_times(
 }
 
 /// The longest time between two moments; at each of `anew` the count begins again.
-fn longest(moments: impl Iterator<Item = Moment>, anew: &[Moment], start: Moment) -> Stall {
+fn longest(moments: impl Iterator<Item = Moment>, again: &[Moment], start: Moment) -> Stall {
     let mut longest = Stall::default();
     let mut before: Option<Moment> = None;
     for moment in moments {
         if let Some(before) = before {
-            let begun = anew.iter().filter(|at| **at <= moment);
+            let begun = again.iter().filter(|at| **at <= moment);
             let before = begun.fold(before, |last, at| last.max(*at));
             let length_us = moment.saturating_sub(before);
             if length_us > longest.length_us {

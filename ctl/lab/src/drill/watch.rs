@@ -247,7 +247,7 @@ fn look(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<()
 }
 
 /// After so long without an answer it is looked up again how boards are spoken to.
-const ANEW: Duration = Duration::from_millis(500);
+const AGAIN: Duration = Duration::from_millis(500);
 
 /// Looks at the boards' cluster, if they are in one, in a thread of its own.
 fn view(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<(), String> {
@@ -268,7 +268,7 @@ fn view(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<()
             };
             if view.is_some() {
                 answered = Instant::now();
-            } else if answered.elapsed() > ANEW {
+            } else if answered.elapsed() > AGAIN {
                 // The boards may have been packed anew with another key.
                 answered = Instant::now();
                 viewer = Viewer::of_lab(&lab).ok().flatten().unwrap_or(viewer);

@@ -84,7 +84,7 @@ pub fn expected(cluster: &toml::Table) -> Vec<Ipv4Addr> {
 mod tests {
     use super::*;
     use cluster_proto::ids::Micros;
-    use cluster_proto::ntp::{Client, Heard};
+    use cluster_proto::ntp::{Client, Response};
 
     const SERVER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
     const ROUTER: Ipv4Addr = Ipv4Addr::new(10, 7, 0, 254);
@@ -109,7 +109,7 @@ mod tests {
         let mut board = Station::new([2, 0, 0, 0, 0, 1], Some(BOARD));
         let now = Time(3_000_000_000);
         let mut client = Client::new();
-        let request = client.ask(Micros(1), 77).unwrap();
+        let request = client.poll_request(Micros(1), 77).unwrap();
         // By way of the router: its MAC address, the server's IP address.
         board
             .send(now, 50_000, SocketAddrV4::new(ROUTER, 9), b"")
@@ -125,8 +125,8 @@ mod tests {
         let frame = server.take().unwrap();
         let reply = board.receive(now, &frame).unwrap();
         assert_eq!(reply.from, to);
-        let told = client.hear(Micros(1), reply.payload);
-        assert_eq!(told, Heard::Time(1_797_818_403_000));
+        let told = client.on_reply(Micros(1), reply.payload);
+        assert_eq!(told, Response::Time(1_797_818_403_000));
         let mut none = TimeServer::new(&[], epoch);
         assert!(!none.receive(now, &frame) && none.take().is_none());
     }

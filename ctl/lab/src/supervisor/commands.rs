@@ -190,7 +190,7 @@ impl Supervisor<'_> {
         };
         let taken = self.boards[board].plan.what.take(image, package);
         taken.map_err(|why| format!("{name} {why}"))?;
-        self.start_anew(board)
+        self.start_again(board)
     }
 
     fn type_text(&mut self, name: &str, text: &str) -> Result<Reply, String> {

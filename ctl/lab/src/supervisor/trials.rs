@@ -49,7 +49,7 @@ impl Supervisor<'_> {
             until: self.after(limit),
         });
         self.note(&format!("board {name} is on trial with other files"));
-        self.start_anew(board)
+        self.start_again(board)
     }
 
     /// What a board is on trial with is its own from now on.
@@ -95,7 +95,7 @@ impl Supervisor<'_> {
                 .is_some_and(|it| now >= it.until);
             if over && self.ending.is_none() && self.end_trial(board) {
                 // Why it does not start is in its condition.
-                let _ = self.start_anew(board);
+                let _ = self.start_again(board);
             }
         }
     }
@@ -106,7 +106,7 @@ impl Supervisor<'_> {
     }
 
     /// Starts a board from what it has, whether it runs or not.
-    pub fn start_anew(&mut self, board: usize) -> Result<Reply, String> {
+    pub fn start_again(&mut self, board: usize) -> Result<Reply, String> {
         if self.boards[board].process.is_none() {
             self.start(board)?;
         } else {

@@ -1,7 +1,7 @@
 //! What makes boards a cluster: the key, witnesses, where guests may run, and that the cluster state holds it all.
 
-use cluster_proto::first_ledger::initial_state;
 use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::initial_state::initial_state;
 use cluster_proto::manifest::{Backing, ReplicaRules};
 use cluster_proto::package::Package;
 

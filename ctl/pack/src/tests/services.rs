@@ -1,8 +1,8 @@
 //! Addresses, groups and services: what reaches the first cluster state, and where mistakes are reported.
 
-use cluster_proto::first_ledger::initial_state;
 use cluster_proto::guest_from_state::{guest_definition, strip_uncommitted_rules};
 use cluster_proto::ids::{GroupId, GuestId, GuestSet, ServiceId};
+use cluster_proto::initial_state::initial_state;
 use cluster_proto::manifest::HEAD_BYTES;
 use cluster_proto::state::types::SERVICE_MAC_PREFIX;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::placement::{Choice, choose};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{Image, Phase, Wanted};
 use hearth_common::report::Failure;
 use hearth_pack::Size;
@@ -125,12 +125,12 @@ fn fetching(
         Size(image.size)
     );
     // No board takes an image without a length: it says what it has, and waits for nothing.
-    let offer = Parcel::Offer {
+    let offer = ServiceMessage::Offer {
         digest: image.digest,
         length: 0,
     };
-    let has = session.told(board, &offer, |parcel| match parcel {
-        Parcel::Have { digest, bytes } if digest == image.digest => Some(bytes),
+    let has = session.told(board, &offer, |message| match message {
+        ServiceMessage::Have { digest, bytes } if digest == image.digest => Some(bytes),
         _ => None,
     })?;
     let percent = has.map(|has| u64::from(has) * 100 / image.size.max(1));

@@ -5,7 +5,7 @@ use std::io::{Write as _, stdout};
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Incarnation};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use serde::Serialize;
@@ -133,12 +133,12 @@ impl Reader {
     /// The next chunk; none if the board does not answer at all.
     fn chunk(&mut self) -> Result<Option<Chunk>, Failure> {
         let cursor = &self.cursor;
-        let request = Parcel::AskLog {
+        let request = ServiceMessage::AskLog {
             from: cursor.position,
         };
         for _ in 0..ATTEMPTS {
             let chunk = self.session.told(self.board, &request, |it| match it {
-                Parcel::Log {
+                ServiceMessage::Log {
                     incarnation,
                     from,
                     end,

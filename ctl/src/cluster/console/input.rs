@@ -1,7 +1,7 @@
 //! What was typed and has not reached the guest yet: the tool's half of [`cluster_proto::service::input`].
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::service::{CONSOLE_BYTES, Parcel};
+use cluster_proto::service::{CONSOLE_BYTES, ServiceMessage};
 
 /// No more is read from standard input while this many bytes wait.
 const MAX_PENDING: usize = 1 << 20;
@@ -55,13 +55,13 @@ impl Input {
     }
 
     /// A request without bytes, which asks how far the stream has come.
-    pub fn probe(&self, guest: GuestId) -> Parcel<'_> {
+    pub fn probe(&self, guest: GuestId) -> ServiceMessage<'_> {
         self.message(guest, 0)
     }
 
     /// What to send, if bytes wait. A board gets none before it has acknowledged a probe, so that no byte ever goes
     /// both this way and [the old one](Self::take_for_old_board).
-    pub fn request(&self, guest: GuestId) -> Option<Parcel<'_>> {
+    pub fn request(&self, guest: GuestId) -> Option<ServiceMessage<'_>> {
         let length = match self.ignored {
             None => self.pending.len().min(CONSOLE_BYTES),
             Some(_) => 0,
@@ -69,8 +69,8 @@ impl Input {
         (!self.pending.is_empty()).then(|| self.message(guest, length))
     }
 
-    fn message(&self, guest: GuestId, length: usize) -> Parcel<'_> {
-        Parcel::Input {
+    fn message(&self, guest: GuestId, length: usize) -> ServiceMessage<'_> {
+        ServiceMessage::Input {
             guest,
             stream: self.stream,
             from: self.position,
@@ -130,7 +130,7 @@ mod tests {
         input.push(&text);
         for round in 0..1_000_usize {
             let (loses_request, loses_ack) = (round % 3 == 0, round % 5 < 2);
-            if let Some(Parcel::Input {
+            if let Some(ServiceMessage::Input {
                 stream,
                 from,
                 bytes,

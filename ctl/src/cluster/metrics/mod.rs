@@ -13,7 +13,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::load::Counts;
 use cluster_proto::wire::codec::whole;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
@@ -112,9 +112,13 @@ fn ask_counts(
     board: BoardId,
     guest: Option<GuestId>,
 ) -> Result<Option<Counts>, Failure> {
-    let told = session.told(board, &Parcel::AskCounts { guest }, |parcel| match parcel {
-        Parcel::Counts { guest: of, counts } if of == guest => Some(whole(counts).ok()),
-        _ => None,
-    });
+    let told = session.told(
+        board,
+        &ServiceMessage::AskCounts { guest },
+        |message| match message {
+            ServiceMessage::Counts { guest: of, counts } if of == guest => Some(whole(counts).ok()),
+            _ => None,
+        },
+    );
     Ok(told?.flatten())
 }

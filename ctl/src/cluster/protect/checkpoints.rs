@@ -1,7 +1,7 @@
 //! What boards measure of their guests' checkpoints.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::checkpoints::{BoardCheckpoints, Checkpoints};
 use cluster_proto::wire::codec::whole;
 use hearth_common::report::Failure;
@@ -60,14 +60,20 @@ pub fn ask(
     if !look.ledger.guests().any(|it| has_backup(it.0)) {
         return Ok(Vec::new());
     }
-    ask_owners(session, look, only, &Parcel::AskCheckpoints {}, |parcel| {
-        let Parcel::Checkpoints { guests } = parcel else {
-            return None;
-        };
-        let guests: BoardCheckpoints = whole(guests).ok()?;
-        let backed = guests.iter().filter(|it| has_backup(it.guest));
-        Some(backed.map(|it| (it.guest, Measured::of(it))).collect())
-    })
+    ask_owners(
+        session,
+        look,
+        only,
+        &ServiceMessage::AskCheckpoints {},
+        |message| {
+            let ServiceMessage::Checkpoints { guests } = message else {
+                return None;
+            };
+            let guests: BoardCheckpoints = whole(guests).ok()?;
+            let backed = guests.iter().filter(|it| has_backup(it.guest));
+            Some(backed.map(|it| (it.guest, Measured::of(it))).collect())
+        },
+    )
 }
 
 impl Measured {

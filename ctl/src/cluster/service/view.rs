@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, ServiceId};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::balancing::{BackendReport, CheckFailure, ServiceReport};
 use cluster_proto::state::types::{
     Backends, HealthCheck, Phase, Protocol, Service, ServicePort, Wanted,
@@ -156,14 +156,17 @@ impl Reports {
             let owners = guests.iter().filter_map(|guest| look.owner(guest));
             let boards: BoardSet = owners.chain(cluster_state.announcer(service)).collect();
             for board in boards.iter().filter(|it| look.speaks(*it, SERVICES_SINCE)) {
-                let report =
-                    session.told(board, &Parcel::AskService { service }, |it| match it {
-                        Parcel::Service {
+                let report = session.told(
+                    board,
+                    &ServiceMessage::AskService { service },
+                    |it| match it {
+                        ServiceMessage::Service {
                             service: of,
                             report,
                         } if of == service => whole(report).ok(),
                         _ => None,
-                    })?;
+                    },
+                )?;
                 services.extend(report.map(|report| (service, board, report)));
             }
         }

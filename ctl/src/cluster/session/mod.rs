@@ -11,7 +11,7 @@ use cluster_proto::bulk::{MAX_RING, frame as stream};
 use cluster_proto::client::{Client, Question, Reply};
 use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, Micros};
 use cluster_proto::node::FrameKey;
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
 use cluster_proto::state::types::{DeviceSpec, Operation, Outcome};
 use cluster_proto::wire::auth::{Authenticator as _, ClusterKey};
@@ -57,7 +57,7 @@ pub struct Session {
     begun: Instant,
     /// When boards are to be told the time of day.
     tell_at: Instant,
-    parcels: VecDeque<(BoardId, Vec<u8>)>,
+    service_messages: VecDeque<(BoardId, Vec<u8>)>,
     /// Frames of bulk streams.
     bulk: VecDeque<Vec<u8>>,
     key: FrameKey,
@@ -130,7 +130,7 @@ impl Session {
             wire,
             begun: Instant::now(),
             tell_at: Instant::now(),
-            parcels: VecDeque::new(),
+            service_messages: VecDeque::new(),
             bulk: VecDeque::new(),
             key,
         })
@@ -207,7 +207,7 @@ impl Session {
                 notes: read_notes(echoes).collect(),
             })),
             Some(Reply::Parcel(board, bytes)) => {
-                self.parcels.push_back((board, bytes.to_vec()));
+                self.service_messages.push_back((board, bytes.to_vec()));
                 None
             }
         })
@@ -255,13 +255,17 @@ impl Session {
         board: BoardId,
         guest: GuestId,
     ) -> Result<Option<Progress>, Failure> {
-        let told = self.told(board, &Parcel::Follow { guest }, |parcel| match parcel {
-            Parcel::Goes {
-                guest: of,
-                progress,
-            } if of == guest => Some(progress),
-            _ => None,
-        });
+        let told = self.told(
+            board,
+            &ServiceMessage::Follow { guest },
+            |message| match message {
+                ServiceMessage::Goes {
+                    guest: of,
+                    progress,
+                } if of == guest => Some(progress),
+                _ => None,
+            },
+        );
         Ok(told?.flatten())
     }
 
@@ -274,25 +278,29 @@ impl Session {
         board: BoardId,
         guest: GuestId,
     ) -> Result<Option<DeviceSpec>, Failure> {
-        let told = self.told(board, &Parcel::AskGear { guest }, |parcel| match parcel {
-            Parcel::Geared {
-                guest: of,
-                gear: device_spec,
-            } if of == guest => Some(DeviceSpec::get(&mut Reader::new(device_spec)).ok()),
-            _ => None,
-        });
+        let told = self.told(
+            board,
+            &ServiceMessage::AskGear { guest },
+            |message| match message {
+                ServiceMessage::Geared {
+                    guest: of,
+                    gear: device_spec,
+                } if of == guest => Some(DeviceSpec::get(&mut Reader::new(device_spec)).ok()),
+                _ => None,
+            },
+        );
         Ok(told?.flatten())
     }
 
-    /// Asks a board by a parcel, again and again for a moment; what `answer` finds in what it sends.
+    /// Asks a board by a service message, again and again for a moment; what `answer` finds in what it sends.
     ///
     /// # Errors
     /// The way there is broken.
     pub fn told<T>(
         &mut self,
         board: BoardId,
-        question: &Parcel<'_>,
-        answer: impl Fn(Parcel<'_>) -> Option<T>,
+        question: &ServiceMessage<'_>,
+        answer: impl Fn(ServiceMessage<'_>) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
         let until = Instant::now() + TELLING_PATIENCE;
         while Instant::now() < until {
@@ -302,8 +310,8 @@ impl Session {
                 let Some((from, bytes)) = self.parcel(STEP)? else {
                     continue;
                 };
-                let parcel = Parcel::get(&bytes).ok().filter(|_| from == board);
-                if let Some(told) = parcel.and_then(&answer) {
+                let message = ServiceMessage::get(&bytes).ok().filter(|_| from == board);
+                if let Some(told) = message.and_then(&answer) {
                     return Ok(Some(told));
                 }
             }
@@ -333,14 +341,14 @@ impl Session {
         }
     }
 
-    /// Sends a parcel, as soon as the board knows this tool; whether it does.
+    /// Sends a service message, as soon as the board knows this tool; whether it does.
     ///
     /// # Errors
-    /// The way there is broken, or the parcel holds more than one may.
-    pub fn post(&mut self, board: BoardId, parcel: &Parcel<'_>) -> Result<bool, Failure> {
+    /// The way there is broken, or the service message holds more than one may.
+    pub fn post(&mut self, board: BoardId, message: &ServiceMessage<'_>) -> Result<bool, Failure> {
         let mut room = [0; MAX_BODY];
         let mut to = Writer::new(&mut room);
-        if parcel.put(&mut to).is_err() {
+        if message.put(&mut to).is_err() {
             return Err(Failure::Trouble("a parcel outgrew its frame".into()));
         }
         let bytes = to.bytes();
@@ -353,15 +361,15 @@ impl Session {
     /// # Errors
     /// The way there is broken.
     pub fn parcel(&mut self, timeout: Duration) -> Result<Option<(BoardId, Vec<u8>)>, Failure> {
-        if self.parcels.is_empty() {
+        if self.service_messages.is_empty() {
             self.take(timeout)?;
         }
-        Ok(self.parcels.pop_front())
+        Ok(self.service_messages.pop_front())
     }
 
-    /// A parcel that has come already.
+    /// A service message that has come already.
     pub fn next_parcel(&mut self) -> Option<(BoardId, Vec<u8>)> {
-        self.parcels.pop_front()
+        self.service_messages.pop_front()
     }
 
     /// The key under which this conversation is.

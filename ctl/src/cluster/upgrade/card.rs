@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::card::{CardState, CardStep, Trouble};
 use cluster_proto::service::seal::Seal;
 use cluster_proto::state::types::Digest;
@@ -112,7 +112,7 @@ impl OnCard {
         step: CardStep,
     ) -> Result<Option<CardState>, Failure> {
         let (digest, seal) = self.image;
-        ask(session, board, &Parcel::Card { step, digest, seal })
+        ask(session, board, &ServiceMessage::Card { step, digest, seal })
     }
 
     /// Makes what the board is to have in that partition, as a cipher.
@@ -221,7 +221,7 @@ pub fn check_package(session: &mut Session, board: &Due, bytes: u64) -> Result<(
 
 /// What a board says of the SD card that it boots from.
 fn card_state(session: &mut Session, board: &Due) -> Result<CardState, Failure> {
-    let look = Parcel::Card {
+    let look = ServiceMessage::Card {
         step: CardStep::Look,
         digest: [0; 32],
         seal: Seal::NONE,
@@ -229,14 +229,14 @@ fn card_state(session: &mut Session, board: &Due) -> Result<CardState, Failure> 
     Ok(ask(session, board, &look)?.unwrap_or(CardState::NONE))
 }
 
-/// Asks a board by this parcel; how far it is, if it answers.
+/// Asks a board by this service message; how far it is, if it answers.
 fn ask(
     session: &mut Session,
     board: &Due,
-    question: &Parcel<'_>,
+    question: &ServiceMessage<'_>,
 ) -> Result<Option<CardState>, Failure> {
-    session.told(board.board, question, |parcel| match parcel {
-        Parcel::CardIs { state } => Some(state),
+    session.told(board.board, question, |message| match message {
+        ServiceMessage::CardIs { state } => Some(state),
         _ => None,
     })
 }

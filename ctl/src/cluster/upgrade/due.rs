@@ -4,7 +4,7 @@ use std::fmt;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::placement::{absorbs, fits_elsewhere, pinned_by_volume};
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
@@ -55,7 +55,7 @@ pub struct Found {
     /// What the operator has to do beside it.
     pub next: Vec<String>,
     /// Whether some tool upgrades boards already.
-    pub is_under_way: bool,
+    pub is_in_flight: bool,
 }
 
 /// Which boards lack something of `wish`.
@@ -71,7 +71,7 @@ pub fn due(session: &mut Session, look: &Look, wish: &Wish) -> Result<Found, Fai
         }
         let mut why = Vec::new();
         let told = session.image(board, (0, 0))?;
-        found.is_under_way |= told.is_some_and(|it| it.1 != 0);
+        found.is_in_flight |= told.is_some_and(|it| it.1 != 0);
         match told {
             _ if known.witness => {}
             None => why.push("has an older release"),
@@ -185,9 +185,9 @@ impl Session {
         board: BoardId,
         (tool, seconds): (u64, u8),
     ) -> Result<Option<(u64, u64)>, Failure> {
-        let question = Parcel::AskImage { tool, seconds };
-        self.told(board, &question, |parcel| match parcel {
-            Parcel::Image { id, tool } => Some((id, tool)),
+        let question = ServiceMessage::AskImage { tool, seconds };
+        self.told(board, &question, |message| match message {
+            ServiceMessage::Image { id, tool } => Some((id, tool)),
             _ => None,
         })
     }

@@ -135,7 +135,7 @@ fn upgrade(
         };
         return Ok(answer.into());
     }
-    if found.is_under_way && !arguments.dry_run {
+    if found.is_in_flight && !arguments.dry_run {
         return Err(somebody_else());
     }
     due::check(session, look, &answer.boards)?;

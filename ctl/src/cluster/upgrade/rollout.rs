@@ -198,7 +198,7 @@ impl Upgrade<'_> {
                 true => look
                     .report(due.board)
                     .is_some_and(|it| it.status.manifest == package),
-                false => is_in_anew(look, due.board, before),
+                false => is_in_again(look, due.board, before),
             };
             let waits = (!is_back).then(|| format!("{name} is not in the cluster yet"));
             waits.into_iter().collect()
@@ -224,7 +224,7 @@ impl Upgrade<'_> {
         self.interrupt.forget();
         way.go_back(self.session, due)?;
         let waited = self.wait(BACK, &mut |look| {
-            let waits = !due.witness && !is_in_anew(look, due.board, before);
+            let waits = !due.witness && !is_in_again(look, due.board, before);
             let waits = waits.then(|| format!("{name} is not back yet"));
             waits.into_iter().collect()
         })?;
@@ -330,7 +330,7 @@ fn life(look: &Look, board: BoardId) -> Option<Incarnation> {
 }
 
 /// Whether a board is in the cluster, and answers, in another life than that.
-fn is_in_anew(look: &Look, board: BoardId, before: Option<Incarnation>) -> bool {
+fn is_in_again(look: &Look, board: BoardId, before: Option<Incarnation>) -> bool {
     let known = look.ledger.board(board);
     known.is_some_and(|it| it.tenure.0 != 0 && Some(it.incarnation) != before)
         && look.report(board).is_some()

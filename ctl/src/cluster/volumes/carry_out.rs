@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::volumes::{
     MAX_ORDER, VolumeOrder, VolumeState, VolumeTask, VolumeTrouble,
 };
@@ -171,19 +171,23 @@ pub fn ask(
     order: &VolumeOrder,
 ) -> Result<Option<VolumeState>, Failure> {
     let mut room = [0; MAX_ORDER];
-    session.told(board, &question(order, &mut room), |parcel| match parcel {
-        Parcel::VolumeIs { id, state } if id == order.id => Some(state),
-        _ => None,
-    })
+    session.told(
+        board,
+        &question(order, &mut room),
+        |message| match message {
+            ServiceMessage::VolumeIs { id, state } if id == order.id => Some(state),
+            _ => None,
+        },
+    )
 }
 
-/// The order as a parcel, which also asks how far it is.
-pub fn question<'a>(order: &VolumeOrder, room: &'a mut [u8; MAX_ORDER]) -> Parcel<'a> {
+/// The order as a service message, which also asks how far it is.
+pub fn question<'a>(order: &VolumeOrder, room: &'a mut [u8; MAX_ORDER]) -> ServiceMessage<'a> {
     let mut to = Writer::new(&mut room[..]);
     let fits = order.put(&mut to).is_ok();
     assert!(fits, "a name has 63 letters at most");
     let length = to.used();
-    Parcel::Volume {
+    ServiceMessage::Volume {
         order: &room[..length],
     }
 }

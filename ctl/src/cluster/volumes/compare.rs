@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::comparison::Comparison;
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::Phase;
 use el2_hyp::volume::Label;
 use hearth_common::interrupt::Interrupt;
@@ -160,11 +160,11 @@ fn wait(
 ) -> Result<Comparison, Failure> {
     let interrupt = Interrupt::catch()?;
     let bar = Bar::new(format!("{} is compared", what.volumes.join(", ")));
-    let question = Parcel::Compare { guest, id, mends };
+    let question = ServiceMessage::Compare { guest, id, mends };
     let mut heard = Instant::now();
     loop {
-        let told = session.told(board, &question, |parcel| match parcel {
-            Parcel::Compared { id: of, state } if of == id => Some(state),
+        let told = session.told(board, &question, |message| match message {
+            ServiceMessage::Compared { id: of, state } if of == id => Some(state),
             _ => None,
         })?;
         match told {

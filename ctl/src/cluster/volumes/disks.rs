@@ -3,7 +3,7 @@
 use std::fmt;
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::volumes::{DiskVolume, DiskVolumes};
 use cluster_proto::wire::codec::whole;
 use el2_hyp::volume::Label;
@@ -119,10 +119,15 @@ pub fn disk(session: &mut Session, look: &Look, board: BoardId) -> Result<Option
     loop {
         // A table has 63 at most.
         let from = volumes.len() as u8;
-        let told = session.told(board, &Parcel::AskVolumes { from }, |parcel| match parcel {
-            Parcel::Volumes { volumes } => Some(whole::<DiskVolumes>(volumes).ok()),
-            _ => None,
-        })?;
+        let told =
+            session.told(
+                board,
+                &ServiceMessage::AskVolumes { from },
+                |message| match message {
+                    ServiceMessage::Volumes { volumes } => Some(whole::<DiskVolumes>(volumes).ok()),
+                    _ => None,
+                },
+            )?;
         let Some(page) = told.flatten() else {
             return Ok(None);
         };

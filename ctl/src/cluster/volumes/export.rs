@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::Parcel;
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
 use cluster_proto::service::volumes::MAX_ORDER;
 use el2_hyp::volume::Label;
@@ -125,7 +125,7 @@ fn fetch(
         bytes: Box::new([0; CHUNK]),
     };
     loop {
-        let question = Parcel::AskContents {
+        let question = ServiceMessage::AskContents {
             id,
             chunk: incoming.chunk,
             pieces: !incoming.here,
@@ -146,7 +146,7 @@ fn ask(
     session: &mut Session,
     board: BoardId,
     id: u64,
-    question: &Parcel<'_>,
+    question: &ServiceMessage<'_>,
     mut incoming: Option<&mut Incoming>,
 ) -> Result<Gathered, Failure> {
     let begun = Instant::now();
@@ -157,13 +157,13 @@ fn ask(
             let Some((from, bytes)) = session.parcel(left)? else {
                 continue;
             };
-            match Parcel::get(&bytes) {
-                Ok(Parcel::VolumeIs { id: of, state }) if (from, of) == (board, id) => {
+            match ServiceMessage::get(&bytes) {
+                Ok(ServiceMessage::VolumeIs { id: of, state }) if (from, of) == (board, id) => {
                     return state
                         .gathered
                         .ok_or_else(|| refused(session, board, state.trouble));
                 }
-                Ok(Parcel::Contents {
+                Ok(ServiceMessage::Contents {
                     id: of,
                     chunk,
                     piece,
@@ -186,7 +186,7 @@ fn ask(
 
 /// Nothing more is wanted. A board that does not hear it finds out by itself.
 fn end(session: &mut Session, board: BoardId, id: u64) -> Result<(), Failure> {
-    let end = Parcel::Contents {
+    let end = ServiceMessage::Contents {
         id,
         chunk: 0,
         piece: 0,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE};
 use cluster_proto::service::volumes::VolumeState;
-use cluster_proto::service::{Parcel, WINDOW};
+use cluster_proto::service::{ServiceMessage, WINDOW};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
@@ -39,7 +39,7 @@ fn read(image: &mut DiskImage, chunk: u64, to: &mut [u8; CHUNK]) -> Result<bool,
 /// Which board does not take it; or the image cannot be read, or somebody called it off.
 pub fn fill(
     session: &mut Session,
-    (id, question): (u64, &Parcel<'_>),
+    (id, question): (u64, &ServiceMessage<'_>),
     source: &mut DiskImage,
     boards: &[BoardId],
     interrupt: &Interrupt,
@@ -71,7 +71,7 @@ pub fn fill(
             )));
         }
     }
-    let end = Parcel::Contents {
+    let end = ServiceMessage::Contents {
         id,
         chunk: 0,
         piece: 0,
@@ -102,7 +102,7 @@ pub fn fill(
 /// # Errors
 /// The way there is broken.
 pub fn call_off(session: &mut Session, id: u64, boards: &[BoardId]) -> Result<(), Failure> {
-    let nothing = Parcel::Contents {
+    let nothing = ServiceMessage::Contents {
         id,
         chunk: u32::MAX,
         piece: 0,
@@ -129,7 +129,7 @@ fn give(
         let mut pieces = pieces.take(WINDOW as usize).peekable();
         let mut state = None;
         while let Some(piece) = pieces.next() {
-            let parcel = Parcel::Contents {
+            let message = ServiceMessage::Contents {
                 id,
                 chunk,
                 piece,
@@ -137,21 +137,21 @@ fn give(
                 bytes: &bytes[usize::from(piece) * CHUNK_PIECE..][..CHUNK_PIECE],
             };
             match pieces.peek() {
-                Some(_) => _ = session.post(board, &parcel)?,
-                None => state = answer(session, id, board, &parcel)?,
+                Some(_) => _ = session.post(board, &message)?,
+                None => state = answer(session, id, board, &message)?,
             }
         }
         if missing == 0 {
             std::thread::sleep(WRITING);
             // A piece that the board has is as good as a question.
-            let parcel = Parcel::Contents {
+            let message = ServiceMessage::Contents {
                 id,
                 chunk,
                 piece: 0,
                 asks: true,
                 bytes: &bytes[..CHUNK_PIECE],
             };
-            state = answer(session, id, board, &parcel)?;
+            state = answer(session, id, board, &message)?;
         }
         let Some(state) = state else {
             if heard.elapsed() > TIMEOUT {
@@ -172,20 +172,20 @@ fn give(
     }
 }
 
-/// Sends a parcel that asks for an answer; what it says, if it comes soon.
+/// Sends a service message that asks for an answer; what it says, if it comes soon.
 fn answer(
     session: &mut Session,
     id: u64,
     board: BoardId,
-    parcel: &Parcel<'_>,
+    message: &ServiceMessage<'_>,
 ) -> Result<Option<VolumeState>, Failure> {
-    session.post(board, parcel)?;
+    session.post(board, message)?;
     let sent = Instant::now();
     while let Some(left) = AGAIN.checked_sub(sent.elapsed()) {
         let Some((from, bytes)) = session.parcel(left)? else {
             continue;
         };
-        if let Ok(Parcel::VolumeIs { id: of, state }) = Parcel::get(&bytes)
+        if let Ok(ServiceMessage::VolumeIs { id: of, state }) = ServiceMessage::get(&bytes)
             && (from, of) == (board, id)
         {
             return Ok(Some(state));

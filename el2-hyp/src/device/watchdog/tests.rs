@@ -64,7 +64,7 @@ fn a_refresh_after_the_signal_takes_it_back() {
 #[test]
 fn a_guest_that_could_not_refresh_has_its_time_again() {
     let mut it = on(0, 100);
-    it.begin_anew(5000);
+    it.begin_again(5000);
     assert_eq!(it.expire(5100), Expiry::Nothing);
     assert_eq!(it.expire(5101), Expiry::First);
 }

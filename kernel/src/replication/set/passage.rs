@@ -58,7 +58,7 @@ impl Set {
 }
 
 /// Goes on with the passage of a set. No lock is held.
-pub fn go_on(host: &impl Host, place: &Mutex<Option<Box<Set>>>) {
+pub fn poll(host: &impl Host, place: &Mutex<Option<Box<Set>>>) {
     let guest = place.lock().as_ref().and_then(|set| set.place);
     let guest = guest.and_then(guests::find).map(|it| &it.guest);
     let in_flight = guest.map_or(0, |it| it.in_flight());

@@ -22,7 +22,7 @@ impl Set {
                 info!("status: volumes of guest {guest}: another board's, which {writes}");
             }
             Role::Owner(owner) => {
-                let (entries, bytes) = owner.under_way();
+                let (entries, bytes) = owner.in_flight();
                 info!(
                     "status: volumes of guest {guest}: this board's, {entries} writes of {bytes} bytes are under way"
                 );

@@ -50,11 +50,11 @@ impl<H: Host> GenetTransmit<H> {
     /// Whether frames go out. If not, none waits.
     #[inline(always)]
     fn is_up(&mut self) -> bool {
-        self.state.get() == UP || self.begin_anew()
+        self.state.get() == UP || self.begin_again()
     }
 
     #[cold]
-    fn begin_anew(&mut self) -> bool {
+    fn begin_again(&mut self) -> bool {
         (self.published, self.sent) = (self.put, self.put);
         let has_stopped = || TRANSMIT.status().of(&self.host).is_set(Status::STOPPED);
         if self.state.get() != RETURNED || !has_stopped() {

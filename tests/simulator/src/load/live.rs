@@ -77,7 +77,7 @@ pub(super) struct Living<'w> {
     /// What boards have said last, and when.
     told: [Option<(Micros, BoardLoad)>; BOARDS],
     /// The move that is under way for each guest, and since which step.
-    under_way: [(MigrationId, usize); GUESTS],
+    in_flight: [(MigrationId, usize); GUESTS],
     made: [Vec<Made>; GUESTS],
     outcome: Outcome,
     now: Micros,
@@ -93,7 +93,7 @@ impl Week {
             steering: Box::new(Controller::NEW),
             judge: Judge::default(),
             told: [const { None }; BOARDS],
-            under_way: [(MigrationId(0), 0); GUESTS],
+            in_flight: [(MigrationId(0), 0); GUESTS],
             made: [const { Vec::new() }; GUESTS],
             outcome: Outcome::default(),
             now: Micros(0),
@@ -108,7 +108,7 @@ impl Week {
             let now = Micros((step * STEP) as u64 * 1_000_000);
             living.now = now;
             if let Some(troubles) = &mut troubles {
-                troubles.go_on(&mut living, now, step);
+                troubles.poll(&mut living, now, step);
             }
             let fail = troubles.as_ref().is_some_and(Troubles::fail_moves);
             living.carry_on(step, fail);
@@ -229,11 +229,11 @@ impl Living<'_> {
             let Some(order) = moving else {
                 continue;
             };
-            if self.under_way[at].0 != order.id {
-                self.under_way[at] = (order.id, step);
+            if self.in_flight[at].0 != order.id {
+                self.in_flight[at] = (order.id, step);
             }
             let takes = (self.week.guests[at].memory_mib as usize).div_ceil(COPIED);
-            if step < self.under_way[at].1 + takes {
+            if step < self.in_flight[at].1 + takes {
                 continue;
             }
             let (guest, epoch) = (id, self.places.epoch(id));

@@ -84,7 +84,7 @@ impl Troubles {
     }
 
     /// Ends the present trouble or begins the next, if it is time, and does what follows from it.
-    pub fn go_on(&mut self, living: &mut Living<'_>, now: Micros, step: usize) {
+    pub fn poll(&mut self, living: &mut Living<'_>, now: Micros, step: usize) {
         if step == self.ends {
             end(living, self.now);
             self.now = match self.now {

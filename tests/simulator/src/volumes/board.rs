@@ -196,7 +196,7 @@ impl Board {
             }
         }
         if let Some((follower, _)) = &mut self.follower {
-            follower.go_on(&mut self.disk);
+            follower.poll(&mut self.disk);
         }
         turn.frames = self.answer();
         self.due = Micros(u64::MAX);

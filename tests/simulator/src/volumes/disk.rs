@@ -64,7 +64,7 @@ pub struct Disk {
     pub unguarded: Vec<BlockId>,
     /// What it goes back to when it loses its power: it has kept no write since.
     pub keeps_only: Option<Image>,
-    under_way: Vec<(Tag, Micros, Request)>,
+    in_flight: Vec<(Tag, Micros, Request)>,
     memory: Vec<u8>,
     /// The time.
     pub clock: Micros,
@@ -96,7 +96,7 @@ impl Disk {
             unreadable: BTreeSet::new(),
             unguarded: Vec::new(),
             keeps_only: None,
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
             memory: vec![0; RING],
             clock: Micros(0),
             dice: Dice::new(seed),
@@ -116,7 +116,7 @@ impl Disk {
     /// The power is gone: of what was not flushed any part may be there, and of what was under way, too.
     pub fn lose_power(&mut self) {
         self.changes.forget();
-        for (_, _, request) in std::mem::take(&mut self.under_way) {
+        for (_, _, request) in std::mem::take(&mut self.in_flight) {
             match request {
                 Request::Transfer(Operation::Write, run, at) => self.write(&run, at, 2),
                 Request::Mark(mark, record) if self.dice.below(2) == 0 => {
@@ -185,7 +185,7 @@ impl Disk {
             if !self.checksums.is_durable(id)
                 || spared.contains(&id)
                 || self.now[volume][sectors.clone()] != self.safe[volume][sectors.clone()]
-                || self.under_way.iter().any(|it| is_busy(&it.2, id))
+                || self.in_flight.iter().any(|it| is_busy(&it.2, id))
                 || self.dice.below(of) != 0
             {
                 continue;
@@ -275,8 +275,8 @@ impl Disk {
 
     /// Does what a board does for its write intents.
     pub fn poll(&mut self) {
-        let is_saving = self.under_way.iter().any(|it| it.0 == SAVE);
-        if !is_saving && self.under_way.len() < ROOM && self.intents.take_save_request() {
+        let is_saving = self.in_flight.iter().any(|it| it.0 == SAVE);
+        if !is_saving && self.in_flight.len() < ROOM && self.intents.take_save_request() {
             self.begin(SAVE, Request::Save(self.checksums.current.clone()));
         }
         if self.intents.is_due() {
@@ -329,22 +329,22 @@ impl Disk {
     /// Whether a mark is being written.
     pub fn is_marking(&self) -> bool {
         let is_mark = |request: &Request| matches!(request, Request::Mark(..));
-        self.under_way
+        self.in_flight
             .iter()
             .any(|it| it.0 != RECORD && is_mark(&it.2))
     }
 
     /// When the next request ends.
     pub fn due(&self) -> Option<Micros> {
-        self.under_way.iter().map(|it| it.1).min()
+        self.in_flight.iter().map(|it| it.1).min()
     }
 
     /// The next request that has ended, and whether it went well.
     pub fn next_done(&mut self) -> Option<(Tag, bool)> {
         loop {
             let clock = self.clock;
-            let at = self.under_way.iter().position(|it| it.1 <= clock)?;
-            let (tag, _, request) = self.under_way.swap_remove(at);
+            let at = self.in_flight.iter().position(|it| it.1 <= clock)?;
+            let (tag, _, request) = self.in_flight.swap_remove(at);
             let is_mark = matches!(request, Request::Mark(..));
             let well = self.carry_out(request);
             if is_mark {
@@ -407,13 +407,13 @@ impl Disk {
     }
 
     fn begin(&mut self, tag: Tag, request: Request) -> bool {
-        if self.under_way.iter().any(|it| it.0 == tag) {
+        if self.in_flight.iter().any(|it| it.0 == tag) {
             self.wrong.get_or_insert(Violation {
                 property: "tags",
                 detail: format!("{tag:?} is under way already"),
             });
         }
-        if self.under_way.len() == ROOM {
+        if self.in_flight.len() == ROOM {
             return false;
         }
         // A mark is written for each volume, and flushed then.
@@ -423,7 +423,7 @@ impl Disk {
             1
         };
         let due = Micros(self.clock.0 + self.dice.below(self.slowness * parts));
-        self.under_way.push((tag, due, request));
+        self.in_flight.push((tag, due, request));
         true
     }
 }
@@ -458,7 +458,7 @@ impl Board for Disk {
             }
             _ => false,
         };
-        if self.under_way.iter().any(|it| is_lent(&it.2)) {
+        if self.in_flight.iter().any(|it| is_lent(&it.2)) {
             self.wrong.get_or_insert(Violation {
                 property: "memory",
                 detail: format!("{bytes} bytes at {at} are used, and the disk reads there"),
@@ -492,10 +492,10 @@ impl Board for Disk {
 
     fn write_mark(&mut self, tag: Tag, mark: &Mark) -> bool {
         let is_marking = self
-            .under_way
+            .in_flight
             .iter()
             .any(|it| matches!(it.2, Request::Mark(..)));
-        if is_marking || self.under_way.len() == ROOM {
+        if is_marking || self.in_flight.len() == ROOM {
             return false;
         }
         let record = self.intents.begin_record();

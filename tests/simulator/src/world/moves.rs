@@ -199,7 +199,7 @@ impl World {
         match transfer.step {
             Step::Stop => {
                 copy.stopped = true;
-                self.go_on(transfer, Step::Deliver);
+                self.poll(transfer, Step::Deliver);
             }
             Step::Deliver => self.deliver(transfer),
             Step::Acknowledge => return self.acknowledge(transfer),
@@ -219,7 +219,7 @@ impl World {
         self.report(&transfer, Some(Reason::DestinationLost))
     }
 
-    fn go_on(&mut self, transfer: Transfer, step: Step) {
+    fn poll(&mut self, transfer: Transfer, step: Step) {
         let rest = self.dice.between(REST_MIN, REST_MAX);
         let next = Transfer { step, ..transfer };
         self.schedule(self.now + rest, Happening::Transfer(next));
@@ -266,7 +266,7 @@ impl World {
             id,
             count,
         });
-        self.go_on(transfer, Step::Acknowledge);
+        self.poll(transfer, Step::Acknowledge);
     }
 
     fn acknowledge(&mut self, transfer: Transfer) -> Result<(), Violation> {

@@ -53,7 +53,7 @@ static SLOTS: Slots = Slots(core::cell::UnsafeCell::new([0; BATCH * SLOT_WORDS])
 
 /// What became of a class's acts.
 #[derive(Clone, Copy, Default)]
-struct Tally {
+struct Stats {
     ran: u64,
     undefined: u64,
     aborts: u64,
@@ -71,7 +71,7 @@ fn main(machine: &'static Machine) {
     let mut attack = Attack {
         world,
         rng: Rng::new(machine.number("seed", 1)),
-        tallies: [Tally::default(); CLASSES.len()],
+        tallies: [Stats::default(); CLASSES.len()],
         hash: 0xcbf2_9ce4_8422_2325,
         done: 0,
     };
@@ -108,7 +108,7 @@ pub fn calm() {
 struct Attack {
     world: World,
     rng: Rng,
-    tallies: [Tally; CLASSES.len()],
+    tallies: [Stats; CLASSES.len()],
     hash: u64,
     done: u64,
 }
@@ -185,20 +185,20 @@ impl Attack {
     }
 
     fn judge(&mut self, class: usize, act: &Act, outcome: &exception::Probed) {
-        let tally = &mut self.tallies[class];
-        tally.ran += 1;
+        let stats = &mut self.tallies[class];
+        stats.ran += 1;
         let code = match outcome {
             Ok(_) => 0,
             Err(fault) if fault.is_undefined() => {
-                tally.undefined += 1;
+                stats.undefined += 1;
                 1 << 8
             }
             Err(fault) if fault.is_abort() => {
-                tally.aborts += 1;
+                stats.aborts += 1;
                 2 << 8 | fault.status()
             }
             Err(fault) => {
-                tally.other += 1;
+                stats.other += 1;
                 3 << 8 | fault.class()
             }
         };
@@ -217,15 +217,15 @@ impl Attack {
     }
 
     fn conclude(&self) {
-        let mut all = Tally::default();
+        let mut all = Stats::default();
         console::put(b'\n');
-        for (class, tally) in CLASSES.iter().zip(&self.tallies) {
-            let Tally {
+        for (class, stats) in CLASSES.iter().zip(&self.tallies) {
+            let Stats {
                 ran,
                 undefined,
                 aborts,
                 other,
-            } = tally;
+            } = stats;
             println!(
                 "CLASS {} ran={ran} undef={undefined} aborts={aborts} other={other}",
                 class.name
@@ -239,7 +239,7 @@ impl Attack {
         }
         let (
             done,
-            Tally {
+            Stats {
                 undefined,
                 aborts,
                 other,

@@ -6,14 +6,14 @@ use cluster_proto::manifest::ImageNumber;
 use cluster_proto::package::Package;
 use cluster_proto::state::types::{Digest, NO_IMAGE};
 
-use super::BoardLedger;
+use super::BoardClusterState;
 use crate::images::{Images, Source};
 
 /// The guest `id` of the cluster state; none if no board could run it, or an image of it is not here.
 pub fn find(
     package: &Package<'static>,
     images: &Images,
-    state: &BoardLedger,
+    state: &BoardClusterState,
     id: GuestId,
 ) -> Option<Source> {
     let digest = |number: ImageNumber| {

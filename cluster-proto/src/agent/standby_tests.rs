@@ -14,7 +14,7 @@ fn a_busy_board_is_asked_again_soon_and_the_guest_has_not_failed() {
     for _ in 0..10 {
         lab.run(Span::millis(7));
         let agent = &lab.agents[board];
-        assert!(agent.deadline() <= agent.now.after(BUSY_GAP));
+        assert!(agent.deadline() <= agent.now.after(BUSY_RETRY));
     }
     lab.bodies[board].is_busy = false;
     lab.run(Span::millis(5));
@@ -51,7 +51,7 @@ fn a_guest_whose_start_had_to_wait_may_send_at_once() {
 fn a_backup_without_an_address_is_given_up() {
     let mut lab = Lab::new(&[0, 1, 2]);
     let agent = &mut lab.agents[0];
-    agent.book.forget();
+    agent.peers.clear();
     let (guest, epoch, id) = (GuestId(0), Epoch(1), MigrationId(9));
     let (to, wanted) = (BoardId(1), Protection::Memory);
     let (_, out) = node_and_out!(agent, &mut lab.bodies[0]);
@@ -62,7 +62,7 @@ fn a_backup_without_an_address_is_given_up() {
         to,
         wanted,
     });
-    let told = agent.later.pop_front();
+    let told = agent.deferred.pop_front();
     assert!(matches!(
         told,
         Some(Local::Unbacked {

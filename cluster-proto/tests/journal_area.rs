@@ -1,6 +1,6 @@
 //! A journal on a raw disk: whenever the power fails, what was durable is read back.
 
-use cluster_proto::area::{
+use cluster_proto::journal_area::{
     AREA_BYTES, Area, Found, Full, JournalWriter, Newest, SECTOR_BYTES, Write, find,
 };
 use cluster_proto::limits::{JOURNAL_GROWTH, MAX_RECORD};

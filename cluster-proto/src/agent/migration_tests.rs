@@ -1,6 +1,6 @@
 //! Agents that move a guest: what hands are told, in which order.
 
-use super::Awaiting;
+use super::ArrivalStatus;
 use super::lab::Lab;
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, Span};
 use crate::node::Local;
@@ -159,16 +159,16 @@ fn the_destination_waits_for_this_guest_and_no_other() {
         agent.await_guest(now, (guest, epoch, id), body)
     };
     lab.run(Span::millis(300));
-    assert_eq!(asks(&mut lab, GUEST, epoch, id), Awaiting::Here);
+    assert_eq!(asks(&mut lab, GUEST, epoch, id), ArrivalStatus::Here);
     let other = MigrationId(id.0 - 1);
-    assert_eq!(asks(&mut lab, GUEST, epoch, other), Awaiting::Over);
+    assert_eq!(asks(&mut lab, GUEST, epoch, other), ArrivalStatus::Over);
     let later = MigrationId(id.0 + 1_000);
-    assert_eq!(asks(&mut lab, GUEST, epoch, later), Awaiting::NotYet);
-    assert_eq!(asks(&mut lab, GuestId(1), epoch, id), Awaiting::Over);
+    assert_eq!(asks(&mut lab, GUEST, epoch, later), ArrivalStatus::NotYet);
+    assert_eq!(asks(&mut lab, GuestId(1), epoch, id), ArrivalStatus::Over);
     lab.order(Operation::CancelMove { guest: GUEST });
     lab.until("the move's end", Span::millis(1_000), |lab| {
         lab.bodies[source].moves.is_empty()
     });
     lab.run(Span::millis(300));
-    assert_eq!(asks(&mut lab, GUEST, epoch, id), Awaiting::Over);
+    assert_eq!(asks(&mut lab, GUEST, epoch, id), ArrivalStatus::Over);
 }

@@ -6,12 +6,12 @@ use crate::ids::{Micros, Span};
 
 /// Who upgrades boards, and until when that counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Claim {
+pub(super) struct UpgradeLock {
     tool: u64,
     until: Micros,
 }
 
-impl Claim {
+impl UpgradeLock {
     /// Nobody does.
     pub(super) const NONE: Self = Self {
         tool: 0,
@@ -19,7 +19,7 @@ impl Claim {
     };
 
     /// `tool` claims it for so many seconds, unless another has it; 0 seconds give it up. Who has it now, 0 for nobody. A tool 0 only asks.
-    pub(super) fn ask(&mut self, now: Micros, tool: u64, seconds: u8) -> u64 {
+    pub(super) fn acquire(&mut self, now: Micros, tool: u64, seconds: u8) -> u64 {
         if now >= self.until {
             *self = Self::NONE;
         }
@@ -42,14 +42,20 @@ mod tests {
 
     #[test]
     fn one_tool_has_it_until_it_is_silent_or_done() {
-        let mut claim = Claim::NONE;
+        let mut claim = UpgradeLock::NONE;
         let at = |seconds: u64| Micros(seconds * 1_000_000);
-        assert_eq!(claim.ask(at(1), 0, 30), 0);
-        assert_eq!(claim.ask(at(1), 7, 10), 7);
-        assert_eq!(claim.ask(at(2), 8, 10), 7);
-        assert_eq!(claim.ask(at(2), 8, 0), 7);
-        assert_eq!(claim.ask(at(9), 7, 10), 7);
-        assert_eq!((claim.ask(at(18), 8, 10), claim.ask(at(19), 8, 10)), (7, 8));
-        assert_eq!((claim.ask(at(20), 8, 0), claim.ask(at(20), 0, 0)), (0, 0));
+        assert_eq!(claim.acquire(at(1), 0, 30), 0);
+        assert_eq!(claim.acquire(at(1), 7, 10), 7);
+        assert_eq!(claim.acquire(at(2), 8, 10), 7);
+        assert_eq!(claim.acquire(at(2), 8, 0), 7);
+        assert_eq!(claim.acquire(at(9), 7, 10), 7);
+        assert_eq!(
+            (claim.acquire(at(18), 8, 10), claim.acquire(at(19), 8, 10)),
+            (7, 8)
+        );
+        assert_eq!(
+            (claim.acquire(at(20), 8, 0), claim.acquire(at(20), 0, 0)),
+            (0, 0)
+        );
     }
 }

@@ -50,7 +50,7 @@ pub enum Destination {
 const SENDER: usize = 8;
 
 /// The addresses that are known.
-pub struct Book<const B: usize> {
+pub struct PeerTable<const B: usize> {
     boards: [Option<Endpoint>; B],
     /// Their Ethernet addresses on the cluster's own link.
     links: [[u8; 6]; B],
@@ -59,12 +59,12 @@ pub struct Book<const B: usize> {
     /// Operators by their number, oldest first.
     operators: heapless::Vec<(u8, Endpoint), OPERATORS>,
     /// Who is speaking now, as far as they say, and from where.
-    speaking: Option<(Party, Endpoint)>,
+    current_sender: Option<(Party, Endpoint)>,
     /// Its Ethernet address on the cluster's own link, if the datagram came there.
     by_link: Option<[u8; 6]>,
 }
 
-impl<const B: usize> Book<B> {
+impl<const B: usize> PeerTable<B> {
     /// Nobody is known.
     pub(super) const fn new() -> Self {
         Self {
@@ -72,17 +72,17 @@ impl<const B: usize> Book<B> {
             links: [UNKNOWN; B],
             expected: [None; B],
             operators: heapless::Vec::new(),
-            speaking: None,
+            current_sender: None,
             by_link: None,
         }
     }
 
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.boards.fill(None);
         self.links.fill(UNKNOWN);
         self.expected.fill(None);
         self.operators.clear();
-        self.speaking = None;
+        self.current_sender = None;
     }
 
     /// A board, or a witness, is expected there.
@@ -93,7 +93,7 @@ impl<const B: usize> Book<B> {
     }
 
     /// A datagram is about to be looked at, which came by `path`.
-    pub(super) fn begin(&mut self, path: Path, datagram: &[u8], from: Endpoint) {
+    pub(super) fn begin_datagram(&mut self, path: Path, datagram: &[u8], from: Endpoint) {
         let party = datagram.get(SENDER).copied().and_then(Party::from_number);
         let known = |party| match party {
             Party::Board(board) => self.boards.get(board.at()).copied().flatten(),
@@ -109,13 +109,13 @@ impl<const B: usize> Book<B> {
                 ..from
             },
         };
-        self.speaking = party.map(|party| (party, at(party)));
+        self.current_sender = party.map(|party| (party, at(party)));
         self.by_link = (path == Path::Link).then_some(from.station);
     }
 
     /// It was looked at; whether it was authentic and fresh, at least where it came.
-    pub(super) fn end(&mut self, accepted: bool) {
-        let Some((party, from)) = self.speaking.take().filter(|_| accepted) else {
+    pub(super) fn end_datagram(&mut self, accepted: bool) {
+        let Some((party, from)) = self.current_sender.take().filter(|_| accepted) else {
             return;
         };
         match party {
@@ -150,7 +150,7 @@ impl<const B: usize> Book<B> {
         let Some(party) = to.party() else {
             return Some(Destination::Everyone);
         };
-        if let Some((speaking, from)) = self.speaking
+        if let Some((speaking, from)) = self.current_sender
             && speaking == party
         {
             return Some(Destination::One(from));
@@ -239,95 +239,95 @@ mod tests {
 
     #[test]
     fn who_proved_himself_is_remembered() {
-        let mut book = Book::<4>::new();
-        assert_eq!(book.find(board(2)), Some(Destination::Everyone));
-        book.begin(Path::Network, &frame_of(2), HERE);
-        book.end(true);
-        assert_eq!(book.find(board(2)), Some(Destination::One(HERE)));
-        assert_eq!(book.find(Recipient::All), Some(Destination::Everyone));
+        let mut peers = PeerTable::<4>::new();
+        assert_eq!(peers.find(board(2)), Some(Destination::Everyone));
+        peers.begin_datagram(Path::Network, &frame_of(2), HERE);
+        peers.end_datagram(true);
+        assert_eq!(peers.find(board(2)), Some(Destination::One(HERE)));
+        assert_eq!(peers.find(Recipient::All), Some(Destination::Everyone));
     }
 
     #[test]
     fn what_was_heard_is_believed_before_what_was_packed() {
-        let mut book = Book::<4>::new();
-        book.expect(BoardId(2), THERE);
-        assert_eq!(book.find(board(2)), Some(Destination::One(THERE)));
-        assert_eq!(book.find(board(1)), Some(Destination::Everyone));
-        book.begin(Path::Network, &frame_of(2), HERE);
-        book.end(true);
-        assert_eq!(book.find(board(2)), Some(Destination::One(HERE)));
+        let mut peers = PeerTable::<4>::new();
+        peers.expect(BoardId(2), THERE);
+        assert_eq!(peers.find(board(2)), Some(Destination::One(THERE)));
+        assert_eq!(peers.find(board(1)), Some(Destination::Everyone));
+        peers.begin_datagram(Path::Network, &frame_of(2), HERE);
+        peers.end_datagram(true);
+        assert_eq!(peers.find(board(2)), Some(Destination::One(HERE)));
     }
 
     #[test]
     fn who_did_not_is_only_answered() {
-        let mut book = Book::<4>::new();
-        book.begin(Path::Network, &frame_of(2), HERE);
-        book.end(true);
-        book.begin(Path::Network, &frame_of(2), THERE);
-        assert_eq!(book.find(board(2)), Some(Destination::One(THERE)));
-        book.end(false);
-        assert_eq!(book.find(board(2)), Some(Destination::One(HERE)));
-        book.begin(Path::Network, &frame_of(200), THERE);
-        assert_eq!(book.find(operator(200)), Some(Destination::One(THERE)));
-        book.end(false);
-        assert_eq!(book.find(operator(200)), None);
+        let mut peers = PeerTable::<4>::new();
+        peers.begin_datagram(Path::Network, &frame_of(2), HERE);
+        peers.end_datagram(true);
+        peers.begin_datagram(Path::Network, &frame_of(2), THERE);
+        assert_eq!(peers.find(board(2)), Some(Destination::One(THERE)));
+        peers.end_datagram(false);
+        assert_eq!(peers.find(board(2)), Some(Destination::One(HERE)));
+        peers.begin_datagram(Path::Network, &frame_of(200), THERE);
+        assert_eq!(peers.find(operator(200)), Some(Destination::One(THERE)));
+        peers.end_datagram(false);
+        assert_eq!(peers.find(operator(200)), None);
     }
 
     #[test]
     fn the_oldest_operator_makes_room() {
-        let mut book = Book::<4>::new();
+        let mut peers = PeerTable::<4>::new();
         for number in 130..130 + OPERATORS as u8 + 1 {
-            book.begin(Path::Network, &frame_of(number), HERE);
-            book.end(true);
+            peers.begin_datagram(Path::Network, &frame_of(number), HERE);
+            peers.end_datagram(true);
         }
-        assert_eq!(book.find(operator(130)), None);
-        assert_eq!(book.find(operator(131)), Some(Destination::One(HERE)));
+        assert_eq!(peers.find(operator(130)), None);
+        assert_eq!(peers.find(operator(131)), Some(Destination::One(HERE)));
     }
 
     #[test]
     fn noise_names_nobody() {
-        let mut book = Book::<4>::new();
-        book.begin(Path::Network, &[1, 2, 3], HERE);
-        book.end(true);
-        book.begin(Path::Network, &frame_of(100), HERE);
-        book.end(true);
-        book.begin(Path::Network, &frame_of(63), HERE);
-        book.end(true);
-        assert_eq!(book.find(board(1)), Some(Destination::Everyone));
+        let mut peers = PeerTable::<4>::new();
+        peers.begin_datagram(Path::Network, &[1, 2, 3], HERE);
+        peers.end_datagram(true);
+        peers.begin_datagram(Path::Network, &frame_of(100), HERE);
+        peers.end_datagram(true);
+        peers.begin_datagram(Path::Network, &frame_of(63), HERE);
+        peers.end_datagram(true);
+        assert_eq!(peers.find(board(1)), Some(Destination::Everyone));
     }
 
     #[test]
     fn a_link_tells_only_where_a_board_is_on_it() {
-        let mut book = Book::<4>::new();
+        let mut peers = PeerTable::<4>::new();
         let on_link = Endpoint {
             station: [2, 9, 9, 9, 9, 9],
             ..THERE
         };
-        book.begin(Path::Link, &frame_of(2), on_link);
-        book.end(true);
+        peers.begin_datagram(Path::Link, &frame_of(2), on_link);
+        peers.end_datagram(true);
         let unknown = Endpoint {
             station: UNKNOWN,
             ..THERE
         };
-        assert_eq!(book.find(board(2)), Some(Destination::One(unknown)));
-        book.begin(Path::Network, &frame_of(2), THERE);
-        book.end(true);
-        book.begin(Path::Link, &frame_of(2), on_link);
-        assert_eq!(book.find(board(2)), Some(Destination::One(THERE)));
-        book.end(true);
-        assert_eq!(book.find(board(2)), Some(Destination::One(THERE)));
+        assert_eq!(peers.find(board(2)), Some(Destination::One(unknown)));
+        peers.begin_datagram(Path::Network, &frame_of(2), THERE);
+        peers.end_datagram(true);
+        peers.begin_datagram(Path::Link, &frame_of(2), on_link);
+        assert_eq!(peers.find(board(2)), Some(Destination::One(THERE)));
+        peers.end_datagram(true);
+        assert_eq!(peers.find(board(2)), Some(Destination::One(THERE)));
         let other = Endpoint {
             address: [10, 7, 0, 3],
             ..THERE
         };
-        book.begin(Path::Network, &frame_of(3), other);
-        book.end(true);
-        let unheard = book.linked(BoardId(3), LinkState::Sound).unwrap();
+        peers.begin_datagram(Path::Network, &frame_of(3), other);
+        peers.end_datagram(true);
+        let unheard = peers.linked(BoardId(3), LinkState::Sound).unwrap();
         assert_eq!(
             (unheard.station, unheard.state),
             (BROADCAST, LinkState::Sound)
         );
-        let linked = book.linked(BoardId(2), LinkState::Sound).unwrap();
+        let linked = peers.linked(BoardId(2), LinkState::Sound).unwrap();
         assert_eq!(linked.station, on_link.station);
         assert_eq!(linked.state, LinkState::Sound);
     }

@@ -2,10 +2,10 @@
 
 use std::slice::from_ref;
 
-use cluster_proto::area::AREA_SECTORS;
-use cluster_proto::first_ledger::{InitialStateError, initial_state};
 use cluster_proto::guest_from_state::{guest_definition, strip_uncommitted_rules};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::initial_state::{InitialStateError, initial_state};
+use cluster_proto::journal_area::AREA_SECTORS;
 use cluster_proto::limits::{
     ANSWERS, BOARDS, EVENTS, GUESTS, JOURNAL_GROWTH, LOG, MAX_RECORD, PAYLOAD, SECTOR_BODY, VOLUMES,
 };

@@ -263,7 +263,7 @@ pub struct JournalWriter<'a> {
     free: usize,
     step: Step,
     /// Records that are durable when the present step, and what belongs to it, is done.
-    under_way: u32,
+    in_flight: u32,
     staging: &'a mut [u8],
     used: usize,
     /// Records that were given since, also those that a new journal has made needless.
@@ -283,7 +283,7 @@ impl<'a> JournalWriter<'a> {
             initial_sectors: 0,
             free: AREA_SECTORS,
             step: Step::None,
-            under_way: 0,
+            in_flight: 0,
             staging,
             used: 0,
             staged: 0,
@@ -397,7 +397,7 @@ impl<'a> JournalWriter<'a> {
             buffer[end..end + SECTOR_BYTES].fill(0);
             end += SECTOR_BYTES;
         }
-        (self.under_way, self.staged) = (self.staged, 0);
+        (self.in_flight, self.staged) = (self.staged, 0);
         (self.used, self.begins) = (0, false);
         Ok(Write {
             area: self.newest.area,
@@ -414,7 +414,7 @@ impl<'a> JournalWriter<'a> {
             Step::None | Step::Append | Step::OldHead => Step::None,
         };
         if self.step == Step::None {
-            core::mem::take(&mut self.under_way)
+            core::mem::take(&mut self.in_flight)
         } else {
             0
         }

@@ -1,7 +1,7 @@
 //! What an agent asks of whoever drives it.
 
 use super::Provision;
-use super::book::Destination;
+use super::peers::Destination;
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use crate::node::Journal;
 use crate::replication::comparison::Comparison;
@@ -29,11 +29,11 @@ use crate::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacl
 use crate::{agent::Agent, node::Local};
 
 /// What an agent does to the world.
-pub trait Hands<const B: usize, const G: usize, const D: usize>: Guests<B, G, D> {
+pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B, G, D> {
     /// Sends a frame. One that cannot be sent is lost, as frames are.
     fn send(&mut self, to: Destination, frame: &[u8]);
 
-    /// What was sent to somebody does not come, or no answer to it. A board with a link of the cluster's own is to send parcels there by both networks for a while.
+    /// What was sent to somebody does not come, or no answer to it. A board with a link of the cluster's own is to send service messages there by both networks for a while.
     fn doubt_link(&mut self, _: Destination) {}
 
     /// Takes a journal's record, to be made durable behind those before it. Only a node with a journal asks for it.
@@ -69,7 +69,7 @@ pub trait Hands<const B: usize, const G: usize, const D: usize>: Guests<B, G, D>
 }
 
 /// What an agent has its board do with guests, and with the images from which they start. Who runs none is a [`NoGuests`].
-pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
+pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// Begins to start a guest, as `state` describes it: from its images, which are all here, or from the copy that move `arrived` brought in the epoch before.
     /// [`Agent::local`] tells how that ends. If it is refused, there is no copy, and what arrived is dropped.
     ///
@@ -250,7 +250,7 @@ pub trait Guests<const B: usize, const G: usize, const D: usize>: Store {
     fn renew(&mut self, guest: GuestId, from: Epoch, to: Epoch);
 
     /// How much of a guest is here that is to go on from a file, and is brought under the name `id`.
-    fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> Brought;
+    fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> RestoreProgress;
 
     /// Begins to save a running guest to the file of a tool that is reached at `at`, if it can; or says again how that ended. What is to be said to the tool, if anything.
     fn save(
@@ -313,7 +313,7 @@ pub struct JournalLost;
 
 /// Whether a board waits for a guest that somebody wants to send it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Awaiting {
+pub enum ArrivalStatus {
     /// It does not know of it yet, or lacks an image: ask again.
     NotYet,
     /// It does, and has all that the guest needs beside its copy.
@@ -324,7 +324,7 @@ pub enum Awaiting {
 
 /// How much is here of a guest that a tool brings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Brought {
+pub enum RestoreProgress {
     /// Nothing, as far as is known.
     Nothing,
     /// Some of it, and more is on its way.
@@ -346,7 +346,7 @@ impl<T: NoGuests> Store for T {
     }
 }
 
-impl<T: NoGuests, const B: usize, const G: usize, const D: usize> Guests<B, G, D> for T {
+impl<T: NoGuests, const B: usize, const G: usize, const D: usize> GuestHost<B, G, D> for T {
     fn start(
         &mut self,
         _: GuestId,
@@ -370,8 +370,8 @@ impl<T: NoGuests, const B: usize, const G: usize, const D: usize> Guests<B, G, D
 
     fn abandon_move(&mut self, _: GuestId, _: Epoch, _: MigrationId) {}
 
-    fn brought(&self, _: GuestId, _: Epoch, _: MigrationId) -> Brought {
-        Brought::Nothing
+    fn brought(&self, _: GuestId, _: Epoch, _: MigrationId) -> RestoreProgress {
+        RestoreProgress::Nothing
     }
 
     fn save(&mut self, _: GuestId, _: Epoch, _: MigrationId, _: Destination) -> Option<Unsaved> {

@@ -2,25 +2,25 @@
 //!
 //! What is to be done is [`balance`](crate::balance)'s to decide, and the cluster state's to agree.
 
-use super::{Agent, Hands, Out, node_and_out};
+use super::{Agent, AgentHost, EffectSink, node_and_out};
 use crate::balance::{Controller, GroupScaling};
 use crate::ids::{GuestId, Term};
 use crate::wire::auth::Authenticator;
 
 /// What a board knows of how busy others are.
 #[derive(Debug)]
-pub(super) struct Helm<const B: usize, const G: usize> {
+pub(super) struct BalancerState<const B: usize, const G: usize> {
     /// In which term it led last.
     term: Term,
-    steering: Controller<B, G>,
+    controller: Controller<B, G>,
     groups: GroupScaling,
 }
 
-impl<const B: usize, const G: usize> Helm<B, G> {
+impl<const B: usize, const G: usize> BalancerState<B, G> {
     /// That of one that has heard nothing.
     pub(super) const NEW: Self = Self {
         term: Term(0),
-        steering: Controller::NEW,
+        controller: Controller::NEW,
         groups: GroupScaling::NEW,
     };
 }
@@ -29,16 +29,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Agent<A, B, G, D, L>
 {
     /// Takes in how busy boards are, and as leader does what follows from it: one thing at a time.
-    pub(super) fn steer<H: Hands<B, G, D>>(&mut self, hands: &mut H) {
+    pub(super) fn poll_balancer<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         let (now, term) = (self.now, self.node.term());
         let unix_ms = self.time_of_day(now).map(|time| time.unix_ms);
         let may_steer = self.node.may_balance();
-        let steering = &mut self.helm.steering;
-        if may_steer && self.helm.term != term {
-            self.helm.term = term;
+        let steering = &mut self.balancer.controller;
+        if may_steer && self.balancer.term != term {
+            self.balancer.term = term;
             steering.begin(now, unix_ms, self.node.cluster_state());
         }
-        steering.observe(now, self.node.cluster_state(), self.loads.told());
+        steering.observe(now, self.node.cluster_state(), self.loads.reports());
         // G is a small capacity, far below 65,536.
         for guest in (0..G).map(|at| GuestId(at as u16)) {
             // Whoever leads next places guests at once, and by this.
@@ -47,7 +47,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let load = |board| self.loads.recent(board, now);
         let resize = self
-            .helm
+            .balancer
             .groups
             .observe(now, self.node.cluster_state(), load);
         if !may_steer {
@@ -61,7 +61,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             )
         });
         if let Some(step) = step {
-            let (node, out) = node_and_out!(self, hands);
+            let (node, out) = node_and_out!(self, host);
             node.propose_balancing(step, out);
         }
     }

@@ -1,8 +1,8 @@
 //! What the cluster's agent does to the board.
 
 use cluster_proto::agent::Provision;
-use cluster_proto::agent::book::Destination;
-use cluster_proto::agent::{self, Brought, JournalLost};
+use cluster_proto::agent::peers::Destination;
+use cluster_proto::agent::{self, JournalLost, RestoreProgress};
 use cluster_proto::bulk::frame::Name;
 use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
@@ -34,12 +34,12 @@ use el2_hyp::guest::Stop;
 use el2_hyp::host::Host;
 use el2_hyp::sched::{Cap, Weight};
 
-use super::BoardLedger;
-use super::addresses::counts;
+use super::BoardClusterState;
+use super::addresses::nic_counts;
 use super::arrivals::is_making_room;
-use super::copy::{GuestCopy, Ordered, OrderedBackup};
+use super::copy::{GuestCopy, PendingMigration, PendingStandby};
 use super::saves::unsaved;
-use super::state::Hands;
+use super::state::AgentHost;
 use crate::boot::image;
 use crate::clock::ticks_at;
 use crate::guests::{self, News};
@@ -49,7 +49,7 @@ use crate::queue;
 use crate::upgrade::{self, Sealed};
 use crate::{console, damage, health, info, journal, replication, volumes, warn};
 
-impl<H: Host> Hands<'_, H> {
+impl<H: Host> AgentHost<'_, H> {
     /// What became of a guest that the agent does not know yet.
     pub fn next_event(&mut self) -> Option<Local> {
         while let Some(what) = news::take_news() {
@@ -102,7 +102,7 @@ impl<H: Host> Hands<'_, H> {
     }
 
     /// Gives guests of the board's cores what the cluster state says.
-    pub fn share_out(&mut self, state: &BoardLedger) {
+    pub fn apply_shares(&mut self, state: &BoardClusterState) {
         for (place, copy) in self.state.copies.iter_mut().enumerate() {
             let Some(copy) = copy else { continue };
             let Some(share) = state.guest(copy.guest).map(|guest| &guest.share) else {
@@ -120,7 +120,7 @@ impl<H: Host> Hands<'_, H> {
     }
 }
 
-impl<H> Store for Hands<'_, H> {
+impl<H> Store for AgentHost<'_, H> {
     fn write(&mut self, digest: &Digest, from: u32, bytes: &[u8]) {
         self.state.images.write(digest, from, bytes);
     }
@@ -134,7 +134,7 @@ impl<H> Store for Hands<'_, H> {
     }
 }
 
-impl<H: Host> agent::Hands<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
+impl<H: Host> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     fn send(&mut self, to: Destination, frame: &[u8]) {
         self.network.send_datagram(to, frame, self.view);
     }
@@ -176,13 +176,13 @@ impl<H: Host> agent::Hands<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
     }
 }
 
-impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
+impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     fn start(
         &mut self,
         guest: GuestId,
         epoch: Epoch,
         arrived: Option<MigrationId>,
-        state: &BoardLedger,
+        state: &BoardClusterState,
     ) -> Result<(), Reason> {
         if let Some(id) = arrived {
             return self.let_arrive(guest, epoch, id);
@@ -200,7 +200,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
             warn!("guest {guest} is not started here: another board's copy of its volumes counts");
             return Err(Reason::OldVolumes);
         }
-        let Some(source) = self.state.describe(state, guest) else {
+        let Some(source) = self.state.source_of(state, guest) else {
             let why = "the ledger's description makes no guest here";
             warn!("guest {guest} cannot be started: {why}");
             self.state.note_start(guest, Some(&why));
@@ -208,7 +208,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         };
         let name = source.guest.name.clone();
         let made = guests::create(source).or_else(|why| {
-            let again = self.state.describe_without_spares(state, guest);
+            let again = self.state.source_without_spares(state, guest);
             guests::create(again.ok_or(why)?)
         });
         match made {
@@ -243,16 +243,16 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         at: Destination,
         downtime: Option<u16>,
     ) {
-        if let Some(place) = self.state.place_of(guest, epoch)
+        if let Some(place) = self.state.slot_of(guest, epoch)
             && let Some(copy) = &mut self.state.copies[place]
         {
-            let ordered = Ordered {
+            let ordered = PendingMigration {
                 id,
                 to,
                 at,
                 downtime,
             };
-            copy.ordered = Some(ordered);
+            copy.migration = Some(ordered);
         }
     }
 
@@ -262,10 +262,10 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         (to, at): (BoardId, Destination),
         kind: Protection,
     ) {
-        if let Some(place) = self.state.place_of(guest, epoch)
+        if let Some(place) = self.state.slot_of(guest, epoch)
             && let Some(copy) = &mut self.state.copies[place]
         {
-            copy.backup = Some(OrderedBackup { id, to, at, kind });
+            copy.backup = Some(PendingStandby { id, to, at, kind });
         }
     }
 
@@ -281,16 +281,16 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         progress::of(guest)
     }
 
-    fn gear(&self, guest: GuestId, state: &BoardLedger) -> Option<DeviceSpec> {
-        let source = self.state.describe(state, guest)?;
+    fn gear(&self, guest: GuestId, state: &BoardClusterState) -> Option<DeviceSpec> {
+        let source = self.state.source_of(state, guest)?;
         Some(device_spec_of(&source.guest))
     }
 
     fn cards(&self, guest: GuestId) -> Option<Cards> {
-        let slot = self.state.home_of(guest).and_then(guests::find)?;
+        let slot = self.state.slot_of_any_epoch(guest).and_then(guests::find)?;
         let nics = slot.source().guest.nics.iter();
         let ports = slot.ports().iter().map(|&port| self.network.counted(port));
-        Some(nics.zip(ports).map(counts).collect())
+        Some(nics.zip(ports).map(nic_counts).collect())
     }
 
     fn backend_report(&self, service: ServiceId, guest: GuestId) -> Option<BackendReport> {
@@ -310,12 +310,12 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
     }
 
     fn is_asleep(&self, guest: GuestId) -> bool {
-        let slot = self.state.home_of(guest).and_then(guests::find);
+        let slot = self.state.slot_of_any_epoch(guest).and_then(guests::find);
         slot.is_some_and(|slot| slot.guest.is_asleep())
     }
 
     fn wake(&mut self, guest: GuestId) -> bool {
-        let slot = self.state.home_of(guest).and_then(guests::find);
+        let slot = self.state.slot_of_any_epoch(guest).and_then(guests::find);
         if let Some(slot) = slot {
             slot.guest.wake(self.host);
         }
@@ -373,18 +373,18 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
     }
 
     fn unstarted(&self, guest: GuestId) -> Unstarted {
-        let mut all = self.state.unstarted.iter();
+        let mut all = self.state.start_errors.iter();
         let found = all.find(|it| it.0 == guest);
         found.map(|it| it.1.clone()).unwrap_or_default()
     }
 
-    fn volume_readiness(&self, state: &BoardLedger, guest: GuestId) -> Readiness {
+    fn volume_readiness(&self, state: &BoardClusterState, guest: GuestId) -> Readiness {
         volumes::readiness(state, guest)
     }
 
     fn provide_replica(
         &mut self,
-        state: &BoardLedger,
+        state: &BoardClusterState,
         copy: (BoardId, GuestId),
         wish: Provision,
     ) -> Result<(), ReplicaObstacle> {
@@ -419,17 +419,17 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
     }
 
     fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
-        if let Some(place) = self.state.place_of(guest, epoch)
+        if let Some(place) = self.state.slot_of(guest, epoch)
             && let Some(copy) = &mut self.state.copies[place]
         {
-            copy.ordered = copy.ordered.filter(|ordered| ordered.id != id);
+            copy.migration = copy.migration.filter(|ordered| ordered.id != id);
             copy.backup = copy.backup.filter(|ordered| ordered.id != id);
             lanes::abandon(place, Name { guest, epoch, id });
         }
     }
 
     fn renew(&mut self, guest: GuestId, from: Epoch, to: Epoch) {
-        if let Some(place) = self.state.place_of(guest, from)
+        if let Some(place) = self.state.slot_of(guest, from)
             && let Some(copy) = &mut self.state.copies[place]
         {
             copy.epoch = to;
@@ -438,7 +438,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
         }
     }
 
-    fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> Brought {
+    fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> RestoreProgress {
         let epoch = Epoch(epoch.0 - 1);
         lanes::brought(Name { guest, epoch, id })
     }
@@ -454,20 +454,20 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
     }
 
     fn freeze(&mut self, guest: GuestId, epoch: Epoch) {
-        if let Some(place) = self.state.place_of(guest, epoch) {
+        if let Some(place) = self.state.slot_of(guest, epoch) {
             self.end_save(place);
             guests::freeze(place);
         }
     }
 
     fn resume(&mut self, guest: GuestId, epoch: Epoch) {
-        if let Some(place) = self.state.place_of(guest, epoch) {
+        if let Some(place) = self.state.slot_of(guest, epoch) {
             guests::resume(place);
         }
     }
 
     fn destroy(&mut self, guest: GuestId, epoch: Epoch) {
-        let Some(place) = self.state.place_of(guest, epoch) else {
+        let Some(place) = self.state.slot_of(guest, epoch) else {
             return;
         };
         if lanes::departs(place) {
@@ -482,7 +482,7 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
     }
 
     fn permit(&mut self, guest: GuestId, epoch: Epoch, until: Micros) {
-        if let Some(place) = self.state.place_of(guest, epoch) {
+        if let Some(place) = self.state.slot_of(guest, epoch) {
             guests::permit(
                 &self.state.authority,
                 place,
@@ -517,16 +517,16 @@ impl<H: Host> agent::Guests<BOARDS, GUESTS, VOLUMES> for Hands<'_, H> {
     }
 
     fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-        console::read(self.state.home_of(guest)?, from, to)
+        console::read(self.state.slot_of_any_epoch(guest)?, from, to)
     }
 
     fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {
-        let slot = self.state.home_of(guest);
+        let slot = self.state.slot_of_any_epoch(guest);
         slot.map_or(0, |slot| guests::offer_input(self.host, slot, bytes))
     }
 
     fn type_in(&mut self, guest: GuestId, bytes: &[u8]) -> bool {
-        let slot = self.state.home_of(guest).and_then(guests::find);
+        let slot = self.state.slot_of_any_epoch(guest).and_then(guests::find);
         let Some(slot) = slot else { return false };
         for &byte in bytes {
             // A guest that does not read loses what its FIFO cannot hold, as on a real line.

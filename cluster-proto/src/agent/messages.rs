@@ -1,0 +1,290 @@
+//! What boards and tools tell one another beside the protocol, as it comes.
+
+use super::host::AgentHost;
+use super::{Agent, EffectSink, node_and_out};
+use crate::ids::GuestId;
+use crate::limits::MAX_DEVICE_SPEC;
+use crate::service::cards::MAX_CARDS;
+use crate::service::contents::CHUNK_PIECE;
+use crate::service::load::{MAX_COUNTS, MAX_COURSES, MAX_LOAD};
+use crate::service::volumes::VolumeOrder;
+use crate::service::{
+    CONSOLE_BYTES, ServiceMessage, WINDOW, checkpoints, damage, overlays, silent, volumes,
+};
+use crate::wire::auth::Authenticator;
+use crate::wire::codec::{Wire, Writer, whole};
+use crate::wire::frame::{MAX_BODY, Party, Recipient};
+
+/// What there is, encoded; no bytes if there is nothing.
+pub(super) fn encode_optional<'a, T: Wire>(what: Option<&T>, buffer: &'a mut [u8]) -> &'a [u8] {
+    let mut to = Writer::new(&mut *buffer);
+    let fits = what.is_none_or(|what| what.put(&mut to).is_ok());
+    assert!(fits, "there is room for the most that a guest can have");
+    let length = to.used();
+    &buffer[..length]
+}
+
+impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
+    Agent<A, B, G, D, L>
+{
+    /// Opens the service message in the inbox.
+    pub(super) fn dispatch_message<H: AgentHost<B, G, D>>(&mut self, from: Party, host: &mut H) {
+        let bytes = self.inbox.bytes;
+        match ServiceMessage::get(&bytes[..self.inbox.length]) {
+            Ok(ServiceMessage::Listen { guest, from: since }) => {
+                let mut said = [0; CONSOLE_BYTES];
+                match host.listen(guest, since, &mut said) {
+                    Some((from_byte, length)) => {
+                        let bytes = &said[..length];
+                        let said = ServiceMessage::Said {
+                            guest,
+                            from: from_byte,
+                            bytes,
+                        };
+                        self.send_message(from, &said, host);
+                    }
+                    None => self.send_message(from, &ServiceMessage::Elsewhere { guest }, host),
+                }
+            }
+            Ok(ServiceMessage::Type { guest, bytes }) => {
+                if !host.type_in(guest, bytes) {
+                    self.send_message(from, &ServiceMessage::Elsewhere { guest }, host);
+                }
+            }
+            Ok(
+                request @ (ServiceMessage::Input { .. }
+                | ServiceMessage::AskLog { .. }
+                | ServiceMessage::AskAlert { .. }),
+            ) => self.on_console_request(from, &request, host),
+            Ok(ServiceMessage::Follow { guest }) => {
+                let progress = host.progress(guest);
+                self.send_message(from, &ServiceMessage::Goes { guest, progress }, host);
+            }
+            Ok(ServiceMessage::AskGear { guest }) => {
+                let mut buffer = [0; MAX_DEVICE_SPEC];
+                let device_spec = encode_optional(
+                    host.gear(guest, self.node.cluster_state()).as_ref(),
+                    &mut buffer,
+                );
+                self.send_message(
+                    from,
+                    &ServiceMessage::Geared {
+                        guest,
+                        gear: device_spec,
+                    },
+                    host,
+                );
+            }
+            Ok(ServiceMessage::AskCards { guest }) => {
+                let mut buffer = [0; MAX_CARDS];
+                let cards = encode_optional(host.cards(guest).as_ref(), &mut buffer);
+                self.send_message(from, &ServiceMessage::Counted { guest, cards }, host);
+            }
+            Ok(ServiceMessage::AskService { service }) => {
+                self.send_service_report(from, service, host)
+            }
+            Ok(ServiceMessage::AskAddresses { guest }) => {
+                self.send_learned_addresses(from, guest, host)
+            }
+            Ok(ServiceMessage::AskAsleep {}) => {
+                // The cluster state has no more guests than there are bits.
+                let asleep = (0..G as u16).filter(|&guest| host.is_asleep(GuestId(guest)));
+                let guests = asleep.fold(0, |all, guest| all | 1 << guest);
+                self.send_message(from, &ServiceMessage::Asleep { guests }, host);
+            }
+            Ok(ServiceMessage::Wake { guest }) => {
+                let answer = match host.wake(guest) {
+                    true => ServiceMessage::Awake { guest },
+                    false => ServiceMessage::Elsewhere { guest },
+                };
+                self.send_message(from, &answer, host);
+            }
+            Ok(ServiceMessage::AskSilent {}) => {
+                let mut buffer = [0; silent::MAX_BYTES];
+                let guests = encode_optional(Some(&host.silent()), &mut buffer);
+                self.send_message(from, &ServiceMessage::Silent { guests }, host);
+            }
+            Ok(ServiceMessage::AskCheckpoints {}) => {
+                let mut buffer = [0; checkpoints::MAX_BYTES];
+                let guests = encode_optional(Some(&host.checkpoints()), &mut buffer);
+                self.send_message(from, &ServiceMessage::Checkpoints { guests }, host);
+            }
+            Ok(ServiceMessage::AskFull {}) => {
+                let mut buffer = [0; overlays::MAX_BYTES];
+                let disks = encode_optional(Some(&host.full_disks()), &mut buffer);
+                self.send_message(from, &ServiceMessage::Full { disks }, host);
+            }
+            Ok(ServiceMessage::AskVolumes { from: first }) => {
+                let mut buffer = [0; volumes::MAX_BYTES];
+                let volumes = encode_optional(host.volumes(first).as_ref(), &mut buffer);
+                self.send_message(from, &ServiceMessage::Volumes { volumes }, host);
+            }
+            Ok(ServiceMessage::AskDamage { from: first }) => {
+                let mut buffer = [0; damage::MAX_BYTES];
+                let page = encode_optional(Some(&host.damage(first)), &mut buffer);
+                self.send_message(from, &ServiceMessage::Damage { from: first, page }, host);
+            }
+            Ok(ServiceMessage::AskRenewals {}) => {
+                let mut buffer = [0; volumes::MAX_RENEWALS];
+                let renewals = encode_optional(Some(&host.renewals()), &mut buffer);
+                self.send_message(from, &ServiceMessage::Renewals { renewals }, host);
+            }
+            Ok(ServiceMessage::Compare { guest, id, mends }) => {
+                if let Party::Operator(_) = from {
+                    let state = host.compare_volumes(guest, id, mends);
+                    self.send_message(from, &ServiceMessage::Compared { id, state }, host);
+                }
+            }
+            Ok(ServiceMessage::AskUnstarted { guest }) => {
+                let why = host.unstarted(guest);
+                let why = why.as_bytes();
+                self.send_message(from, &ServiceMessage::Unstarted { guest, why }, host);
+            }
+            Ok(ServiceMessage::Volume { order }) => {
+                if let (Party::Operator(_), Ok(order)) = (from, whole::<VolumeOrder>(order)) {
+                    let (id, state) = (order.id, host.change_volume(&order));
+                    self.send_message(from, &ServiceMessage::VolumeIs { id, state }, host);
+                }
+            }
+            Ok(ServiceMessage::Contents {
+                id,
+                chunk,
+                piece,
+                asks,
+                bytes,
+            }) => {
+                if let Party::Operator(_) = from {
+                    let state = host.fill_volume(id, (chunk, piece), bytes);
+                    if asks {
+                        self.send_message(from, &ServiceMessage::VolumeIs { id, state }, host);
+                    }
+                }
+            }
+            Ok(ServiceMessage::AskContents { id, chunk, pieces }) => {
+                if let Party::Operator(_) = from {
+                    self.send_volume_contents(from, id, (chunk, pieces), host);
+                }
+            }
+            Ok(ServiceMessage::AskHealth {}) => {
+                if let Party::Operator(_) = from {
+                    let health = host.health();
+                    self.send_message(from, &ServiceMessage::Health { health }, host);
+                }
+            }
+            Ok(ServiceMessage::AskLoad {}) => {
+                let mut buffer = [0; MAX_LOAD];
+                let load = encode_optional(self.load(self.node.board()), &mut buffer);
+                self.send_message(from, &ServiceMessage::Load { load }, host);
+            }
+            Ok(ServiceMessage::Load { load }) => self.on_load_report(from, load),
+            Ok(ServiceMessage::AskCourses {}) => {
+                let mut buffer = [0; MAX_COURSES];
+                let courses = encode_optional(Some(self.loads.history()), &mut buffer);
+                self.send_message(from, &ServiceMessage::Courses { courses }, host);
+            }
+            Ok(ServiceMessage::AskCounts { guest }) => {
+                let mut buffer = [0; MAX_COUNTS];
+                let counts = encode_optional(host.counts(guest).as_ref(), &mut buffer);
+                self.send_message(from, &ServiceMessage::Counts { guest, counts }, host);
+            }
+            Ok(ServiceMessage::AskImage { tool, seconds }) => {
+                let tool = self.upgrade_lock.acquire(self.now, tool, seconds);
+                let id = host.image();
+                self.send_message(from, &ServiceMessage::Image { id, tool }, host);
+            }
+            Ok(ServiceMessage::Card { step, digest, seal }) => {
+                if let Party::Operator(_) = from {
+                    let state = host.card(step, &digest, &seal);
+                    self.send_message(from, &ServiceMessage::CardIs { state }, host);
+                }
+            }
+            Ok(ServiceMessage::Save { guest, epoch, id }) => {
+                let at = self.peers.find(Recipient::One(from));
+                if let (Party::Operator(_), Some(at), true) = (from, at, id.is_of_file())
+                    && let Some(why) = host.save(guest, epoch, id, at)
+                {
+                    self.send_message(from, &ServiceMessage::NotSaved { guest, id, why }, host);
+                }
+            }
+            // A board has no use for an answer to what only tools ask.
+            Ok(
+                ServiceMessage::Said { .. }
+                | ServiceMessage::Elsewhere { .. }
+                | ServiceMessage::InputAck { .. }
+                | ServiceMessage::Log { .. }
+                | ServiceMessage::Alert { .. }
+                | ServiceMessage::Goes { .. }
+                | ServiceMessage::Geared { .. }
+                | ServiceMessage::Counted { .. }
+                | ServiceMessage::Asleep { .. }
+                | ServiceMessage::Awake { .. }
+                | ServiceMessage::Silent { .. }
+                | ServiceMessage::Courses { .. }
+                | ServiceMessage::Counts { .. }
+                | ServiceMessage::Image { .. }
+                | ServiceMessage::CardIs { .. }
+                | ServiceMessage::Volumes { .. }
+                | ServiceMessage::VolumeIs { .. }
+                | ServiceMessage::Renewals { .. }
+                | ServiceMessage::Compared { .. }
+                | ServiceMessage::Unstarted { .. }
+                | ServiceMessage::Full { .. }
+                | ServiceMessage::Checkpoints { .. }
+                | ServiceMessage::Damage { .. }
+                | ServiceMessage::Health { .. }
+                | ServiceMessage::Service { .. }
+                | ServiceMessage::Addresses { .. }
+                | ServiceMessage::NotSaved { .. },
+            )
+            | Err(_) => {}
+            Ok(message @ (ServiceMessage::Time { .. } | ServiceMessage::AskTime {})) => {
+                self.on_time_message(from, &message, host);
+            }
+            Ok(message) => self.on_image_parcel(from, &message, host),
+        }
+    }
+
+    /// Sends what a volume holds from a chunk on: as many of the wanted pieces as a session has room for, and which there are.
+    fn send_volume_contents<H: AgentHost<B, G, D>>(
+        &mut self,
+        to: Party,
+        id: u64,
+        (from, wanted): (u32, u64),
+        host: &mut H,
+    ) {
+        let state = host.seek_volume(id, from);
+        if let Some(found) = state.gathered.filter(|it| it.has_room) {
+            let chunk = found.chunk;
+            let wanted = if chunk == from { wanted } else { u64::MAX };
+            let pieces = (0..u64::BITS as u8).filter(|it| found.missing & wanted & 1 << it != 0);
+            for piece in pieces.take(WINDOW as usize) {
+                let mut bytes = [0; CHUNK_PIECE];
+                host.read_volume(id, piece, &mut bytes);
+                let contents = ServiceMessage::Contents {
+                    id,
+                    chunk,
+                    piece,
+                    asks: false,
+                    bytes: &bytes,
+                };
+                self.send_message(to, &contents, host);
+            }
+        }
+        self.send_message(to, &ServiceMessage::VolumeIs { id, state }, host);
+    }
+
+    /// Sends a service message.
+    pub(super) fn send_message<H: AgentHost<B, G, D>>(
+        &mut self,
+        to: Party,
+        message: &ServiceMessage<'_>,
+        host: &mut H,
+    ) {
+        let mut buffer = [0; MAX_BODY];
+        let mut writer = Writer::new(&mut buffer);
+        let fits = message.put(&mut writer).is_ok();
+        assert!(fits, "every parcel fits a frame");
+        let (node, out) = node_and_out!(self, host);
+        node.send_service_message(to, writer.bytes(), out);
+    }
+}
