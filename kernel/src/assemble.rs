@@ -12,7 +12,7 @@ use el2_hyp::device::virtio::entropy::Generator;
 use el2_hyp::frame::Mac;
 use el2_hyp::guest::Device;
 use el2_hyp::record::device;
-use el2_hyp::record::intake::Parts;
+use el2_hyp::record::intake::GuestState;
 use el2_hyp::switch::AttachError;
 use el2_hyp::volume::SECTOR_BYTES;
 use el2_hyp::volume::overlay::{BLOCK_BYTES, Overlay, OverlayError, OverlayMemory};
@@ -83,12 +83,12 @@ impl Holdings {
     }
 
     /// Takes on the stations that the switch of another board knew behind a guest's cards, whose ports have joined.
-    pub fn bring_stations(&self, parts: &Parts) {
+    pub fn bring_stations(&self, parts: &GuestState) {
         let cards = parts
             .devices
             .iter()
             .filter_map(|device| match &device.parts {
-                device::Parts::Network(card) => Some(&card.behind),
+                device::DeviceKindState::Network(card) => Some(&card.behind),
                 _ => None,
             });
         if let Some(network) = net::network() {

@@ -194,7 +194,7 @@ impl Images {
     /// The next bytes in their order.
     pub fn pass(&mut self, digest: &Digest, bytes: &[u8]) {
         if let Some(one) = self.growing(digest) {
-            one.crc = checksum::carry_on(one.crc, bytes);
+            one.crc = checksum::update(one.crc, bytes);
         }
     }
 

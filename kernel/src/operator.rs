@@ -51,7 +51,7 @@ pub fn serve(host: &CoreHost) {
         }
         Command::Watch { guest, every_ms } => {
             if let Some(slot) = guests::find(guest)
-                && let Err(why) = migration::watch::begin(slot, every_ms)
+                && let Err(why) = migration::dirty_rate::begin(slot, every_ms)
             {
                 warn!("guest {} is not measured: {why}", slot.guest.name);
             }
@@ -63,8 +63,8 @@ pub fn serve(host: &CoreHost) {
                 warn!("guest {} is not measured: {why}", slot.guest.name);
             }
         }
-        Command::Hold { step } => migration::hold::order(step),
-        Command::Course => migration::course::tell(),
+        Command::Hold { step } => migration::breakpoint::set(step),
+        Command::Course => migration::history::print(),
         Command::Status => tell_status(),
         Command::PowerOff => {
             guests::all().for_each(|slot| slot.guest.end(host, Stop::Ended));

@@ -7,7 +7,7 @@ use alloc::boxed::Box;
 use core::fmt;
 use core::sync::atomic::{AtomicU16, Ordering};
 
-use cluster_proto::bulk::frame::{Key, Name};
+use cluster_proto::bulk::frame::{StreamId, StreamKey};
 use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
 use cluster_proto::limits::BOARD_STANDBYS;
 use cluster_proto::node::Local;
@@ -21,9 +21,9 @@ use el2_hyp::lock::Mutex;
 
 use crate::guests::{self, MakeError, News, Slot, Stays};
 use crate::images::Source;
-use crate::migration::ends::{self, End};
-use crate::migration::stream::Way;
-use crate::migration::{Arrival, Departure, To, lanes, limits, news, report};
+use crate::migration::stream::Route;
+use crate::migration::tasks::{self, StreamTask};
+use crate::migration::{Arrival, Departure, Target, events, inbox, limits, report};
 use crate::protection::{Backup, Protector};
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{console, info, net, random, warn};
@@ -82,15 +82,15 @@ fn start_waiting() {
 /// Whether [`serve`] has something to do.
 pub fn is_due() -> bool {
     let starts = AWAIT_TIME.load(Ordering::Relaxed) != 0 && !net::ntp::is_awaited();
-    guests::has_news() || news::has_news() || starts
+    guests::has_news() || events::has_events() || starts
 }
 
 /// Does what follows from what became of guests and their moves. No lock is held.
 pub fn serve(host: &impl Host) {
     start_waiting();
-    while let Some(what) = news::take_news() {
+    while let Some(what) = events::take_event() {
         match what {
-            Local::Ready { guest, epoch, id } => hand_over(host, Name { guest, epoch, id }),
+            Local::Ready { guest, epoch, id } => hand_over(host, StreamId { guest, epoch, id }),
             Local::Stays { guest, .. } | Local::Unbacked { guest, .. } => call_off(guest.0.into()),
             Local::Started { .. } | Local::Gone { .. } | Local::Backed { .. } => {}
         }
@@ -136,7 +136,7 @@ pub fn move_within(slot: &Slot) {
 /// Keeps a backup of a guest in another place of this board, or no longer: what protection costs, rehearsed without another board.
 pub fn protect_within(slot: &Slot) {
     let name = &slot.guest.name;
-    if lanes::protects(slot.guest.id).is_some() {
+    if inbox::checkpoint_stream(slot.guest.id).is_some() {
         call_off(slot.guest.id);
         info!("guest {name} has no backup any more");
     } else if let Err(why) = begin_backup(slot) {
@@ -168,19 +168,23 @@ impl fmt::Display for Unmoved {
 }
 
 fn begin_move(slot: &Slot) -> Result<(), Unmoved> {
-    let (leave, come) = lanes::count();
-    if leave >= lanes::MAX_DEPARTURES || come >= lanes::MAX_ARRIVALS {
+    let (leave, come) = inbox::count();
+    if leave >= inbox::MAX_DEPARTURES || come >= inbox::MAX_ARRIVALS {
         return Err(Unmoved::Busy);
     }
     let (copy, [from, to]) = second_place(slot)?;
-    let board = To::Board(BoardId(slot.source().guest.first_board().0));
-    ends::open(End::Arrival(Arrival::new(copy, to)));
-    ends::open(End::Departure(Departure::new(from, board, limits(None))));
+    let board = Target::Board(BoardId(slot.source().guest.first_board().0));
+    tasks::open(StreamTask::Arrival(Arrival::new(copy, to)));
+    tasks::open(StreamTask::Departure(Departure::new(
+        from,
+        board,
+        limits(None),
+    )));
     Ok(())
 }
 
 fn begin_backup(slot: &Slot) -> Result<(), Unmoved> {
-    if lanes::arrivals().count() >= BOARD_STANDBYS {
+    if inbox::arrivals().count() >= BOARD_STANDBYS {
         return Err(Unmoved::Busy);
     }
     let (copy, [from, to]) = second_place(slot)?;
@@ -189,8 +193,8 @@ fn begin_backup(slot: &Slot) -> Result<(), Unmoved> {
     };
     let protector = Protector::new(slot, from, Protection::Memory, Timing::DEFAULT);
     let protector = protector.ok_or_else(|| no_memory(slot, copy))?;
-    ends::open(End::Backup(backup));
-    ends::open(End::Protector(protector));
+    tasks::open(StreamTask::Backup(backup));
+    tasks::open(StreamTask::Protector(protector));
     Ok(())
 }
 
@@ -202,7 +206,7 @@ fn no_memory(slot: &Slot, copy: &Slot) -> Unmoved {
 }
 
 /// A place for a copy of a guest, and the ways of both ends: the guest is named by the place that it has.
-fn second_place(slot: &Slot) -> Result<(&'static Slot, [Way; 2]), Unmoved> {
+fn second_place(slot: &Slot) -> Result<(&'static Slot, [Route; 2]), Unmoved> {
     let from = slot.guest.id;
     guests::begin_copy(from).map_err(Unmoved::Stays)?;
     let source = Box::new(slot.source().clone());
@@ -210,45 +214,45 @@ fn second_place(slot: &Slot) -> Result<(&'static Slot, [Way; 2]), Unmoved> {
         guests::end_copy(from);
         Unmoved::NoPlace(why)
     })?;
-    let name = Name {
+    let name = StreamId {
         guest: GuestId(from as u16),
         epoch: Epoch(0),
         id: MigrationId(u64::from(u32::from_le_bytes(random::draw()))),
     };
     let copy = guests::find(to).expect("it was just made");
     let itself = net::network().expect("a board has a switch").itself();
-    let way = |place| Way::new(place, Key::within(name), itself);
+    let way = |place| Route::new(place, StreamKey::local(name), itself);
     Ok((copy, [from, to].map(way)))
 }
 
 /// All of a guest has come to its new place: from here on that copy is the guest, if neither was ended meanwhile.
-fn hand_over(host: &impl Host, name: Name) {
+fn hand_over(host: &impl Host, name: StreamId) {
     let from = name.guest.0.into();
     let stands = |place: &usize| guests::is_copied(*place).is_some();
-    let to = lanes::find_arrival(name).filter(|to| stands(to) && stands(&from));
-    let Some((to, parts)) = to.and_then(|to| Some((to, lanes::take_whole(to, name)?))) else {
+    let to = inbox::find_arrival(name).filter(|to| stands(to) && stands(&from));
+    let Some((to, parts)) = to.and_then(|to| Some((to, inbox::take_complete(to, name)?))) else {
         return call_off(from);
     };
     // The end of the copy that departs is another core's, which closes its lane.
-    let report = lanes::report(from, name);
+    let report = inbox::report(from, name);
     console::move_guest(from, to);
     guests::depart(host, from);
     permit(to);
     guests::arrive(host, to, *parts);
     if let Some((slot, report)) = guests::find(to).zip(report) {
-        let (name, told) = (&slot.guest.name, report::told(report, timer::now()));
+        let (name, told) = (&slot.guest.name, report::summary(report, timer::now()));
         info!("guest {name} has moved: {told}");
     }
-    lanes::abandon(from, name);
+    inbox::cancel(from, name);
 }
 
 /// The guest of a place does not move on, if it did: it is what and where it is.
 fn call_off(from: usize) {
-    let leaves = |name: &Name| usize::from(name.guest.0) == from;
-    if let Some((to, name)) = lanes::arrivals().find(|(_, name)| leaves(name)) {
-        lanes::close(to, name);
+    let leaves = |name: &StreamId| usize::from(name.guest.0) == from;
+    if let Some((to, name)) = inbox::arrivals().find(|(_, name)| leaves(name)) {
+        inbox::close(to, name);
         guests::arrival_failed(to);
-        lanes::abandon(from, name);
+        inbox::cancel(from, name);
     }
 }
 

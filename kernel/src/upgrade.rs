@@ -6,7 +6,7 @@
 //! **Locks.** The agent's, this one, the disk's.
 
 use cluster_proto::node::FrameKey;
-use cluster_proto::service::card::{CardState, CardStep, Trouble};
+use cluster_proto::service::sd_card::{CardState, CardStep, Trouble};
 use cluster_proto::service::seal::Seal;
 use cluster_proto::state::types::Digest;
 use el2_hyp::arch::timer;
@@ -52,7 +52,7 @@ impl Sealed {
     /// Opens or closes what stands at `from`.
     fn turn(&self, from: u32, bytes: &mut [u8]) {
         let (key, seal) = &self.seal;
-        seal.turn(key, from, bytes);
+        seal.apply_cipher(key, from, bytes);
     }
 }
 

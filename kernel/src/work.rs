@@ -6,18 +6,18 @@ use el2_hyp::arch::timer;
 use el2_hyp::host::Host;
 
 use crate::guests::{self, Placing};
-use crate::migration::ends::{self, End};
+use crate::migration::dirty_rate::{self, DirtyRateProbe};
 use crate::migration::packing::{self, Packing};
-use crate::migration::watch::{self, Watch};
+use crate::migration::tasks::{self, StreamTask};
 
 /// What a core has begun.
 pub enum Work {
     /// A guest is put into memory.
     Placing(Placing),
     /// A guest moves: it leaves, or comes.
-    Carrying(End),
+    Carrying(StreamTask),
     /// What a guest writes is measured.
-    Watching(Box<Watch>),
+    Watching(Box<DirtyRateProbe>),
     /// What packing its pages would bring is measured.
     Packing(Box<Packing>),
 }
@@ -25,21 +25,21 @@ pub enum Work {
 /// Whether something waits for a core.
 pub fn is_waiting() -> bool {
     guests::is_work_waiting()
-        || ends::is_waiting()
-        || watch::next_due() <= timer::now()
+        || tasks::is_waiting()
+        || dirty_rate::next_due() <= timer::now()
         || packing::is_waiting()
 }
 
 /// When some core is to take up what rests now, by the counter.
 pub fn next_due() -> u64 {
-    watch::next_due().min(ends::next_due())
+    dirty_rate::next_due().min(tasks::next_due())
 }
 
 /// The next that waits, for this core.
 pub fn next() -> Option<Work> {
     let placing = || guests::next_to_place().map(Work::Placing);
-    let carrying = || ends::next().map(Work::Carrying);
-    let watching = || watch::next().map(Work::Watching);
+    let carrying = || tasks::next().map(Work::Carrying);
+    let watching = || dirty_rate::next().map(Work::Watching);
     let packing = || packing::next().map(Work::Packing);
     placing()
         .or_else(carrying)

@@ -7,8 +7,6 @@ use crate::node::Journal;
 use crate::replication::comparison::Comparison;
 use crate::service::alerts::Alert;
 use crate::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
-use crate::service::card::{CardState, CardStep};
-use crate::service::cards::Cards;
 use crate::service::checkpoints::BoardCheckpoints;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::damage::{DamageLog, DamagePage};
@@ -16,12 +14,14 @@ use crate::service::fetch::Store;
 use crate::service::health::BoardHealth;
 use crate::service::load::{Counts, Totals};
 use crate::service::log::LogRange;
+use crate::service::nics::GuestNicCounters;
 use crate::service::overlays::FullDisks;
 use crate::service::progress::Progress;
+use crate::service::sd_card::{CardState, CardStep};
 use crate::service::seal::Seal;
 use crate::service::silent::SilentGuests;
-use crate::service::volumes::{DiskVolumes, Renewals, VolumeOrder, VolumeState, VolumeTrouble};
-use crate::service::{Unsaved, Unstarted};
+use crate::service::volumes::{DiskVolumes, Resyncs, VolumeError, VolumeRequest, VolumeState};
+use crate::service::{SaveRefusal, StartError};
 use crate::state::ClusterState;
 use crate::state::readiness::Readiness;
 use crate::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacle};
@@ -106,7 +106,7 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     }
 
     /// What has passed the network cards of a guest that this board has.
-    fn cards(&self, _: GuestId) -> Option<Cards> {
+    fn cards(&self, _: GuestId) -> Option<GuestNicCounters> {
         None
     }
 
@@ -159,8 +159,8 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     }
 
     /// How far other boards' copies of volumes are brought up to date, of guests that run here.
-    fn renewals(&self) -> Renewals {
-        Renewals::new()
+    fn renewals(&self) -> Resyncs {
+        Resyncs::new()
     }
 
     /// Has both copies of a guest's volumes compared for that number, and what differs mended if that is wanted; or says how far that is.
@@ -188,23 +188,23 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     }
 
     /// Why this board could not start a guest when it last tried; nothing if it could.
-    fn unstarted(&self, _: GuestId) -> Unstarted {
-        Unstarted::new()
+    fn unstarted(&self, _: GuestId) -> StartError {
+        StartError::new()
     }
 
     /// Does something with a volume, or says how far that is.
-    fn change_volume(&mut self, _: &VolumeOrder) -> VolumeState {
-        VolumeState::refused(VolumeTrouble::NoDisk)
+    fn change_volume(&mut self, _: &VolumeRequest) -> VolumeState {
+        VolumeState::refused(VolumeError::NoDisk)
     }
 
     /// Takes a piece of a chunk of what a volume is to hold, by which order; how far that is.
     fn fill_volume(&mut self, _: u64, _: (u32, u8), _: &[u8]) -> VolumeState {
-        VolumeState::refused(VolumeTrouble::NoDisk)
+        VolumeState::refused(VolumeError::NoDisk)
     }
 
     /// Looks for the first chunk from that one on that holds anything, in the volume that is read by that order; how far that is.
     fn seek_volume(&mut self, _: u64, _: u32) -> VolumeState {
-        VolumeState::refused(VolumeTrouble::NoDisk)
+        VolumeState::refused(VolumeError::NoDisk)
     }
 
     /// Reads a piece of the chunk that was found.
@@ -259,7 +259,7 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         epoch: Epoch,
         id: MigrationId,
         at: Destination,
-    ) -> Option<Unsaved>;
+    ) -> Option<SaveRefusal>;
 
     /// Stops a copy's processors at once, also one that is still starting.
     fn freeze(&mut self, guest: GuestId, epoch: Epoch);
@@ -374,8 +374,14 @@ impl<T: NoGuests, const B: usize, const G: usize, const D: usize> GuestHost<B, G
         RestoreProgress::Nothing
     }
 
-    fn save(&mut self, _: GuestId, _: Epoch, _: MigrationId, _: Destination) -> Option<Unsaved> {
-        Some(Unsaved::NotHere)
+    fn save(
+        &mut self,
+        _: GuestId,
+        _: Epoch,
+        _: MigrationId,
+        _: Destination,
+    ) -> Option<SaveRefusal> {
+        Some(SaveRefusal::NotHere)
     }
 
     fn renew(&mut self, _: GuestId, _: Epoch, _: Epoch) {}

@@ -2,7 +2,7 @@
 
 use super::lab::*;
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
-use crate::service::Unwanted;
+use crate::service::ImageRefusal;
 use crate::state::types::{Digest, Operation, Outcome, Phase, Reason, Wanted};
 
 /// How many boards that are there have an image whole.
@@ -162,7 +162,7 @@ fn what_a_tool_brings_waits_for_its_guest_and_not_for_ever() {
     assert_eq!(lab.upload(1, first, &bytes), Ok(()));
     // Both are one guest's, as far as a board can tell.
     let (second, bytes) = image_of(12, 100_000);
-    assert_eq!(lab.upload(1, second, &bytes), Err(Unwanted::NoRoom));
+    assert_eq!(lab.upload(1, second, &bytes), Err(ImageRefusal::NoRoom));
     assert_eq!(copies(&lab, &first), 1);
     lab.until("an end of waiting", Span::millis(15_000), |lab| {
         copies(lab, &first) == 0

@@ -2,21 +2,21 @@
 //!
 //! One image is fetched for guests and one is taken from a tool at a time. What came is announced in the cluster state, which is a hint: a board that is said to hold an
 //! image and does not is passed over, and corrects that. Of what guests need, a second board fetches a copy before it is needed there, so that no image is lost with one board.
-//! [`keeping`] has what is kept.
+//! [`retention`] has what is kept.
 
-mod keeping;
+mod retention;
 
 use heapless::Vec;
 
 use super::{Agent, AgentHost};
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
 use crate::service::fetch::{Fetch, State, TIMEOUT};
-use crate::service::{PIECE, ServiceMessage, Unwanted, WINDOW, piece_range};
+use crate::service::{ImageRefusal, PIECE, ServiceMessage, WINDOW, piece_range};
 use crate::state::ClusterState;
 use crate::state::types::{Digest, Image};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
-use keeping::Given;
+use retention::RecentUploads;
 
 /// How long a board that has not what the cluster state says is not asked for it again.
 const DENIED: Span = Span::millis(1_000);
@@ -24,7 +24,7 @@ const DENIED: Span = Span::millis(1_000);
 const DENIALS: usize = 16;
 
 /// An image on its way here, and from whom.
-struct Incoming {
+struct Download {
     fetch: Fetch,
     source: Party,
     /// Boards that have it as the cluster state says, and were not tried in vain.
@@ -36,16 +36,16 @@ struct Incoming {
 /// What is on its way.
 pub(super) struct Images {
     /// For a guest.
-    wanted: Option<Incoming>,
+    wanted: Option<Download>,
     /// From a tool.
-    offered: Option<Incoming>,
+    offered: Option<Download>,
     /// When a piece last came.
-    came: Micros,
+    progress_at: Micros,
     /// Who does not have what, and until when that is believed; the oldest first.
     denials: Vec<(BoardId, Digest, Micros), DENIALS>,
-    given: Given,
+    uploads: RecentUploads,
     /// When to look at the cluster state's images next, and at which.
-    look: (Micros, usize),
+    next_scan: (Micros, usize),
 }
 
 impl Images {
@@ -53,21 +53,21 @@ impl Images {
         Self {
             wanted: None,
             offered: None,
-            came: Micros(0),
+            progress_at: Micros(0),
             denials: Vec::new(),
-            given: Given::NONE,
-            look: (Micros(0), 0),
+            uploads: RecentUploads::NONE,
+            next_scan: (Micros(0), 0),
         }
     }
 
     pub(super) fn forget(&mut self) {
         (self.wanted, self.offered) = (None, None);
         self.denials.clear();
-        self.given = Given::NONE;
+        self.uploads = RecentUploads::NONE;
     }
 
     pub(super) fn deadline(&self) -> Micros {
-        let due = |incoming: &Option<Incoming>| incoming.as_ref().map(|one| one.fetch.deadline());
+        let due = |incoming: &Option<Download>| incoming.as_ref().map(|one| one.fetch.deadline());
         let all = [due(&self.wanted), due(&self.offered)];
         all.into_iter().flatten().min().unwrap_or(Micros(u64::MAX))
     }
@@ -110,7 +110,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     Agent<A, B, G, D, L>
 {
     /// An image of the cluster state.
-    fn known(&self, digest: &Digest) -> Option<&Image> {
+    fn image_record(&self, digest: &Digest) -> Option<&Image> {
         let mut all = self.node.cluster_state().images.iter();
         all.find(|image| image.digest == *digest)
     }
@@ -123,9 +123,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         host: &mut H,
     ) -> Option<Micros> {
         let since = match self.want_image(digest, false, host) {
-            Ok(()) => since.max(self.images.came),
+            Ok(()) => since.max(self.images.progress_at),
             // Somebody may come who has it.
-            Err(Unwanted::Silent) => since,
+            Err(ImageRefusal::Silent) => since,
             Err(_) => return None,
         };
         (self.now.since(since) < super::START_TIMEOUT).then_some(since)
@@ -140,9 +140,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         digest: &Digest,
         spare: bool,
         host: &mut H,
-    ) -> Result<(), Unwanted> {
-        for of_tool in [false, true] {
-            if let Some(one) = self.incoming(of_tool)
+    ) -> Result<(), ImageRefusal> {
+        for is_upload in [false, true] {
+            if let Some(one) = self.download(is_upload)
                 && one.fetch.digest() == digest
             {
                 one.spare &= spare;
@@ -150,13 +150,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
         }
         let now = self.now;
-        let Some(image) = self.known(digest) else {
-            return Err(Unwanted::Silent);
+        let Some(image) = self.image_record(digest) else {
+            return Err(ImageRefusal::Silent);
         };
-        let length = u32::try_from(image.size).map_err(|_| Unwanted::Length)?;
+        let length = u32::try_from(image.size).map_err(|_| ImageRefusal::Length)?;
         let mut untried = image.held - self.images.denied(digest, now);
         untried.set(self.node.board(), false);
-        let source = self.next_source(&mut untried).ok_or(Unwanted::Silent)?;
+        let source = self.next_source(&mut untried).ok_or(ImageRefusal::Silent)?;
         match &self.images.wanted {
             Some(other) if other.spare && !spare => {
                 host.end_image(other.fetch.digest(), false);
@@ -165,14 +165,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Some(_) => return Ok(()),
             None => {}
         }
-        self.make_room((digest, length), spare, host)?;
-        self.images.wanted = Some(Incoming {
+        self.allocate_image((digest, length), spare, host)?;
+        self.images.wanted = Some(Download {
             fetch: Fetch::new(*digest, length, now),
             source: Party::Board(source),
             untried,
             spare,
         });
-        self.tend_images(host);
+        self.poll_images(host);
         Ok(())
     }
 
@@ -191,13 +191,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Asks for what is due, and gives up who is silent.
-    pub(super) fn tend_images<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+    pub(super) fn poll_images<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         if let Some(mut incoming) = self.images.wanted.take() {
             if incoming.fetch.is_stuck(self.now) {
                 match self.next_source(&mut incoming.untried) {
                     Some(source) => {
                         incoming.source = Party::Board(source);
-                        incoming.fetch.turn(self.now);
+                        incoming.fetch.switch_source(self.now);
                         self.images.wanted = Some(incoming);
                     }
                     None => host.end_image(incoming.fetch.digest(), false),
@@ -210,7 +210,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             if incoming.fetch.is_stuck(self.now) {
                 let digest = *incoming.fetch.digest();
                 host.end_image(&digest, false);
-                let why = Unwanted::Silent;
+                let why = ImageRefusal::Silent;
                 self.send_message(
                     incoming.source,
                     &ServiceMessage::Refuse { digest, why },
@@ -220,10 +220,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.images.offered = Some(incoming);
             }
         }
-        for of_tool in [false, true] {
+        for is_upload in [false, true] {
             let now = self.now;
-            let asked = self.incoming(of_tool).as_mut().and_then(|one| {
-                let again = one.fetch.asks_again(now);
+            let asked = self.download(is_upload).as_mut().and_then(|one| {
+                let again = one.fetch.is_retry_due(now);
                 let ask = one.fetch.ask(now)?;
                 Some((one.source, again, ask))
             });
@@ -236,8 +236,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    fn incoming(&mut self, of_tool: bool) -> &mut Option<Incoming> {
-        if of_tool {
+    fn download(&mut self, is_upload: bool) -> &mut Option<Download> {
+        if is_upload {
             &mut self.images.offered
         } else {
             &mut self.images.wanted
@@ -245,7 +245,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// What concerns images.
-    pub(super) fn on_image_parcel<H: AgentHost<B, G, D>>(
+    pub(super) fn on_image_message<H: AgentHost<B, G, D>>(
         &mut self,
         from: Party,
         message: &ServiceMessage<'_>,
@@ -256,7 +256,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 digest,
                 first,
                 wanted,
-            } => self.give(from, &digest, first, wanted, host),
+            } => self.send_pieces(from, &digest, first, wanted, host),
             ServiceMessage::Piece {
                 digest,
                 number,
@@ -270,10 +270,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     && one.source == from
                     && *one.fetch.digest() == digest
                 {
-                    one.fetch.turn(long_ago);
+                    one.fetch.switch_source(long_ago);
                     self.images.deny(board, &digest, self.now);
                 }
-                self.tend_images(host);
+                self.poll_images(host);
             }
             ServiceMessage::Offer { digest, length } => self.on_offer(from, digest, length, host),
             _ => {}
@@ -281,7 +281,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Gives pieces of an image that is here.
-    fn give<H: AgentHost<B, G, D>>(
+    fn send_pieces<H: AgentHost<B, G, D>>(
         &mut self,
         to: Party,
         digest: &Digest,
@@ -319,8 +319,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         host: &mut H,
     ) {
         let now = self.now;
-        for of_tool in [false, true] {
-            let slot = self.incoming(of_tool);
+        for is_upload in [false, true] {
+            let slot = self.download(is_upload);
             let Some(one) = slot else { continue };
             if one.source != from || one.fetch.digest() != digest {
                 continue;
@@ -328,18 +328,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let state = one.fetch.take(number, bytes, now, host);
             if state != State::Going {
                 *slot = None;
-                self.finish(from, digest, state, host);
+                self.finish_download(from, digest, state, host);
             }
-            if of_tool {
-                self.images.given.note(digest, now);
+            if is_upload {
+                self.images.uploads.note(digest, now);
             }
-            self.images.came = now;
+            self.images.progress_at = now;
         }
-        self.tend_images(host);
+        self.poll_images(host);
     }
 
     /// An image came to its end.
-    fn finish<H: AgentHost<B, G, D>>(
+    fn finish_download<H: AgentHost<B, G, D>>(
         &mut self,
         from: Party,
         digest: &Digest,
@@ -360,7 +360,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 },
                 None => ServiceMessage::Refuse {
                     digest: *digest,
-                    why: Unwanted::Digest,
+                    why: ImageRefusal::Digest,
                 },
             };
             self.send_message(from, &answer, host);
@@ -378,7 +378,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !matches!(from, Party::Operator(_)) {
             return;
         }
-        self.images.given.note(&digest, self.now);
+        self.images.uploads.note(&digest, self.now);
         if let Some(bytes) = host.image_length(&digest) {
             // The first announcement may have been lost with a leader.
             self.announce(&digest, host);
@@ -387,7 +387,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if let Some(one) = &mut self.images.offered
             && *one.fetch.digest() == digest
         {
-            let bytes = one.fetch.have();
+            let bytes = one.fetch.received();
             one.source = from;
             return self.send_message(from, &ServiceMessage::Have { digest, bytes }, host);
         }
@@ -395,23 +395,23 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && *one.fetch.digest() == digest
         {
             // It comes from another board.
-            let bytes = one.fetch.have();
+            let bytes = one.fetch.received();
             return self.send_message(from, &ServiceMessage::Have { digest, bytes }, host);
         }
         let outcome = match self.images.offered {
-            Some(_) => Err(Unwanted::Busy),
-            None => self.make_room((&digest, length), false, host),
+            Some(_) => Err(ImageRefusal::Busy),
+            None => self.allocate_image((&digest, length), false, host),
         };
         match outcome {
             Ok(()) => {
-                self.images.offered = Some(Incoming {
+                self.images.offered = Some(Download {
                     fetch: Fetch::new(digest, length, self.now),
                     source: from,
                     untried: BoardSet(0),
                     spare: false,
                 });
                 self.send_message(from, &ServiceMessage::Have { digest, bytes: 0 }, host);
-                self.tend_images(host);
+                self.poll_images(host);
             }
             Err(why) => self.send_message(from, &ServiceMessage::Refuse { digest, why }, host),
         }

@@ -6,7 +6,9 @@ use super::messages::encode_optional;
 use super::{Agent, AgentHost};
 use crate::ids::{BoardId, Micros};
 use crate::service::ServiceMessage;
-use crate::service::load::{BoardLoad, Courses, MAX_LOAD, PERIOD, STALE, Totals, follow};
+use crate::service::load::{
+    BoardLoad, LoadHistories, MAX_LOAD, PERIOD, STALE, Totals, record_period,
+};
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::whole;
 use crate::wire::frame::Party;
@@ -24,7 +26,7 @@ pub(super) struct Loads<const B: usize> {
     /// What boards said of themselves last, and when that came; its own is among them.
     reports: [Option<(Micros, BoardLoad)>; B],
     /// Its own last minutes.
-    history: Courses,
+    history: LoadHistories,
 }
 
 impl<const B: usize> Loads<B> {
@@ -34,12 +36,12 @@ impl<const B: usize> Loads<B> {
             polled_at: None,
             last_sample: None,
             reports: [const { None }; B],
-            history: Courses::new(),
+            history: LoadHistories::new(),
         }
     }
 
     /// This board's own last minutes.
-    pub(super) fn history(&self) -> &Courses {
+    pub(super) fn history(&self) -> &LoadHistories {
         &self.history
     }
 
@@ -111,7 +113,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (since, before) = self.loads.last_sample.replace((self.now, totals))?;
         let (_, totals) = self.loads.last_sample.as_ref()?;
         let load = BoardLoad::between(&before, totals, self.now.since(since));
-        follow(&mut self.loads.history, &load);
+        record_period(&mut self.loads.history, &load);
         Some(load)
     }
 }

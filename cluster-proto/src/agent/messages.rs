@@ -4,10 +4,10 @@ use super::host::AgentHost;
 use super::{Agent, EffectSink, node_and_out};
 use crate::ids::GuestId;
 use crate::limits::MAX_DEVICE_SPEC;
-use crate::service::cards::MAX_CARDS;
 use crate::service::contents::CHUNK_PIECE;
-use crate::service::load::{MAX_COUNTS, MAX_COURSES, MAX_LOAD};
-use crate::service::volumes::VolumeOrder;
+use crate::service::load::{MAX_COUNTS, MAX_HISTORIES, MAX_LOAD};
+use crate::service::nics::MAX_NIC_COUNTERS;
+use crate::service::volumes::VolumeRequest;
 use crate::service::{
     CONSOLE_BYTES, ServiceMessage, WINDOW, checkpoints, damage, overlays, silent, volumes,
 };
@@ -76,7 +76,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 );
             }
             Ok(ServiceMessage::AskCards { guest }) => {
-                let mut buffer = [0; MAX_CARDS];
+                let mut buffer = [0; MAX_NIC_COUNTERS];
                 let cards = encode_optional(host.cards(guest).as_ref(), &mut buffer);
                 self.send_message(from, &ServiceMessage::Counted { guest, cards }, host);
             }
@@ -125,7 +125,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.send_message(from, &ServiceMessage::Damage { from: first, page }, host);
             }
             Ok(ServiceMessage::AskRenewals {}) => {
-                let mut buffer = [0; volumes::MAX_RENEWALS];
+                let mut buffer = [0; volumes::MAX_RESYNCS];
                 let renewals = encode_optional(Some(&host.renewals()), &mut buffer);
                 self.send_message(from, &ServiceMessage::Renewals { renewals }, host);
             }
@@ -141,7 +141,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.send_message(from, &ServiceMessage::Unstarted { guest, why }, host);
             }
             Ok(ServiceMessage::Volume { order }) => {
-                if let (Party::Operator(_), Ok(order)) = (from, whole::<VolumeOrder>(order)) {
+                if let (Party::Operator(_), Ok(order)) = (from, whole::<VolumeRequest>(order)) {
                     let (id, state) = (order.id, host.change_volume(&order));
                     self.send_message(from, &ServiceMessage::VolumeIs { id, state }, host);
                 }
@@ -178,7 +178,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             Ok(ServiceMessage::Load { load }) => self.on_load_report(from, load),
             Ok(ServiceMessage::AskCourses {}) => {
-                let mut buffer = [0; MAX_COURSES];
+                let mut buffer = [0; MAX_HISTORIES];
                 let courses = encode_optional(Some(self.loads.history()), &mut buffer);
                 self.send_message(from, &ServiceMessage::Courses { courses }, host);
             }
@@ -240,7 +240,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(message @ (ServiceMessage::Time { .. } | ServiceMessage::AskTime {})) => {
                 self.on_time_message(from, &message, host);
             }
-            Ok(message) => self.on_image_parcel(from, &message, host),
+            Ok(message) => self.on_image_message(from, &message, host),
         }
     }
 

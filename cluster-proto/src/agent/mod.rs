@@ -469,7 +469,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Does what follows from the input that was just taken in.
     fn finish_input<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
-        self.tend_images(host);
+        self.poll_images(host);
         self.retry_at = None;
         for at in 0..G {
             if let Some(pending) = self.pending[at].filter(|pending| !pending.frozen) {
@@ -477,7 +477,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.try_start(GuestId(at as u16), pending, host);
             }
         }
-        self.look_at_image(host);
+        self.scan_next_image(host);
         self.share_time(host);
         self.poll_load(host);
         self.poll_replicas(host);

@@ -5,7 +5,7 @@ use super::peers::Endpoint;
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
 use crate::limits::HEARTBEAT;
 use crate::node::{LinkState, Path};
-use crate::service::{ServiceMessage, Unwanted};
+use crate::service::{ImageRefusal, ServiceMessage};
 use crate::state::types::{Operation, Outcome, Phase, Wanted};
 
 #[test]
@@ -125,13 +125,13 @@ fn an_image_that_is_not_what_it_is_called_is_refused() {
     let mut lab = Lab::new(&[0, 1, 2]);
     lab.run(Span::millis(1_000));
     let (_, bytes) = image_of(11, 5_000);
-    assert_eq!(lab.upload(1, [5; 32], &bytes), Err(Unwanted::Digest));
+    assert_eq!(lab.upload(1, [5; 32], &bytes), Err(ImageRefusal::Digest));
     assert!(
         !lab.bodies[1].images.contains_key(&[5; 32]),
         "nothing is left of it"
     );
     let (digest, bytes) = image_of(12, 300_000);
-    assert_eq!(lab.upload(1, digest, &bytes), Err(Unwanted::NoRoom));
+    assert_eq!(lab.upload(1, digest, &bytes), Err(ImageRefusal::NoRoom));
 }
 
 #[test]

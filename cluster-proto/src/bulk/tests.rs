@@ -8,12 +8,12 @@ use core::cmp::Reverse;
 use proptest::prelude::*;
 
 use super::digest::Digest;
-use super::frame::{Body, Key, MAX_FRAME, Name, Secret, claim};
+use super::frame::{Body, MAX_FRAME, StreamId, StreamKey, StreamSecret, peek};
 use super::*;
 use crate::ids::{Epoch, Era, GuestId, MigrationId};
 use crate::wire::auth::digest_words;
 
-const NAME: Name = Name {
+const NAME: StreamId = StreamId {
     guest: GuestId(7),
     epoch: Epoch(3),
     id: MigrationId(1 << 40),
@@ -45,8 +45,8 @@ const ERA: Era = Era {
 };
 
 /// The key of a move, in a cluster whose key has this byte 32 times.
-fn stream(byte: u8, cluster: u32, name: Name) -> Key {
-    Secret::new(&[byte; 32], cluster).stream(ERA, name)
+fn stream(byte: u8, cluster: u32, name: StreamId) -> StreamKey {
+    StreamSecret::new(&[byte; 32], cluster).stream(ERA, name)
 }
 
 /// A small generator, so that a run is its seed.
@@ -76,17 +76,17 @@ type Datagram = (u64, u64, bool, u64, Vec<u8>);
 fn run(count: u32, wire: Wire, length: usize, seed: u64) -> Outcome {
     let key = stream(9, 5, NAME);
     let (mut out, mut into) = (
-        Outgoing::new(ring(length), Micros(0)),
-        Incoming::new(ring(length)),
+        SendWindow::new(ring(length), Micros(0)),
+        ReceiveWindow::new(ring(length)),
     );
     let mut random = Random(seed);
     let mut flying: BinaryHeap<Reverse<Datagram>> = BinaryHeap::new();
     let (mut now, mut order, mut free, mut longest) = (0, 0, [0_u64; 2], 0);
     let (mut sent, mut came) = (0, 0);
-    let mut room = [0; MAX_FRAME];
+    let mut buffer = [0; MAX_FRAME];
     loop {
         let mut leaving: Vec<(bool, Vec<u8>)> = Vec::new();
-        while sent < count && out.has_room() {
+        while sent < count && out.can_send() {
             let bytes = CONTENT(sent);
             let number = out.push(Micros(now), &bytes);
             assert_eq!(number, sent);
@@ -95,18 +95,18 @@ fn run(count: u32, wire: Wire, length: usize, seed: u64) -> Outcome {
                     number,
                     bytes: &bytes,
                 },
-                &mut room,
+                &mut buffer,
             );
-            leaving.push((true, room[..n].to_vec()));
+            leaving.push((true, buffer[..n].to_vec()));
             sent += 1;
         }
         while let Some(number) = out.next_lost(Micros(now)) {
             for body in out.frames(number) {
-                let n = key.write(&body, &mut room);
-                leaving.push((true, room[..n].to_vec()));
+                let n = key.write(&body, &mut buffer);
+                leaving.push((true, buffer[..n].to_vec()));
             }
         }
-        if sent == count && out.is_all_seen() {
+        if sent == count && out.is_all_acked() {
             assert_eq!(came, count);
             let repeats = out.report().1;
             return Outcome {
@@ -125,18 +125,18 @@ fn run(count: u32, wire: Wire, length: usize, seed: u64) -> Outcome {
             match key.read(&frame).expect("ours") {
                 Body::Chunk { number, bytes } => {
                     assert!(to_receiver);
-                    let taken = into.take(number, bytes, |bytes| {
+                    let taken = into.receive_chunk(number, bytes, |bytes| {
                         assert_eq!(bytes, CONTENT(came));
                         came += 1;
                         Ok::<_, ()>(())
                     });
                     assert_eq!(taken, Ok(()));
-                    let seen = into.seen(Verdict::Going);
-                    let n = key.write(&Body::Seen(seen), &mut room);
-                    leaving.push((false, room[..n].to_vec()));
+                    let ack = into.ack(ReceiverStatus::Going);
+                    let n = key.write(&Body::Seen(ack), &mut buffer);
+                    leaving.push((false, buffer[..n].to_vec()));
                 }
                 Body::Part { .. } => panic!("nothing is long"),
-                Body::Seen(seen) => out.hear(Micros(now), &seen),
+                Body::Seen(ack) => out.on_ack(Micros(now), &ack),
                 Body::Word(_) => unreachable!("nothing else is said"),
             }
         } else if leaving.is_empty() {
@@ -175,11 +175,11 @@ proptest! {
     #[test]
     fn a_frame_that_was_touched_is_nobodys(place in 0..68_usize, bit in 0..8_u8) {
         let key = stream(9, 5, NAME);
-        let mut room = [0; MAX_FRAME];
-        let length = key.write(&Body::Chunk { number: 77, bytes: &[3; 20] }, &mut room);
+        let mut buffer = [0; MAX_FRAME];
+        let length = key.write(&Body::Chunk { number: 77, bytes: &[3; 20] }, &mut buffer);
         prop_assert_eq!(length, 68);
-        room[place] ^= 1 << bit;
-        prop_assert_eq!(key.read(&room[..length]), None);
+        buffer[place] ^= 1 << bit;
+        prop_assert_eq!(key.read(&buffer[..length]), None);
     }
 
     #[test]
@@ -208,63 +208,66 @@ proptest! {
 
     #[test]
     fn what_a_receiver_cannot_know_changes_nothing(next: u32, beyond: u128) {
-        let mut out = Outgoing::new(ring(32), Micros(0));
+        let mut out = SendWindow::new(ring(32), Micros(0));
         out.push(Micros(0), b"one");
-        out.hear(Micros(1), &Seen { next, beyond, verdict: Verdict::Going });
-        prop_assert_eq!(out.is_all_seen(), next == 1);
-        prop_assert!(out.has_room() == (next <= 1));
+        out.on_ack(Micros(1), &Ack { next, beyond, verdict: ReceiverStatus::Going });
+        prop_assert_eq!(out.is_all_acked(), next == 1);
+        prop_assert!(out.can_send() == (next <= 1));
     }
 }
 
 #[test]
 fn a_frame_says_whose_it_is() {
     let key = stream(9, 5, NAME);
-    let mut room = [0; MAX_FRAME];
-    let seen = Seen {
+    let mut buffer = [0; MAX_FRAME];
+    let ack = Ack {
         next: 9,
         beyond: 1 << 100 | 5,
-        verdict: Verdict::Whole,
+        verdict: ReceiverStatus::Whole,
     };
-    let length = key.write(&Body::Seen(seen), &mut room);
-    assert_eq!(claim(&room[..length]), Some((NAME, None)));
-    assert_eq!(key.read(&room[..length]), Some(Body::Seen(seen)));
+    let length = key.write(&Body::Seen(ack), &mut buffer);
+    assert_eq!(peek(&buffer[..length]), Some((NAME, None)));
+    assert_eq!(key.read(&buffer[..length]), Some(Body::Seen(ack)));
     let first = Body::Chunk {
         number: 0,
         bytes: &[1; CHUNK],
     };
-    let length = key.write(&first, &mut room);
+    let length = key.write(&first, &mut buffer);
     assert_eq!(length, MAX_FRAME);
-    assert_eq!(claim(&room), Some((NAME, Some(0))));
-    assert_eq!(key.read(&room), Some(first));
+    assert_eq!(peek(&buffer), Some((NAME, Some(0))));
+    assert_eq!(key.read(&buffer), Some(first));
     // Of another move, cluster, key or era.
     let id = MigrationId(NAME.id.0 + 1);
     for other in [
-        stream(9, 5, Name { id, ..NAME }),
+        stream(9, 5, StreamId { id, ..NAME }),
         stream(9, 6, NAME),
         stream(8, 5, NAME),
-        Secret::new(&[9; 32], 5).stream(Era { nonce: 2, ..ERA }, NAME),
+        StreamSecret::new(&[9; 32], 5).stream(Era { nonce: 2, ..ERA }, NAME),
     ] {
-        assert_eq!(other.read(&room), None);
+        assert_eq!(other.read(&buffer), None);
     }
 }
 
 #[test]
 fn what_stays_within_a_board_has_no_tag_and_is_no_frame_elsewhere() {
-    let mut room = [0; MAX_FRAME];
-    let within = Key::within(NAME);
+    let mut buffer = [0; MAX_FRAME];
+    let within = StreamKey::local(NAME);
     let chunk = Body::Chunk {
         number: 7,
         bytes: &[1; CHUNK],
     };
-    within.write(&chunk, &mut room);
-    assert_eq!(within.read(&room), Some(chunk));
-    assert!(room.ends_with(&[0; 16]));
+    within.write(&chunk, &mut buffer);
+    assert_eq!(within.read(&buffer), Some(chunk));
+    assert!(buffer.ends_with(&[0; 16]));
     let id = MigrationId(NAME.id.0 + 1);
-    assert_eq!(Key::within(Name { id, ..NAME }).read(&room), None);
+    assert_eq!(
+        StreamKey::local(StreamId { id, ..NAME }).read(&buffer),
+        None
+    );
     let between = stream(9, 0, NAME);
-    assert_eq!(between.read(&room), None);
-    between.write(&chunk, &mut room);
-    assert_eq!(within.read(&room), None);
+    assert_eq!(between.read(&buffer), None);
+    between.write(&chunk, &mut buffer);
+    assert_eq!(within.read(&buffer), None);
 }
 
 const CLEAN: Wire = Wire {
@@ -301,10 +304,10 @@ fn a_slow_wire_is_not_filled_with_what_waits() {
 
 #[test]
 fn nobody_is_flooded_before_he_answers() {
-    let mut out = Outgoing::new(ring(MAX_RING), Micros(0));
-    assert!(out.has_room());
+    let mut out = SendWindow::new(ring(MAX_RING), Micros(0));
+    assert!(out.can_send());
     out.push(Micros(0), b"anybody?");
-    assert!(!out.has_room());
+    assert!(!out.can_send());
     let mut asked = 0;
     let mut now = Micros(0);
     while now < Micros(3_000_000) {
@@ -344,12 +347,15 @@ fn carry(total: usize, tunnel: Tunnel, seed: u64) -> Carried {
     let record: Vec<u8> = (0..total).map(|_| random.draw(256) as u8).collect();
     let key = stream(9, 5, NAME);
     let ring = || ring(MAX_RING);
-    let (mut out, mut into) = (Outgoing::new(ring(), Micros(0)), Incoming::new(ring()));
+    let (mut out, mut into) = (
+        SendWindow::new(ring(), Micros(0)),
+        ReceiveWindow::new(ring()),
+    );
     let (mut came, mut at, mut now, mut told, mut sent) = (Vec::new(), 0, 0, 0, 0);
-    let mut room = [0; MAX_FRAME];
+    let mut buffer = [0; MAX_FRAME];
     let mut flying: std::collections::VecDeque<(u64, Vec<u8>)> = Default::default();
-    while came.len() < total || !out.is_all_seen() {
-        let silent = now - out.heard().0.min(now) > 3_000_000;
+    while came.len() < total || !out.is_all_acked() {
+        let silent = now - out.last_heard().0.min(now) > 3_000_000;
         assert!(
             now < 100_000_000,
             "it goes on for ever: {} of {total}",
@@ -363,10 +369,10 @@ fn carry(total: usize, tunnel: Tunnel, seed: u64) -> Carried {
             };
         }
         let mut numbers: Vec<u32> = Vec::new();
-        while at < total && out.has_room() {
+        while at < total && out.can_send() {
             let section_end = total.min(at - at % SECTION + SECTION);
             // The first chunk is short, as a record's is.
-            let length = if at == 0 { 100 } else { out.length() };
+            let length = if at == 0 { 100 } else { out.chunk_length() };
             let end = section_end.min(at + length);
             numbers.push(out.push(Micros(now), &record[at..end]));
             at = end;
@@ -376,11 +382,11 @@ fn carry(total: usize, tunnel: Tunnel, seed: u64) -> Carried {
         }
         for number in numbers {
             for body in out.frames(number) {
-                let length = key.write(&body, &mut room);
+                let length = key.write(&body, &mut buffer);
                 sent += length + 28;
                 let mtu = tunnel.mtu[usize::from(now >= tunnel.changes)];
                 if length + 28 <= mtu && random.draw(256) as u8 >= tunnel.lost {
-                    flying.push_back((now + tunnel.delay, room[..length].to_vec()));
+                    flying.push_back((now + tunnel.delay, buffer[..length].to_vec()));
                 }
             }
         }
@@ -390,7 +396,7 @@ fn carry(total: usize, tunnel: Tunnel, seed: u64) -> Carried {
         {
             let body = key.read(&frame).expect("ours");
             if tunnel.knows_parts || matches!(body, Body::Chunk { .. }) {
-                let taken = into.take_frame(&body, |bytes| {
+                let taken = into.receive(&body, |bytes| {
                     came.extend_from_slice(bytes);
                     Ok::<_, ()>(())
                 });
@@ -401,7 +407,7 @@ fn carry(total: usize, tunnel: Tunnel, seed: u64) -> Carried {
         if says {
             told = now;
             if random.draw(256) as u8 >= tunnel.lost {
-                out.hear(Micros(now), &into.seen(Verdict::Going));
+                out.on_ack(Micros(now), &into.ack(ReceiverStatus::Going));
             }
         }
         now += 50;
@@ -515,19 +521,19 @@ proptest! {
 
 #[test]
 fn a_loss_is_no_answer_that_the_other_end_is_not_ready() {
-    let says = |next| Seen {
+    let says = |next| Ack {
         next,
         beyond: 0,
-        verdict: Verdict::Going,
+        verdict: ReceiverStatus::Going,
     };
     let later = |ms: u64| Micros(ms * 1_000);
-    let mut out = Outgoing::new(ring(4), Micros(0));
+    let mut out = SendWindow::new(ring(4), Micros(0));
     out.push(later(1), b"first");
     assert!(!out.has_lost(later(2)) && out.has_lost(later(100)));
-    out.hear(later(101), &says(0));
+    out.on_ack(later(101), &says(0));
     assert!(!out.has_lost(later(200)));
     assert_eq!(out.next_lost(later(200)), Some(0), "it goes again");
-    out.hear(later(201), &says(1));
+    out.on_ack(later(201), &says(1));
     out.push(later(202), b"second");
     assert!(!out.has_lost(later(203)) && out.has_lost(later(400)));
 }

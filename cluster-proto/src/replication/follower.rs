@@ -10,15 +10,15 @@ use super::record::{DIGEST, EXTENDED, HEAD, Record};
 use super::repair::{accept, each_block, is_settled, verify};
 use super::word::{Differing, Extension, SLICE, Slice, Standing, Tail, Word};
 use super::{BLOCK, Board, Damage, Mark, Operation, PEERS, Position, RING, Tag};
-use crate::bulk::frame::{Body, Key, MAX_WORD, Name};
-use crate::bulk::{Chunk, Incoming, MAX_RING, Seen, Verdict};
+use crate::bulk::frame::{Body, MAX_REPLY, StreamId, StreamKey};
+use crate::bulk::{Ack, Chunk, MAX_RING, ReceiveWindow, ReceiverStatus};
 use crate::ids::{BoardId, Incarnation};
 use crate::manifest::MAX_DISKS;
 use crate::wire::codec::{Malformed, whole};
 
 /// Whether the board `own`, which has heard `newest` last, may take the stream `name` in its place: that is meant for it, and no older one that somebody sends again.
 #[must_use]
-pub fn may_follow(own: BoardId, name: Name, newest: Option<Name>) -> bool {
+pub fn may_follow(own: BoardId, name: StreamId, newest: Option<StreamId>) -> bool {
     name.id.is_addressed_to(own)
         && newest.is_none_or(|it| (name.epoch, name.id) > (it.epoch, it.id))
 }
@@ -83,7 +83,7 @@ struct Desk {
 
 /// A board's replica of the volumes of a guest that runs elsewhere. `R` keeps chunks that came before their turn.
 pub struct Follower<R> {
-    incoming: Option<Incoming<R>>,
+    incoming: Option<ReceiveWindow<R>>,
     /// Frames that have come since the owner was told last.
     untold: u8,
     desk: Desk,
@@ -129,7 +129,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
     /// Another stream begins, of the board `owner`, whose chunks `ring` keeps; what the one before brought is written all the same.
     pub fn begin(&mut self, owner: BoardId, ring: R) {
         self.desk.owner = owner;
-        self.incoming = Some(Incoming::new(ring));
+        self.incoming = Some(ReceiveWindow::new(ring));
         self.desk.begin();
     }
 
@@ -149,13 +149,13 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
     pub fn take(&mut self, board: &mut impl Board, body: &Body<'_>) {
         let desk = &mut self.desk;
         if let Some(incoming) = &mut self.incoming {
-            let before = incoming.seen(Verdict::Going);
-            let taken = incoming.take_frame(body, |chunk| desk.take(board, chunk));
+            let before = incoming.ack(ReceiverStatus::Going);
+            let taken = incoming.receive(body, |chunk| desk.take(board, chunk));
             if taken.is_err() {
                 (desk.word.standing, desk.tells) = (Standing::Malformed, true);
             }
             // What has come before is sent again by one who waits for a word.
-            desk.tells |= incoming.seen(Verdict::Going) == before;
+            desk.tells |= incoming.ack(ReceiverStatus::Going) == before;
             self.untold = self.untold.saturating_add(1);
         }
         self.poll(board);
@@ -164,15 +164,18 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
     /// Whether the owner is to be told something now: a record is whole, a chunk lacks, or it has waited for long enough.
     #[must_use]
     pub fn tells(&self) -> bool {
-        let seen = self.incoming.as_ref().map(|it| it.seen(Verdict::Going));
+        let seen = self
+            .incoming
+            .as_ref()
+            .map(|it| it.ack(ReceiverStatus::Going));
         let lacks = seen.is_some_and(|seen| seen.beyond != 0);
         let is_due = !self.desk.is_short || lacks || self.untold >= TELLS_AFTER;
         self.desk.tells || self.untold > 0 && is_due
     }
 
     /// What the owner is told: which chunks have come, and the rest if that is news.
-    pub fn says(&mut self) -> Option<(Seen, Option<&Word>)> {
-        let seen = self.incoming.as_mut()?.seen(Verdict::Going);
+    pub fn says(&mut self) -> Option<(Ack, Option<&Word>)> {
+        let seen = self.incoming.as_mut()?.ack(ReceiverStatus::Going);
         self.untold = 0;
         let tells = core::mem::take(&mut self.desk.tells);
         Some((seen, Some(&self.desk.word).filter(|_| tells)))
@@ -187,7 +190,9 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         {
             send(&Body::Seen(seen));
             if let Some(word) = word {
-                send(&Body::Word(word.to_extended(extension, &mut [0; MAX_WORD])));
+                send(&Body::Word(
+                    word.to_extended(extension, &mut [0; MAX_REPLY]),
+                ));
             }
         }
     }
@@ -198,7 +203,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
             return;
         };
         let (slices, _) = bytes.as_chunks::<SLICE>();
-        let mut room = [0; MAX_WORD];
+        let mut room = [0; MAX_REPLY];
         // A block has few.
         for index in 0..slices.len().max(1) as u8 {
             let (number, bytes) = (*number, slices.get(usize::from(index)));
@@ -220,7 +225,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
     }
 
     /// The disk is done with a request. `key` is the stream's.
-    pub fn complete(&mut self, board: &mut impl Board, key: &Key, tag: Tag, well: bool) {
+    pub fn complete(&mut self, board: &mut impl Board, key: &StreamKey, tag: Tag, well: bool) {
         self.desk.complete(board, key, tag, well);
         self.poll(board);
     }
@@ -516,7 +521,7 @@ impl Desk {
         }
     }
 
-    fn complete(&mut self, board: &mut impl Board, key: &Key, tag: Tag, well: bool) {
+    fn complete(&mut self, board: &mut impl Board, key: &StreamKey, tag: Tag, well: bool) {
         let Some(entry) = self.order.complete(tag, well) else {
             return;
         };
@@ -589,7 +594,7 @@ impl Desk {
 }
 
 /// The blocks at `at` whose digests are not those that the owner sent, which lie behind them.
-fn differing_blocks(board: &mut impl Board, key: &Key, run: Run, at: usize) -> u16 {
+fn differing_blocks(board: &mut impl Board, key: &StreamKey, run: Run, at: usize) -> u16 {
     let read = run.bytes();
     let all = &*board.memory(at, read + read.div_ceil(BLOCK) * DIGEST);
     let (blocks, digests) = all.split_at(read);

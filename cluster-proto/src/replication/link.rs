@@ -6,7 +6,7 @@ use super::order::ENTRIES;
 use super::record::{EXTENDED, HEAD, Record};
 use super::{BLOCKS, Board};
 use crate::bulk::frame::Body;
-use crate::bulk::{Chunk, Outgoing, SHORT, Seen};
+use crate::bulk::{Ack, Chunk, SAFE_CHUNK, SendWindow};
 use crate::ids::{Incarnation, Micros, Span};
 
 /// Chunks that one turn makes, with their tags.
@@ -17,7 +17,7 @@ const LAST_CHUNK: u32 = 1 << 31;
 const ASK_EVERY: Span = Span::millis(10);
 /// The longest payload that goes with its head.
 const MAX_SHORT: usize = BLOCKS * super::record::DIGEST;
-const _: () = assert!(HEAD + MAX_SHORT <= SHORT);
+const _: () = assert!(HEAD + MAX_SHORT <= SAFE_CHUNK);
 
 /// What a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ struct Sending {
 /// The stream to a life of another replica's board.
 pub(super) struct Link<R> {
     pub to: Incarnation,
-    out: Outgoing<R>,
+    out: SendWindow<R>,
     sending: Option<Sending>,
     /// What is on its way, with the number of its first chunk.
     sent: Deque<(u32, Thing), { ENTRIES + BLOCKS }>,
@@ -56,7 +56,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
     pub fn new(ring: R, now: Micros, to: Incarnation, sizes: &[u64]) -> Self {
         let mut link = Self {
             to,
-            out: Outgoing::new(ring, now),
+            out: SendWindow::new(ring, now),
             sending: None,
             sent: Deque::new(),
             asked: now,
@@ -83,7 +83,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
 
     /// Whether all has come that was sent.
     pub fn is_all_seen(&self) -> bool {
-        self.out.is_all_seen()
+        self.out.is_all_acked()
     }
 
     /// Whether the next record may begin.
@@ -122,12 +122,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         mut budget: usize,
         send: &mut dyn FnMut(&Body<'_>),
     ) -> usize {
-        while budget > 0 && self.out.has_room() {
+        while budget > 0 && self.out.can_send() {
             let Some(sending) = &mut self.sending else {
                 break;
             };
             let head = if sending.has_begun { 0 } else { sending.length };
-            let rest = sending.left.min(self.out.length() - head);
+            let rest = sending.left.min(self.out.chunk_length() - head);
             let bytes: &[u8] = match rest {
                 0 => &[],
                 _ => board.memory(sending.at, rest),
@@ -165,7 +165,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
             budget -= 1;
         }
         if now.since(self.asked) >= ASK_EVERY
-            && let Some(last) = self.out.last().filter(|_| self.out.is_all_seen())
+            && let Some(last) = self.out.last().filter(|_| self.out.is_all_acked())
         {
             self.asked = now;
             self.out.frames(last).for_each(|body| send(&body));
@@ -174,8 +174,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
     }
 
     /// The other end has said which chunks have come.
-    pub fn hear(&mut self, now: Micros, seen: &Seen) {
-        self.out.hear(now, seen);
+    pub fn hear(&mut self, now: Micros, seen: &Ack) {
+        self.out.on_ack(now, seen);
     }
 
     /// The next thing of which all has come.
@@ -196,7 +196,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
 
     /// When it has to send again, or to ask.
     pub fn deadline(&self, asks: bool) -> Micros {
-        let ask_at = if asks && self.out.is_all_seen() {
+        let ask_at = if asks && self.out.is_all_acked() {
             self.asked.after(ASK_EVERY)
         } else {
             Micros(u64::MAX)

@@ -14,7 +14,7 @@ use super::sweep::Turn;
 use super::word::{Extension, Slice, Word};
 use super::{Board, Mark, PEERS, PIECE, Position, RING, Tag};
 use crate::bulk::Chunk;
-use crate::bulk::frame::{Body, Key, Name};
+use crate::bulk::frame::{Body, StreamId, StreamKey};
 use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
 use crate::manifest::MAX_DISKS;
 use crate::state::types::{Replica, SetChange};
@@ -22,7 +22,7 @@ use crate::state::types::{Replica, SetChange};
 pub use super::standing::{Known, Other, Others, Unfit};
 
 /// How frames leave: to which board, under which key.
-pub type Send<'a> = dyn FnMut(BoardId, &Key, &Body<'_>) + 'a;
+pub type Send<'a> = dyn FnMut(BoardId, &StreamKey, &Body<'_>) + 'a;
 
 /// What an entry of the order is.
 #[derive(Clone, Copy, Debug)]
@@ -342,7 +342,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// A stream begins to a board for which it was [wanted](Self::wants_link). No other has its key. `name` is random.
-    pub fn connect(&mut self, to: BoardId, (key, ring): (Key, R), now: Micros, name: u32) {
+    pub fn connect(&mut self, to: BoardId, (key, ring): (StreamKey, R), now: Micros, name: u32) {
         if let Some((at, life)) = self.wanted_link(to) {
             let link = Link::new(ring, now, life, &self.sizes);
             self.peers[at].stream = Some(Stream::new(to, link, key, name, now));
@@ -357,7 +357,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// A frame has come that claims to be an answer in the stream of that name.
-    pub fn receive(&mut self, now: Micros, name: Name, frame: &[u8]) {
+    pub fn receive(&mut self, now: Micros, name: StreamId, frame: &[u8]) {
         let stream = self.streams().find(|it| it.key.name() == name);
         if let Some((from, body)) = stream.and_then(|it| Some((it.board, it.key.read(frame)?))) {
             self.hear(now, from, &body);

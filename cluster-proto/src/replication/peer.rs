@@ -4,7 +4,7 @@ use super::link::Link;
 use super::word::{Extension, Word};
 use super::{Mark, Position};
 use crate::bulk::Chunk;
-use crate::bulk::frame::Key;
+use crate::bulk::frame::StreamKey;
 use crate::ids::{BoardId, Incarnation, Micros};
 
 /// How far a replica is brought up to date.
@@ -61,7 +61,7 @@ impl<R> Peer<R> {
 pub(super) struct Stream<R> {
     pub board: BoardId,
     pub link: Link<R>,
-    pub key: Key,
+    pub key: StreamKey,
     /// What the board has said last.
     pub word: Option<Word>,
     /// What followed that. A board of release `d9584c5` sends none.
@@ -100,7 +100,7 @@ pub(super) struct Stream<R> {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
-    pub fn new(board: BoardId, link: Link<R>, key: Key, name: u32, now: Micros) -> Self {
+    pub fn new(board: BoardId, link: Link<R>, key: StreamKey, name: u32, now: Micros) -> Self {
         Self {
             board,
             link,

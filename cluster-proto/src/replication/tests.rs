@@ -12,7 +12,7 @@ use super::record::Record;
 use super::word::{Extension, Standing, Tail, Word};
 use super::{BLOCK, Board, Mark, Operation, Position, RING, SECTOR, Tag, Verified};
 use crate::bulk::Chunk;
-use crate::bulk::frame::{Body, Key, MAX_WORD, Name, Secret};
+use crate::bulk::frame::{Body, MAX_REPLY, StreamId, StreamKey, StreamSecret};
 use crate::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MigrationId};
 use crate::state::types::{Replica, Replicas};
 
@@ -173,7 +173,7 @@ struct Pair {
     its: Disk,
     owner: Owner<Vec<Chunk>>,
     other: Follower<Vec<Chunk>>,
-    key: Key,
+    key: StreamKey,
     /// What is said of the sectors that come by a token.
     verdict: Option<(u32, Opinion)>,
 }
@@ -196,7 +196,7 @@ impl Pair {
             name: 6,
             has_failed: false,
         };
-        let name = Name {
+        let name = StreamId {
             guest: GuestId(0),
             epoch: Epoch(1),
             id: MigrationId::of_volumes(1, OTHER),
@@ -209,7 +209,7 @@ impl Pair {
             its: Disk::new(Self::SECTORS),
             owner: Owner::new(setup, &sizes, Micros(0)),
             other,
-            key: Secret::new(&[7; 32], 9).stream(Era::BLANK, name),
+            key: StreamSecret::new(&[7; 32], 9).stream(Era::BLANK, name),
             verdict: None,
         }
     }
@@ -245,7 +245,7 @@ impl Pair {
             if let Some((token, opinion)) = *verdict {
                 owner.approve(token, |_, _| opinion);
             }
-            let mut send = |_, _: &Key, body: &Body<'_>| other.take(its, body);
+            let mut send = |_, _: &StreamKey, body: &Body<'_>| other.take(its, body);
             owner.turn(now, &known, own, &mut send);
             for tag in std::mem::take(&mut own.ended) {
                 owner.complete(tag, true);
@@ -497,7 +497,7 @@ fn records_and_words_are_read_as_they_were_written() {
         saved: 6,
     };
     for extension in [None, Some(extension)] {
-        let mut room = [0; MAX_WORD];
+        let mut room = [0; MAX_REPLY];
         let sent = word.to_extended(extension, &mut room);
         assert_eq!(Word::from_extended(sent), Ok((word.clone(), extension)));
         assert_eq!(sent == bytes, extension.is_none());
@@ -524,7 +524,7 @@ fn what_is_no_record_is_refused() {
 
 #[test]
 fn a_board_follows_only_newer_streams_that_are_meant_for_it() {
-    let name = |count, to| Name {
+    let name = |count, to| StreamId {
         guest: GuestId(0),
         epoch: Epoch(1),
         id: MigrationId::of_volumes(count, to),

@@ -2,7 +2,7 @@
 
 use super::order::Run;
 use super::{COMPARES, Mark, Position};
-use crate::bulk::frame::MAX_WORD;
+use crate::bulk::frame::MAX_REPLY;
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, whole};
 
 choice! {
@@ -114,7 +114,7 @@ pub const SLICE: usize = 256;
 const SLICE_KIND: u8 = 0xff;
 /// Bytes before those of a slice.
 const SLICE_HEAD: usize = 10;
-const _: () = assert!(SLICE_HEAD + SLICE <= MAX_WORD);
+const _: () = assert!(SLICE_HEAD + SLICE <= MAX_REPLY);
 
 /// A part of the sectors that the owner has [asked for](super::record::Record::Fetch).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub struct Slice<'a> {
 
 impl<'a> Slice<'a> {
     /// As it is sent, in `room`.
-    pub fn to_bytes<'r>(&self, room: &'r mut [u8; MAX_WORD]) -> &'r [u8] {
+    pub fn to_bytes<'r>(&self, room: &'r mut [u8; MAX_REPLY]) -> &'r [u8] {
         let bytes = self.bytes.map_or(&[][..], |it| it);
         (room[0], room[1]) = (SLICE_KIND, self.index);
         room[2..SLICE_HEAD].copy_from_slice(&self.number.to_le_bytes());
@@ -158,7 +158,7 @@ impl<'a> Slice<'a> {
 
 /// Bytes of a word.
 pub const WORD: usize = 1 + 16 + Mark::BYTES + 8 + 4 + 14 + COMPARES * 10;
-const _: () = assert!(WORD <= MAX_WORD);
+const _: () = assert!(WORD <= MAX_REPLY);
 
 impl Word {
     /// Before anything has come.
@@ -197,7 +197,7 @@ impl Word {
     pub fn to_extended<'r>(
         &self,
         extension: Option<Extension>,
-        room: &'r mut [u8; MAX_WORD],
+        room: &'r mut [u8; MAX_REPLY],
     ) -> &'r [u8] {
         let mut to = Writer::new(room);
         let fits = to.put(&self.to_bytes());

@@ -17,7 +17,7 @@ record! {
     ///
     /// Of a volume that a tool reads it is the first chunk, from the one on that was asked for, that holds anything but zeros; or none, behind the last of them.
     #[derive(Copy)]
-    Gathered {
+    ChunkProgress {
         /// Which one came last.
         chunk: u32,
         /// Its pieces that have not come, a bit each; or those that hold anything.
@@ -27,7 +27,7 @@ record! {
     }
 }
 
-impl Gathered {
+impl ChunkProgress {
     /// Before the first chunk, or behind the last.
     pub const NONE: Self = Self {
         chunk: u32::MAX,
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn a_chunk_is_gathered_in_any_order_and_once() {
-        let mut gathered = Gathered::NONE;
+        let mut gathered = ChunkProgress::NONE;
         for piece in (0..64).rev() {
             assert!(!gathered.is_whole());
             let place = usize::from(piece) * CHUNK_PIECE;
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn no_chunk_is_beyond_all() {
-        let mut gathered = Gathered::NONE;
+        let mut gathered = ChunkProgress::NONE;
         assert_eq!(gathered.take(u32::MAX, 0), None);
     }
 }

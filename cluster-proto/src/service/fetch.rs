@@ -67,7 +67,7 @@ impl Fetch {
             heard_at: now,
             sum: Sha256::new(),
         };
-        fetch.open();
+        fetch.open_window();
         fetch
     }
 
@@ -79,12 +79,12 @@ impl Fetch {
 
     /// How many bytes of it are here and in order.
     #[must_use]
-    pub fn have(&self) -> u32 {
+    pub fn received(&self) -> u32 {
         (self.first.saturating_mul(PIECE as u32)).min(self.length)
     }
 
     /// Goes on with another source.
-    pub fn turn(&mut self, now: Micros) {
+    pub fn switch_source(&mut self, now: Micros) {
         (self.asked_at, self.heard_at) = (None, now);
     }
 
@@ -103,7 +103,7 @@ impl Fetch {
 
     /// Whether it is to ask again now, for what it has asked for in vain.
     #[must_use]
-    pub fn asks_again(&self, now: Micros) -> bool {
+    pub fn is_retry_due(&self, now: Micros) -> bool {
         let is_late = |at| now.since(at) >= RETRY;
         self.missing != 0 && self.asked_at.is_some_and(is_late)
     }
@@ -130,27 +130,27 @@ impl Fetch {
         now: Micros,
         store: &mut impl Store,
     ) -> State {
-        let place = number.wrapping_sub(self.first);
+        let index = number.wrapping_sub(self.first);
         let range = piece_range(number, self.length);
-        let Some((from, length)) = range.filter(|_| place < WINDOW) else {
+        let Some((from, length)) = range.filter(|_| index < WINDOW) else {
             return State::Going;
         };
-        if length != bytes.len() || self.missing >> place & 1 == 0 {
+        if length != bytes.len() || self.missing >> index & 1 == 0 {
             return State::Going;
         }
         store.write(&self.digest, from, bytes);
-        self.missing &= !(1 << place);
+        self.missing &= !(1 << index);
         self.heard_at = now;
         if self.missing != 0 {
             // While pieces come, nothing is asked for twice.
             self.asked_at = Some(now);
             return State::Going;
         }
-        self.close(store)
+        self.finish_window(store)
     }
 
     /// The window is complete: its bytes go into the sum, and the next one is opened.
-    fn close(&mut self, store: &mut impl Store) -> State {
+    fn finish_window(&mut self, store: &mut impl Store) -> State {
         let mut bytes = [0; PIECE];
         for number in self.first..self.first.saturating_add(WINDOW) {
             let Some((from, length)) = piece_range(number, self.length) else {
@@ -164,7 +164,7 @@ impl Fetch {
         }
         self.first += WINDOW;
         self.asked_at = None;
-        self.open();
+        self.open_window();
         if self.missing != 0 {
             return State::Going;
         }
@@ -177,7 +177,7 @@ impl Fetch {
     }
 
     /// All pieces of the window are to come.
-    fn open(&mut self) {
+    fn open_window(&mut self) {
         let left = pieces(self.length).saturating_sub(self.first).min(WINDOW);
         self.missing = ((1u32 << left) - 1) as u16;
     }
@@ -212,11 +212,11 @@ mod tests {
     fn it_is_known_when_something_was_asked_for_in_vain() {
         let (source, digest) = image(3 * PIECE);
         let mut fetch = Fetch::new(digest, source.len() as u32, Micros(0));
-        assert!(!fetch.asks_again(RETRY_AT), "it has not asked yet");
+        assert!(!fetch.is_retry_due(RETRY_AT), "it has not asked yet");
         assert!(fetch.ask(Micros(0)).is_some());
-        assert!(!fetch.asks_again(Micros(1)) && fetch.asks_again(RETRY_AT));
-        fetch.turn(RETRY_AT);
-        assert!(!fetch.asks_again(RETRY_AT), "it has another source");
+        assert!(!fetch.is_retry_due(Micros(1)) && fetch.is_retry_due(RETRY_AT));
+        fetch.switch_source(RETRY_AT);
+        assert!(!fetch.is_retry_due(RETRY_AT), "it has another source");
     }
 
     /// Pulls `source` through a network that loses what `lost` says, delivers backwards, and doubles everything.
@@ -313,7 +313,7 @@ mod tests {
         assert!(fetch.ask(Micros(RETRY.0)).is_some());
         assert!(!fetch.is_stuck(Micros(TIMEOUT.0 - 1)));
         assert!(fetch.is_stuck(Micros(TIMEOUT.0)));
-        fetch.turn(Micros(TIMEOUT.0));
+        fetch.switch_source(Micros(TIMEOUT.0));
         assert!(!fetch.is_stuck(Micros(TIMEOUT.0)));
         assert!(
             fetch.ask(Micros(TIMEOUT.0)).is_some(),

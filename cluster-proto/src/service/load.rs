@@ -1,7 +1,7 @@
 //! How busy a board and its guests are. `docs/load.md` says what the numbers mean.
 //!
 //! - [`Totals`] are what a board has counted since it began; it is asked for them again and again, and [`BoardLoad::between`] works out what was so in between.
-//! - [`BoardLoad`] is that, small enough to be sent to the leader all the time. [`Courses`] are the last minutes of it, for people.
+//! - [`BoardLoad`] is that, small enough to be sent to the leader all the time. [`LoadHistories`] are the last minutes of it, for people.
 //! - [`Counts`] are what was counted of a board or a guest, all of it, for who keeps books.
 
 use heapless::Vec;
@@ -16,7 +16,7 @@ pub const PERIOD: Span = Span::millis(3_000);
 pub const STALE: Span = Span(3 * PERIOD.0);
 /// So many periods are kept, for people to see.
 pub const POINTS: usize = 60;
-/// A point of a [`Course`] counts the processor in parts of a core; so many are one.
+/// A point of a [`LoadHistory`] counts the processor in parts of a core; so many are one.
 pub const PARTS: u32 = 32;
 /// Reasons for which frames are dropped, at most.
 pub const REASONS: usize = 24;
@@ -123,7 +123,7 @@ impl BoardLoad {
 
 record! {
     /// What was used of the cores over the last periods, the newest last, each in [`PARTS`] of a core; the largest number is that or more.
-    Course {
+    LoadHistory {
         /// By which guest; none: by all, and the board itself.
         guest: Option<GuestId>,
         /// Period by period.
@@ -132,13 +132,13 @@ record! {
 }
 
 /// Those of a board and its guests.
-pub type Courses = Vec<Course, { BOARD_GUESTS + 1 }>;
+pub type LoadHistories = Vec<LoadHistory, { BOARD_GUESTS + 1 }>;
 
 /// The most that they take up, encoded, bytes.
-pub const MAX_COURSES: usize = 2 + (BOARD_GUESTS + 1) * (1 + 2 + 2 + POINTS);
+pub const MAX_HISTORIES: usize = 2 + (BOARD_GUESTS + 1) * (1 + 2 + 2 + POINTS);
 
 /// Takes a period into the courses. Who is not there any more has none.
-pub fn follow(courses: &mut Courses, load: &BoardLoad) {
+pub fn record_period(courses: &mut LoadHistories, load: &BoardLoad) {
     let now = |guest: Option<GuestId>| match guest {
         None => Some(load.used),
         Some(guest) => load.guest(guest).map(|it| it.used),
@@ -149,7 +149,7 @@ pub fn follow(courses: &mut Courses, load: &BoardLoad) {
         if !courses.iter().any(|course| course.guest == guest) {
             let points = Vec::new();
             // There is one for each guest of a board, and one more.
-            let _ = courses.push(Course { guest, points });
+            let _ = courses.push(LoadHistory { guest, points });
         }
     }
     for course in courses {
@@ -252,23 +252,23 @@ mod tests {
 
     #[test]
     fn a_course_goes_back_so_far_and_ends_with_its_guest() {
-        let mut courses = Courses::new();
+        let mut courses = LoadHistories::new();
         let mut load = BoardLoad::between(
             &totals(0, &[]),
             &totals(0, &[(WEB, 1_000, 0)]),
             Span::millis(1_000),
         );
-        follow(&mut courses, &load);
+        record_period(&mut courses, &load);
         load.guests[0].used = 500;
         for _ in 0..POINTS {
-            follow(&mut courses, &load);
+            record_period(&mut courses, &load);
         }
         assert_eq!(courses.len(), 2);
         assert_eq!(courses[0].points[..], [64; POINTS]);
         assert_eq!(courses[1].points[..], [16; POINTS]);
         load.guests[0].guest = JOB;
         load.used = u16::MAX;
-        follow(&mut courses, &load);
+        record_period(&mut courses, &load);
         assert_eq!(courses.len(), 2);
         assert_eq!(
             (courses[1].guest, &courses[1].points[..]),

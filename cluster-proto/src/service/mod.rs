@@ -1,4 +1,4 @@
-//! What boards and tools tell one another beside the protocol: images, piece by piece, guests' consoles, how moves go ([`progress`]), and [`checkpoints`], what passes guests' network cards ([`cards`]), how busy boards and guests are ([`load`]), how warm boards are ([`health`]), which guests sleep or are [`silent`], whose disks are full ([`overlays`]), which [`volumes`] there are, which image a board runs and which one its [`card`] is to have, and how late it is ([`time`]).
+//! What boards and tools tell one another beside the protocol: images, piece by piece, guests' consoles, how moves go ([`progress`]), and [`checkpoints`], what passes guests' network cards ([`cards`]), how busy boards and guests are ([`load`]), how warm boards are ([`health`]), which guests sleep or are [`silent`], whose disks are full ([`overlays`]), which [`volumes`] there are, which image a board runs and which one its [`sd_card`] is to have, and how late it is ([`time`]).
 //!
 //! None of it decides anything about the cluster. It travels as service messages ([`crate::node::Effect::Parcel`]) in the protocol's own frames, so whoever sends
 //! is authenticated, and nothing here is believed of a stranger. Nothing here is relied on to arrive: who wants something asks again.
@@ -13,8 +13,6 @@
 
 pub mod alerts;
 pub mod balancing;
-pub mod card;
-pub mod cards;
 pub mod checkpoints;
 mod codec;
 pub mod contents;
@@ -24,8 +22,10 @@ pub mod health;
 pub mod input;
 pub mod load;
 pub mod log;
+pub mod nics;
 pub mod overlays;
 pub mod progress;
+pub mod sd_card;
 pub mod seal;
 pub mod silent;
 #[cfg(test)]
@@ -39,10 +39,10 @@ use crate::replication::comparison::Comparison;
 use crate::state::types::Digest;
 use crate::wire::codec::choice;
 use crate::wire::frame::{HEADER, MAX_BODY, is_service_message};
-use card::{CardState, CardStep};
 use contents::CHUNK_PIECE;
 use health::BoardHealth;
 use progress::Progress;
+use sd_card::{CardState, CardStep};
 use seal::Seal;
 use time::TimeOfDay;
 use volumes::VolumeState;
@@ -54,7 +54,7 @@ pub const WINDOW: u32 = 16;
 /// The longest image, bytes.
 pub const IMAGE_MAX: u32 = 1 << 30;
 /// Why a board could not start a guest, as its console says it; what is longer is cut.
-pub type Unstarted = heapless::String<240>;
+pub type StartError = heapless::String<240>;
 /// Bytes of a console in one service message.
 pub const CONSOLE_BYTES: usize = 1_024;
 
@@ -69,7 +69,7 @@ const _: () = assert!(WINDOW <= u16::BITS && GUESTS <= u64::BITS as usize);
 
 choice! {
     /// Why a board does not take an image.
-    Unwanted {
+    ImageRefusal {
         /// It has no memory for it.
         NoRoom = 0,
         /// It is empty, or longer than [`IMAGE_MAX`].
@@ -85,7 +85,7 @@ choice! {
 
 choice! {
     /// Why a board does not save a guest.
-    Unsaved {
+    SaveRefusal {
         /// It does not run there, in that epoch; or it has left.
         NotHere = 0,
         /// It is being moved or saved, or too many others are; again later.
@@ -108,7 +108,7 @@ const ASK: u8 = 0;
 
 /// Whether a frame that has just come looks to ask for pieces of an image.
 #[must_use]
-pub fn is_ask(frame: &[u8]) -> bool {
+pub fn is_image_request(frame: &[u8]) -> bool {
     is_service_message(frame) && frame.get(HEADER) == Some(&ASK)
 }
 
@@ -157,7 +157,7 @@ pub enum ServiceMessage<'a> {
         /// Which.
         digest: Digest,
         /// Why.
-        why: Unwanted,
+        why: ImageRefusal,
     },
     /// From a tool: what did the guest's console say from this position on?
     Listen {
@@ -215,7 +215,7 @@ pub enum ServiceMessage<'a> {
         /// The name that the tool chose.
         id: MigrationId,
         /// Why.
-        why: Unsaved,
+        why: SaveRefusal,
     },
     /// How late it is, told unasked, or to who [asks](Self::AskTime). Known since version 6, as the question.
     Time {
@@ -245,7 +245,7 @@ pub enum ServiceMessage<'a> {
     Counted {
         /// Which guest's.
         guest: GuestId,
-        /// Its [`Cards`](cards::Cards), encoded; nothing if it does not run on this board.
+        /// Its [`GuestNicCounters`](cards::GuestNicCounters), encoded; nothing if it does not run on this board.
         cards: &'a [u8],
     },
     /// From a tool: which guests sleep on this board? Known since version 6, as all that follow.
@@ -345,7 +345,7 @@ pub enum ServiceMessage<'a> {
     },
     /// From a tool: something is to be done with a volume. Repeated, it asks how that goes.
     Volume {
-        /// A [`VolumeOrder`](volumes::VolumeOrder), encoded.
+        /// A [`VolumeRequest`](volumes::VolumeRequest), encoded.
         order: &'a [u8],
     },
     /// Answers [`Volume`](Self::Volume), and [`Contents`](Self::Contents) that ask for it.

@@ -26,7 +26,7 @@ impl Seal {
     };
 
     /// Makes a cipher of the bytes that stand at `from` on, or makes them readable again.
-    pub fn turn(&self, key: &FrameKey, from: u32, bytes: &mut [u8]) {
+    pub fn apply_cipher(&self, key: &FrameKey, from: u32, bytes: &mut [u8]) {
         let mut cipher = XChaCha20::new(&card_key(&key.key).into(), &self.nonce.into());
         cipher.seek(from);
         cipher.apply_keystream(bytes);
@@ -45,14 +45,14 @@ mod tests {
             nonce: [9; 24],
         };
         let mut bytes = [1; 1000];
-        seal.turn(&key, 0, &mut bytes);
+        seal.apply_cipher(&key, 0, &mut bytes);
         assert_ne!(bytes[..16], [1; 16]);
         assert_ne!(bytes[..16], bytes[64..80]);
         let mut other = bytes;
-        seal.turn(&FrameKey::new([8; 32], "home"), 0, &mut other);
+        seal.apply_cipher(&FrameKey::new([8; 32], "home"), 0, &mut other);
         assert_ne!(other[..16], [1; 16]);
         for (n, part) in bytes.chunks_mut(300).enumerate() {
-            seal.turn(&key, n as u32 * 300, part);
+            seal.apply_cipher(&key, n as u32 * 300, part);
         }
         assert_eq!(bytes, [1; 1000]);
     }

@@ -31,7 +31,7 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
         },
         ServiceMessage::Refuse {
             digest: DIGEST,
-            why: Unwanted::Busy
+            why: ImageRefusal::Busy
         },
         ServiceMessage::Listen { guest, from: 99 },
         ServiceMessage::Said {
@@ -65,7 +65,7 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
         ServiceMessage::NotSaved {
             guest,
             id: MigrationId::of_file(9),
-            why: Unsaved::Busy
+            why: SaveRefusal::Busy
         },
         ServiceMessage::Time { time: None },
         ServiceMessage::Time {
@@ -100,7 +100,7 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
         ServiceMessage::Volume { order: &[2] },
         ServiceMessage::VolumeIs {
             id: 1 << 63,
-            state: volumes::VolumeState::refused(volumes::VolumeTrouble::Disk)
+            state: volumes::VolumeState::refused(volumes::VolumeError::Disk)
         },
         ServiceMessage::Contents {
             id: 1,
@@ -203,7 +203,7 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
                 on_trial: false,
                 busy: true,
                 checked: 65_536,
-                trouble: card::Trouble::Disk,
+                trouble: sd_card::Trouble::Disk,
             }
         },
     ]
@@ -238,7 +238,7 @@ fn the_largest_fit_a_frame() {
 
 #[test]
 fn the_counters_of_all_cards_have_room() {
-    let card = cards::CardCounts {
+    let card = nics::NicCounters {
         mac: [2; 6],
         sent: u64::MAX,
         received: 1,
@@ -252,11 +252,15 @@ fn the_counters_of_all_cards_have_room() {
         tag: 10,
         unread: 9,
     };
-    let all: cards::Cards = core::iter::repeat_n(card, crate::manifest::MAX_NICS).collect();
-    let mut room = [0; cards::MAX_CARDS];
+    let all: nics::GuestNicCounters =
+        core::iter::repeat_n(card, crate::manifest::MAX_NICS).collect();
+    let mut room = [0; nics::MAX_NIC_COUNTERS];
     let mut to = Writer::new(&mut room);
     assert!(all.put(&mut to).is_ok());
-    assert_eq!(cards::Cards::get(&mut Reader::new(to.bytes())), Ok(all));
+    assert_eq!(
+        nics::GuestNicCounters::get(&mut Reader::new(to.bytes())),
+        Ok(all)
+    );
 }
 
 #[test]
@@ -309,14 +313,14 @@ fn as_many_volumes_as_are_told_at_once_have_room() {
 
 #[test]
 fn as_many_copies_as_can_be_brought_up_to_date_have_room() {
-    let renewal = volumes::Renewal {
+    let renewal = volumes::ResyncProgress {
         guest: GuestId(7),
         done: 999,
         left_s: u32::MAX,
     };
-    let all: volumes::Renewals =
+    let all: volumes::Resyncs =
         core::iter::repeat_n(renewal, crate::limits::BOARD_REPLICAS).collect();
-    fills(&all, volumes::MAX_RENEWALS);
+    fills(&all, volumes::MAX_RESYNCS);
 }
 
 /// Whether the most that there can be of something takes up `most` bytes, and is read.
@@ -347,10 +351,10 @@ fn what_a_full_board_tells_of_its_load_has_room() {
             .collect(),
     };
     fills(&load, MAX_LOAD);
-    let mut courses = Courses::new();
-    (0..2 * POINTS).for_each(|_| follow(&mut courses, &load));
+    let mut courses = LoadHistories::new();
+    (0..2 * POINTS).for_each(|_| record_period(&mut courses, &load));
     // The board's own has no guest's number.
-    fills(&courses, MAX_COURSES - 2);
+    fills(&courses, MAX_HISTORIES - 2);
     let counts = Counts {
         used_us: u64::MAX,
         waited_us: 1,
@@ -436,10 +440,10 @@ fn a_frame_that_asks_for_an_image_is_told_from_others() {
         let mut body = Writer::new(&mut frame[HEADER..]);
         message.put(&mut body).expect("room");
         assert_eq!(
-            is_ask(&frame),
+            is_image_request(&frame),
             matches!(message, ServiceMessage::Ask { .. })
         );
         frame[3] += 1;
-        assert!(!is_ask(&frame));
+        assert!(!is_image_request(&frame));
     }
 }

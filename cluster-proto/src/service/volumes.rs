@@ -2,7 +2,7 @@
 
 use heapless::Vec;
 
-use super::contents::Gathered;
+use super::contents::ChunkProgress;
 use crate::ids::GuestId;
 use crate::limits::BOARD_REPLICAS;
 use crate::manifest::MAX_DISKS;
@@ -17,7 +17,7 @@ const NAME: usize = 2 + crate::manifest::Name::MAX_BYTES;
 pub const MAX_BYTES: usize = 4 + 4 + 1 + 2 + VOLUMES_AT_ONCE * (NAME + 4 + 3 + 4);
 
 /// The most that an order takes up, encoded, bytes.
-pub const MAX_ORDER: usize = 8 + 1 + NAME + 4 + 2 + MAX_DISKS * NAME;
+pub const MAX_REQUEST: usize = 8 + 1 + NAME + 4 + 2 + MAX_DISKS * NAME;
 
 record! {
     /// A volume.
@@ -86,7 +86,7 @@ impl VolumeTask {
 
 record! {
     /// An order to a board's disk.
-    VolumeOrder {
+    VolumeRequest {
         /// A random number. A board carries the order out once, however often it comes.
         id: u64,
         /// What to do.
@@ -102,7 +102,7 @@ record! {
 
 choice! {
     /// Why a board does not carry an order out.
-    VolumeTrouble {
+    VolumeError {
         /// It does, or has.
         None = 0,
         /// It has no disk with volumes, or one that can only be read.
@@ -132,9 +132,9 @@ record! {
         /// So much is done, in thousandths.
         done: u16,
         /// Why it is not carried out.
-        trouble: VolumeTrouble,
+        trouble: VolumeError,
         /// What has come of what the volume is to hold, while the board waits for that; or what can be had of one that is read.
-        gathered: Option<Gathered>,
+        gathered: Option<ChunkProgress>,
     }
 }
 
@@ -144,7 +144,7 @@ impl VolumeState {
 
     /// That of a board that does not carry it out.
     #[must_use]
-    pub const fn refused(trouble: VolumeTrouble) -> Self {
+    pub const fn refused(trouble: VolumeError) -> Self {
         Self {
             done: 0,
             trouble,
@@ -155,7 +155,7 @@ impl VolumeState {
 
 record! {
     /// The other copy of a guest's volumes, while it is brought up to date.
-    Renewal {
+    ResyncProgress {
         /// Whose.
         guest: GuestId,
         /// How much of it is, in thousandths.
@@ -166,7 +166,7 @@ record! {
 }
 
 /// Those of a board's guests.
-pub type Renewals = Vec<Renewal, BOARD_REPLICAS>;
+pub type Resyncs = Vec<ResyncProgress, BOARD_REPLICAS>;
 
 /// The most that they take up, encoded, bytes.
-pub const MAX_RENEWALS: usize = 2 + BOARD_REPLICAS * (2 + 2 + 4);
+pub const MAX_RESYNCS: usize = 2 + BOARD_REPLICAS * (2 + 2 + 4);

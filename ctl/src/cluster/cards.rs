@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::cards::{CardCounts, Cards};
+use cluster_proto::service::nics::{GuestNicCounters, NicCounters};
 use cluster_proto::wire::codec::{Reader, Wire as _};
 use hearth_common::report::Failure;
 use hearth_pack::written;
@@ -47,7 +47,7 @@ pub fn ask(session: &mut Session, look: &Look, guest: GuestId) -> Result<Vec<Car
         &ServiceMessage::AskCards { guest },
         |message| match message {
             ServiceMessage::Counted { guest: of, cards } if of == guest => {
-                Some(Cards::get(&mut Reader::new(cards)).unwrap_or_default())
+                Some(GuestNicCounters::get(&mut Reader::new(cards)).unwrap_or_default())
             }
             _ => None,
         },
@@ -56,7 +56,7 @@ pub fn ask(session: &mut Session, look: &Look, guest: GuestId) -> Result<Vec<Car
 }
 
 impl Card {
-    fn of(seen: &CardCounts) -> Self {
+    fn of(seen: &NicCounters) -> Self {
         let last = written(&seen.refused);
         let by_source = |frames, why, key| Dropped {
             frames,
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn what_was_dropped_is_told_with_the_key_that_allows_it() {
-        let quiet = CardCounts {
+        let quiet = NicCounters {
             mac: [2, 0, 0x5e, 0x10, 0x20, 0x31],
             sent: 9,
             received: 8,
@@ -152,7 +152,7 @@ mod tests {
             unread: 7,
         };
         assert_eq!(Card::of(&quiet).notes().count(), 0);
-        let refused = CardCounts {
+        let refused = NicCounters {
             source: 1204,
             refused: [2, 0x42, 0xac, 0x11, 0, 2],
             storm: 1,

@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::load::{BoardLoad, Courses};
+use cluster_proto::service::load::{BoardLoad, LoadHistories};
 use cluster_proto::wire::codec::whole;
 use hearth_common::report::Failure;
 
@@ -49,7 +49,7 @@ pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<(BoardId, Board
 ///
 /// # Errors
 /// The way there is broken.
-pub fn ask_courses(session: &mut Session, board: BoardId) -> Result<Courses, Failure> {
+pub fn ask_courses(session: &mut Session, board: BoardId) -> Result<LoadHistories, Failure> {
     let told = session.told(
         board,
         &ServiceMessage::AskCourses {},

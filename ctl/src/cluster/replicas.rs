@@ -4,7 +4,7 @@ use std::fmt;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::volumes::{Renewal, Renewals};
+use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
 use cluster_proto::state::types::{
     self, Phase, Reason, ReplicaObstacle, ReplicaRules, VolumeKind, Wanted,
 };
@@ -148,8 +148,8 @@ pub fn renewing(
             let ServiceMessage::Renewals { renewals } = message else {
                 return None;
             };
-            let renewals = whole::<Renewals>(renewals).ok()?;
-            let shown = |it: &Renewal| Renewing {
+            let renewals = whole::<Resyncs>(renewals).ok()?;
+            let shown = |it: &ResyncProgress| Renewing {
                 percent: it.done / 10,
                 seconds_left: it.left_s,
             };

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_proto::bulk::Refusal;
-use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
 use cluster_proto::state::types::{EventKind, Operation, Origin, Outcome, Phase, Reason, Wanted};
 use el2_hyp::volume::table::UNIT_SECTORS;
@@ -222,7 +222,7 @@ impl Target<'_> {
         &self,
         session: &mut Session,
         mut disks: Vec<Disk>,
-    ) -> Result<(String, Name), Failure> {
+    ) -> Result<(String, StreamId), Failure> {
         let (id, guest) = (self.id, &self.arguments.guest);
         loop {
             let (board, stream) = give_owner(session, id, self.contents, self.to)?;
@@ -247,7 +247,7 @@ impl Target<'_> {
     fn send(
         &self,
         session: &mut Session,
-        (board, stream): (BoardId, Name),
+        (board, stream): (BoardId, StreamId),
         disks: &[Disk],
     ) -> Result<(), Fails> {
         let record = (self.arguments.from.as_path(), self.contents.bytes);
@@ -349,7 +349,7 @@ fn give_owner(
     guest: GuestId,
     contents: &Contents,
     to: Option<BoardId>,
-) -> Result<(BoardId, Name), Failure> {
+) -> Result<(BoardId, StreamId), Failure> {
     let random = secret::random_number().map_err(Failure::Trouble)?;
     let id = MigrationId::of_file(random);
     let class = class(&contents.header);
@@ -373,7 +373,7 @@ fn give_owner(
             && known.origin == (Origin::Restored { id })
         {
             let epoch = Epoch(look.ledger.epoch(guest).0 - 1);
-            return Ok((known.owner, Name { guest, epoch, id }));
+            return Ok((known.owner, StreamId { guest, epoch, id }));
         }
         if begun.elapsed() > RUN_TIMEOUT {
             return Err(Failure::Trouble(
@@ -384,12 +384,12 @@ fn give_owner(
 }
 
 /// Whether the guest is in the epoch for which this stream brings it.
-fn is_in_epoch(look: &Look, stream: Name) -> bool {
+fn is_in_epoch(look: &Look, stream: StreamId) -> bool {
     look.ledger.epoch(stream.guest).0 == stream.epoch.0 + 1
 }
 
 /// Whether the cluster state says that what this stream has brought runs.
-fn has_started(session: &mut Session, stream: Name) -> bool {
+fn has_started(session: &mut Session, stream: StreamId) -> bool {
     session.look().is_ok_and(|look| {
         let guest = look.ledger.guest(stream.guest);
         is_in_epoch(&look, stream) && guest.is_some_and(|guest| guest.phase == Phase::Running)
@@ -400,7 +400,7 @@ fn has_started(session: &mut Session, stream: Name) -> bool {
 fn until_it_runs(
     session: &mut Session,
     id: GuestId,
-    stream: Name,
+    stream: StreamId,
     interrupt: &Interrupt,
 ) -> Result<(), Fails> {
     let begun = Instant::now();
@@ -441,7 +441,7 @@ fn called_off(guest: &str) -> Failure {
 fn give_up(
     session: &mut Session,
     (name, guest): (&str, GuestId),
-    stream: Name,
+    stream: StreamId,
     board: &str,
     why: Fails,
 ) -> Failure {

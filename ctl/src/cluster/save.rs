@@ -4,10 +4,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name};
-use cluster_proto::bulk::{Chunk, Incoming, MAX_RING, Refusal, Saved, Verdict};
+use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamId, StreamKey};
+use cluster_proto::bulk::{Chunk, MAX_RING, ReceiveWindow, ReceiverStatus, Refusal, SaveSummary};
 use cluster_proto::ids::{BoardId, MigrationId};
-use cluster_proto::service::{ServiceMessage, Unsaved};
+use cluster_proto::service::{SaveRefusal, ServiceMessage};
 use cluster_proto::state::types::Phase;
 use el2_hyp::record::MAX_SECTION;
 use hearth_common::interrupt::Interrupt;
@@ -100,7 +100,7 @@ struct Record {
     section: Vec<u8>,
     is_over: bool,
     draft: Draft,
-    told: Option<Saved>,
+    told: Option<SaveSummary>,
 }
 
 impl Record {
@@ -108,7 +108,7 @@ impl Record {
     fn take(&mut self, chunk: &[u8]) -> Result<(), Failure> {
         let wrong = |why: String| Failure::Trouble(format!("what the board sends is wrong: {why}"));
         if self.is_over {
-            let told = Saved::from_bytes(chunk).filter(|_| self.told.is_none());
+            let told = SaveSummary::from_bytes(chunk).filter(|_| self.told.is_none());
             self.told = Some(told.ok_or_else(|| wrong("something follows its end".into()))?);
             return Ok(());
         }
@@ -131,9 +131,9 @@ struct Saving<'a> {
     session: &'a mut Session,
     guest: &'a str,
     board: BoardId,
-    name: Name,
-    key: Key,
-    into: Incoming<Vec<Chunk>>,
+    name: StreamId,
+    key: StreamKey,
+    into: ReceiveWindow<Vec<Chunk>>,
     record: Record,
     begun: Instant,
     heard: Instant,
@@ -146,7 +146,7 @@ struct Saving<'a> {
 
 /// How it ended, if nothing went wrong.
 enum End {
-    Saved(Saved),
+    Saved(SaveSummary),
     CalledOff,
 }
 
@@ -182,7 +182,7 @@ fn save(session: &mut Session, arguments: &Arguments) -> Result<Attempt<Answer>,
 fn save_to(
     session: &mut Session,
     look: &Look,
-    (board, name, aside): (BoardId, Name, Option<&Aside>),
+    (board, name, aside): (BoardId, StreamId, Option<&Aside>),
     (draft, path): (Draft, PathBuf),
     interrupt: &Interrupt,
 ) -> Result<Answer, Failure> {
@@ -202,7 +202,7 @@ fn save_to(
         board,
         name,
         key,
-        into: Incoming::new(vec![Chunk::EMPTY; MAX_RING]),
+        into: ReceiveWindow::new(vec![Chunk::EMPTY; MAX_RING]),
         record,
         begun: now,
         heard: now,
@@ -212,9 +212,9 @@ fn save_to(
     };
     let end = saving.go(interrupt);
     let (last, end) = match end {
-        Ok(End::Saved(saved)) => (Verdict::Whole, Ok(Some(saved))),
-        Ok(End::CalledOff) => (Verdict::Refused(Refusal::CalledOff), Ok(None)),
-        Err(failure) => (Verdict::Refused(Refusal::CalledOff), Err(failure)),
+        Ok(End::Saved(saved)) => (ReceiverStatus::Whole, Ok(Some(saved))),
+        Ok(End::CalledOff) => (ReceiverStatus::Refused(Refusal::CalledOff), Ok(None)),
+        Err(failure) => (ReceiverStatus::Refused(Refusal::CalledOff), Err(failure)),
     };
     saving.bid_farewell(last);
     let Some(saved) = end? else {
@@ -255,7 +255,7 @@ fn save_to(
 }
 
 /// Where the guest runs, and the name of its stream.
-fn find(look: &Look, name: &str) -> Result<(BoardId, Name), Failure> {
+fn find(look: &Look, name: &str) -> Result<(BoardId, StreamId), Failure> {
     let id = look.guest_called(name)?;
     let guest = look.ledger.guest(id);
     let Some(guest) = guest.filter(|guest| guest.phase == Phase::Running) else {
@@ -266,7 +266,7 @@ fn find(look: &Look, name: &str) -> Result<(BoardId, Name), Failure> {
         )));
     };
     let random = secret::random_number().map_err(Failure::Trouble)?;
-    let stream = Name {
+    let stream = StreamId {
         guest: id,
         epoch: look.ledger.epoch(id),
         id: MigrationId::of_file(random),
@@ -291,7 +291,7 @@ impl Saving<'_> {
             let heard = self.hear()?;
             self.hear_service_messages()?;
             if heard || self.said.elapsed() > TELL_EVERY {
-                self.say(Verdict::Going)?;
+                self.say(ReceiverStatus::Going)?;
             }
             if let Some(saved) = self.record.told {
                 return Ok(End::Saved(saved));
@@ -313,7 +313,7 @@ impl Saving<'_> {
         if self.asked.is_some_and(|at| !due(at) || !due(self.heard)) {
             return Ok(());
         }
-        let Name { guest, epoch, id } = self.name;
+        let StreamId { guest, epoch, id } = self.name;
         let question = ServiceMessage::Save { guest, epoch, id };
         // Not before the board knows this tool: then it is asked again.
         if self.session.post(self.board, &question)? {
@@ -333,7 +333,7 @@ impl Saving<'_> {
             if let Some(body) = self.key.read(&frame) {
                 self.heard = Instant::now();
                 let record = &mut self.record;
-                self.into.take_frame(&body, |chunk| record.take(chunk))?;
+                self.into.receive(&body, |chunk| record.take(chunk))?;
             }
         }
         Ok(true)
@@ -349,41 +349,45 @@ impl Saving<'_> {
             if from != self.board || (guest, id) != (self.name.guest, self.name.id) {
                 continue;
             }
-            if why == Unsaved::Busy && self.begun.elapsed() < BUSY_TIMEOUT {
+            if why == SaveRefusal::Busy && self.begun.elapsed() < BUSY_TIMEOUT {
                 self.heard = Instant::now();
                 continue;
             }
             let (guest, board) = (self.guest, self.session.name(self.board));
             let why = match why {
-                Unsaved::NotHere => {
+                SaveRefusal::NotHere => {
                     format!(
                         "it does not run on {board} any more: `hearth why {guest}` says where it is; try again"
                     )
                 }
-                Unsaved::Busy => format!("{board} moves or saves others, or it: try again later"),
-                Unsaved::NoRoom => {
+                SaveRefusal::Busy => {
+                    format!("{board} moves or saves others, or it: try again later")
+                }
+                SaveRefusal::NoRoom => {
                     format!("{board} has no memory left for the log of what it writes")
                 }
-                Unsaved::TooFast => "it writes to its memory faster than that can be sent".into(),
-                Unsaved::Silent => format!("{board} did not hear this tool any more"),
-                Unsaved::Pinned => format!("{board} does not copy its volumes: try again"),
-                Unsaved::Frozen => format!("it is frozen: {board} has no lease just now"),
+                SaveRefusal::TooFast => {
+                    "it writes to its memory faster than that can be sent".into()
+                }
+                SaveRefusal::Silent => format!("{board} did not hear this tool any more"),
+                SaveRefusal::Pinned => format!("{board} does not copy its volumes: try again"),
+                SaveRefusal::Frozen => format!("it is frozen: {board} has no lease just now"),
             };
             return Err(Failure::Trouble(format!("{guest} is not saved: {why}")));
         }
         Ok(())
     }
 
-    fn say(&mut self, verdict: Verdict) -> Result<(), Failure> {
+    fn say(&mut self, verdict: ReceiverStatus) -> Result<(), Failure> {
         self.said = Instant::now();
         let mut frame = [0; MAX_FRAME];
-        let seen = self.into.seen(verdict);
+        let seen = self.into.ack(verdict);
         let length = self.key.write(&Body::Seen(seen), &mut frame);
         self.session.send_bulk(self.board, &frame[..length])
     }
 
     /// Tells the board the end, as surely as can be without waiting for an answer: one that does not hear it finds out by itself.
-    fn bid_farewell(&mut self, last: Verdict) {
+    fn bid_farewell(&mut self, last: ReceiverStatus) {
         for _ in 0..FAREWELLS {
             if self.say(last).is_err() {
                 return;

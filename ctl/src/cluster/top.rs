@@ -6,7 +6,7 @@ use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::service::load::{Courses, PARTS, PERIOD, POINTS};
+use cluster_proto::service::load::{LoadHistories, PARTS, PERIOD, POINTS};
 use hearth_common::interrupt::{Interrupt, Woken};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_common::terminal::Raw;
@@ -161,7 +161,7 @@ fn is_left(interrupt: &Interrupt, has_keys: bool) -> bool {
 
 impl Top {
     /// Of what `view` shows, with the last minutes that each board tells of.
-    fn of(view: View, courses: &[(String, Courses)]) -> Self {
+    fn of(view: View, courses: &[(String, LoadHistories)]) -> Self {
         let course = |board: Option<&str>, guest: Option<u16>, cores: u32| -> Vec<u32> {
             let told = courses
                 .iter()
@@ -271,7 +271,7 @@ impl fmt::Display for Top {
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::service::load::{BoardLoad, Course, GuestLoad};
+    use cluster_proto::service::load::{BoardLoad, GuestLoad, LoadHistory};
 
     use super::super::scene::{ALPHA, BETA, Scene, WEB};
     use super::*;
@@ -310,7 +310,7 @@ mod tests {
             };
             view.take_load(name, &load);
         }
-        let course = Course {
+        let course = LoadHistory {
             guest: Some(job),
             points: [16, 32].into_iter().collect(),
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::Image;
-use cluster_proto::service::{PIECE, ServiceMessage, Unwanted, WINDOW, piece_range};
+use cluster_proto::service::{ImageRefusal, PIECE, ServiceMessage, WINDOW, piece_range};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
@@ -146,21 +146,21 @@ impl Upload<'_> {
     }
 
     /// What a refusal means; one that will pass is waited for.
-    fn refused(&self, why: Unwanted, begun: Instant) -> Result<(), Failure> {
+    fn refused(&self, why: ImageRefusal, begun: Instant) -> Result<(), Failure> {
         let board = self.session.name(self.board);
         let why = match why {
-            Unwanted::Busy | Unwanted::Silent if begun.elapsed() < BUSY_TIMEOUT => {
+            ImageRefusal::Busy | ImageRefusal::Silent if begun.elapsed() < BUSY_TIMEOUT => {
                 std::thread::sleep(AGAIN);
                 return Ok(());
             }
-            Unwanted::Busy => "it is busy with another image".to_string(),
-            Unwanted::Silent => "it did not hear this tool any more".to_string(),
-            Unwanted::NoRoom => format!(
+            ImageRefusal::Busy => "it is busy with another image".to_string(),
+            ImageRefusal::Silent => "it did not hear this tool any more".to_string(),
+            ImageRefusal::NoRoom => format!(
                 "it has no memory left for {}: stop or delete a guest there, or make images smaller",
                 Size(self.image.length.into())
             ),
-            Unwanted::Length => "it is empty or longer than a board takes".to_string(),
-            Unwanted::Digest => {
+            ImageRefusal::Length => "it is empty or longer than a board takes".to_string(),
+            ImageRefusal::Digest => {
                 "what arrived is not what was offered: the file changed meanwhile".to_string()
             }
         };

@@ -28,9 +28,9 @@ use cluster_proto::service::log::LogRange;
 use cluster_proto::service::overlays::{FullDisk, FullDisks};
 use cluster_proto::service::silent::{SilentGuest, SilentGuests};
 use cluster_proto::service::volumes::{
-    DiskVolume, DiskVolumes, VolumeOrder, VolumeState, VolumeTrouble,
+    DiskVolume, DiskVolumes, VolumeError, VolumeRequest, VolumeState,
 };
-use cluster_proto::service::{Unsaved, Unstarted};
+use cluster_proto::service::{SaveRefusal, StartError};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
     Capacity, Class, Digest, InSync, Protection, Reason, Replica, SetChange,
@@ -148,7 +148,7 @@ impl Body {
     }
 }
 
-const NO_DISK: VolumeState = VolumeState::refused(VolumeTrouble::NoDisk);
+const NO_DISK: VolumeState = VolumeState::refused(VolumeError::NoDisk);
 
 impl Store for Body {
     fn write(&mut self, digest: &Digest, from: u32, bytes: &[u8]) {
@@ -261,9 +261,9 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Body {
         self.switches(|it| it.learned(guest))
     }
 
-    fn unstarted(&self, _: GuestId) -> Unstarted {
+    fn unstarted(&self, _: GuestId) -> StartError {
         let why = self.weather.lock().unwrap().unstarted;
-        Unstarted::try_from(why.unwrap_or_default()).unwrap()
+        StartError::try_from(why.unwrap_or_default()).unwrap()
     }
 
     fn silent(&self) -> SilentGuests {
@@ -315,8 +315,14 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Body {
         RestoreProgress::Nothing
     }
 
-    fn save(&mut self, _: GuestId, _: Epoch, _: MigrationId, _: Destination) -> Option<Unsaved> {
-        Some(Unsaved::NotHere)
+    fn save(
+        &mut self,
+        _: GuestId,
+        _: Epoch,
+        _: MigrationId,
+        _: Destination,
+    ) -> Option<SaveRefusal> {
+        Some(SaveRefusal::NotHere)
     }
 
     fn renew(&mut self, _: GuestId, _: Epoch, _: Epoch) {
@@ -376,7 +382,7 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Body {
         self.copies.contains_key(&guest) && weather.asleep.contains(&guest)
     }
 
-    fn change_volume(&mut self, order: &VolumeOrder) -> VolumeState {
+    fn change_volume(&mut self, order: &VolumeRequest) -> VolumeState {
         self.disk(|disk| disk.change(order)).unwrap_or(NO_DISK)
     }
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
+use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
 use cluster_proto::service::volumes::{
-    DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeOrder, VolumeState, VolumeTask, VolumeTrouble,
+    DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeError, VolumeRequest, VolumeState, VolumeTask,
 };
 use cluster_proto::state::types::{Reason, Sizes, VolumeKind};
 use hearth_pack::FullClusterState;
@@ -14,7 +14,7 @@ const MIB: usize = 1 << 20;
 const DISK_MIB: usize = 64;
 const DONE: VolumeState = VolumeState {
     done: VolumeState::DONE,
-    trouble: VolumeTrouble::None,
+    trouble: VolumeError::None,
     gathered: None,
 };
 
@@ -27,9 +27,9 @@ pub struct Volume {
 
 /// A volume whose contents the tool is sending or reading.
 struct Transfer {
-    order: VolumeOrder,
+    order: VolumeRequest,
     bytes: Vec<u8>,
-    gathered: Gathered,
+    gathered: ChunkProgress,
 }
 
 #[derive(Default)]
@@ -102,8 +102,8 @@ impl Disk {
         }
     }
 
-    pub fn change(&mut self, order: &VolumeOrder) -> VolumeState {
-        if self.state(order.id).trouble == VolumeTrouble::Unknown
+    pub fn change(&mut self, order: &VolumeRequest) -> VolumeState {
+        if self.state(order.id).trouble == VolumeError::Unknown
             && let Err(why) = self.begin(order)
         {
             return VolumeState::refused(why);
@@ -119,28 +119,28 @@ impl Disk {
                 ..DONE
             },
             None if self.finished.contains(&id) => DONE,
-            None => VolumeState::refused(VolumeTrouble::Unknown),
+            None => VolumeState::refused(VolumeError::Unknown),
         }
     }
 
-    fn begin(&mut self, order: &VolumeOrder) -> Result<(), VolumeTrouble> {
+    fn begin(&mut self, order: &VolumeRequest) -> Result<(), VolumeError> {
         use VolumeTask::{Copy, CopyWhenSaved, Exchange, Fill, Grow, Make, Read, Remove, Salvage};
         let (name, length) = (order.name.to_string(), order.mib as usize * MIB);
         let contents = |name: &str| {
-            let volume = self.volumes.get(name).ok_or(VolumeTrouble::Unknown);
+            let volume = self.volumes.get(name).ok_or(VolumeError::Unknown);
             volume.map(|it| it.bytes.clone())
         };
         let mut bytes = match order.task {
-            Make | Fill | Copy if contents(&name).is_ok() => return Err(VolumeTrouble::Exists),
-            Remove | Grow | Exchange if self.is_open(&name) => return Err(VolumeTrouble::Taken),
-            CopyWhenSaved => return Err(VolumeTrouble::Busy),
+            Make | Fill | Copy if contents(&name).is_ok() => return Err(VolumeError::Exists),
+            Remove | Grow | Exchange if self.is_open(&name) => return Err(VolumeError::Taken),
+            CopyWhenSaved => return Err(VolumeError::Busy),
             Make | Fill => vec![0; length],
             Copy | Exchange => contents(&order.others[0])?,
             Remove | Grow | Read | Salvage => contents(&name)?,
         };
         match order.task {
             Fill | Read | Salvage => {
-                let (order, gathered) = (order.clone(), Gathered::NONE);
+                let (order, gathered) = (order.clone(), ChunkProgress::NONE);
                 self.transfer = Some(Transfer {
                     order,
                     bytes,
@@ -195,7 +195,7 @@ impl Disk {
         if let Some(transfer) = self.transfer.as_mut().filter(|it| it.order.id == id) {
             let mut chunks = (0..).zip(transfer.bytes.chunks(CHUNK)).skip(from as usize);
             let found = chunks.find(|it| it.1 != [0; CHUNK]);
-            transfer.gathered = found.map_or(Gathered::NONE, |(chunk, _)| Gathered {
+            transfer.gathered = found.map_or(ChunkProgress::NONE, |(chunk, _)| ChunkProgress {
                 chunk,
                 missing: u64::MAX,
                 has_room: true,

@@ -7,9 +7,9 @@ use super::Buffer;
 use super::cache::{Cache, MAX_PAGES};
 use super::spool::Spool;
 use crate::migration::devices::Pass;
-use crate::migration::sender::{self, FULL, PAGES_AT_ONCE, Sender, Stopped};
-use crate::migration::{Place, clean_page, sections, tlb};
-use crate::record::precopy::{Limits, Why};
+use crate::migration::sender::{self, FULL_SPEED, PAGES_PER_STEP, SendError, Sender};
+use crate::migration::{Migratable, clean_page, sections, tlb};
+use crate::record::precopy::{Divergence, Limits};
 use crate::record::{Kind, MAX_SECTION, NoRoom, Writer};
 use crate::volume::SECTOR_BYTES;
 
@@ -58,7 +58,7 @@ enum Phase {
 }
 
 /// A guest whose copy elsewhere is kept up to date.
-pub struct Primary<P: Place, B> {
+pub struct Primary<P: Migratable, B> {
     /// What is to be sent.
     pub spool: Spool<B>,
     /// It has the log of what the guest writes to the end.
@@ -74,7 +74,7 @@ pub struct Primary<P: Place, B> {
     sectors: u64,
 }
 
-impl<P: Place, B: Buffer> Primary<P, B> {
+impl<P: Migratable, B: Buffer> Primary<P, B> {
     /// For the guest of a place, with a cache of `most` pages at most; none if the board has no memory for it.
     pub fn new(place: &P, most: usize) -> Option<Self> {
         Some(Self {
@@ -91,7 +91,7 @@ impl<P: Place, B: Buffer> Primary<P, B> {
 
     /// Bytes that the round of the first copy has left, at most; none when that copy is over.
     pub fn first_left(&self) -> Option<u64> {
-        (self.phase == Phase::First).then(|| self.first.under_way().left)
+        (self.phase == Phase::First).then(|| self.first.current_round().left)
     }
 
     /// Whether the guest has written so much since its last stop that it is to stop: the backup must have room for a whole checkpoint.
@@ -118,8 +118,8 @@ impl<P: Place, B: Buffer> Primary<P, B> {
     /// Goes on by a step of bounded length.
     ///
     /// # Errors
-    /// [`Stopped`]: the caller [ends](Self::end) it.
-    pub fn step(&mut self, place: &P) -> Result<Step, Stopped> {
+    /// [`SendError`]: the caller [ends](Self::end) it.
+    pub fn step(&mut self, place: &P) -> Result<Step, SendError> {
         let most = match self.phase {
             Phase::Idle => return Ok(Step::Idle),
             Phase::Stopping => {
@@ -143,13 +143,13 @@ impl<P: Place, B: Buffer> Primary<P, B> {
 
     /// Goes on with ending the log of what the guest writes; whether it has ended.
     pub fn end(&mut self, place: &P) -> bool {
-        self.first.give_up(place);
+        self.first.abort(place);
         self.first.step(place, &mut []) != Ok(sender::Step::More)
     }
 
     fn copy_aside(&mut self, place: &P) {
         let memory = &place.guest().memory;
-        for _ in 0..PAGES_AT_ONCE.min(self.cache.capacity() - self.cache.waiting()) {
+        for _ in 0..PAGES_PER_STEP.min(self.cache.capacity() - self.cache.waiting()) {
             let Phase::Pages(word, left) = self.phase else {
                 return;
             };
@@ -165,7 +165,7 @@ impl<P: Place, B: Buffer> Primary<P, B> {
     }
 
     /// A step that may write a section.
-    fn write(&mut self, place: &P) -> Result<Step, Stopped> {
+    fn write(&mut self, place: &P) -> Result<Step, SendError> {
         let Some(room) = self.spool.room() else {
             return Ok(Step::Full);
         };
@@ -207,7 +207,7 @@ impl<P: Place, B: Buffer> Primary<P, B> {
                 core::mem::take(writer).end(room)
             }
             Phase::Changes | Phase::Pages(..) => writer.section(room, Kind::Changes, 0, |to| {
-                self.cache.drain(PAGES_AT_ONCE, to);
+                self.cache.drain(PAGES_PER_STEP, to);
             }),
             Phase::Header => {
                 self.phase = Phase::Images;
@@ -218,33 +218,33 @@ impl<P: Place, B: Buffer> Primary<P, B> {
                 sections::images(place, writer, room)
             }
         };
-        self.spool.fill(length.map_err(|NoRoom| Stopped::NoRoom)?);
+        self.spool.fill(length.map_err(|NoRoom| SendError::NoRoom)?);
         Ok(step)
     }
 }
 
 /// A round of the first copy is over: whether it was the last. A guest that stays far ahead has half its speed for each further one.
-fn ends_first_copy<P: Place>(first: &mut Sender<P>, place: &P) -> Result<bool, Stopped> {
+fn ends_first_copy<P: Migratable>(first: &mut Sender<P>, place: &P) -> Result<bool, SendError> {
     let left = written(place);
     let rounds = first.another_round(left);
     let is_last = left <= FEW_PAGES || rounds >= FIRST_ROUNDS && left <= MANY_PAGES;
     match first.speed() / 2 {
-        _ if is_last => first.slow(place, FULL),
+        _ if is_last => first.throttle(place, FULL_SPEED),
         _ if rounds == 1 || left <= MANY_PAGES => {}
-        0 => return Err(Stopped::Diverges(Why::TooFast)),
-        speed => first.slow(place, speed),
+        0 => return Err(SendError::Diverges(Divergence::TooFast)),
+        speed => first.throttle(place, speed),
     }
     Ok(is_last)
 }
 
 /// How many pages the guest has written since they were last taken.
-fn written(place: &impl Place) -> u64 {
+fn written(place: &impl Migratable) -> u64 {
     let log = place.guest().memory.dirty();
     log.count(0..log.words())
 }
 
 /// Takes the first word of the log from `from` on that has pages; what is to be done next.
-fn harvest(place: &impl Place, from: usize) -> Phase {
+fn harvest(place: &impl Migratable, from: usize) -> Phase {
     let log = place.guest().memory.dirty();
     let Some(word) = log.next_word(from) else {
         return Phase::Blocks(Pass::START);

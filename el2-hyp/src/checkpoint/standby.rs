@@ -8,10 +8,10 @@ use super::Buffer;
 use super::spool::Spool;
 use crate::arch::timer;
 use crate::guest::Guest;
-use crate::migration::Place;
-use crate::migration::receiver::{Receiver, Refused};
-use crate::record::intake::Parts;
-use crate::record::section::{HEAD_BYTES, claim};
+use crate::migration::Migratable;
+use crate::migration::receiver::{ReceiveError, Receiver};
+use crate::record::intake::GuestState;
+use crate::record::section::{HEAD_BYTES, peek_head};
 use crate::record::{Kind, MAX_SECTION};
 
 /// Why no more is taken. What was whole before is as good as it was.
@@ -34,7 +34,7 @@ pub struct Standby<B> {
     time_came: (u64, u64),
     receiver: Receiver,
     /// The guest's state that goes with its memory, when no whole record is staged.
-    parts: Option<Box<Parts>>,
+    parts: Option<Box<GuestState>>,
 }
 
 impl<B: Buffer> Standby<B> {
@@ -57,14 +57,15 @@ impl<B: Buffer> Standby<B> {
     pub fn stage(&mut self, mut bytes: &[u8]) -> Result<(), Unstaged> {
         while !bytes.is_empty() {
             let room = self.staged.room().ok_or(Unstaged::NoMemory)?;
-            let wanted = claim(&room[..self.have]).map_or(HEAD_BYTES, |(_, length)| length);
+            let wanted = peek_head(&room[..self.have]).map_or(HEAD_BYTES, |(_, length)| length);
             if wanted > MAX_SECTION {
                 return Err(Unstaged::Malformed);
             }
             let (part, rest) = bytes.split_at(bytes.len().min(wanted - self.have));
             room[self.have..][..part.len()].copy_from_slice(part);
             (self.have, bytes) = (self.have + part.len(), rest);
-            let Some((kind, _)) = claim(&room[..self.have]).filter(|it| it.1 == self.have) else {
+            let Some((kind, _)) = peek_head(&room[..self.have]).filter(|it| it.1 == self.have)
+            else {
                 continue;
             };
             self.staged.fill(core::mem::take(&mut self.have));
@@ -93,15 +94,15 @@ impl<B: Buffer> Standby<B> {
     /// Puts a section into the copy, if that [is behind](Self::is_behind).
     ///
     /// # Errors
-    /// [`Refused`]: the copy is of no use any more, and this value neither.
-    pub fn apply(&mut self, place: &impl Place) -> Result<(), Refused> {
+    /// [`ReceiveError`]: the copy is of no use any more, and this value neither.
+    pub fn apply(&mut self, place: &impl Migratable) -> Result<(), ReceiveError> {
         let first = self.staged.first();
-        let Some((_, length)) = claim(first).filter(|_| self.is_behind()) else {
+        let Some((_, length)) = peek_head(first).filter(|_| self.is_behind()) else {
             return Ok(());
         };
-        let is_last = self.receiver.take_if_whole(place, &first[..length])?;
+        let is_last = self.receiver.take_if_complete(place, &first[..length])?;
         self.staged.consume(length);
-        if is_last.ok_or(Refused::Cut)? {
+        if is_last.ok_or(ReceiveError::Cut)? {
             self.parts = Some(Box::new(self.receiver.finish(place)?));
             self.receiver = Receiver::new(place.guest());
             self.whole -= 1;
@@ -110,7 +111,7 @@ impl<B: Buffer> Standby<B> {
     }
 
     /// The guest as of the last whole checkpoint; none if there was none, or the copy [is behind](Self::is_behind) it.
-    pub fn finish(self) -> Option<Box<Parts>> {
+    pub fn finish(self) -> Option<Box<GuestState>> {
         let mut parts = self.parts.filter(|_| self.whole == 0)?;
         parts.since = self.time_came.1;
         Some(parts)

@@ -18,7 +18,7 @@ use crate::device::virtio::testing::Ram;
 use crate::frame::Vlan;
 use crate::guest::Device;
 use crate::guest::tests::Scene;
-use crate::migration::Place;
+use crate::migration::Migratable;
 use crate::migration::tests::{Home, backend_places, devices, few, source};
 use crate::record::MAX_SECTION;
 use crate::volume::overlay::{Now, Overlay, OverlayMemory};

@@ -18,9 +18,9 @@ use crate::host::Host;
 use crate::idregs::IdRegisters;
 use crate::machine;
 use crate::psci::{Power, VcpuPower};
-use crate::record::content::{self, Which, Written};
+use crate::record::content::{self, BlockFilter, Written};
 use crate::record::header::{Board, Header, Identity};
-use crate::record::intake::Parts;
+use crate::record::intake::GuestState;
 use crate::record::units::Units;
 use crate::record::vcpu::Aarch32;
 use crate::record::{Kind, Malformed, NoRoom, Writer, device};
@@ -79,8 +79,8 @@ impl Guest {
     /// Why a guest of that header cannot become this one, which was made for it on this board.
     ///
     /// # Errors
-    /// [`Refused`](crate::record::header::Refused).
-    pub fn can_host(&self, header: &Header) -> Result<(), crate::record::header::Refused> {
+    /// [`Incompatible`](crate::record::header::Incompatible).
+    pub fn can_host(&self, header: &Header) -> Result<(), crate::record::header::Incompatible> {
         header.fits(&Board {
             gic: self.gic_version(),
             priority_registers: self.hardware.interface.active_priority_registers() as u8,
@@ -117,7 +117,7 @@ impl Guest {
     pub fn write_blocks(
         &self,
         slot: usize,
-        blocks: (Range<u32>, Which),
+        blocks: (Range<u32>, BlockFilter),
         (writer, buffer): (&mut Writer, &mut [u8]),
     ) -> Result<(Written, Option<u32>), NoRoom> {
         let write = |overlay: &mut Overlay<'static>| {
@@ -238,7 +238,7 @@ impl Guest {
     ///
     /// # Errors
     /// What is not the same.
-    pub fn can_adopt(&self, parts: &Parts) -> Result<(), Mismatch> {
+    pub fn can_adopt(&self, parts: &GuestState) -> Result<(), Mismatch> {
         let header = &parts.header;
         let same = header.gic == self.gic_version()
             && usize::from(header.vcpus) == self.vcpus.len()
@@ -252,16 +252,16 @@ impl Guest {
         for (slot, (own, its)) in self.devices.iter().zip(&parts.devices).enumerate() {
             let mismatch = Mismatch::Slot(slot as u8);
             let fits = match (own, &its.parts) {
-                (Device::Block(_, block), device::Parts::Block(parts)) => {
+                (Device::Block(_, block), device::DeviceKindState::Block(parts)) => {
                     block.lock().fits(parts).map_err(|OtherDisk| mismatch)
                 }
-                (Device::Network(card), device::Parts::Network(parts)) => {
+                (Device::Network(card), device::DeviceKindState::Network(parts)) => {
                     let (control, ..) = card.halves();
                     let same = control.lock().mac() == parts.control.mac();
                     same.then_some(()).ok_or(mismatch)
                 }
-                (Device::Console(..), device::Parts::Console(_))
-                | (Device::Entropy(..), device::Parts::Entropy(_)) => Ok(()),
+                (Device::Console(..), device::DeviceKindState::Console(_))
+                | (Device::Entropy(..), device::DeviceKindState::Entropy(_)) => Ok(()),
                 _ => Err(mismatch),
             };
             fits?;
@@ -274,7 +274,7 @@ impl Guest {
     ///
     /// # Panics
     /// If it [cannot](Self::can_adopt).
-    pub fn adopt(&self, mut parts: Parts) {
+    pub fn adopt(&self, mut parts: GuestState) {
         assert!(self.can_adopt(&parts).is_ok(), "another guest");
         parts.settle_lines();
         self.set_machine(parts.header.machine);
@@ -394,13 +394,13 @@ impl Device {
     }
 
     /// Becomes a device that has come, of the same kind.
-    fn adopt(&self, arrived: device::Arrived) {
+    fn adopt(&self, arrived: device::DeviceState) {
         let signals = match (self, arrived.parts) {
-            (Self::Block(signals, block), device::Parts::Block(parts)) => {
+            (Self::Block(signals, block), device::DeviceKindState::Block(parts)) => {
                 block.lock().adopt(*parts);
                 signals
             }
-            (Self::Network(card), device::Parts::Network(parts)) => {
+            (Self::Network(card), device::DeviceKindState::Network(parts)) => {
                 let (control, transmit, receive) = card.halves();
                 *control.lock() = parts.control;
                 *transmit.lock() = parts.transmit;
@@ -408,11 +408,11 @@ impl Device {
                 *card.addresses.lock() = parts.addresses;
                 card.signals()
             }
-            (Self::Console(signals, console), device::Parts::Console(its)) => {
+            (Self::Console(signals, console), device::DeviceKindState::Console(its)) => {
                 *console.lock() = *its;
                 signals
             }
-            (Self::Entropy(signals, entropy), device::Parts::Entropy(its)) => {
+            (Self::Entropy(signals, entropy), device::DeviceKindState::Entropy(its)) => {
                 entropy.lock().0 = *its;
                 signals
             }

@@ -1,6 +1,6 @@
 //! One pass over what is too large for a device's own section: the blocks of disks, then the connections of NICs.
 
-use super::{Place, disks};
+use super::{Migratable, disks};
 use crate::record::{Kind, NoRoom, Writer};
 
 /// How far a pass has come.
@@ -16,48 +16,52 @@ impl Pass {
     /// May write a section to `buffer`. Returns its length, and how the pass goes on unless it is over.
     pub fn step(
         self,
-        place: &impl Place,
+        guest_slot: &impl Migratable,
         writer: &mut Writer,
         buffer: &mut [u8],
     ) -> Result<(usize, Option<Self>), NoRoom> {
         match self {
             Self::Disks(pass) => {
-                let (length, next) = pass.step(place.guest(), writer, buffer)?;
+                let (length, next) = pass.step(guest_slot.guest(), writer, buffer)?;
                 Ok((
                     length,
-                    next.map(Self::Disks).or_else(|| Self::next_nic(place, 0)),
+                    next.map(Self::Disks)
+                        .or_else(|| Self::next_nic(guest_slot, 0)),
                 ))
             }
             Self::Connections { slot, position } => {
-                let nic = place.balancer().zip(place.guest().nic_port(slot));
+                let nic = guest_slot.balancer().zip(guest_slot.guest().nic_port(slot));
                 let (balancer, port) = nic.expect("the pass has found connections there");
                 let mut next = None;
                 let length = writer.section(buffer, Kind::Connections, slot.into(), |to| {
                     next = balancer.export(port, position, to);
                 })?;
                 let next = next.map(|position| Self::Connections { slot, position });
-                Ok((length, next.or_else(|| Self::next_nic(place, slot + 1))))
+                Ok((
+                    length,
+                    next.or_else(|| Self::next_nic(guest_slot, slot + 1)),
+                ))
             }
         }
     }
 
     /// Begins with the first NIC from slot `from` on that has connections to send.
-    fn next_nic(place: &impl Place, from: u8) -> Option<Self> {
-        let (guest, balancer) = (place.guest(), place.balancer()?);
-        let has_news = |slot: &u8| {
+    fn next_nic(guest_slot: &impl Migratable, from: u8) -> Option<Self> {
+        let (guest, balancer) = (guest_slot.guest(), guest_slot.balancer()?);
+        let has_changes = |slot: &u8| {
             guest
                 .nic_port(*slot)
                 .is_some_and(|port| balancer.begin_export(port))
         };
-        let slot = (from..guest.slots()).find(has_news)?;
+        let slot = (from..guest.slots()).find(has_changes)?;
         Some(Self::Connections { slot, position: 0 })
     }
 }
 
 /// Forgets which connections a receiver has, so that the next pass sends all of them.
-pub fn forget_sent(place: &impl Place) {
-    let guest = place.guest();
-    if let Some(balancer) = place.balancer() {
+pub fn forget_sent(guest_slot: &impl Migratable) {
+    let guest = guest_slot.guest();
+    if let Some(balancer) = guest_slot.balancer() {
         let ports = (0..guest.slots()).filter_map(|slot| guest.nic_port(slot));
         ports.for_each(|port| balancer.end_export(port));
     }

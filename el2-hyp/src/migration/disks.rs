@@ -3,17 +3,17 @@
 //! Of each disk the blocks go first that have become zeros. They give memory back, which the others may need where the disk is nearly full.
 
 use crate::guest::Guest;
-use crate::record::content::Which;
+use crate::record::content::BlockFilter;
 use crate::record::{NoRoom, Writer};
 
 /// Blocks of a disk that a step looks at.
-pub const BLOCKS_AT_ONCE: u32 = 4096;
+pub const BLOCKS_PER_STEP: u32 = 4096;
 
 /// How far a pass is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pass {
     slot: usize,
-    which: Which,
+    which: BlockFilter,
     block: u32,
 }
 
@@ -22,7 +22,7 @@ impl Pass {
     pub const fn from(slot: usize) -> Self {
         Self {
             slot,
-            which: Which::Cleared,
+            which: BlockFilter::Cleared,
             block: 0,
         }
     }
@@ -42,15 +42,15 @@ impl Pass {
         } else {
             Self::from(slot)
         };
-        let end = blocks.min(block + BLOCKS_AT_ONCE);
+        let end = blocks.min(block + BLOCKS_PER_STEP);
         let (written, rest) = guest.write_blocks(slot, (block..end, which), (writer, buffer))?;
         let next = match (rest.unwrap_or(end), which) {
             (block, _) if block < blocks => Self { slot, which, block },
-            (_, Which::Cleared) => Self {
-                which: Which::Changed,
+            (_, BlockFilter::Cleared) => Self {
+                which: BlockFilter::Changed,
                 ..Self::from(slot)
             },
-            (_, Which::Changed) => Self::from(slot + 1),
+            (_, BlockFilter::Changed) => Self::from(slot + 1),
         };
         Ok((written.bytes, Some(next)))
     }

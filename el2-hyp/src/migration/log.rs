@@ -2,7 +2,7 @@
 
 use spin::relax::RelaxStrategy as _;
 
-use super::{Place, tlb};
+use super::{Migratable, tlb};
 use crate::lock::Yield;
 use crate::stage2::dirty::Progress;
 
@@ -26,15 +26,15 @@ enum Phase<L> {
 
 /// A guest's log, as somebody uses it who has marked the guest as copied.
 #[derive(Debug)]
-pub struct Log<P: Place>(Phase<P::Lap>);
+pub struct DirtyLogging<P: Migratable>(Phase<P::Lap>);
 
-impl<P: Place> Default for Log<P> {
+impl<P: Migratable> Default for DirtyLogging<P> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl<P: Place> Log<P> {
+impl<P: Migratable> DirtyLogging<P> {
     /// It has not begun.
     pub const fn new() -> Self {
         Self(Phase::Off)
@@ -44,26 +44,26 @@ impl<P: Place> Log<P> {
     ///
     /// # Errors
     /// [`NoTables`].
-    pub fn begin(&mut self, place: &P) -> Result<bool, NoTables> {
+    pub fn begin(&mut self, slot: &P) -> Result<bool, NoTables> {
         match self.0 {
             Phase::Off => {
-                let log = place.guest().memory.dirty();
-                let mut stage2 = place.stage2().lock();
+                let log = slot.guest().memory.dirty();
+                let mut stage2 = slot.stage2().lock();
                 if stage2.begin(log).is_ok() {
                     self.0 = Phase::Starting;
                 } else {
                     // One that is still ending begins when it has.
-                    let step = stage2.step(log, &mut tlb(place.guest()));
+                    let step = stage2.step(log, &mut tlb(slot.guest()));
                     let _ = step.map_err(|_| NoTables)?;
                 }
             }
             Phase::Starting => {
-                if step(place)? == Progress::Done {
-                    self.0 = Phase::Lap(place.begin_lap());
+                if step(slot)? == Progress::Done {
+                    self.0 = Phase::Lap(slot.begin_lap());
                 }
             }
-            Phase::Lap(lap) if place.is_over(&lap) => {
-                place.guest().memory.mark_touched();
+            Phase::Lap(lap) if slot.is_over(&lap) => {
+                slot.guest().memory.mark_touched();
                 self.0 = Phase::On;
             }
             Phase::Lap(_) => Yield::relax(),
@@ -73,19 +73,19 @@ impl<P: Place> Log<P> {
     }
 
     /// Goes on with ending; whether it has ended.
-    pub fn end(&mut self, place: &P) -> bool {
+    pub fn end(&mut self, slot: &P) -> bool {
         if !matches!(self.0, Phase::Ending) {
-            let log = place.guest().memory.dirty();
-            place.stage2().lock().end(log);
+            let log = slot.guest().memory.dirty();
+            slot.stage2().lock().end(log);
             self.0 = Phase::Ending;
         }
         // To end takes no memory.
-        step(place) != Ok(Progress::More)
+        step(slot) != Ok(Progress::More)
     }
 }
 
-fn step(place: &impl Place) -> Result<Progress, NoTables> {
-    let log = place.guest().memory.dirty();
-    let step = place.stage2().lock().step(log, &mut tlb(place.guest()));
+fn step(slot: &impl Migratable) -> Result<Progress, NoTables> {
+    let log = slot.guest().memory.dirty();
+    let step = slot.stage2().lock().step(log, &mut tlb(slot.guest()));
     step.map_err(|_| NoTables)
 }

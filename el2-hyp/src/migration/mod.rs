@@ -31,7 +31,7 @@ use crate::switch::{PortId, Stations};
 pub type Images = Vec<Digest, { 2 + VIRTIO_SLOTS as usize }>;
 
 /// A guest where it is, as whoever copies it uses the board.
-pub trait Place {
+pub trait Migratable {
     /// Where the tables of its stage 2 are.
     type Tables: Tables;
     /// A moment that every core of the board is to pass.

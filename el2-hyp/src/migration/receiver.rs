@@ -2,20 +2,20 @@
 
 use core::fmt;
 
-use super::{Place, clean_page};
+use super::{Migratable, clean_page};
 use crate::arch::{maintenance, timer};
 use crate::guest::Guest;
 use crate::guest::record::Mismatch;
 use crate::record::changes::Change;
 use crate::record::content::put_pages;
-use crate::record::intake::{Error, Event, Intake, Parts, Taken};
+use crate::record::intake::{Error, Event, GuestState, RecordReader, Taken};
 use crate::record::units::{Content, Units};
 use crate::record::{Malformed, header};
 
 /// Why a record is not taken.
-pub enum Refused {
+pub enum ReceiveError {
     /// The board is no host for the guest.
-    Host(header::Refused),
+    Host(header::Incompatible),
     /// It is no record.
     Record(Error),
     /// A page or a block is none.
@@ -30,7 +30,7 @@ pub enum Refused {
     Connections,
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for ReceiveError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Host(why) => write!(f, "{why}"),
@@ -50,17 +50,17 @@ impl fmt::Display for Refused {
 /// A guest that comes.
 pub struct Receiver {
     /// None once its parts were given out.
-    intake: Option<Intake>,
+    intake: Option<RecordReader>,
     /// When its time came, by the counter.
-    since: u64,
+    time_received_at: u64,
 }
 
 impl Receiver {
     /// Nothing has come. `like` is a guest of this board.
     pub fn new(like: &Guest) -> Self {
         Self {
-            intake: Some(Intake::new(like.mapped_interrupt())),
-            since: 0,
+            intake: Some(RecordReader::new(like.mapped_interrupt())),
+            time_received_at: 0,
         }
     }
 
@@ -68,49 +68,49 @@ impl Receiver {
     ///
     /// # Errors
     /// [`Refused`]: the guest cannot come any more.
-    pub fn take_if_whole(
+    pub fn take_if_complete(
         &mut self,
-        place: &impl Place,
+        guest_slot: &impl Migratable,
         bytes: &[u8],
-    ) -> Result<Option<bool>, Refused> {
-        let intake = self.intake.as_mut().ok_or(Refused::Cut)?;
-        let event = match intake.take(bytes).map_err(Refused::Record)? {
+    ) -> Result<Option<bool>, ReceiveError> {
+        let intake = self.intake.as_mut().ok_or(ReceiveError::Cut)?;
+        let event = match intake.take(bytes).map_err(ReceiveError::Record)? {
             Taken::Section(length, event) if length == bytes.len() => event,
-            Taken::Section(..) => return Err(Refused::Cut),
+            Taken::Section(..) => return Err(ReceiveError::Cut),
             Taken::More => return Ok(None),
         };
         let is_last = matches!(event, Event::End);
-        let guest = place.guest();
+        let guest = guest_slot.guest();
         let taken = match event {
             Event::Header => match intake.header() {
-                Some(header) => guest.can_host(header).map_err(Refused::Host),
+                Some(header) => guest.can_host(header).map_err(ReceiveError::Host),
                 None => Ok(()),
             },
-            Event::Images(of) if *of.digests() == place.images()[..] => Ok(()),
-            Event::Images(_) => Err(Refused::Images),
+            Event::Images(of) if *of.digests() == guest_slot.images()[..] => Ok(()),
+            Event::Images(_) => Err(ReceiveError::Images),
             Event::Pages(units) => {
-                put_pages(units.clone(), &guest.memory).map_err(Refused::Content)?;
+                put_pages(units.clone(), &guest.memory).map_err(ReceiveError::Content)?;
                 clean(guest, units);
                 Ok(())
             }
             Event::Changes(mut changes) => changes.try_for_each(|it| put_change(guest, it)),
             Event::Blocks(disk, units) => guest
                 .put_blocks(disk.into(), units)
-                .map_err(Refused::Content),
+                .map_err(ReceiveError::Content),
             Event::Connections(slot, connections) => {
-                match place.balancer().zip(guest.nic_port(slot)) {
+                match guest_slot.balancer().zip(guest.nic_port(slot)) {
                     Some((balancer, port)) => balancer
                         .import(port, &connections)
-                        .map_err(|_| Refused::Connections),
+                        .map_err(|_| ReceiveError::Connections),
                     None => Ok(()),
                 }
             }
-            Event::Backlog(from, said) => {
-                place.has_said(from, said);
+            Event::Backlog(from, output) => {
+                guest_slot.has_said(from, output);
                 Ok(())
             }
             Event::Time => {
-                self.since = timer::now();
+                self.time_received_at = timer::now();
                 Ok(())
             }
             Event::Part | Event::End => Ok(()),
@@ -118,21 +118,26 @@ impl Receiver {
         taken.map(|()| Some(is_last))
     }
 
-    /// All of the guest, if it has come and is the one that the guest at `place` was made for.
+    /// All of the guest, if it has come and is the one that the guest at `guest_slot` was made for.
     ///
     /// # Errors
     /// [`Refused`].
-    pub fn finish(&mut self, place: &impl Place) -> Result<Parts, Refused> {
-        let intake = self.intake.take().ok_or(Refused::Cut)?;
-        let parts = intake.finish(self.since).map_err(Refused::Record)?;
-        place.guest().can_adopt(&parts).map_err(Refused::Other)?;
+    pub fn finish(&mut self, guest_slot: &impl Migratable) -> Result<GuestState, ReceiveError> {
+        let intake = self.intake.take().ok_or(ReceiveError::Cut)?;
+        let parts = intake
+            .finish(self.time_received_at)
+            .map_err(ReceiveError::Record)?;
+        guest_slot
+            .guest()
+            .can_adopt(&parts)
+            .map_err(ReceiveError::Other)?;
         Ok(parts)
     }
 }
 
 /// Puts the changed words of a page into the guest, and writes them back.
-fn put_change(guest: &Guest, change: Change<'_>) -> Result<(), Refused> {
-    let beyond = |_| Refused::Content(Malformed::Value("the number of a page"));
+fn put_change(guest: &Guest, change: Change<'_>) -> Result<(), ReceiveError> {
+    let beyond = |_| ReceiveError::Content(Malformed::Value("the number of a page"));
     let page = guest.memory.write_words(change.page, &change.words);
     let (page, span) = (page.map_err(beyond)?.0 as usize, change.words.span());
     maintenance::clean_to_coherency((page + span.start) as *const u8, span.len());

@@ -3,22 +3,22 @@
 use core::fmt;
 
 use super::devices::{self, Pass};
-use super::disks::BLOCKS_AT_ONCE;
-use super::log::{Log, NoTables};
-use super::{Place, clean_page, sections, tlb};
+use super::disks::BLOCKS_PER_STEP;
+use super::log::{DirtyLogging, NoTables};
+use super::{Migratable, clean_page, sections, tlb};
 use crate::addr::PAGE_SIZE;
 use crate::arch::timer::{self, microseconds};
 use crate::memory::GuestMemory;
 use crate::memory::dirty::PAGES_PER_WORD;
 use crate::record::content::write_pages;
-use crate::record::precopy::{Limits, Next, Precopy, Round, Stop, Why};
+use crate::record::precopy::{Divergence, Limits, Next, Precopy, Round, Stop};
 use crate::record::{NoRoom, Writer};
 use crate::stage2::dirty::HARVEST_WORDS;
 
 /// Bytes that a page takes of a record, with its number and form.
 const PAGE_BYTES: u64 = PAGE_SIZE + 5;
 /// Pages that a step looks at.
-pub(crate) const PAGES_AT_ONCE: usize = 64;
+pub(crate) const PAGES_PER_STEP: usize = 64;
 /// Empty words of the log that a step skips, at most: those of 1 GiB.
 const SKIPPED_WORDS: usize = 4096;
 /// Bytes of a guest's state besides memory and disks, at most: of each vCPU and device, and of what it has once.
@@ -26,34 +26,34 @@ const STATE_BYTES: u64 = 2048;
 /// What a stop takes whatever is left, by estimate: to bring vCPUs off their cores, and to begin elsewhere.
 const STOP_US: u64 = 1000;
 /// Percent of its speed that a guest has which nobody slows.
-pub(crate) const FULL: u8 = 100;
+pub(crate) const FULL_SPEED: u8 = 100;
 
 /// Why a guest is not sent on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stopped {
+pub enum SendError {
     /// What it writes cannot be logged.
     NoTables(NoTables),
     /// It writes faster than it can be sent.
-    Diverges(Why),
+    Diverges(Divergence),
     /// The board's disk takes too long to end what the guest has asked of it.
     DiskSlow,
     /// A part of it fits no section.
     NoRoom,
 }
 
-impl fmt::Display for Stopped {
+impl fmt::Display for SendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoTables(NoTables) => {
                 f.write_str("no frames are left for the log of what it writes")
             }
-            Self::Diverges(Why::TooFast) => {
+            Self::Diverges(Divergence::TooFast) => {
                 f.write_str("it writes its memory faster than that can be copied")
             }
-            Self::Diverges(Why::Downtime(least)) => {
+            Self::Diverges(Divergence::Downtime(least)) => {
                 write!(f, "it would be still for {least} us at the least")
             }
-            Self::Diverges(Why::Rounds) => f.write_str("it took too many rounds"),
+            Self::Diverges(Divergence::Rounds) => f.write_str("it took too many rounds"),
             Self::DiskSlow => {
                 f.write_str("its volumes take too long to end what it has asked of them")
             }
@@ -115,12 +115,12 @@ enum Phase {
     /// All was sent.
     Ended,
     /// The log ends.
-    GivingUp,
+    Aborting,
 }
 
 /// How far a round has got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Under {
+pub struct RoundProgress {
     /// Bytes that have gone in it.
     pub sent: u64,
     /// Bytes that it had to send, as was known when it began.
@@ -132,8 +132,8 @@ pub struct Under {
 }
 
 /// A guest that is sent.
-pub struct Sender<P: Place> {
-    log: Log<P>,
+pub struct Sender<P: Migratable> {
+    log: DirtyLogging<P>,
     phase: Phase,
     writer: Writer,
     precopy: Precopy,
@@ -147,19 +147,19 @@ pub struct Sender<P: Place> {
     /// The last that is over.
     last: Round,
     /// What the hand-over takes, by estimate, where the guest may not be still for longer than was said, microseconds.
-    hand_over: u64,
+    handover_us: u64,
     /// It is held still by us.
-    is_still: bool,
+    is_paused: bool,
     /// Percent of its speed that we leave it.
     speed: u8,
     report: Report,
 }
 
-impl<P: Place> Sender<P> {
+impl<P: Migratable> Sender<P> {
     /// A guest that is to be sent within `limits`.
     pub fn new(limits: Limits) -> Self {
         Self {
-            log: Log::new(),
+            log: DirtyLogging::new(),
             phase: Phase::Logging,
             writer: Writer::new(),
             precopy: Precopy::new(limits),
@@ -172,9 +172,9 @@ impl<P: Place> Sender<P> {
                 took: 0,
                 left: 0,
             },
-            hand_over: 0,
-            is_still: false,
-            speed: FULL,
+            handover_us: 0,
+            is_paused: false,
+            speed: FULL_SPEED,
             report: Report {
                 begun: timer::now(),
                 ..Report::default()
@@ -193,8 +193,8 @@ impl<P: Place> Sender<P> {
     }
 
     /// The round that is under way.
-    pub fn under_way(&self) -> Under {
-        Under {
+    pub fn current_round(&self) -> RoundProgress {
+        RoundProgress {
             sent: self.round.0,
             due: self.due.0,
             left: self.due.1,
@@ -208,17 +208,17 @@ impl<P: Place> Sender<P> {
     }
 
     /// Whether it was ordered to be still.
-    pub fn is_still(&self) -> bool {
-        self.is_still
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
     }
 
     /// The hand-over takes so long, by estimate, and counts as a part of the stop from now on, microseconds.
-    pub fn hands_over_in(&mut self, took: u64) {
-        self.hand_over = took;
+    pub fn set_handover_estimate(&mut self, took: u64) {
+        self.handover_us = took;
     }
 
     /// The receiver has begun to take the guest: how fast that goes is measured from now on.
-    pub fn is_taken(&mut self) {
+    pub fn restart_round_timer(&mut self) {
         self.round_began = timer::now();
     }
 
@@ -235,7 +235,7 @@ impl<P: Place> Sender<P> {
         self.report.rounds
     }
 
-    /// The caller writes the rest of the record. The log stays on until this is [given up](Self::give_up).
+    /// The caller writes the rest of the record. The log stays on until this is [given up](Self::abort).
     pub(crate) fn take_writer(&mut self) -> Writer {
         core::mem::take(&mut self.writer)
     }
@@ -243,9 +243,9 @@ impl<P: Place> Sender<P> {
     /// Goes on by a step of bounded length. A section is written to `buffer`.
     ///
     /// # Errors
-    /// [`Stopped`]: the caller [gives up](Self::give_up).
-    pub fn step(&mut self, place: &P, buffer: &mut [u8]) -> Result<Step, Stopped> {
-        let step = self.take_step(place, buffer)?;
+    /// [`SendError`]: the caller [gives up](Self::abort).
+    pub fn step(&mut self, slot: &P, buffer: &mut [u8]) -> Result<Step, SendError> {
+        let step = self.take_step(slot, buffer)?;
         if let Step::Section(length) = step {
             self.round.0 += length as u64;
             self.report.sent += length as u64;
@@ -253,50 +253,50 @@ impl<P: Place> Sender<P> {
         Ok(step)
     }
 
-    fn take_step(&mut self, place: &P, buffer: &mut [u8]) -> Result<Step, Stopped> {
-        let guest = place.guest();
+    fn take_step(&mut self, slot: &P, buffer: &mut [u8]) -> Result<Step, SendError> {
+        let guest = slot.guest();
         match self.phase {
             Phase::Logging => {
-                if self.log.begin(place).map_err(Stopped::NoTables)? {
+                if self.log.begin(slot).map_err(SendError::NoTables)? {
                     let log = guest.memory.dirty();
                     let due = log.count(0..log.words()) * PAGE_BYTES;
                     self.due = (due, due);
-                    devices::forget_sent(place);
+                    devices::forget_sent(slot);
                     self.phase = Phase::Header;
                 }
             }
             Phase::Header => {
-                let length = sections::header(place, &mut self.writer, buffer);
+                let length = sections::header(slot, &mut self.writer, buffer);
                 self.phase = Phase::Images;
                 return section(length);
             }
             Phase::Images => {
-                let length = sections::images(place, &mut self.writer, buffer);
+                let length = sections::images(slot, &mut self.writer, buffer);
                 self.phase = Phase::Marking(0, 0);
                 self.round_began = timer::now();
                 return section(length);
             }
-            Phase::Marking(disk, from) => self.mark(place, disk, from),
-            Phase::Pages(word) => return self.send_pages(place, word, buffer),
-            Phase::Blocks(pass) => return self.send_blocks(place, pass, buffer),
-            Phase::RoundOver => self.end_round(place)?,
+            Phase::Marking(disk, from) => self.mark(slot, disk, from),
+            Phase::Pages(word) => return self.send_pages(slot, word, buffer),
+            Phase::Blocks(pass) => return self.send_blocks(slot, pass, buffer),
+            Phase::RoundOver => self.end_round(slot)?,
             Phase::Stopping => {
-                if place.is_at_rest() && guest.in_flight() == 0 {
+                if slot.is_at_rest() && guest.in_flight() == 0 {
                     self.report.still_at = timer::now();
                     self.phase = Phase::Pages(0);
-                } else if guest.in_flight() > 0 && self.has_waited_for_disk() {
-                    return Err(Stopped::DiskSlow);
+                } else if guest.in_flight() > 0 && self.has_disk_timed_out() {
+                    return Err(SendError::DiskSlow);
                 }
             }
             Phase::State(step) if step == guest.state_sections() => {
                 self.phase = Phase::Ending;
-                return section(sections::backlog(place, &mut self.writer, buffer));
+                return section(sections::backlog(slot, &mut self.writer, buffer));
             }
             Phase::State(step) => {
                 let length =
-                    guest.write_state(step, |port| place.behind(port), &mut self.writer, buffer);
+                    guest.write_state(step, |port| slot.behind(port), &mut self.writer, buffer);
                 self.phase = Phase::State(step + 1);
-                return length.map(Step::Section).map_err(|_| Stopped::NoRoom);
+                return length.map(Step::Section).map_err(|_| SendError::NoRoom);
             }
             Phase::Ending => {
                 self.phase = Phase::Ended;
@@ -306,8 +306,8 @@ impl<P: Place> Sender<P> {
                 self.report.copied_at = timer::now();
                 return Ok(Step::End);
             }
-            Phase::GivingUp => {
-                if self.log.end(place) {
+            Phase::Aborting => {
+                if self.log.end(slot) {
                     return Ok(Step::End);
                 }
             }
@@ -316,11 +316,11 @@ impl<P: Place> Sender<P> {
     }
 
     /// The next blocks of a disk that differ from its image are to be sent.
-    fn mark(&mut self, place: &P, disk: usize, from: u32) {
-        let guest = place.guest();
+    fn mark(&mut self, slot: &P, disk: usize, from: u32) {
+        let guest = slot.guest();
         self.phase = match guest.disk_blocks(disk) {
             Some(blocks) if from < blocks => {
-                let end = blocks.min(from + BLOCKS_AT_ONCE);
+                let end = blocks.min(from + BLOCKS_PER_STEP);
                 guest.change_blocks(disk, from..end);
                 Phase::Marking(disk, end)
             }
@@ -330,13 +330,13 @@ impl<P: Place> Sender<P> {
     }
 
     /// A section of the pages that were taken from the log, or else the next that are to be taken.
-    fn send_pages(&mut self, place: &P, word: usize, buffer: &mut [u8]) -> Result<Step, Stopped> {
+    fn send_pages(&mut self, slot: &P, word: usize, buffer: &mut [u8]) -> Result<Step, SendError> {
         let (first, words) = &mut self.taken;
         if words.iter().any(|word| *word != 0) {
-            let memory = &place.guest().memory;
+            let memory = &slot.guest().memory;
             // The receiver's memory is clear when it begins.
-            let is_clear = self.report.rounds == 0 && !self.is_still;
-            let mut pages = (0..PAGES_AT_ONCE).map_while(|_| next_page(*first, words));
+            let is_clear = self.report.rounds == 0 && !self.is_paused;
+            let mut pages = (0..PAGES_PER_STEP).map_while(|_| next_page(*first, words));
             let next = || {
                 pages.find(|page| {
                     // The page is closed: what is written from here on is written again in the log.
@@ -347,7 +347,7 @@ impl<P: Place> Sender<P> {
             let written = write_pages(&mut self.writer, buffer, memory, next, None);
             return section(written.map(|written| written.bytes));
         }
-        let log = place.guest().memory.dirty();
+        let log = slot.guest().memory.dirty();
         // The guest is paused for the last round, which would otherwise take a step for each clean MiB.
         let word = log.skip_empty(word, SKIPPED_WORDS);
         let count = HARVEST_WORDS.min(log.words() - word);
@@ -357,29 +357,29 @@ impl<P: Place> Sender<P> {
         }
         *first = word;
         let taken = &mut words[..count];
-        let tlb = &mut tlb(place.guest());
-        let pages = place.stage2().lock().harvest(log, word, taken, tlb);
+        let tlb = &mut tlb(slot.guest());
+        let pages = slot.stage2().lock().harvest(log, word, taken, tlb);
         self.due.1 = self.due.1.saturating_sub(u64::from(pages) * PAGE_BYTES);
         self.phase = Phase::Pages(word + count);
         Ok(Step::More)
     }
 
     /// A section of the blocks that were changed.
-    fn send_blocks(&mut self, place: &P, pass: Pass, buffer: &mut [u8]) -> Result<Step, Stopped> {
-        let step = pass.step(place, &mut self.writer, buffer);
-        let (length, next) = step.map_err(|_| Stopped::NoRoom)?;
+    fn send_blocks(&mut self, slot: &P, pass: Pass, buffer: &mut [u8]) -> Result<Step, SendError> {
+        let step = pass.step(slot, &mut self.writer, buffer);
+        let (length, next) = step.map_err(|_| SendError::NoRoom)?;
         self.round.1 += length as u64;
         self.phase = match next {
             Some(pass) => Phase::Blocks(pass),
-            None if self.is_still => Phase::State(0),
+            None if self.is_paused => Phase::State(0),
             None => Phase::RoundOver,
         };
         section(Ok(length))
     }
 
     /// A round is over: another, or the guest is to be still.
-    fn end_round(&mut self, place: &P) -> Result<(), Stopped> {
-        let (now, log) = (timer::now(), place.guest().memory.dirty());
+    fn end_round(&mut self, slot: &P) -> Result<(), SendError> {
+        let (now, log) = (timer::now(), slot.guest().memory.dirty());
         let (sent, disks) = core::mem::take(&mut self.round);
         let round = Round {
             sent,
@@ -392,19 +392,19 @@ impl<P: Place> Sender<P> {
         self.due = (round.left, round.left);
         self.last = round;
         let stop = Stop {
-            state: STATE_BYTES * place.guest().state_sections() as u64,
-            fixed: STOP_US + self.hand_over,
+            state: STATE_BYTES * slot.guest().state_sections() as u64,
+            fixed: STOP_US + self.handover_us,
         };
         self.phase = Phase::Pages(0);
         match self.precopy.round(round, stop) {
-            Next::Again(speed) => self.slow(place, speed),
-            Next::Never(why) => return Err(Stopped::Diverges(why)),
+            Next::Again(speed) => self.throttle(slot, speed),
+            Next::Never(why) => return Err(SendError::Diverges(why)),
             Next::Stop(_) => {
                 self.report.frozen_at = timer::now();
-                place.stop();
+                slot.stop();
                 // If it goes on here after all, that is at full speed.
-                self.slow(place, FULL);
-                self.is_still = true;
+                self.throttle(slot, FULL_SPEED);
+                self.is_paused = true;
                 self.phase = Phase::Stopping;
             }
         }
@@ -412,26 +412,26 @@ impl<P: Place> Sender<P> {
     }
 
     /// Whether the guest has been still for as long as it may be, and its disks are not.
-    fn has_waited_for_disk(&self) -> bool {
+    fn has_disk_timed_out(&self) -> bool {
         microseconds(timer::now() - self.report.frozen_at) >= self.precopy.limits().at_worst
     }
 
     /// Leaves the guest so many percent of its speed.
-    pub(crate) fn slow(&mut self, place: &P, speed: u8) {
+    pub(crate) fn throttle(&mut self, slot: &P, speed: u8) {
         if core::mem::replace(&mut self.speed, speed) == speed {
             return;
         }
-        place.slow((speed < FULL).then_some(speed));
+        slot.slow((speed < FULL_SPEED).then_some(speed));
     }
 
     /// The guest goes on where it is. Further steps end its log, up to [`Step::End`].
-    pub fn give_up(&mut self, place: &P) {
-        if core::mem::take(&mut self.is_still) {
-            place.go_on();
+    pub fn abort(&mut self, slot: &P) {
+        if core::mem::take(&mut self.is_paused) {
+            slot.go_on();
         }
-        self.slow(place, FULL);
-        devices::forget_sent(place);
-        self.phase = Phase::GivingUp;
+        self.throttle(slot, FULL_SPEED);
+        devices::forget_sent(slot);
+        self.phase = Phase::Aborting;
     }
 }
 
@@ -448,10 +448,10 @@ fn is_zero(memory: &GuestMemory, page: u32) -> bool {
 }
 
 /// What was written, if it was something.
-fn section(length: Result<usize, NoRoom>) -> Result<Step, Stopped> {
+fn section(length: Result<usize, NoRoom>) -> Result<Step, SendError> {
     match length {
         Ok(0) => Ok(Step::More),
         Ok(length) => Ok(Step::Section(length)),
-        Err(_) => Err(Stopped::NoRoom),
+        Err(_) => Err(SendError::NoRoom),
     }
 }

@@ -11,8 +11,8 @@ use proptest::collection;
 use proptest::prelude::*;
 
 use super::receiver::Receiver;
-use super::sender::{Sender, Step, Stopped};
-use super::{Images, Place};
+use super::sender::{SendError, Sender, Step};
+use super::{Images, Migratable};
 use crate::addr::{BLOCK_2M, Ipa, PAGE_SIZE, Pa};
 use crate::arch::model::{self, Exit};
 use crate::balancer::Balancer;
@@ -114,7 +114,7 @@ impl Home {
     }
 }
 
-impl Place for Home {
+impl Migratable for Home {
     type Tables = Frames;
     type Lap = ();
 
@@ -223,12 +223,12 @@ impl Move {
     }
 
     /// One step of both ends; whether all of the guest was sent.
-    fn step(&mut self, from: &Home, to: &Home) -> Result<bool, Stopped> {
+    fn step(&mut self, from: &Home, to: &Home) -> Result<bool, SendError> {
         model::pass(STEP);
         match self.sender.step(from, &mut self.buffer)? {
             Step::More => Ok(false),
             Step::Section(length) => {
-                let taken = self.receiver.take_if_whole(to, &self.buffer[..length]);
+                let taken = self.receiver.take_if_complete(to, &self.buffer[..length]);
                 let is_last = taken.unwrap_or_else(|why| panic!("{why}"));
                 self.is_whole = is_last.expect("a whole section");
                 Ok(false)
@@ -295,7 +295,7 @@ fn a_move_that_is_given_up_leaves_the_guest_as_it_was() {
         for _ in 0..steps {
             is_over = passage.step(&from, &to).expect("it writes nothing");
         }
-        passage.sender.give_up(&from);
+        passage.sender.abort(&from);
         while passage.sender.step(&from, &mut []) != Ok(Step::End) {}
         assert!(!from.is_stopped.get());
         assert!(!from.stage2.lock().is_on());
@@ -324,9 +324,12 @@ fn a_guest_that_writes_faster_than_it_is_sent_is_slowed_and_then_stays() {
         slowest = from.speed.get().or(slowest);
         passage.step(&from, &to).err()
     });
-    assert!(matches!(outcome, Some(Stopped::Diverges(_))), "{outcome:?}");
+    assert!(
+        matches!(outcome, Some(SendError::Diverges(_))),
+        "{outcome:?}"
+    );
     assert!(slowest.is_some());
-    passage.sender.give_up(&from);
+    passage.sender.abort(&from);
     assert_eq!(from.speed.get(), None);
 }
 

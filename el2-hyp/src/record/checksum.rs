@@ -15,13 +15,13 @@ static PORTABLE: Crc<u32, Lanes> = Crc::<u32, Lanes>::new(&CRC_32_ISCSI);
 
 /// The checksum of `parts`, one after another.
 pub fn checksum(parts: [&[u8]; 2]) -> u32 {
-    !parts.into_iter().fold(u32::MAX, carry_on)
+    !parts.into_iter().fold(u32::MAX, update)
 }
 
 /// Carries a checksum on over `bytes`; it begins with all ones, and its complement is the sum.
-pub fn carry_on(crc: u32, bytes: &[u8]) -> u32 {
+pub fn update(crc: u32, bytes: &[u8]) -> u32 {
     #[cfg(target_os = "none")]
-    if core_has_it() {
+    if has_crc_instructions() {
         return by_instruction(crc, bytes);
     }
     let mut digest = PORTABLE.digest_with_initial(crc.reverse_bits());
@@ -35,18 +35,18 @@ pub fn carry_on(crc: u32, bytes: &[u8]) -> u32 {
 /// `to` is valid for as many bytes, and apart from them.
 pub unsafe fn copy(to: *mut u8, from: &[u8], crc: u32) -> u32 {
     #[cfg(target_os = "none")]
-    if core_has_it() {
+    if has_crc_instructions() {
         // SAFETY: the caller's promise.
         return unsafe { copy_by_instruction(to, from, crc) };
     }
     // SAFETY: the caller's promise.
     unsafe { to.copy_from_nonoverlapping(from.as_ptr(), from.len()) };
-    carry_on(crc, from)
+    update(crc, from)
 }
 
 /// Whether the core has CRC32C instructions (ID_AA64ISAR0_EL1.CRC32).
 #[cfg(target_os = "none")]
-fn core_has_it() -> bool {
+fn has_crc_instructions() -> bool {
     let isar0: u64;
     // SAFETY: reading an ID register has no effect.
     unsafe {

@@ -49,7 +49,7 @@ pub fn write_pages(
 
 /// Which of a disk's changed blocks are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
+pub enum BlockFilter {
     /// Those that are zeros now. They still count as changed afterwards.
     Cleared,
     /// All.
@@ -65,15 +65,15 @@ pub fn write_blocks(
     writer: &mut Writer,
     buffer: &mut [u8],
     (slot, overlay): (u8, &mut Overlay<'_>),
-    (blocks, which): (Range<u32>, Which),
+    (blocks, which): (Range<u32>, BlockFilter),
     packer: Option<&mut Packer>,
 ) -> Result<(Written, Option<u32>), NoRoom> {
     let overlay = RefCell::new(overlay);
     let mut scan = blocks;
     let next = || {
         let found = match which {
-            Which::Cleared => overlay.borrow().find_cleared(scan.clone()),
-            Which::Changed => overlay.borrow_mut().take_changed(scan.clone()),
+            BlockFilter::Cleared => overlay.borrow().find_cleared(scan.clone()),
+            BlockFilter::Changed => overlay.borrow_mut().take_changed(scan.clone()),
         };
         scan.start = found.map_or(scan.end, |block| block + 1);
         found

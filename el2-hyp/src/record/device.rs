@@ -10,7 +10,7 @@ use crate::device::virtio::{DeviceId, block, net};
 use crate::machine;
 
 /// A device that has come, of one kind.
-pub enum Parts {
+pub enum DeviceKindState {
     /// A disk, without its blocks.
     Block(Box<block::record::Parts>),
     /// A network card.
@@ -22,14 +22,14 @@ pub enum Parts {
 }
 
 /// A device that has come.
-pub struct Arrived {
+pub struct DeviceState {
     /// What it has told its driver.
     pub signals: Signals,
     /// The rest.
-    pub parts: Parts,
+    pub parts: DeviceKindState,
 }
 
-impl Arrived {
+impl DeviceState {
     /// The device of kind `device` that a section holds, of a guest machine of that version.
     ///
     /// # Errors
@@ -42,12 +42,14 @@ impl Arrived {
         require(from.u8()? == device as u8, "the kind of a device")?;
         let signals = Signals::from_record(from)?;
         let parts = match device {
-            DeviceId::Block => Parts::Block(Box::new(block::record::Parts::from_record(from)?)),
-            DeviceId::Network => {
-                Parts::Network(Box::new(net::record::Parts::from_record(from, machine)?))
+            DeviceId::Block => {
+                DeviceKindState::Block(Box::new(block::record::Parts::from_record(from)?))
             }
-            DeviceId::Console => Parts::Console(Box::new(Console::from_record(from)?)),
-            DeviceId::Entropy => Parts::Entropy(Box::new(Entropy::from_record(from)?)),
+            DeviceId::Network => {
+                DeviceKindState::Network(Box::new(net::record::Parts::from_record(from, machine)?))
+            }
+            DeviceId::Console => DeviceKindState::Console(Box::new(Console::from_record(from)?)),
+            DeviceId::Entropy => DeviceKindState::Entropy(Box::new(Entropy::from_record(from)?)),
         };
         Ok(Self { signals, parts })
     }

@@ -104,7 +104,7 @@ pub struct Board<'a> {
 
 /// Why a board cannot host a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum Incompatible {
     /// The guest has another kind of interrupt controller than this board's guests.
     Gic,
     /// The guest's interrupts have more levels of priority.
@@ -119,7 +119,7 @@ pub enum Refused {
     Memory(u64, u64),
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for Incompatible {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Gic => f.write_str("its interrupt controller is of the other kind"),
@@ -149,20 +149,20 @@ impl Header {
     ///
     /// # Errors
     /// Why not.
-    pub fn fits(&self, board: &Board<'_>) -> Result<(), Refused> {
+    pub fn fits(&self, board: &Board<'_>) -> Result<(), Incompatible> {
         let (own, its) = (&self.identity, board.identity);
         if self.gic != board.gic {
-            Err(Refused::Gic)
+            Err(Incompatible::Gic)
         } else if self.priority_registers > board.priority_registers {
-            Err(Refused::Priorities)
+            Err(Incompatible::Priorities)
         } else if self.frequency != board.frequency {
-            Err(Refused::Frequency(self.frequency, board.frequency))
+            Err(Incompatible::Frequency(self.frequency, board.frequency))
         } else if (own.midr, own.ctr, own.dczid) != (its.midr, its.ctr, its.dczid) {
-            Err(Refused::Processor)
+            Err(Incompatible::Processor)
         } else if own.id != its.id {
-            Err(Refused::Features)
+            Err(Incompatible::Features)
         } else if self.ram > board.memory {
-            Err(Refused::Memory(self.ram, board.memory))
+            Err(Incompatible::Memory(self.ram, board.memory))
         } else {
             Ok(())
         }
@@ -356,35 +356,35 @@ pub(crate) mod tests {
                     gic: Version::V3,
                     ..board.clone()
                 },
-                Refused::Gic,
+                Incompatible::Gic,
             ),
             (
                 Board {
                     frequency: 54_000_000,
                     ..board.clone()
                 },
-                Refused::Frequency(62_500_000, 54_000_000),
+                Incompatible::Frequency(62_500_000, 54_000_000),
             ),
             (
                 Board {
                     identity: &other,
                     ..board.clone()
                 },
-                Refused::Processor,
+                Incompatible::Processor,
             ),
             (
                 Board {
                     identity: &more,
                     ..board.clone()
                 },
-                Refused::Features,
+                Incompatible::Features,
             ),
             (
                 Board {
                     memory: 2 << 20,
                     ..board.clone()
                 },
-                Refused::Memory(4 << 20, 2 << 20),
+                Incompatible::Memory(4 << 20, 2 << 20),
             ),
         ] {
             assert_eq!(guest.fits(&board), Err(why));
@@ -394,6 +394,6 @@ pub(crate) mod tests {
             priority_registers: 4,
             ..guest
         };
-        assert_eq!(finer.fits(&board), Err(Refused::Priorities));
+        assert_eq!(finer.fits(&board), Err(Incompatible::Priorities));
     }
 }

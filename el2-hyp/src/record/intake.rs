@@ -1,7 +1,7 @@
 //! Taking a record in, section by section, as its bytes come.
 //!
 //! Nothing of a guest is touched here. Pages and blocks are handed on, for whoever has memory for them; everything else is decoded to the parts of a guest
-//! and kept. Only when the end has come, and all that belongs to the guest was there once, [`Intake::finish`] gives the parts out: with them a guest can be put
+//! and kept. Only when the end has come, and all that belongs to the guest was there once, [`RecordReader::finish`] gives the parts out: with them a guest can be put
 //! together without a further question. What is not known, out of order, doubled or missing ends the intake.
 
 use alloc::boxed::Box;
@@ -11,10 +11,10 @@ use heapless::Vec;
 
 use super::changes::Changes;
 use super::codec::{Decoder, Malformed, require};
-use super::device::Arrived;
+use super::device::DeviceState;
 use super::header::Header;
 use super::images::Images;
-use super::section::{Broken, Kind, Section};
+use super::section::{Kind, Section, SectionError};
 use super::units::Units;
 use super::vcpu::VcpuState;
 use crate::balancer::Connections;
@@ -33,7 +33,7 @@ pub const MAX_BACKLOG: usize = 16 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
     /// A section is broken.
-    Broken(Broken),
+    Broken(SectionError),
     /// What a section holds is none of its kind.
     Malformed(Kind, Malformed),
     /// A section came where none of its kind belongs: before the header, twice, for something that the guest does not have, or after the end.
@@ -88,7 +88,7 @@ pub enum Taken<'a> {
 }
 
 /// A guest's parts, all of them.
-pub struct Parts {
+pub struct GuestState {
     /// What guest it is.
     pub header: Header,
     /// Its vCPUs.
@@ -104,7 +104,7 @@ pub struct Parts {
     /// Its VM generation ID; zeros in a guest machine without one.
     pub generation: Generation,
     /// Its virtio devices.
-    pub devices: Vec<Arrived, { machine::VIRTIO_SLOTS as usize }>,
+    pub devices: Vec<DeviceState, { machine::VIRTIO_SLOTS as usize }>,
     /// Its virtual count when it stopped.
     pub time: u64,
     /// This board's count when that had come.
@@ -112,7 +112,7 @@ pub struct Parts {
 }
 
 /// A record that is being taken in.
-pub struct Intake {
+pub struct RecordReader {
     mapped: MappedInterrupt,
     number: u32,
     header: Option<Header>,
@@ -120,14 +120,14 @@ pub struct Intake {
     vgic: Option<Box<Vgic>>,
     uart: Option<Box<Pl011>>,
     watchdog: Option<Watchdog>,
-    devices: [Option<Arrived>; machine::VIRTIO_SLOTS as usize],
+    devices: [Option<DeviceState>; machine::VIRTIO_SLOTS as usize],
     time: Option<(u64, Pl031, Generation)>,
     has_images: bool,
     has_backlog: bool,
     ended: bool,
 }
 
-impl Intake {
+impl RecordReader {
     /// A record of which nothing has come, on a board with that interrupt behind its guests' virtual timers.
     pub fn new(mapped: MappedInterrupt) -> Self {
         Self {
@@ -174,7 +174,8 @@ impl Intake {
             if (kind, section.index) != (Kind::Header, 0) {
                 return Err(Error::Misplaced(kind));
             }
-            self.header = Some(whole(section.payload, Header::from_record).map_err(malformed)?);
+            self.header =
+                Some(decode_all(section.payload, Header::from_record).map_err(malformed)?);
             return Ok(Event::Header);
         };
         let (pages, slot) = (header.pages(), usize::from(section.index));
@@ -203,13 +204,13 @@ impl Intake {
                 Ok(Event::Images(images))
             }
             Kind::Backlog if slot == 0 && !self.has_backlog => {
-                let (from, said) = backlog(section.payload).map_err(malformed)?;
+                let (from, output) = backlog(section.payload).map_err(malformed)?;
                 self.has_backlog = true;
-                Ok(Event::Backlog(from, said))
+                Ok(Event::Backlog(from, output))
             }
             Kind::End if slot == 0 => {
                 let number = self.number;
-                let count = whole(section.payload, |from| from.u32()).map_err(malformed)?;
+                let count = decode_all(section.payload, |from| from.u32()).map_err(malformed)?;
                 require(count == number, "the number of sections").map_err(malformed)?;
                 self.is_complete()?;
                 let states = self.vcpus.iter().flatten().map(|vcpu| vcpu.power);
@@ -235,23 +236,23 @@ impl Intake {
         let machine = header.machine;
         match kind {
             Kind::Vcpu if index < vcpus && self.vcpus[index].is_none() => {
-                let it = whole(section.payload, |from| {
+                let it = decode_all(section.payload, |from| {
                     VcpuState::from_record(from, aarch32, machine)
                 });
                 self.vcpus[index] = Some(Box::new(it.map_err(malformed)?));
             }
             Kind::Interrupts if index == 0 && self.vgic.is_none() => {
-                let it = whole(section.payload, |from| {
+                let it = decode_all(section.payload, |from| {
                     Vgic::from_record(from, gic, vcpus, mapped)
                 });
                 self.vgic = Some(Box::new(it.map_err(malformed)?));
             }
             Kind::Uart if index == 0 && self.uart.is_none() => {
-                let it = whole(section.payload, Pl011::from_record).map_err(malformed)?;
+                let it = decode_all(section.payload, Pl011::from_record).map_err(malformed)?;
                 self.uart = Some(Box::new(it));
             }
             Kind::Watchdog if index == 0 && self.watchdog.is_none() => {
-                let it = whole(section.payload, Watchdog::from_record).map_err(malformed)?;
+                let it = decode_all(section.payload, Watchdog::from_record).map_err(malformed)?;
                 self.watchdog = Some(it);
             }
             Kind::Device => {
@@ -260,13 +261,13 @@ impl Intake {
                 else {
                     return misplaced;
                 };
-                let it = whole(section.payload, |from| {
-                    Arrived::from_record(from, device, machine)
+                let it = decode_all(section.payload, |from| {
+                    DeviceState::from_record(from, device, machine)
                 });
                 *place = Some(it.map_err(malformed)?);
             }
             Kind::Time if index == 0 && self.time.is_none() => {
-                let it = whole(section.payload, |from| {
+                let it = decode_all(section.payload, |from| {
                     let count = from.u64()?;
                     let (clock, generation) = match machine {
                         machine::Version::V2 => (Pl031::new(), Generation::default()),
@@ -309,7 +310,7 @@ impl Intake {
     ///
     /// # Errors
     /// What is missing.
-    pub fn finish(self, since: u64) -> Result<Parts, Error> {
+    pub fn finish(self, since: u64) -> Result<GuestState, Error> {
         if !self.ended {
             return Err(Error::Missing(Kind::End));
         }
@@ -319,7 +320,7 @@ impl Intake {
         else {
             return Err(Error::Missing(Kind::End));
         };
-        Ok(Parts {
+        Ok(GuestState {
             header,
             vcpus: self.vcpus.into_iter().flatten().collect(),
             vgic,
@@ -334,7 +335,7 @@ impl Intake {
     }
 }
 
-impl Parts {
+impl GuestState {
     /// The guest may have gone on from this state before. If its machine has a VM generation ID, that becomes `id`, and its interrupt comes.
     pub fn begin_generation(&mut self, id: Generation) {
         if self.header.machine >= machine::Version::V3 {
@@ -366,21 +367,21 @@ impl Parts {
 
 /// What a console has shown: all of it, or the last [`MAX_BACKLOG`] bytes.
 fn backlog(payload: &[u8]) -> Result<(u64, &[u8]), Malformed> {
-    let (from, said) = payload
+    let (from, output) = payload
         .split_first_chunk()
         .ok_or(Malformed::Value("the length of a backlog"))?;
     let from = u64::from_le_bytes(*from);
-    let is_full = said.len() == MAX_BACKLOG;
+    let is_full = output.len() == MAX_BACKLOG;
     require(
-        is_full || said.len() < MAX_BACKLOG && from == 0,
+        is_full || output.len() < MAX_BACKLOG && from == 0,
         "the length of a backlog",
     )?;
     require(from < u64::MAX / 2, "the position of a backlog")?;
-    Ok((from, said))
+    Ok((from, output))
 }
 
 /// What all of `payload` is.
-fn whole<'a, T>(
+fn decode_all<'a, T>(
     payload: &'a [u8],
     read: impl FnOnce(&mut Decoder<'a>) -> Result<T, Malformed>,
 ) -> Result<T, Malformed> {

@@ -27,4 +27,4 @@ pub mod units;
 pub mod vcpu;
 
 pub use codec::{Decoder, Encoder, Malformed, NoRoom};
-pub use section::{Broken, Kind, MAX_SECTION, Section, Writer};
+pub use section::{Kind, MAX_SECTION, Section, SectionError, Writer};

@@ -71,12 +71,12 @@ pub enum Next {
     /// Another round, with the guest at so many percent of its speed.
     Again(u8),
     /// It does not converge.
-    Never(Why),
+    Never(Divergence),
 }
 
 /// Why a migration does not converge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum Divergence {
     /// The guest writes faster than the line carries, even as slow as it may be made.
     TooFast,
     /// What the stop costs with no page left is more than the guest may be still, microseconds.
@@ -149,27 +149,27 @@ impl Precopy {
         }
         let least = self.time(stop.state).saturating_add(stop.fixed);
         if least > self.limits.at_worst {
-            return Next::Never(Why::Downtime(least));
+            return Next::Never(Divergence::Downtime(least));
         }
         // Nothing that takes any time is left: after more rounds, or slower, it would be still as long.
         if self.time(round.left) == 0 {
-            return self.stop_or(Why::Downtime(least));
+            return self.stop_or(Divergence::Downtime(least));
         }
         if self.status.rounds >= MAX_ROUNDS {
-            return self.stop_or(Why::Rounds);
+            return self.stop_or(Divergence::Rounds);
         }
         let leaves_less = clearly_less(round.left, left_before);
         let writes_slower =
-            rate_before.is_some_and(|line| clearly_less(in_a_second(round.left, round), line));
+            rate_before.is_some_and(|line| clearly_less(bytes_per_second(round.left, round), line));
         let converges = first || leaves_less || writes_slower;
-        if !converges && !self.brake() {
-            return self.stop_or(Why::TooFast);
+        if !converges && !self.throttle() {
+            return self.stop_or(Divergence::TooFast);
         }
         Next::Again(self.status.speed)
     }
 
     /// More rounds would bring nothing: it stops if that is bearable.
-    fn stop_or(&self, why: Why) -> Next {
+    fn stop_or(&self, why: Divergence) -> Next {
         let downtime = self.status.downtime;
         if downtime <= self.limits.at_worst {
             Next::Stop(downtime)
@@ -189,7 +189,7 @@ impl Precopy {
             self.before = Some(rate);
         } else if self.before.is_none() && (round.sent > 0 || it.rate == 0) {
             // A guest of a few pages: nothing else is known. A round in which nothing went tells nothing at all.
-            it.rate = in_a_second(round.sent, round).max(1);
+            it.rate = bytes_per_second(round.sent, round).max(1);
         }
         let bytes = round.left.saturating_add(stop.state);
         self.status.downtime = self.time(bytes).saturating_add(stop.fixed);
@@ -204,7 +204,7 @@ impl Precopy {
     }
 
     /// Slows the guest down further; whether that could be.
-    fn brake(&mut self) -> bool {
+    fn throttle(&mut self) -> bool {
         let it = &mut self.status;
         let step = if it.speed == 100 {
             FIRST_BRAKE
@@ -224,16 +224,16 @@ fn clearly_less(this: u64, that: u64) -> bool {
 }
 
 /// Bytes below which a round does not tell how fast the line is.
-const TELLING: u64 = 256 << 10;
+const MIN_RATE_SAMPLE_BYTES: u64 = 256 << 10;
 
 /// Bytes in a second, if the round tells.
 fn rate(round: Round) -> Option<u64> {
-    let tells = round.sent >= TELLING && round.took > 0;
-    tells.then(|| in_a_second(round.sent, round))
+    let tells = round.sent >= MIN_RATE_SAMPLE_BYTES && round.took > 0;
+    tells.then(|| bytes_per_second(round.sent, round))
 }
 
 /// Bytes in a second, if it was so many in this round.
-fn in_a_second(bytes: u64, round: Round) -> u64 {
+fn bytes_per_second(bytes: u64, round: Round) -> u64 {
     bytes.saturating_mul(1_000_000) / round.took.max(1)
 }
 
@@ -430,7 +430,7 @@ mod tests {
             writes: 1_000_000_000,
             ..BUSY
         };
-        assert_eq!(fast.run(LIMITS).0, Next::Never(Why::TooFast));
+        assert_eq!(fast.run(LIMITS).0, Next::Never(Divergence::TooFast));
         let unslowed = Limits {
             slowest: 100,
             ..LIMITS
@@ -440,7 +440,10 @@ mod tests {
             ..BUSY
         }
         .run(unslowed);
-        assert_eq!((last, status.speed), (Next::Never(Why::TooFast), 100));
+        assert_eq!(
+            (last, status.speed),
+            (Next::Never(Divergence::TooFast), 100)
+        );
         let heavy = Stop {
             state: 20_000,
             fixed: 30_000,
@@ -450,7 +453,7 @@ mod tests {
             ..BUSY
         }
         .run(LIMITS);
-        assert!(matches!(last, Next::Never(Why::Downtime(least)) if least > 30_000));
+        assert!(matches!(last, Next::Never(Divergence::Downtime(least)) if least > 30_000));
     }
 
     proptest! {
@@ -470,9 +473,9 @@ mod tests {
                     prop_assert!(estimate <= at_worst);
                     prop_assert!(stop <= estimate + estimate / 50 + 10, "{} for {}", stop, estimate);
                 }
-                Next::Never(Why::TooFast) => prop_assert_eq!(status.speed, slowest),
-                Next::Never(Why::Downtime(least)) => prop_assert!(least > at_worst),
-                Next::Never(Why::Rounds) => prop_assert_eq!(status.rounds, MAX_ROUNDS),
+                Next::Never(Divergence::TooFast) => prop_assert_eq!(status.speed, slowest),
+                Next::Never(Divergence::Downtime(least)) => prop_assert!(least > at_worst),
+                Next::Never(Divergence::Rounds) => prop_assert_eq!(status.rounds, MAX_ROUNDS),
                 Next::Again(_) => prop_assert!(false),
             }
             if writes <= rate / 2 {

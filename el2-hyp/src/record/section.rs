@@ -73,7 +73,7 @@ kinds! {
 
 /// What is wrong with a section, before anybody has looked what is in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Broken {
+pub enum SectionError {
     /// A kind that this version does not know.
     Kind(u16),
     /// It is longer than a section may be.
@@ -84,7 +84,7 @@ pub enum Broken {
     Checksum,
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for SectionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kind(kind) => write!(f, "its kind {kind} is not known"),
@@ -110,8 +110,8 @@ impl<'a> Section<'a> {
     /// The section number `number` at the beginning of `bytes`; `None` if more bytes are needed.
     ///
     /// # Errors
-    /// [`Broken`].
-    pub fn read(bytes: &'a [u8], number: u32) -> Result<Option<Self>, Broken> {
+    /// [`SectionError`].
+    pub fn read(bytes: &'a [u8], number: u32) -> Result<Option<Self>, SectionError> {
         let Some((head, rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
             return Ok(None);
         };
@@ -125,17 +125,17 @@ impl<'a> Section<'a> {
             return Ok(None);
         };
         if length as usize > MAX_SECTION - HEAD_BYTES {
-            return Err(Broken::Length(length));
+            return Err(SectionError::Length(length));
         }
         let Some(payload) = rest.get(..length as usize) else {
             return Ok(None);
         };
         if checksum([&head[..HEAD_BYTES - 4], payload]) != crc {
-            return Err(Broken::Checksum);
+            return Err(SectionError::Checksum);
         }
-        let kind = Kind::from_number(kind).ok_or(Broken::Kind(kind))?;
+        let kind = Kind::from_number(kind).ok_or(SectionError::Kind(kind))?;
         if own != number {
-            return Err(Broken::Number(own));
+            return Err(SectionError::Number(own));
         }
         Ok(Some(Self {
             kind,
@@ -151,7 +151,7 @@ impl<'a> Section<'a> {
 }
 
 /// What the section at the beginning of `bytes` claims to be, unchecked: its kind, and its length with its head. None if the head is not all there.
-pub fn claim(bytes: &[u8]) -> Option<(Option<Kind>, usize)> {
+pub fn peek_head(bytes: &[u8]) -> Option<(Option<Kind>, usize)> {
     let [k0, k1, _, _, _, _, _, _, a, b, c, d, ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
     let length = HEAD_BYTES.saturating_add(u32::from_le_bytes([a, b, c, d]) as usize);
     Some((Kind::from_number(u16::from_le_bytes([k0, k1])), length))
@@ -268,11 +268,11 @@ mod tests {
             // A length that has grown asks for more, or is too much.
             match Section::read(&damaged[..length], 1) {
                 Ok(None) => assert!((64..96).contains(&bit)),
-                Err(Broken::Checksum | Broken::Length(_)) => {}
+                Err(SectionError::Checksum | SectionError::Length(_)) => {}
                 other => panic!("bit {bit}: {other:?}"),
             }
         }
-        assert_eq!(Section::read(&buffer, 2), Err(Broken::Number(1)));
+        assert_eq!(Section::read(&buffer, 2), Err(SectionError::Number(1)));
     }
 
     #[test]

@@ -9,11 +9,11 @@ use super::content::{put_pages, write_pages};
 use super::header::Header;
 use super::header::tests::header;
 use super::images::{self, Digest};
-use super::intake::{Error, Event, Intake, MAX_BACKLOG, Parts, Taken};
+use super::intake::{Error, Event, GuestState, MAX_BACKLOG, RecordReader, Taken};
 use super::units::Packer;
 use super::vcpu::VcpuState;
 use super::vcpu::tests::{a_debugging_vcpu, a_vcpu};
-use super::{Broken, Kind, MAX_SECTION, Malformed, Writer, checksum, device};
+use super::{Kind, MAX_SECTION, Malformed, SectionError, Writer, checksum, device};
 use crate::addr::Ipa;
 use crate::device::pl011::{Pl011, Sink};
 use crate::device::pl031::Pl031;
@@ -182,8 +182,8 @@ fn record_of(machine: machine::Version, parts: &[(Kind, u16)]) -> Record {
 }
 
 /// Takes a record in as it comes over a line, `chunk` bytes at a time. Pages go to `ram`.
-fn take(bytes: &[u8], chunk: usize, ram: Option<&Ram>) -> Result<Parts, Error> {
-    let mut intake = Intake::new(MAPPED);
+fn take(bytes: &[u8], chunk: usize, ram: Option<&Ram>) -> Result<GuestState, Error> {
+    let mut intake = RecordReader::new(MAPPED);
     let (mut there, mut at) = (0, 0);
     while there < bytes.len() {
         there = (there + chunk).min(bytes.len());
@@ -414,13 +414,13 @@ fn a_section_more_or_less_is_found() {
         let number = lost as u32 + 1;
         assert_eq!(
             take(&sections.concat(), 5000, None).err(),
-            Some(Error::Broken(Broken::Number(number)))
+            Some(Error::Broken(SectionError::Number(number)))
         );
         let mut sections = whole.sections.clone();
         sections.swap(lost, lost + 1);
         assert_eq!(
             take(&sections.concat(), 5000, None).err(),
-            Some(Error::Broken(Broken::Number(number)))
+            Some(Error::Broken(SectionError::Number(number)))
         );
     }
 }

@@ -74,7 +74,7 @@ impl Mark {
 fn sum(sector: &Bytes) -> u32 {
     let mut covered = *sector;
     covered[CRC].fill(0);
-    !checksum::carry_on(!0, &covered)
+    !checksum::update(!0, &covered)
 }
 
 /// The marks of a disk.

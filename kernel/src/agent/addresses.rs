@@ -1,7 +1,7 @@
 //! Which Ethernet addresses and VLANs are somebody's in the cluster, so that no guest here takes them; and what came of guests that tried.
 
 use cluster_proto::manifest::Nic;
-use cluster_proto::service::cards::CardCounts;
+use cluster_proto::service::nics::NicCounters;
 use el2_hyp::frame::{Mac, Vlan};
 use el2_hyp::host::Host;
 use el2_hyp::switch::{Loss, Snapshot};
@@ -43,9 +43,9 @@ fn vlans(state: &BoardClusterState) -> impl Iterator<Item = Vlan> {
 }
 
 /// What an operator is told of a card.
-pub fn nic_counts((nic, seen): (&Nic, Snapshot)) -> CardCounts {
+pub fn nic_counts((nic, seen): (&Nic, Snapshot)) -> NicCounters {
     let lost = |reason| seen.lost(reason);
-    CardCounts {
+    NicCounters {
         mac: nic.mac.octets(),
         sent: seen.from.0,
         received: seen.to.0,

@@ -5,8 +5,8 @@ use core::net::Ipv4Addr;
 
 use cluster_proto::agent::ArrivalStatus;
 use cluster_proto::agent::peers::Endpoint;
-use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name, claim};
-use cluster_proto::bulk::{Refusal, Seen, Verdict};
+use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamId, StreamKey, peek};
+use cluster_proto::bulk::{Ack, ReceiverStatus, Refusal};
 use cluster_proto::ids::{Epoch, Era, GuestId, Micros, MigrationId};
 use cluster_proto::node;
 use cluster_proto::service::progress::Step;
@@ -17,19 +17,19 @@ use super::copy::GuestCopy;
 use super::state::AgentHost;
 use super::{BoardAgent, BoardClusterState};
 use crate::guests;
-use crate::migration::ends::{self, End};
-use crate::migration::stream::Way;
-use crate::migration::{Arrival, hold, knocks, lanes, progress};
+use crate::migration::stream::Route;
+use crate::migration::tasks::{self, StreamTask};
+use crate::migration::{Arrival, breakpoint, inbox, pending, progress};
 use crate::net::datagram::Room;
 use crate::protection::Backup;
 use crate::{info, random, warn};
 
 impl<H: Host> AgentHost<'_, H> {
     /// Looks at what asks to be let in, and answers.
-    pub fn answer_knocks(&mut self, agent: &mut BoardAgent, now: Micros) {
+    pub fn answer_pending_streams(&mut self, agent: &mut BoardAgent, now: Micros) {
         let mut room = [0; MAX_FRAME];
-        while let Some((from, length)) = knocks::next_knock(&mut room) {
-            let Some((name, _)) = claim(&room[..length]) else {
+        while let Some((from, length)) = pending::next_pending(&mut room) {
+            let Some((name, _)) = peek(&room[..length]) else {
                 continue;
             };
             let Some(secret) = &self.state.secret else {
@@ -40,14 +40,14 @@ impl<H: Host> AgentHost<'_, H> {
                 false => agent.node().era(),
             };
             let key = secret.stream(era, name);
-            if key.read(&room[..length]).is_none() || lanes::find_arrival(name).is_some() {
+            if key.read(&room[..length]).is_none() || inbox::find_arrival(name).is_some() {
                 continue;
             }
-            let Name { guest, epoch, id } = name;
+            let StreamId { guest, epoch, id } = name;
             let is_backup = is_backup(agent.node().cluster_state(), name);
             let verdict = match agent.await_guest(now, (guest, epoch, id), self) {
-                ArrivalStatus::Over => Verdict::Refused(Refusal::Unawaited),
-                ArrivalStatus::Here if is_backup || lanes::count().1 < lanes::MAX_ARRIVALS => {
+                ArrivalStatus::Over => ReceiverStatus::Refused(Refusal::Unawaited),
+                ArrivalStatus::Here if is_backup || inbox::count().1 < inbox::MAX_ARRIVALS => {
                     let state = agent.node().cluster_state();
                     match self.begin_arrival(state, key.clone(), from) {
                         Ok(()) => continue,
@@ -55,9 +55,9 @@ impl<H: Host> AgentHost<'_, H> {
                     }
                 }
                 // It asks again.
-                ArrivalStatus::Here | ArrivalStatus::NotYet => Verdict::Going,
+                ArrivalStatus::Here | ArrivalStatus::NotYet => ReceiverStatus::Going,
             };
-            let seen = Seen {
+            let seen = Ack {
                 next: 0,
                 beyond: 0,
                 verdict,
@@ -70,10 +70,10 @@ impl<H: Host> AgentHost<'_, H> {
     fn begin_arrival(
         &mut self,
         state: &BoardClusterState,
-        key: Key,
+        key: StreamKey,
         from: Endpoint,
-    ) -> Result<(), Verdict> {
-        const NO_ROOM: Verdict = Verdict::Refused(Refusal::NoRoom);
+    ) -> Result<(), ReceiverStatus> {
+        const NO_ROOM: ReceiverStatus = ReceiverStatus::Refused(Refusal::NoRoom);
         let guest = key.name().guest;
         let Some(source) = self.state.source_of(state, guest) else {
             warn!("guest {guest} is not let in: the ledger's description makes no guest here");
@@ -87,13 +87,13 @@ impl<H: Host> AgentHost<'_, H> {
         match made {
             Ok(place) if is_backup(state, key.name()) => {
                 let slot = guests::find(place).expect("it was just made");
-                let Some(end) = Backup::new(slot, Way::new(place, key, from)) else {
+                let Some(end) = Backup::new(slot, Route::new(place, key, from)) else {
                     warn!("guest {name} is not let in: no memory is left for its checkpoints");
                     guests::arrival_failed(place);
                     return Err(NO_ROOM);
                 };
                 info!("this board is the backup of guest {name}");
-                ends::open(End::Backup(end));
+                tasks::open(StreamTask::Backup(end));
                 Ok(())
             }
             Ok(place) => {
@@ -105,12 +105,12 @@ impl<H: Host> AgentHost<'_, H> {
                 let address = Ipv4Addr::from(from.address);
                 info!("guest {name} comes from {whence} {address}");
                 progress::begin(key.name(), Step::Comes);
-                let end = Arrival::new(slot, Way::new(place, key, from));
-                ends::open(End::Arrival(end));
+                let end = Arrival::new(slot, Route::new(place, key, from));
+                tasks::open(StreamTask::Arrival(end));
                 Ok(())
             }
             // It asks again.
-            Err(why) if why.lacks_room() && is_making_room(state) => Err(Verdict::Going),
+            Err(why) if why.lacks_room() && is_freeing_slot(state) => Err(ReceiverStatus::Going),
             Err(why) => {
                 warn!("guest {name} is not let in: {why}");
                 Err(NO_ROOM)
@@ -119,14 +119,14 @@ impl<H: Host> AgentHost<'_, H> {
     }
 
     /// Drops what has come and no move will give this board any more.
-    pub fn drop_arrivals(&mut self, agent: &BoardAgent) {
+    pub fn drop_stale_arrivals(&mut self, agent: &BoardAgent) {
         let era = agent.node().era();
         // Another history may give its moves the same names.
         let is_other = core::mem::replace(&mut self.state.era, era) != era;
-        for (place, name) in lanes::arrivals() {
+        for (place, name) in inbox::arrivals() {
             let arrival = agent.node().arrival(name.guest, name.epoch, name.id);
             if is_other || arrival == node::Arrival::Over {
-                lanes::close(place, name);
+                inbox::close(place, name);
                 guests::arrival_failed(place);
                 progress::update(name, |told| told.step = Step::Stays);
             }
@@ -134,24 +134,24 @@ impl<H: Host> AgentHost<'_, H> {
     }
 
     /// What has come is the guest from here on.
-    pub(super) fn let_arrive(
+    pub(super) fn commit_arrival(
         &mut self,
         guest: GuestId,
         epoch: Epoch,
         id: MigrationId,
     ) -> Result<(), Reason> {
-        let name = Name {
+        let name = StreamId {
             guest,
             epoch: Epoch(epoch.0 - 1),
             id,
         };
-        if lanes::want(name) {
+        if inbox::request_promotion(name) {
             return Err(Reason::Busy);
         }
-        let whole = lanes::find_arrival(name).and_then(|place| {
+        let whole = inbox::find_arrival(name).and_then(|place| {
             // Only a move ends the guest at the very state that has come.
-            let is_fork = id.is_of_file() || lanes::keeps_copy(place);
-            let mut parts = lanes::take_whole(place, name)?;
+            let is_fork = id.is_of_file() || inbox::is_standby(place);
+            let mut parts = inbox::take_complete(place, name)?;
             if is_fork {
                 parts.begin_generation(random::draw());
             }
@@ -167,10 +167,10 @@ impl<H: Host> AgentHost<'_, H> {
     }
 
     /// Lets guests go on that have come and were given to this board.
-    pub fn let_go_on(&mut self) {
+    pub fn resume_arrivals(&mut self) {
         let state = &mut self.state;
         for (place, (arrived, copy)) in zip(&mut state.arrived, &state.copies).enumerate() {
-            let goes_on = |_: &mut _| hold::waits(hold::Step::GoesOn, place).is_none();
+            let goes_on = |_: &mut _| breakpoint::waits(breakpoint::Step::GoesOn, place).is_none();
             let (Some(copy), Some((name, parts))) = (copy, arrived.take_if(goes_on)) else {
                 continue;
             };
@@ -183,13 +183,13 @@ impl<H: Host> AgentHost<'_, H> {
 }
 
 /// Whether the stream of that name is for a guest's backup.
-fn is_backup(state: &BoardClusterState, name: Name) -> bool {
+fn is_backup(state: &BoardClusterState, name: StreamId) -> bool {
     let backup = state.protection_state(name.guest).backup;
     backup.is_some_and(|it| it.id == name.id)
 }
 
 /// Whether a place is about to be free: its guest is being taken apart, or it has a backup that the cluster state has given up.
-pub(super) fn is_making_room(state: &BoardClusterState) -> bool {
-    let is_given_up = |(place, name)| lanes::keeps_copy(place) && !is_backup(state, name);
-    guests::is_leaving() || lanes::arrivals().any(is_given_up)
+pub(super) fn is_freeing_slot(state: &BoardClusterState) -> bool {
+    let is_given_up = |(place, name)| inbox::is_standby(place) && !is_backup(state, name);
+    guests::is_leaving() || inbox::arrivals().any(is_given_up)
 }

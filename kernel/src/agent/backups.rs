@@ -1,7 +1,7 @@
 //! Backups of this board's guests: ordered, begun when the guest is free for it, and ended.
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
-use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::Era;
 use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
@@ -10,9 +10,9 @@ use super::copy::PendingStandby;
 use super::state::AgentHost;
 use crate::clock::now;
 use crate::guests::{self, Stays};
-use crate::migration::ends::{self, End};
-use crate::migration::stream::Way;
-use crate::migration::{lanes, news};
+use crate::migration::stream::Route;
+use crate::migration::tasks::{self, StreamTask};
+use crate::migration::{events, inbox};
 use crate::net::datagram::BULK_PORT;
 use crate::protection::Protector;
 use crate::queue::MAX_BOARD_GUESTS;
@@ -34,11 +34,11 @@ impl<H: Host> AgentHost<'_, H> {
             };
             copy.backup = None;
             let (guest, epoch, id) = (copy.guest, copy.epoch, order.id);
-            let name = Name { guest, epoch, id };
+            let name = StreamId { guest, epoch, id };
             if let Err(reason) = marked.and_then(|()| self.begin_backup(place, (era, name), order))
             {
                 guests::end_copy(place);
-                news::unbacked(name, reason);
+                events::standby_lost(name, reason);
             }
         }
     }
@@ -46,7 +46,7 @@ impl<H: Host> AgentHost<'_, H> {
     fn begin_backup(
         &self,
         place: usize,
-        (era, name): (Era, Name),
+        (era, name): (Era, StreamId),
         order: PendingStandby,
     ) -> Result<(), Reason> {
         let (Some(secret), Some(slot), Destination::One(peer)) =
@@ -55,7 +55,7 @@ impl<H: Host> AgentHost<'_, H> {
             return Err(Reason::DestinationLost);
         };
         let port = BULK_PORT;
-        let way = Way::new(place, secret.stream(era, name), Endpoint { port, ..peer });
+        let way = Route::new(place, secret.stream(era, name), Endpoint { port, ..peer });
         let pace = self.state.package.as_ref().map(|it| it.settings().pace);
         let Some(end) = Protector::new(slot, way, order.kind, pace.unwrap_or_default()) else {
             warn!(
@@ -68,14 +68,14 @@ impl<H: Host> AgentHost<'_, H> {
             "guest {} gets a backup on board {}",
             slot.guest.name, order.to
         );
-        ends::open(End::Protector(end));
+        tasks::open(StreamTask::Protector(end));
         Ok(())
     }
 }
 
 /// Has the cluster give up the backup of the guest of a place, if it has one, and name another.
 pub(super) fn renew(place: usize) {
-    if let Some(name) = lanes::protects(place) {
-        news::unbacked(name, Reason::Busy);
+    if let Some(name) = inbox::checkpoint_stream(place) {
+        events::standby_lost(name, Reason::Busy);
     }
 }

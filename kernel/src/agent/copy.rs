@@ -2,7 +2,7 @@
 
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId};
-use cluster_proto::service::Unsaved;
+use cluster_proto::service::SaveRefusal;
 use cluster_proto::state::types::{Protection, Reason, Share};
 
 /// A copy of a guest on this board.
@@ -21,7 +21,7 @@ pub struct GuestCopy {
     /// What it has of the board's cores.
     pub share: Share,
     /// The last time that it was to be saved: the name that a tool gave it, and why it was not, if it was not.
-    pub save: Option<(MigrationId, Option<Unsaved>)>,
+    pub save: Option<(MigrationId, Option<SaveRefusal>)>,
 }
 
 impl GuestCopy {

@@ -1,7 +1,7 @@
 //! Guests that move to other boards: each when it is its turn.
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
-use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::Era;
 use cluster_proto::node::Local;
 use cluster_proto::service::progress::Step;
@@ -11,16 +11,16 @@ use el2_hyp::host::Host;
 use super::copy::PendingMigration;
 use super::state::AgentHost;
 use crate::guests::{self, Stays};
-use crate::migration::ends::{self, End};
-use crate::migration::stream::Way;
-use crate::migration::{Departure, To, hold, lanes, limits, news, progress};
+use crate::migration::stream::Route;
+use crate::migration::tasks::{self, StreamTask};
+use crate::migration::{Departure, Target, breakpoint, events, inbox, limits, progress};
 use crate::net::datagram::BULK_PORT;
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{info, warn};
 
 impl<H: Host> AgentHost<'_, H> {
     /// Begins moves that were ordered and wait for their turn.
-    pub fn begin_moves(&mut self, era: Era) {
+    pub fn begin_migrations(&mut self, era: Era) {
         for place in 0..MAX_BOARD_GUESTS {
             let Some(copy) = &mut self.state.copies[place] else {
                 continue;
@@ -29,20 +29,25 @@ impl<H: Host> AgentHost<'_, H> {
                 continue;
             };
             // It goes when it is saved, and its checkpoints have ended.
-            if lanes::saves(place).or(lanes::protects(place)).is_some() {
+            if inbox::save_stream(place)
+                .or(inbox::checkpoint_stream(place))
+                .is_some()
+            {
                 continue;
             }
-            let (leave, _) = lanes::count();
-            if leave >= lanes::MAX_DEPARTURES {
+            let (leave, _) = inbox::count();
+            if leave >= inbox::MAX_DEPARTURES {
                 return;
             }
-            if hold::waits(hold::Step::Ordered, place).is_some() {
+            if breakpoint::waits(breakpoint::Step::Ordered, place).is_some() {
                 continue;
             }
             copy.migration = None;
             let (guest, epoch, id) = (copy.guest, copy.epoch, ordered.id);
-            if let Err(reason) = self.begin_move(place, (era, Name { guest, epoch, id }), ordered) {
-                news::tell(Local::Stays {
+            if let Err(reason) =
+                self.begin_migration(place, (era, StreamId { guest, epoch, id }), ordered)
+            {
+                events::publish(Local::Stays {
                     guest,
                     epoch,
                     id,
@@ -52,10 +57,10 @@ impl<H: Host> AgentHost<'_, H> {
         }
     }
 
-    fn begin_move(
+    fn begin_migration(
         &mut self,
         place: usize,
-        (era, name): (Era, Name),
+        (era, name): (Era, StreamId),
         order: PendingMigration,
     ) -> Result<(), Reason> {
         let secret = self.state.secret.as_ref().ok_or(Reason::CannotMove)?;
@@ -74,9 +79,9 @@ impl<H: Host> AgentHost<'_, H> {
         info!("guest {} moves to board {}", slot.guest.name, order.to);
         progress::begin(name, Step::Knocks);
         let port = BULK_PORT;
-        let way = Way::new(place, secret.stream(era, name), Endpoint { port, ..peer });
-        let end = Departure::new(way, To::Board(order.to), limits(order.downtime));
-        ends::open(End::Departure(end));
+        let way = Route::new(place, secret.stream(era, name), Endpoint { port, ..peer });
+        let end = Departure::new(way, Target::Board(order.to), limits(order.downtime));
+        tasks::open(StreamTask::Departure(end));
         Ok(())
     }
 }

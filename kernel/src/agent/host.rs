@@ -3,7 +3,7 @@
 use cluster_proto::agent::Provision;
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::agent::{self, JournalLost, RestoreProgress};
-use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES, WEIGHT_MAX};
@@ -11,8 +11,6 @@ use cluster_proto::node::{Journal, Local};
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::service::alerts::Alert;
 use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
-use cluster_proto::service::card::{CardState, CardStep};
-use cluster_proto::service::cards::Cards;
 use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
@@ -20,12 +18,14 @@ use cluster_proto::service::fetch::Store;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::load::{Counts, Totals};
 use cluster_proto::service::log::LogRange;
+use cluster_proto::service::nics::GuestNicCounters;
 use cluster_proto::service::overlays::{FullDisk, FullDisks, MAX_OVERLAYS};
 use cluster_proto::service::progress::Progress;
+use cluster_proto::service::sd_card::{CardState, CardStep};
 use cluster_proto::service::seal::Seal;
 use cluster_proto::service::silent::{MAX_SILENT, SilentGuest, SilentGuests};
-use cluster_proto::service::volumes::{DiskVolumes, Renewals, VolumeOrder, VolumeState};
-use cluster_proto::service::{Unsaved, Unstarted};
+use cluster_proto::service::volumes::{DiskVolumes, Resyncs, VolumeRequest, VolumeState};
+use cluster_proto::service::{SaveRefusal, StartError};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::ReplicaObstacle;
 use cluster_proto::state::types::{DeviceSpec, Digest, Protection, Reason};
@@ -36,14 +36,14 @@ use el2_hyp::sched::{Cap, Weight};
 
 use super::BoardClusterState;
 use super::addresses::nic_counts;
-use super::arrivals::is_making_room;
+use super::arrivals::is_freeing_slot;
 use super::copy::{GuestCopy, PendingMigration, PendingStandby};
-use super::saves::unsaved;
+use super::saves::save_failure;
 use super::state::AgentHost;
 use crate::boot::image;
 use crate::clock::ticks_at;
 use crate::guests::{self, News};
-use crate::migration::{lanes, news, progress};
+use crate::migration::{events, inbox, progress};
 use crate::protection::tally;
 use crate::queue;
 use crate::upgrade::{self, Sealed};
@@ -52,14 +52,16 @@ use crate::{console, damage, health, info, journal, replication, volumes, warn};
 impl<H: Host> AgentHost<'_, H> {
     /// What became of a guest that the agent does not know yet.
     pub fn next_event(&mut self) -> Option<Local> {
-        while let Some(what) = news::take_news() {
+        while let Some(what) = events::take_event() {
             match what {
                 Local::Stays {
                     guest,
                     epoch,
                     id,
                     reason,
-                } if id.is_of_file() => self.note_unsaved(guest, epoch, id, unsaved(reason)),
+                } if id.is_of_file() => {
+                    self.note_save_failure(guest, epoch, id, save_failure(reason))
+                }
                 what => return Some(what),
             }
         }
@@ -185,7 +187,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         state: &BoardClusterState,
     ) -> Result<(), Reason> {
         if let Some(id) = arrived {
-            return self.let_arrive(guest, epoch, id);
+            return self.commit_arrival(guest, epoch, id);
         }
         if state.replicas(guest).is_some()
             && let Err(why) = replication::prepare(state, guest, None)
@@ -222,7 +224,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
                 Ok(())
             }
             // A backup may have what it needs, and is about to give way.
-            Err(why) if why.lacks_room() && is_making_room(state) => Err(Reason::Busy),
+            Err(why) if why.lacks_room() && is_freeing_slot(state) => Err(Reason::Busy),
             Err(why) => {
                 warn!("guest {name} cannot be started: {why}");
                 self.state.note_start(guest, Some(&why));
@@ -286,7 +288,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         Some(device_spec_of(&source.guest))
     }
 
-    fn cards(&self, guest: GuestId) -> Option<Cards> {
+    fn cards(&self, guest: GuestId) -> Option<GuestNicCounters> {
         let slot = self.state.slot_of_any_epoch(guest).and_then(guests::find)?;
         let nics = slot.source().guest.nics.iter();
         let ports = slot.ports().iter().map(|&port| self.network.counted(port));
@@ -364,7 +366,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         damage::page(from)
     }
 
-    fn renewals(&self) -> Renewals {
+    fn renewals(&self) -> Resyncs {
         replication::renewals()
     }
 
@@ -372,7 +374,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         replication::compare(guest, id, mends)
     }
 
-    fn unstarted(&self, guest: GuestId) -> Unstarted {
+    fn unstarted(&self, guest: GuestId) -> StartError {
         let mut all = self.state.start_errors.iter();
         let found = all.find(|it| it.0 == guest);
         found.map(|it| it.1.clone()).unwrap_or_default()
@@ -391,7 +393,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         volumes::provide(state, copy, wish)
     }
 
-    fn change_volume(&mut self, order: &VolumeOrder) -> VolumeState {
+    fn change_volume(&mut self, order: &VolumeRequest) -> VolumeState {
         volumes::change(order)
     }
 
@@ -424,7 +426,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         {
             copy.migration = copy.migration.filter(|ordered| ordered.id != id);
             copy.backup = copy.backup.filter(|ordered| ordered.id != id);
-            lanes::abandon(place, Name { guest, epoch, id });
+            inbox::cancel(place, StreamId { guest, epoch, id });
         }
     }
 
@@ -434,13 +436,13 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         {
             copy.epoch = to;
             guests::freeze(place);
-            lanes::abandon_all(place);
+            inbox::cancel_any(place);
         }
     }
 
     fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> RestoreProgress {
         let epoch = Epoch(epoch.0 - 1);
-        lanes::brought(Name { guest, epoch, id })
+        inbox::arrival_status(StreamId { guest, epoch, id })
     }
 
     fn save(
@@ -449,13 +451,13 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         epoch: Epoch,
         id: MigrationId,
         at: Destination,
-    ) -> Option<Unsaved> {
-        self.save_guest(Name { guest, epoch, id }, at)
+    ) -> Option<SaveRefusal> {
+        self.save_guest(StreamId { guest, epoch, id }, at)
     }
 
     fn freeze(&mut self, guest: GuestId, epoch: Epoch) {
         if let Some(place) = self.state.slot_of(guest, epoch) {
-            self.end_save(place);
+            self.cancel_save(place);
             guests::freeze(place);
         }
     }
@@ -470,14 +472,14 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         let Some(place) = self.state.slot_of(guest, epoch) else {
             return;
         };
-        if lanes::departs(place) {
+        if inbox::is_migrating_out(place) {
             // It may be another board's by now: its cards leave the network at once.
             guests::depart(self.host, place);
             progress::has_left(guest, epoch);
-            lanes::abandon_all(place);
+            inbox::cancel_any(place);
         } else {
             guests::destroy(self.host, place);
-            lanes::stir(place);
+            inbox::wake(place);
         }
     }
 

@@ -45,7 +45,7 @@ use el2_hyp::record::header::VERSIONS;
 use smoltcp::wire::EthernetAddress;
 
 use crate::clock::{now, ticks_at};
-use crate::migration::{knocks, news};
+use crate::migration::{events, pending};
 use crate::net;
 use crate::net::datagram::FRAME_BYTES;
 use crate::queue::MAX_BOARD_GUESTS;
@@ -257,8 +257,8 @@ pub fn is_due() -> bool {
     let datagram = || net::network().is_some_and(net::Network::has_datagram);
     guests::has_news()
         || journal::has_news()
-        || news::has_news()
-        || knocks::has_knock()
+        || events::has_events()
+        || pending::has_pending()
         || next_event() <= timer::now()
         || datagram()
 }
@@ -305,7 +305,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
             break;
         }
     }
-    hands.answer_knocks(agent, now());
+    hands.answer_pending_streams(agent, now());
     while let Some(event) = hands.next_event() {
         agent.local(now(), event, &mut hands);
     }
@@ -322,10 +322,10 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
         // Their streams would go on under the former key for ever.
         (0..MAX_BOARD_GUESTS).for_each(backups::renew);
     }
-    hands.let_go_on();
-    hands.begin_moves(agent.node().era());
+    hands.resume_arrivals();
+    hands.begin_migrations(agent.node().era());
     hands.begin_backups(agent.node().era());
-    hands.drop_arrivals(agent);
+    hands.drop_stale_arrivals(agent);
     hands.apply_shares(agent.node().cluster_state());
     hands.keep_volumes(agent);
     hands.sync_reserved_addresses(agent);

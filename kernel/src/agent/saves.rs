@@ -3,9 +3,9 @@
 use core::net::Ipv4Addr;
 
 use cluster_proto::agent::peers::Destination;
-use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::{Epoch, Era, GuestId, MigrationId, Span};
-use cluster_proto::service::Unsaved;
+use cluster_proto::service::SaveRefusal;
 use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
@@ -14,9 +14,9 @@ use super::state::AgentHost;
 use crate::clock::now;
 use crate::guests;
 use crate::info;
-use crate::migration::ends::{self, End};
-use crate::migration::stream::Way;
-use crate::migration::{Departure, SAVE_LIMITS, To, lanes};
+use crate::migration::stream::Route;
+use crate::migration::tasks::{self, StreamTask};
+use crate::migration::{Departure, SAVE_LIMITS, Target, inbox};
 use crate::volumes::moment;
 
 /// A tool that was told to wait asks again within this.
@@ -24,9 +24,9 @@ const ASKS_AGAIN: Span = Span::millis(2_000);
 
 impl<H: Host> AgentHost<'_, H> {
     /// A tool wants a guest saved, and repeats that to hear how it ended. What there is to say, if anything.
-    pub(super) fn save_guest(&mut self, name: Name, at: Destination) -> Option<Unsaved> {
+    pub(super) fn save_guest(&mut self, name: StreamId, at: Destination) -> Option<SaveRefusal> {
         let Some(place) = self.state.slot_of(name.guest, name.epoch) else {
-            return Some(Unsaved::NotHere);
+            return Some(SaveRefusal::NotHere);
         };
         let known = self.state.copies[place].and_then(|copy| copy.save);
         if let Some((_, why)) = known.filter(|known| known.0 == name.id) {
@@ -35,7 +35,7 @@ impl<H: Host> AgentHost<'_, H> {
         let why = self.begin_save(place, name, at).err();
         // One that is only to be asked for again later has no end.
         if let Some(copy) = &mut self.state.copies[place]
-            && why != Some(Unsaved::Busy)
+            && why != Some(SaveRefusal::Busy)
         {
             copy.save = Some((name.id, why));
         }
@@ -43,17 +43,22 @@ impl<H: Host> AgentHost<'_, H> {
     }
 
     /// Begins to save a guest to the file of a tool.
-    fn begin_save(&mut self, place: usize, name: Name, at: Destination) -> Result<(), Unsaved> {
+    fn begin_save(
+        &mut self,
+        place: usize,
+        name: StreamId,
+        at: Destination,
+    ) -> Result<(), SaveRefusal> {
         let (Some(secret), Destination::One(peer)) = (&self.state.secret, at) else {
-            return Err(Unsaved::NotHere);
+            return Err(SaveRefusal::NotHere);
         };
-        let slot = guests::find(place).ok_or(Unsaved::NotHere)?;
+        let slot = guests::find(place).ok_or(SaveRefusal::NotHere)?;
         let ordered = self.state.copies[place].is_some_and(|copy| copy.migration.is_some());
-        if ordered || lanes::count().0 >= lanes::MAX_DEPARTURES {
-            return Err(Unsaved::Busy);
+        if ordered || inbox::count().0 >= inbox::MAX_DEPARTURES {
+            return Err(SaveRefusal::Busy);
         }
         if !slot.guest.has_all_in_record() && !moment::awaits(name.id) {
-            return Err(Unsaved::Pinned);
+            return Err(SaveRefusal::Pinned);
         }
         if let Some(copy) = &mut self.state.copies[place]
             && core::mem::replace(&mut copy.reserved_until, now().after(ASKS_AGAIN)) <= now()
@@ -61,28 +66,32 @@ impl<H: Host> AgentHost<'_, H> {
             backups::renew(place);
         }
         guests::begin_copy_with_volumes(place).map_err(|why| match why {
-            guests::Stays::NotRunning => Unsaved::NotHere,
-            guests::Stays::Frozen => Unsaved::Frozen,
-            guests::Stays::Copied => Unsaved::Busy,
-            guests::Stays::Pinned => Unsaved::Pinned,
+            guests::Stays::NotRunning => SaveRefusal::NotHere,
+            guests::Stays::Frozen => SaveRefusal::Frozen,
+            guests::Stays::Copied => SaveRefusal::Busy,
+            guests::Stays::Pinned => SaveRefusal::Pinned,
         })?;
         info!(
             "guest {} is saved to a file at {}",
             slot.guest.name,
             Ipv4Addr::from(peer.address)
         );
-        let way = Way::new(place, secret.stream(Era::BLANK, name), peer);
-        ends::open(End::Departure(Departure::new(way, To::File, SAVE_LIMITS)));
+        let way = Route::new(place, secret.stream(Era::BLANK, name), peer);
+        tasks::open(StreamTask::Departure(Departure::new(
+            way,
+            Target::File,
+            SAVE_LIMITS,
+        )));
         Ok(())
     }
 
     /// Why a guest was not saved: its tool asks.
-    pub(super) fn note_unsaved(
+    pub(super) fn note_save_failure(
         &mut self,
         guest: GuestId,
         epoch: Epoch,
         id: MigrationId,
-        why: Unsaved,
+        why: SaveRefusal,
     ) {
         if let Some(place) = self.state.slot_of(guest, epoch)
             && let Some(copy) = &mut self.state.copies[place]
@@ -93,20 +102,20 @@ impl<H: Host> AgentHost<'_, H> {
     }
 
     /// A guest that is frozen is not saved on.
-    pub(super) fn end_save(&mut self, place: usize) {
-        if let Some(Name { guest, epoch, id }) = lanes::saves(place) {
-            self.note_unsaved(guest, epoch, id, Unsaved::Frozen);
-            lanes::abandon_all(place);
+    pub(super) fn cancel_save(&mut self, place: usize) {
+        if let Some(StreamId { guest, epoch, id }) = inbox::save_stream(place) {
+            self.note_save_failure(guest, epoch, id, SaveRefusal::Frozen);
+            inbox::cancel_any(place);
         }
     }
 }
 
 /// Why a guest was not saved, as its tool is told.
-pub(super) fn unsaved(reason: Reason) -> Unsaved {
+pub(super) fn save_failure(reason: Reason) -> SaveRefusal {
     match reason {
-        Reason::NotConverged => Unsaved::TooFast,
-        Reason::CannotMove | Reason::Busy => Unsaved::NoRoom,
-        Reason::Leaseless => Unsaved::Frozen,
-        _ => Unsaved::Silent,
+        Reason::NotConverged => SaveRefusal::TooFast,
+        Reason::CannotMove | Reason::Busy => SaveRefusal::NoRoom,
+        Reason::Leaseless => SaveRefusal::Frozen,
+        _ => SaveRefusal::Silent,
     }
 }

@@ -5,16 +5,16 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::fmt::Display;
 
-use cluster_proto::bulk::frame::{Name, Secret};
+use cluster_proto::bulk::frame::{StreamId, StreamSecret};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Index};
 use cluster_proto::limits::BOARD_GUESTS;
 use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
-use cluster_proto::service::Unstarted;
+use cluster_proto::service::StartError;
 use cluster_proto::state::types::Digest;
 use el2_hyp::gate::Authority;
 use el2_hyp::machine::Version;
-use el2_hyp::record::intake::Parts;
+use el2_hyp::record::intake::GuestState;
 
 use super::copy::GuestCopy;
 use super::services::BalancerSync;
@@ -53,9 +53,9 @@ pub struct State {
     /// The copies, by the place that they have among the board's guests.
     pub(super) copies: [Option<GuestCopy>; MAX_BOARD_GUESTS],
     /// Guests that have come and are to go on, by place; their copies are there.
-    pub(super) arrived: [Option<(Name, Box<Parts>)>; MAX_BOARD_GUESTS],
+    pub(super) arrived: [Option<(StreamId, Box<GuestState>)>; MAX_BOARD_GUESTS],
     /// Guests that could not be started here, the last ones, and why.
-    pub(super) start_errors: Vec<(GuestId, Unstarted)>,
+    pub(super) start_errors: Vec<(GuestId, StartError)>,
     /// In which history guests come.
     pub(super) era: Era,
     /// As which version of the guest machine guests are started.
@@ -63,7 +63,7 @@ pub struct State {
     /// What decides over their output.
     pub(super) authority: Authority,
     /// What the streams of guests that move are made with.
-    pub(super) secret: Option<Box<Secret>>,
+    pub(super) secret: Option<Box<StreamSecret>>,
     /// The key under which guests move when all boards have it.
     next_key: Option<FrameKey>,
     /// The package's keys, the former one too.
@@ -109,7 +109,7 @@ impl State {
     }
 
     fn set_stream_key(&mut self, key: FrameKey) {
-        self.secret = Some(Box::new(Secret::new(&key.key, key.cluster)));
+        self.secret = Some(Box::new(StreamSecret::new(&key.key, key.cluster)));
     }
 
     /// A guest of the cluster state as this board makes it, none if it cannot.
@@ -142,7 +142,7 @@ impl State {
             self.start_errors.remove(0);
         }
         let why = why.to_string();
-        let mut cut = Unstarted::new();
+        let mut cut = StartError::new();
         // What finds no room is left out.
         let _ = why.chars().try_for_each(|it| cut.push(it));
         self.start_errors.push((guest, cut));

@@ -8,7 +8,7 @@ use core::sync::atomic::Ordering;
 
 use el2_hyp::host::Host;
 use el2_hyp::psci::VcpuPower;
-use el2_hyp::record::intake::Parts;
+use el2_hyp::record::intake::GuestState;
 
 use super::calls::call;
 use super::life::{self, LIVES, Stage, begin_announcing};
@@ -102,7 +102,7 @@ pub fn depart(host: &impl Host, id: usize) {
 ///
 /// # Panics
 /// If `parts` are [not its own](el2_hyp::guest::Guest::can_adopt).
-pub fn arrive(host: &impl Host, id: usize, parts: Parts) {
+pub fn arrive(host: &impl Host, id: usize, parts: GuestState) {
     let mut life = LIVES[id].lock();
     life.copied = false;
     let Some(slot) = find(id) else { return };

@@ -4,16 +4,16 @@
 
 use alloc::boxed::Box;
 
-use cluster_proto::bulk::frame::Name;
-use cluster_proto::bulk::{Refusal, Verdict};
+use cluster_proto::bulk::frame::StreamId;
+use cluster_proto::bulk::{ReceiverStatus, Refusal};
 use el2_hyp::arch::{maintenance, timer};
 use el2_hyp::host::Host;
-use el2_hyp::migration::receiver::{Receiver, Refused};
+use el2_hyp::migration::receiver::{ReceiveError, Receiver};
 use el2_hyp::record::MAX_SECTION;
 
-use super::hold::{self, Step};
-use super::lanes::{self, Pause};
-use super::stream::{Inlet, Way};
+use super::breakpoint::{self, Step};
+use super::inbox::{self, Poll};
+use super::stream::{Route, StreamReceiver};
 use super::{progress, receiver, room};
 use crate::guests::{self, Slot};
 use crate::warn;
@@ -23,7 +23,7 @@ const TOOL_TIMEOUT_US: u64 = 3_000_000;
 
 /// A guest that comes.
 pub struct Arrival {
-    inlet: Inlet,
+    inlet: StreamReceiver,
     receiver: Receiver,
     /// The section that is coming, and how much of it has come.
     section: Box<[u8; MAX_SECTION]>,
@@ -32,44 +32,44 @@ pub struct Arrival {
 
 impl Arrival {
     /// A guest is to come to the place `slot`.
-    pub fn new(slot: &Slot, way: Way) -> Box<Self> {
+    pub fn new(slot: &Slot, way: Route) -> Box<Self> {
         Box::new(Self {
-            inlet: Inlet::new(way),
+            inlet: StreamReceiver::new(way),
             receiver: Receiver::new(&slot.guest),
             section: room(),
             have: 0,
         })
     }
 
-    pub fn way(&self) -> &Way {
+    pub fn way(&self) -> &Route {
         &self.inlet.way
     }
 
-    fn name(&self) -> Name {
+    fn name(&self) -> StreamId {
         self.way().key.name()
     }
 
     /// Takes what has come, and tells the other board.
-    pub fn turn(&mut self, host: &impl Host) -> Pause {
+    pub fn turn(&mut self, host: &impl Host) -> Poll {
         let place = self.way().place;
         // The agent may have taken the guest, or given it up.
-        let Some(slot) = guests::find(place).filter(|_| lanes::is_open(place, self.name())) else {
-            return Pause::Over;
+        let Some(slot) = guests::find(place).filter(|_| inbox::is_open(place, self.name())) else {
+            return Poll::Over;
         };
         if let Some(due) = self.held() {
-            return Pause::Until(due);
+            return Poll::Until(due);
         }
         if let Err(why) = self.take(slot) {
             warn!("guest {} is not taken: {why}", slot.guest.name);
             self.refuse(receiver::told(&why));
         }
-        if self.inlet.verdict == Verdict::Whole
+        if self.inlet.verdict == ReceiverStatus::Whole
             && let Some(due) = self.held()
         {
-            return Pause::Until(due);
+            return Poll::Until(due);
         }
         let silent = timer::now() - self.inlet.heard >= timer::ticks(TOOL_TIMEOUT_US);
-        if silent && self.inlet.verdict == Verdict::Going && self.name().id.is_of_file() {
+        if silent && self.inlet.verdict == ReceiverStatus::Going && self.name().id.is_of_file() {
             self.refuse(Refusal::CalledOff);
         }
         self.inlet.tell(host)
@@ -78,24 +78,24 @@ impl Arrival {
     /// Whether it is to wait before what it does next; until when.
     fn held(&self) -> Option<u64> {
         let step = match self.inlet.verdict {
-            Verdict::Whole => Step::Whole,
-            Verdict::Going if self.inlet.told == 0 => Step::Comes,
+            ReceiverStatus::Whole => Step::Whole,
+            ReceiverStatus::Going if self.inlet.told == 0 => Step::Comes,
             _ => return None,
         };
-        hold::waits(step, self.way().place)
+        breakpoint::waits(step, self.way().place)
     }
 
     /// Takes a batch of chunks in.
-    fn take(&mut self, slot: &Slot) -> Result<(), Refused> {
+    fn take(&mut self, slot: &Slot) -> Result<(), ReceiveError> {
         let (receiver, section, have) = (&mut self.receiver, &mut self.section, &mut self.have);
         let mut is_whole = false;
         self.inlet.take(|bytes| {
             let end = *have + bytes.len();
-            let room = section.get_mut(*have..end).ok_or(Refused::Cut)?;
+            let room = section.get_mut(*have..end).ok_or(ReceiveError::Cut)?;
             room.copy_from_slice(bytes);
             *have = end;
             // Chunks do not reach from one section into the next.
-            if let Some(is_last) = receiver.take_if_whole(slot, &section[..end])? {
+            if let Some(is_last) = receiver.take_if_complete(slot, &section[..end])? {
                 *have = 0;
                 is_whole = is_last;
             }
@@ -104,15 +104,15 @@ impl Arrival {
         if is_whole {
             let parts = Box::new(self.receiver.finish(slot)?);
             maintenance::invalidate_instructions();
-            lanes::put_whole(slot.guest.id, self.name(), parts);
+            inbox::put_complete(slot.guest.id, self.name(), parts);
             progress::is_whole(self.name());
-            self.inlet.verdict = Verdict::Whole;
+            self.inlet.verdict = ReceiverStatus::Whole;
         }
         Ok(())
     }
 
     fn refuse(&mut self, why: Refusal) {
-        self.inlet.verdict = Verdict::Refused(why);
-        lanes::put_refused(self.way().place, self.name());
+        self.inlet.verdict = ReceiverStatus::Refused(why);
+        inbox::put_refused(self.way().place, self.name());
     }
 }

@@ -9,23 +9,23 @@ use alloc::boxed::Box;
 use core::fmt;
 use core::ops::Range;
 
-use cluster_proto::bulk::frame::Name;
-use cluster_proto::bulk::{Refusal, Saved, Verdict};
+use cluster_proto::bulk::frame::StreamId;
+use cluster_proto::bulk::{ReceiverStatus, Refusal, SaveSummary};
 use cluster_proto::ids::{BoardId, Micros, Span};
 use cluster_proto::node::Local;
 use cluster_proto::service::progress::Step as Told;
 use cluster_proto::state::types::Reason;
 use el2_hyp::arch::timer::{self, microseconds};
 use el2_hyp::host::Host;
-use el2_hyp::migration::sender::Stopped;
+use el2_hyp::migration::sender::SendError;
 use el2_hyp::record::MAX_SECTION;
 use el2_hyp::record::precopy::Limits;
 
-use super::hold::{self, Step};
-use super::lanes::{self, Pause};
+use super::breakpoint::{self, Step};
+use super::inbox::{self, Poll};
 use super::sender::{Sender, Step as Sent};
-use super::stream::{Outlet, TIMEOUT, Way};
-use super::{news, progress, report, room};
+use super::stream::{Route, StreamSender, TIMEOUT};
+use super::{events, progress, report, room};
 use crate::clock::now;
 use crate::guests::{self, Slot};
 use crate::net;
@@ -40,7 +40,7 @@ const HAND_OVER_TRIPS: u64 = 3;
 /// Why a guest stays.
 enum Failed {
     /// The sender says so.
-    Stopped(Stopped),
+    Stopped(SendError),
     /// The other end does not take it.
     Refused(Refusal),
     /// It is silent.
@@ -52,9 +52,9 @@ enum Failed {
 impl Failed {
     fn reason(&self) -> Reason {
         match self {
-            Self::Stopped(Stopped::Diverges(_)) => Reason::NotConverged,
-            Self::Stopped(Stopped::NoTables(_) | Stopped::DiskSlow) => Reason::Busy,
-            Self::Stopped(Stopped::NoRoom) => Reason::CannotMove,
+            Self::Stopped(SendError::Diverges(_)) => Reason::NotConverged,
+            Self::Stopped(SendError::NoTables(_) | SendError::DiskSlow) => Reason::Busy,
+            Self::Stopped(SendError::NoRoom) => Reason::CannotMove,
             // A board of another release, say: what travels it cannot read, however often it is tried.
             Self::Refused(Refusal::Record) => Reason::CannotMove,
             Self::Refused(_) => Reason::DestinationRefused,
@@ -89,7 +89,7 @@ enum Phase {
 
 /// Where a guest goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum To {
+pub enum Target {
     /// To a board, and goes on there.
     Board(BoardId),
     /// To a file, and goes on here.
@@ -99,9 +99,9 @@ pub enum To {
 /// A guest that leaves.
 pub struct Departure {
     place: usize,
-    to: To,
+    to: Target,
     sender: Sender,
-    outlet: Outlet,
+    outlet: StreamSender,
     buffer: Box<[u8; MAX_SECTION]>,
     /// What of the buffer is still to be sent.
     section: Range<usize>,
@@ -117,12 +117,12 @@ pub struct Departure {
 
 impl Departure {
     /// The guest of the way's place is to go there, within `limits`.
-    pub fn new(way: Way, to: To, limits: Limits) -> Box<Self> {
+    pub fn new(way: Route, to: Target, limits: Limits) -> Box<Self> {
         Box::new(Self {
             place: way.place,
             to,
             sender: Sender::new(limits),
-            outlet: Outlet::new(way),
+            outlet: StreamSender::new(way),
             buffer: room(),
             section: 0..0,
             phase: Phase::Sending,
@@ -133,17 +133,17 @@ impl Departure {
         })
     }
 
-    pub fn way(&self) -> &Way {
+    pub fn way(&self) -> &Route {
         &self.outlet.way
     }
 
-    fn name(&self) -> Name {
+    fn name(&self) -> StreamId {
         self.way().key.name()
     }
 
     /// Hears what has come, and goes on by a step.
-    pub fn turn(&mut self, host: &impl Host) -> Pause {
-        let over = lanes::is_abandoned(self.place) || guests::is_copied(self.place).is_none();
+    pub fn turn(&mut self, host: &impl Host) -> Poll {
+        let over = inbox::is_cancelled(self.place) || guests::is_copied(self.place).is_none();
         if over && self.phase != Phase::Ending {
             self.end();
         }
@@ -151,30 +151,30 @@ impl Departure {
         if self.phase == Phase::Sent
             && let Some(due) = self.held()
         {
-            return Pause::Until(due);
+            return Poll::Until(due);
         }
         self.hear();
         if let Some(due) = self.held() {
-            return Pause::Until(due);
+            return Poll::Until(due);
         }
         let result = match self.phase {
             Phase::Ending => return self.end_log(),
-            Phase::Asking => return Pause::Until(u64::MAX),
+            Phase::Asking => return Poll::Until(u64::MAX),
             Phase::Sending => self.send(host),
             Phase::Sent => self.ask(host),
         };
         result.unwrap_or_else(|why| {
             warn!("guest {} stays here: {why}", self.slot().guest.name);
-            let Name { guest, epoch, id } = self.name();
+            let StreamId { guest, epoch, id } = self.name();
             let reason = why.reason();
-            news::tell(Local::Stays {
+            events::publish(Local::Stays {
                 guest,
                 epoch,
                 id,
                 reason,
             });
             self.end();
-            Pause::Busy
+            Poll::Busy
         })
     }
 
@@ -182,7 +182,7 @@ impl Departure {
     fn held(&self) -> Option<u64> {
         let step = match self.phase {
             Phase::Asking | Phase::Ending => return None,
-            Phase::Sent if self.outlet.out.verdict() == Verdict::Whole => Step::Complete,
+            Phase::Sent if self.outlet.out.status() == ReceiverStatus::Whole => Step::Complete,
             Phase::Sent => Step::Sent,
             Phase::Sending if !self.is_let_in => match self.sender.report().sent {
                 0 => Step::Knock,
@@ -190,7 +190,7 @@ impl Departure {
             },
             Phase::Sending => self.sender.stands()?,
         };
-        hold::waits(step, self.place)
+        breakpoint::waits(step, self.place)
     }
 
     fn hear(&mut self) {
@@ -202,14 +202,14 @@ impl Departure {
     }
 
     /// Sends what there is room for.
-    fn send(&mut self, host: &impl Host) -> Result<Pause, Failed> {
+    fn send(&mut self, host: &impl Host) -> Result<Poll, Failed> {
         self.look_at_peer()?;
         if self.section.is_empty() && self.has_gone_on {
             self.phase = Phase::Sent;
-            return Ok(Pause::Busy);
+            return Ok(Poll::Busy);
         }
         if self.section.is_empty()
-            && (!self.sender.is_round_over() || self.outlet.out.is_all_seen())
+            && (!self.sender.is_round_over() || self.outlet.out.is_all_acked())
         {
             let slot = self.slot();
             if let Some(trip) = self.outlet.out.shortest().filter(|_| self.is_bound) {
@@ -217,15 +217,15 @@ impl Departure {
             }
             let step = self.sender.step(slot, &mut self.buffer[..]);
             match step.map_err(Failed::Stopped)? {
-                Sent::More => return Ok(Pause::Busy),
+                Sent::More => return Ok(Poll::Busy),
                 Sent::Section(length) => {
                     self.section = 0..length;
                     self.tell();
-                    return Ok(Pause::Busy);
+                    return Ok(Poll::Busy);
                 }
                 Sent::End => {
                     self.all_read();
-                    return Ok(Pause::Busy);
+                    return Ok(Poll::Busy);
                 }
             }
         }
@@ -233,18 +233,18 @@ impl Departure {
     }
 
     /// Sends a batch. If there is none it waits until something comes, a chunk is taken for lost, or the other board is to be asked.
-    fn send_section(&mut self, host: &impl Host) -> Pause {
+    fn send_section(&mut self, host: &impl Host) -> Poll {
         let (chunks, bytes) = self.outlet.send(host, &self.buffer[self.section.clone()]);
         self.section.start += bytes;
         match chunks {
-            0 => Pause::Until(self.outlet.due(ASK_EVERY)),
-            _ => Pause::Busy,
+            0 => Poll::Until(self.outlet.due(ASK_EVERY)),
+            _ => Poll::Busy,
         }
     }
 
     /// All of the guest was read. One that is saved goes on; how that went is told behind it.
     fn all_read(&mut self) {
-        if let To::Board(_) = self.to {
+        if let Target::Board(_) = self.to {
             self.phase = Phase::Sent;
             return;
         }
@@ -252,13 +252,13 @@ impl Departure {
         moment::begin(self.name().id);
         self.sender.give_up(self.slot());
         let still = microseconds(timer::now() - report.frozen_at);
-        let told = Saved {
+        let told = SaveSummary {
             // A limit of a second is kept.
             still_us: still as u32,
             rounds: report.rounds,
         };
-        self.buffer[..Saved::BYTES].copy_from_slice(&told.to_bytes());
-        (self.section, self.has_gone_on) = (0..Saved::BYTES, true);
+        self.buffer[..SaveSummary::BYTES].copy_from_slice(&told.to_bytes());
+        (self.section, self.has_gone_on) = (0..SaveSummary::BYTES, true);
         info!(
             "guest {} is saved: {} rounds, {} bytes, {still} us still",
             self.slot().guest.name,
@@ -268,18 +268,18 @@ impl Departure {
     }
 
     /// All was sent: has it come?
-    fn ask(&mut self, host: &impl Host) -> Result<Pause, Failed> {
+    fn ask(&mut self, host: &impl Host) -> Result<Poll, Failed> {
         self.look_at_peer()?;
-        if self.outlet.out.verdict() == Verdict::Whole
-            && let To::Board(to) = self.to
+        if self.outlet.out.status() == ReceiverStatus::Whole
+            && let Target::Board(to) = self.to
         {
-            lanes::put_report(self.place, self.name(), *self.sender.report());
-            let Name { guest, epoch, id } = self.name();
-            news::tell(Local::Ready { guest, epoch, id });
+            inbox::put_report(self.place, self.name(), *self.sender.report());
+            let StreamId { guest, epoch, id } = self.name();
+            events::publish(Local::Ready { guest, epoch, id });
             self.phase = Phase::Asking;
             progress::update(self.name(), |told| {
                 self.sender.tell(told);
-                told.rest_us = progress::shortened(self.sender.rests());
+                told.rest_us = progress::saturate(self.sender.rests());
                 told.step = Told::Asks;
             });
             let (round_trip, repeats) = self.outlet.out.report();
@@ -287,16 +287,16 @@ impl Departure {
                 "guest {} is at board {}: {}; a round trip takes {} us, {repeats} datagrams went twice",
                 self.slot().guest.name,
                 to,
-                report::told(*self.sender.report(), timer::now()),
+                report::summary(*self.sender.report(), timer::now()),
                 round_trip.0,
             );
-            return Ok(Pause::Busy);
+            return Ok(Poll::Busy);
         }
-        if self.outlet.out.verdict() == Verdict::Whole {
+        if self.outlet.out.status() == ReceiverStatus::Whole {
             self.end();
-            return Ok(Pause::Busy);
+            return Ok(Poll::Busy);
         }
-        if self.outlet.out.is_all_seen() && now().since(self.asked) >= ASK_EVERY {
+        if self.outlet.out.is_all_acked() && now().since(self.asked) >= ASK_EVERY {
             self.asked = now();
             self.outlet.ask(host);
         }
@@ -311,11 +311,11 @@ impl Departure {
     }
 
     fn look_at_peer(&self) -> Result<(), Failed> {
-        if let Verdict::Refused(why) = self.outlet.out.verdict() {
+        if let ReceiverStatus::Refused(why) = self.outlet.out.status() {
             return Err(Failed::Refused(why));
         }
         let may_leave = || guests::gate(self.place).permit().covers(net::now());
-        if self.to == To::File && !may_leave() {
+        if self.to == Target::File && !may_leave() {
             return Err(Failed::Leaseless);
         }
         if self.outlet.is_silent(TIMEOUT) {
@@ -335,12 +335,12 @@ impl Departure {
         self.phase = Phase::Ending;
     }
 
-    fn end_log(&mut self) -> Pause {
+    fn end_log(&mut self) -> Poll {
         if matches!(self.sender.step(self.slot(), &mut []), Ok(Sent::More)) {
-            return Pause::Busy;
+            return Poll::Busy;
         }
         guests::end_copy(self.place);
-        Pause::Over
+        Poll::Over
     }
 
     fn slot(&self) -> &'static Slot {

@@ -2,29 +2,29 @@
 //!
 //! How a guest becomes a record while it runs, and a record a guest, is [`el2_hyp::migration`]'s.
 //!
-//! - [`place`]: what that needs of the board. - [`sender`], [`receiver`]: what is told of it. - [`watch`]: how much a guest writes, measured. - [`course`]: how a move went over time.
-//! - [`packing`]: what it would bring to pack pages. - [`hold`]: moves that wait for who tests them.
-//! - [`departure`], [`arrival`]: the ends of a move, to another board or to another place of this one, or to or from a tool's file, each on its own. - [`ends`]: who takes them up, and when. - [`lanes`]: what comes for them. - [`stream`]: how they speak.
-//! - [`knocks`]: who asks to be let in. - [`news`], [`progress`], [`report`]: what is told of moves.
+//! - [`place`]: what that needs of the board. - [`sender`], [`receiver`]: what is told of it. - [`dirty_rate`]: how much a guest writes, measured. - [`history`]: how a move went over time.
+//! - [`packing`]: what it would bring to pack pages. - [`breakpoint`]: moves that wait for who tests them.
+//! - [`departure`], [`arrival`]: the ends of a move, to another board or to another place of this one, or to or from a tool's file, each on its own. - [`tasks`]: who takes them up, and when. - [`inbox`]: what comes for them. - [`stream`]: how they speak.
+//! - [`pending`]: who asks to be let in. - [`events`], [`progress`], [`report`]: what is told of moves.
 //!
 //! **Who works.** Any core that is free for it ([`crate::work`]), in steps of at most a section, between which it runs vCPUs and serves the board.
 
 mod arrival;
-pub mod course;
+pub mod breakpoint;
 mod departure;
-pub mod ends;
-pub mod hold;
-pub mod knocks;
-pub mod lanes;
-pub mod news;
+pub mod dirty_rate;
+pub mod events;
+pub mod history;
+pub mod inbox;
 pub mod packing;
+pub mod pending;
 mod place;
 pub mod progress;
 pub mod receiver;
 pub mod report;
 mod sender;
 pub mod stream;
-pub mod watch;
+pub mod tasks;
 
 use alloc::boxed::Box;
 
@@ -32,7 +32,7 @@ use el2_hyp::record::MAX_SECTION;
 use el2_hyp::record::precopy::Limits;
 
 pub use arrival::Arrival;
-pub use departure::{Departure, To};
+pub use departure::{Departure, Target};
 
 /// How long a guest is to be still at most, and may be if rounds do not bring it there, where the operator says nothing.
 const DOWNTIME_US: u64 = 10_000;

@@ -9,7 +9,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::CHUNK;
-use cluster_proto::bulk::frame::{Body, Key, Name, Secret};
+use cluster_proto::bulk::frame::{Body, StreamId, StreamKey, StreamSecret};
 use cluster_proto::ids::{Epoch, Era, GuestId, MigrationId};
 use el2_hyp::addr::PAGE_SIZE;
 use el2_hyp::arch::monitor;
@@ -59,7 +59,7 @@ pub fn next() -> Option<Box<Packing>> {
 /// Why they are not.
 pub fn begin(slot: &Slot) -> Result<(), Stays> {
     guests::begin_copy(slot.guest.id)?;
-    let name = Name {
+    let name = StreamId {
         guest: GuestId(0),
         epoch: Epoch(0),
         id: MigrationId(0),
@@ -67,7 +67,7 @@ pub fn begin(slot: &Slot) -> Result<(), Stays> {
     let it = Box::new(Packing {
         id: slot.guest.id,
         page: 0,
-        key: Secret::new(&[0; 32], 0).stream(Era::BLANK, name),
+        key: StreamSecret::new(&[0; 32], 0).stream(Era::BLANK, name),
         buffer: room(),
         to_send: Box::new(Room::EMPTY),
         packer: Box::new(Packer::new()),
@@ -99,7 +99,7 @@ struct Way {
 pub struct Packing {
     id: usize,
     page: u32,
-    key: Key,
+    key: StreamKey,
     buffer: Box<[u8; MAX_SECTION]>,
     to_send: Box<Room>,
     packer: Box<Packer>,

@@ -3,7 +3,7 @@
 use el2_hyp::balancer::Balancer;
 use el2_hyp::guest::Guest;
 use el2_hyp::lock::Mutex;
-use el2_hyp::migration::{Images, Place};
+use el2_hyp::migration::{Images, Migratable};
 use el2_hyp::published::Round;
 use el2_hyp::stage2::Logged;
 use el2_hyp::switch::{PortId, Stations};
@@ -15,7 +15,7 @@ use crate::percore::{self, LAPS};
 use crate::smp::{self, MAX_CORES};
 use crate::{console, info, net, queue};
 
-impl Place for Slot {
+impl Migratable for Slot {
     type Tables = Frames;
     type Lap = Round<MAX_CORES>;
 

@@ -2,7 +2,7 @@
 //!
 //! **Locks.** The table's is the last of all, and held for a copy.
 
-use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::service::progress::{Progress, Step};
 use el2_hyp::arch::timer::{self, microseconds};
@@ -22,7 +22,7 @@ struct Entry {
 static TABLE: Mutex<Deque<Entry, KEPT>> = Mutex::new(Deque::new());
 
 /// This board has become an end of a move.
-pub fn begin(name: Name, step: Step) {
+pub fn begin(name: StreamId, step: Step) {
     let entry = Entry {
         guest: name.guest,
         progress: Progress::new(name.id, name.epoch, step),
@@ -37,19 +37,19 @@ pub fn begin(name: Name, step: Step) {
 }
 
 /// Changes the newest entry of that name, if it is still remembered.
-fn change(name: Name, change: impl FnOnce(&mut Entry)) {
+fn change(name: StreamId, change: impl FnOnce(&mut Entry)) {
     if let Some(entry) = TABLE.lock().iter_mut().rev().find(|entry| entry.is(name)) {
         change(entry);
     }
 }
 
 /// Changes what is told of a move.
-pub fn update(name: Name, told: impl FnOnce(&mut Progress)) {
+pub fn update(name: StreamId, told: impl FnOnce(&mut Progress)) {
     change(name, |entry| told(&mut entry.progress));
 }
 
 /// All of a guest is here.
-pub fn is_whole(name: Name) {
+pub fn is_whole(name: StreamId) {
     change(name, |entry| {
         entry.progress.step = Step::Whole;
         entry.whole_at = timer::now();
@@ -57,10 +57,10 @@ pub fn is_whole(name: Name) {
 }
 
 /// The guest goes on here.
-pub fn goes_on(name: Name) {
+pub fn goes_on(name: StreamId) {
     change(name, |entry| {
         entry.progress.step = Step::GoesOn;
-        entry.progress.hand_over_us = shortened(microseconds(timer::now() - entry.whole_at));
+        entry.progress.hand_over_us = saturate(microseconds(timer::now() - entry.whole_at));
     });
 }
 
@@ -84,12 +84,12 @@ pub fn has_left(guest: GuestId, epoch: Epoch) {
 }
 
 /// As the record has it: what does not fit is the largest.
-pub fn shortened(value: u64) -> u32 {
+pub fn saturate(value: u64) -> u32 {
     u32::try_from(value).unwrap_or(u32::MAX)
 }
 
 impl Entry {
-    fn is(&self, name: Name) -> bool {
+    fn is(&self, name: StreamId) -> bool {
         self.guest == name.guest && self.progress.id == name.id && self.progress.epoch == name.epoch
     }
 }

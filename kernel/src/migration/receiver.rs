@@ -1,17 +1,23 @@
 //! What the other end is told of a guest that is not taken.
 
 use cluster_proto::bulk::Refusal;
-use el2_hyp::migration::receiver::Refused;
+use el2_hyp::migration::receiver::ReceiveError;
 use el2_hyp::record::header;
 
 /// As the protocol has it.
-pub fn told(why: &Refused) -> Refusal {
+pub fn told(why: &ReceiveError) -> Refusal {
     match why {
-        Refused::Host(header::Refused::Gic | header::Refused::Priorities) => Refusal::Interrupts,
-        Refused::Host(header::Refused::Frequency(..)) => Refusal::Counter,
-        Refused::Host(header::Refused::Processor | header::Refused::Features) => Refusal::Processor,
-        Refused::Host(header::Refused::Memory(..)) | Refused::Connections => Refusal::Memory,
-        Refused::Record(_) | Refused::Content(_) | Refused::Cut => Refusal::Record,
-        Refused::Other(_) | Refused::Images => Refusal::Other,
+        ReceiveError::Host(header::Incompatible::Gic | header::Incompatible::Priorities) => {
+            Refusal::Interrupts
+        }
+        ReceiveError::Host(header::Incompatible::Frequency(..)) => Refusal::Counter,
+        ReceiveError::Host(header::Incompatible::Processor | header::Incompatible::Features) => {
+            Refusal::Processor
+        }
+        ReceiveError::Host(header::Incompatible::Memory(..)) | ReceiveError::Connections => {
+            Refusal::Memory
+        }
+        ReceiveError::Record(_) | ReceiveError::Content(_) | ReceiveError::Cut => Refusal::Record,
+        ReceiveError::Other(_) | ReceiveError::Images => Refusal::Other,
     }
 }

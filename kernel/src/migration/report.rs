@@ -6,7 +6,7 @@ use el2_hyp::arch::timer::microseconds;
 use el2_hyp::migration::sender::Report;
 
 /// All of it, of a move that is over `now`.
-pub fn told(it: Report, now: u64) -> impl fmt::Display {
+pub fn summary(it: Report, now: u64) -> impl fmt::Display {
     fmt::from_fn(move |f| {
         write!(
             f,

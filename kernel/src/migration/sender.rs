@@ -4,12 +4,12 @@ use core::ops::Deref;
 
 use cluster_proto::service::progress::{Progress, Step as Told};
 use el2_hyp::arch::timer::{self, microseconds};
-use el2_hyp::migration::sender::{self, Stopped};
+use el2_hyp::migration::sender::{self, SendError};
 use el2_hyp::record::precopy::Limits;
 
-use super::course::Course;
-use super::hold;
-use super::progress::shortened;
+use super::breakpoint;
+use super::history::History;
+use super::progress::saturate;
 use crate::guests::Slot;
 use crate::info;
 
@@ -21,7 +21,7 @@ const FIRST_BYTES: u64 = 1 << 20;
 /// A guest that is sent.
 pub struct Sender {
     it: sender::Sender<Slot>,
-    course: Course,
+    course: History,
 }
 
 impl Deref for Sender {
@@ -36,7 +36,7 @@ impl Sender {
     pub fn new(limits: Limits) -> Self {
         Self {
             it: sender::Sender::new(limits),
-            course: Course::new(timer::now()),
+            course: History::new(timer::now()),
         }
     }
 
@@ -44,7 +44,7 @@ impl Sender {
     ///
     /// # Errors
     /// [`Stopped`]: the caller [gives up](Self::give_up).
-    pub fn step(&mut self, slot: &Slot, buffer: &mut [u8]) -> Result<Step, Stopped> {
+    pub fn step(&mut self, slot: &Slot, buffer: &mut [u8]) -> Result<Step, SendError> {
         let before = *self.report();
         let step = self.it.step(slot, buffer)?;
         let now = *self.it.report();
@@ -73,24 +73,24 @@ impl Sender {
 
     /// See [`sender::Sender::hands_over_in`].
     pub fn hands_over_in(&mut self, took: u64) {
-        self.it.hands_over_in(took);
+        self.it.set_handover_estimate(took);
     }
 
     /// See [`sender::Sender::is_taken`].
     pub fn is_taken(&mut self) {
-        self.it.is_taken();
+        self.it.restart_round_timer();
     }
 
     /// See [`sender::Sender::give_up`].
     pub fn give_up(&mut self, slot: &Slot) {
-        self.it.give_up(slot);
+        self.it.abort(slot);
     }
 
     /// Tells how it goes.
     pub fn tell(&self, progress: &mut Progress) {
-        let (report, round) = (self.report(), self.under_way());
+        let (report, round) = (self.report(), self.current_round());
         let took = microseconds(timer::now() - round.began);
-        progress.step = if self.is_still() {
+        progress.step = if self.is_paused() {
             Told::Stopped
         } else {
             Told::Copies
@@ -101,11 +101,11 @@ impl Sender {
         progress.rate = round.sent.saturating_mul(1_000_000) / took.max(1);
         progress.left_ms = match round.due - round.left {
             0 => Progress::UNKNOWN,
-            done => shortened(round.left.saturating_mul(took / 1000) / done),
+            done => saturate(round.left.saturating_mul(took / 1000) / done),
         };
         progress.speed = self.speed();
         if let Some(stop) = report.still_at.checked_sub(report.frozen_at) {
-            progress.stop_us = shortened(microseconds(stop));
+            progress.stop_us = saturate(microseconds(stop));
         }
     }
 
@@ -114,14 +114,14 @@ impl Sender {
         microseconds(timer::now() - self.report().still_at)
     }
 
-    /// Where it stands in what can be [held](super::hold).
-    pub fn stands(&self) -> Option<hold::Step> {
+    /// Where it stands in what can be [held](super::breakpoint).
+    pub fn stands(&self) -> Option<breakpoint::Step> {
         let report = self.report();
-        match (self.is_still(), report.rounds) {
-            (true, _) => (report.still_at != 0).then_some(hold::Step::Stopped),
-            (false, 0) if report.sent < FIRST_BYTES => Some(hold::Step::LetIn),
-            (false, 0) => Some(hold::Step::First),
-            (false, _) => Some(hold::Step::Later),
+        match (self.is_paused(), report.rounds) {
+            (true, _) => (report.still_at != 0).then_some(breakpoint::Step::Stopped),
+            (false, 0) if report.sent < FIRST_BYTES => Some(breakpoint::Step::LetIn),
+            (false, 0) => Some(breakpoint::Step::First),
+            (false, _) => Some(breakpoint::Step::Later),
         }
     }
 }

@@ -1,15 +1,15 @@
-//! Both ends of a [bulk stream](cluster_proto::bulk) on this board: frames come from a place's [lane](super::lanes), and leave by the network.
+//! Both ends of a [bulk stream](cluster_proto::bulk) on this board: frames come from a place's [lane](super::inbox), and leave by the network.
 
 use alloc::boxed::Box;
 
 use cluster_proto::agent::peers::Endpoint;
-use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME};
-use cluster_proto::bulk::{Chunk, Incoming, MAX_RING, Outgoing, Verdict};
+use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
+use cluster_proto::bulk::{Chunk, MAX_RING, ReceiveWindow, ReceiverStatus, SendWindow};
 use cluster_proto::ids::Span;
 use el2_hyp::arch::timer;
 use el2_hyp::host::{Host, Network as _};
 
-use super::lanes;
+use super::inbox;
 use crate::clock::now;
 use crate::net;
 use crate::net::datagram::Room;
@@ -25,10 +25,10 @@ const CARD_FULL: Span = Span(250);
 const TELL_EVERY_US: u64 = 200_000;
 
 /// What either end has.
-pub struct Way {
+pub struct Route {
     /// Whose lane it uses.
     pub place: usize,
-    pub key: Key,
+    pub key: StreamKey,
     peer: Endpoint,
     /// The frame that has come last.
     frame: Box<[u8; MAX_FRAME]>,
@@ -36,9 +36,9 @@ pub struct Way {
     to_send: Box<Room>,
 }
 
-impl Way {
+impl Route {
     /// From the lane of a place to `peer`.
-    pub fn new(place: usize, key: Key, peer: Endpoint) -> Self {
+    pub fn new(place: usize, key: StreamKey, peer: Endpoint) -> Self {
         Self {
             place,
             key,
@@ -60,16 +60,16 @@ fn ring() -> Box<[Chunk]> {
 }
 
 /// The sending end.
-pub struct Outlet {
-    pub way: Way,
-    pub out: Outgoing<Box<[Chunk]>>,
+pub struct StreamSender {
+    pub way: Route,
+    pub out: SendWindow<Box<[Chunk]>>,
     /// The board's card had no room for the last batch.
     is_card_full: bool,
 }
 
-impl Outlet {
-    pub fn new(way: Way) -> Self {
-        let out = Outgoing::new(ring(), now());
+impl StreamSender {
+    pub fn new(way: Route) -> Self {
+        let out = SendWindow::new(ring(), now());
         Self {
             way,
             out,
@@ -80,16 +80,16 @@ impl Outlet {
     /// Takes in what the other end has said.
     pub fn hear(&mut self) {
         let way = &mut self.way;
-        while let Some(length) = lanes::next_frame(way.place, &mut way.frame) {
+        while let Some(length) = inbox::next_frame(way.place, &mut way.frame) {
             if let Some(Body::Seen(seen)) = way.key.read(&way.frame[..length]) {
-                self.out.hear(now(), &seen);
+                self.out.on_ack(now(), &seen);
             }
         }
     }
 
     /// Whether the other end has not answered for so long.
     pub fn is_silent(&self, timeout: Span) -> bool {
-        now().since(self.out.heard()) >= timeout
+        now().since(self.out.last_heard()) >= timeout
     }
 
     /// Sends a batch: chunks that were lost, then what there is room for of `bytes`. How many chunks went, and how many of the bytes.
@@ -110,8 +110,8 @@ impl Outlet {
             self.send_chunk(number, &view);
             chunks += 1;
         }
-        while chunks < room && done < bytes.len() && self.out.has_room() {
-            let end = bytes.len().min(done + self.out.length());
+        while chunks < room && done < bytes.len() && self.out.can_send() {
+            let end = bytes.len().min(done + self.out.chunk_length());
             let number = self.out.push(crate::clock::now(), &bytes[done..end]);
             self.send_chunk(number, &view);
             (chunks, done) = (chunks + 1, end);
@@ -146,26 +146,26 @@ impl Outlet {
 }
 
 /// The receiving end.
-pub struct Inlet {
-    pub way: Way,
-    pub verdict: Verdict,
+pub struct StreamReceiver {
+    pub way: Route,
+    pub verdict: ReceiverStatus,
     /// When the other end was told last, and when it was heard, by the counter.
     pub told: u64,
     pub heard: u64,
     /// Frames have come since it was told.
     is_untold: bool,
-    into: Incoming<Box<[Chunk]>>,
+    into: ReceiveWindow<Box<[Chunk]>>,
 }
 
-impl Inlet {
-    pub fn new(way: Way) -> Self {
+impl StreamReceiver {
+    pub fn new(way: Route) -> Self {
         Self {
             way,
-            verdict: Verdict::Going,
+            verdict: ReceiverStatus::Going,
             told: 0,
             heard: timer::now(),
             is_untold: false,
-            into: Incoming::new(ring()),
+            into: ReceiveWindow::new(ring()),
         }
     }
 
@@ -176,14 +176,14 @@ impl Inlet {
     pub fn take<E>(&mut self, mut deliver: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let way = &mut self.way;
         for _ in 0..BATCH {
-            let Some(length) = lanes::next_frame(way.place, &mut way.frame) else {
+            let Some(length) = inbox::next_frame(way.place, &mut way.frame) else {
                 break;
             };
             self.is_untold = true;
             if let Some(body) = way.key.read(&way.frame[..length]) {
                 self.heard = timer::now();
-                if self.verdict == Verdict::Going {
-                    self.into.take_frame(&body, &mut deliver)?;
+                if self.verdict == ReceiverStatus::Going {
+                    self.into.receive(&body, &mut deliver)?;
                 }
             }
         }
@@ -191,18 +191,18 @@ impl Inlet {
     }
 
     /// Tells the other end what has come, if that is news, or it has not been told for long.
-    pub fn tell(&mut self, host: &impl Host) -> lanes::Pause {
+    pub fn tell(&mut self, host: &impl Host) -> inbox::Poll {
         let due = self.told + timer::ticks(TELL_EVERY_US);
         if !self.is_untold && timer::now() < due {
-            return lanes::Pause::Until(due);
+            return inbox::Poll::Until(due);
         }
         (self.told, self.is_untold) = (timer::now(), false);
         if let Some(network) = net::network() {
             let view = network.view(host);
             self.way
-                .send(&Body::Seen(self.into.seen(self.verdict)), &view);
+                .send(&Body::Seen(self.into.ack(self.verdict)), &view);
             view.finish();
         }
-        lanes::Pause::Busy
+        inbox::Poll::Busy
     }
 }

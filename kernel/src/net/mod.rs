@@ -27,11 +27,11 @@ use core::num::NonZeroU64;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cluster_proto::agent::peers::{Endpoint, Linked};
-use cluster_proto::bulk::frame::claim;
+use cluster_proto::bulk::frame::peek;
 use cluster_proto::ids::Micros;
 use cluster_proto::manifest::Ipv4Cidr;
 use cluster_proto::node::Path;
-use cluster_proto::service::is_ask;
+use cluster_proto::service::is_image_request;
 use el2_hyp::arch::timer;
 use el2_hyp::balancer::Balancer;
 use el2_hyp::frame::{Frame, Mac};
@@ -47,7 +47,7 @@ use platform::nic::{self, Control, Receive};
 use spin::Once;
 
 use crate::devices::OpenedCard;
-use crate::migration::lanes;
+use crate::migration::inbox;
 use crate::{alert, guests, info, led, percore, random, replication, warn};
 use card::CardWire;
 use link::Link;
@@ -310,7 +310,7 @@ impl Network {
                 Some((from, bytes.len()))
             })?;
             if let Some((from, length)) = read {
-                if path == Path::Network && is_ask(&room[..length]) {
+                if path == Path::Network && is_image_request(&room[..length]) {
                     // A board on the link asks here only if that seems to lose what it asks for, or the answers.
                     self.doubt_link(from.address);
                 }
@@ -362,9 +362,9 @@ impl Network {
                 // It tells nothing of the network, by which the answer may have to go.
                 from.station = neighbours::UNKNOWN;
             }
-            match claim(bytes) {
+            match peek(bytes) {
                 Some((name, _)) if name.id.is_of_volumes() => replication::receive(bytes),
-                _ => lanes::receive(from, bytes),
+                _ => inbox::receive(from, bytes),
             }
         }
     }

@@ -13,7 +13,7 @@ use el2_hyp::switch::{Delivery, Forwarded, Loss, MAX_GUEST_CARDS, OwnFrame, Port
 
 use super::{Network, datagram, now, station};
 use crate::guests::{self, Slot};
-use crate::migration::lanes;
+use crate::migration::inbox;
 use crate::protection::traffic;
 
 /// Whose card each guest's port is.
@@ -295,7 +295,7 @@ impl<H: Host> Ports for View<'_, H> {
         let Some(bytes) = datagram::written(frame.bytes(), datagram::BULK_PORT) else {
             return Delivery::Lost(Loss::Back);
         };
-        lanes::receive_own(bytes);
+        inbox::receive_loopback(bytes);
         Delivery::Done
     }
 }

@@ -1,7 +1,7 @@
 //! How the board's own datagrams leave: by which card, and to which station.
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
-use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME};
+use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
 use el2_hyp::arch::timer;
 use el2_hyp::host::Host;
 use el2_hyp::switch::OwnFrame;
@@ -49,7 +49,7 @@ impl Network {
     pub fn send_bulk(
         &self,
         to: Endpoint,
-        (key, body): (&Key, &Body<'_>),
+        (key, body): (&StreamKey, &Body<'_>),
         room: &mut datagram::Room,
         view: &View<'_, impl Host>,
     ) {

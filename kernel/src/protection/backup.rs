@@ -1,11 +1,11 @@
 //! The end that keeps the copy of a guest of another board.
 //!
-//! It acknowledges what it has staged. When the guest is [wanted](lanes::want) it takes nothing more, applies what is whole, and leaves the guest in its lane: with all that was ever acknowledged.
+//! It acknowledges what it has staged. When the guest is [wanted](inbox::want) it takes nothing more, applies what is whole, and leaves the guest in its lane: with all that was ever acknowledged.
 
 use alloc::boxed::Box;
 
-use cluster_proto::bulk::frame::Name;
-use cluster_proto::bulk::{Refusal, Verdict};
+use cluster_proto::bulk::frame::StreamId;
+use cluster_proto::bulk::{ReceiverStatus, Refusal};
 use cluster_proto::node::Local;
 use el2_hyp::arch::{maintenance, timer};
 use el2_hyp::checkpoint::standby::{Standby, Unstaged};
@@ -13,77 +13,77 @@ use el2_hyp::host::Host;
 
 use super::{Buffer, tally};
 use crate::guests::{self, Slot};
-use crate::migration::lanes::{self, Pause};
-use crate::migration::stream::{Inlet, Way};
-use crate::migration::{news, receiver};
+use crate::migration::inbox::{self, Poll};
+use crate::migration::stream::{Route, StreamReceiver};
+use crate::migration::{events, receiver};
 use crate::{memory, warn};
 
 /// A guest's copy.
 pub struct Backup {
-    inlet: Inlet,
+    inlet: StreamReceiver,
     /// None when the copy is spoilt, or was given to its lane.
     standby: Option<Standby<Buffer>>,
 }
 
 impl Backup {
     /// In the place `slot`, which was made for it; none if the board has no memory for checkpoints.
-    pub fn new(slot: &Slot, way: Way) -> Option<Box<Self>> {
+    pub fn new(slot: &Slot, way: Route) -> Option<Box<Self>> {
         memory::double_heap()?;
         Some(Box::new(Self {
             standby: Some(Standby::new(&slot.guest)?),
-            inlet: Inlet::new(way),
+            inlet: StreamReceiver::new(way),
         }))
     }
 
-    pub fn way(&self) -> &Way {
+    pub fn way(&self) -> &Route {
         &self.inlet.way
     }
 
     /// Goes on by a step.
-    pub fn turn(&mut self, host: &impl Host) -> Pause {
+    pub fn turn(&mut self, host: &impl Host) -> Poll {
         let (began, place, name) = (timer::now(), self.way().place, self.way().key.name());
         // The agent may have taken the guest, or given it up.
-        let Some(slot) = guests::find(place).filter(|_| lanes::is_open(place, name)) else {
-            return Pause::Over;
+        let Some(slot) = guests::find(place).filter(|_| inbox::is_open(place, name)) else {
+            return Poll::Over;
         };
         let pause = self.step(host, slot, name);
         tally::count_backup(timer::now() - began);
         pause
     }
 
-    fn step(&mut self, host: &impl Host, slot: &Slot, name: Name) -> Pause {
+    fn step(&mut self, host: &impl Host, slot: &Slot, name: StreamId) -> Poll {
         let place = slot.guest.id;
         if let Some(standby) = self.standby.as_mut().filter(|it| it.is_behind()) {
             if let Err(why) = standby.apply(slot) {
                 warn!("the copy of guest {} is given up: {why}", slot.guest.name);
                 self.standby = None;
-                self.inlet.verdict = Verdict::Refused(receiver::told(&why));
-                lanes::put_refused(place, name);
+                self.inlet.verdict = ReceiverStatus::Refused(receiver::told(&why));
+                inbox::put_refused(place, name);
             }
-            return Pause::Busy;
+            return Poll::Busy;
         }
-        if let Some(standby) = self.standby.take_if(|_| lanes::is_wanted(place)) {
-            self.inlet.verdict = Verdict::Refused(Refusal::Unawaited);
+        if let Some(standby) = self.standby.take_if(|_| inbox::is_wanted(place)) {
+            self.inlet.verdict = ReceiverStatus::Refused(Refusal::Unawaited);
             maintenance::invalidate_instructions();
             match standby.finish() {
-                Some(parts) => lanes::put_whole(place, name, parts),
-                None => lanes::put_refused(place, name),
+                Some(parts) => inbox::put_complete(place, name, parts),
+                None => inbox::put_refused(place, name),
             }
             // So the agent looks at once.
-            let Name { guest, epoch, id } = name;
-            news::tell(Local::Backed { guest, epoch, id });
+            let StreamId { guest, epoch, id } = name;
+            events::publish(Local::Backed { guest, epoch, id });
         }
         let standby = &mut self.standby;
         let stage = |bytes: &[u8]| standby.as_mut().ok_or(Unstaged::Malformed)?.stage(bytes);
         if let Err(why) = self.inlet.take(stage) {
-            self.inlet.verdict = Verdict::Refused(match why {
+            self.inlet.verdict = ReceiverStatus::Refused(match why {
                 Unstaged::NoMemory => Refusal::NoRoom,
                 Unstaged::Malformed => Refusal::Record,
             });
         }
         match &self.standby {
             // The first record is acknowledged when it has turned out to fit this board.
-            Some(standby) if standby.is_behind() && !standby.has_copy() => Pause::Busy,
+            Some(standby) if standby.is_behind() && !standby.has_copy() => Poll::Busy,
             _ => self.inlet.tell(host),
         }
     }

@@ -1,13 +1,13 @@
 //! The end at which a protected guest runs: it stops the guest for checkpoints, sends them, and lets output go when they are safe.
 //!
-//! One checkpoint is under way at a time. If the backup fails, output goes on waiting: the cluster could still give it the guest. Only when the lane is [abandoned](lanes::abandon),
+//! One checkpoint is under way at a time. If the backup fails, output goes on waiting: the cluster could still give it the guest. Only when the lane is [abandoned](inbox::abandon),
 //! which is when the cluster state shows no backup, all of it leaves.
 
 use alloc::boxed::Box;
 use core::fmt::Display;
 
-use cluster_proto::bulk::Verdict;
-use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::ReceiverStatus;
+use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::Span;
 use cluster_proto::node::Local;
 use cluster_proto::state::types::{Protection, Reason};
@@ -16,14 +16,14 @@ use el2_hyp::arch::timer::{self, microseconds, ticks};
 use el2_hyp::checkpoint::cadence::Demand;
 use el2_hyp::checkpoint::primary::{Primary, Step};
 use el2_hyp::host::Host;
-use el2_hyp::migration::sender::Stopped;
+use el2_hyp::migration::sender::SendError;
 
 use super::tally::{self, Sums};
 use super::{Buffer, traffic};
 use crate::guests::{self, Slot};
-use crate::migration::lanes::{self, Pause};
-use crate::migration::news;
-use crate::migration::stream::{Outlet, TIMEOUT, Way};
+use crate::migration::events;
+use crate::migration::inbox::{self, Poll};
+use crate::migration::stream::{Route, StreamSender, TIMEOUT};
 use crate::{info, load, memory, warn};
 
 /// How often it is looked how much the guest has written.
@@ -56,7 +56,7 @@ struct Underway {
 
 /// A guest that is protected.
 pub struct Protector {
-    outlet: Outlet,
+    outlet: StreamSender,
     primary: Primary<Slot, Buffer>,
     holds_output: bool,
     /// How long the backup may be silent.
@@ -82,14 +82,14 @@ pub struct Protector {
 
 impl Protector {
     /// For the guest in `slot`, which is marked as copied; none if the board has no memory for it.
-    pub fn new(slot: &Slot, way: Way, kind: Protection, pace: Timing) -> Option<Box<Self>> {
+    pub fn new(slot: &Slot, way: Route, kind: Protection, pace: Timing) -> Option<Box<Self>> {
         memory::double_heap()?;
         let traffic = traffic::Memory::new()?;
         let primary = Primary::new(slot, memory::frames().1 / BOARD_SHARE)?;
         traffic::begin(way.place, traffic);
         tally::begin(way.place, way.key.name().guest);
         Some(Box::new(Self {
-            outlet: Outlet::new(way),
+            outlet: StreamSender::new(way),
             primary,
             holds_output: kind == Protection::Memory,
             timeout: TIMEOUT.max(Span(SILENT_LEASES * pace.lease().0)),
@@ -106,7 +106,7 @@ impl Protector {
         }))
     }
 
-    pub fn way(&self) -> &Way {
+    pub fn way(&self) -> &Route {
         &self.outlet.way
     }
 
@@ -116,11 +116,11 @@ impl Protector {
     }
 
     /// Goes on by a step.
-    pub fn turn(&mut self, host: &impl Host) -> Pause {
+    pub fn turn(&mut self, host: &impl Host) -> Poll {
         let (began, place) = (timer::now(), self.way().place);
         let slot = guests::find(place).expect("a guest that is copied stays");
         self.outlet.hear();
-        let is_released = lanes::is_abandoned(place);
+        let is_released = inbox::is_cancelled(place);
         // Also keeps a checkpoint from being finished during which the guest was taken apart.
         let is_gone = guests::is_copied(place).is_none();
         if is_gone || is_released {
@@ -137,15 +137,15 @@ impl Protector {
         let now = timer::now();
         self.sums.work += now - began;
         match due <= now {
-            true => Pause::Busy,
-            false => Pause::Until(due),
+            true => Poll::Busy,
+            false => Poll::Until(due),
         }
     }
 
     /// A step of the checkpoints; when the next is due, by the counter.
     fn keep_up(&mut self, host: &impl Host, slot: &Slot) -> u64 {
         let step = match self.primary.step(slot) {
-            Err(why @ Stopped::Diverges(_)) => {
+            Err(why @ SendError::Diverges(_)) => {
                 return self.give_up(host, slot, Reason::NotConverged, &why);
             }
             Err(why) => return self.give_up(host, slot, Reason::CannotMove, &why),
@@ -153,7 +153,7 @@ impl Protector {
             Ok(Step::Taken(pages)) => return self.taken(host, slot, pages),
             Ok(step @ (Step::Full | Step::Idle)) => step,
         };
-        if let Verdict::Refused(why) = self.outlet.out.verdict() {
+        if let ReceiverStatus::Refused(why) = self.outlet.out.status() {
             return self.give_up(host, slot, Reason::DestinationRefused, &why);
         }
         if self.outlet.is_silent(self.timeout) {
@@ -174,7 +174,7 @@ impl Protector {
             return 0;
         }
         let look = self.outlet.due(LOOK_EVERY);
-        if step == Step::Full || self.primary.spool.waiting() > 0 || !self.outlet.out.is_all_seen()
+        if step == Step::Full || self.primary.spool.waiting() > 0 || !self.outlet.out.is_all_acked()
         {
             return look;
         }
@@ -199,7 +199,7 @@ impl Protector {
         let (chunks, bytes) = self.outlet.send(host, self.primary.spool.first());
         self.primary.spool.consume(bytes);
         self.sums.bytes += bytes as u64;
-        if chunks > 0 && self.way().key.is_within() {
+        if chunks > 0 && self.way().key.is_local() {
             let nanoseconds = GIGABIT.0 * (bytes as u64 + GIGABIT.1 * chunks as u64);
             self.passed_at = self.passed_at.max(began) + ticks(nanoseconds.div_ceil(1000));
         }
@@ -293,15 +293,15 @@ impl Protector {
         );
         if !core::mem::replace(&mut self.is_backed, true) {
             info!("guest {} has a backup", slot.guest.name);
-            let Name { guest, epoch, id } = self.way().key.name();
-            news::tell(Local::Backed { guest, epoch, id });
+            let StreamId { guest, epoch, id } = self.way().key.name();
+            events::publish(Local::Backed { guest, epoch, id });
         }
     }
 
     #[cold]
     fn give_up(&mut self, host: &impl Host, slot: &Slot, reason: Reason, why: &dyn Display) -> u64 {
         warn!("guest {} gives its backup up: {why}", slot.guest.name);
-        news::unbacked(self.way().key.name(), reason);
+        events::standby_lost(self.way().key.name(), reason);
         self.unpause(host, slot);
         self.has_ended = true;
         0
@@ -309,20 +309,20 @@ impl Protector {
 
     /// The guest has no backup any more, or `is_gone`.
     #[cold]
-    fn end(&mut self, host: &impl Host, slot: &Slot, is_gone: bool) -> Pause {
+    fn end(&mut self, host: &impl Host, slot: &Slot, is_gone: bool) -> Poll {
         self.unpause(host, slot);
         self.has_ended = true;
         // A copy within the board never goes on, and the guest may start anew in the same place.
-        if is_gone && !self.way().key.is_within() {
+        if is_gone && !self.way().key.is_local() {
             traffic::discard(slot);
         } else if !traffic::release(host, slot) {
-            return Pause::Until(timer::now() + ticks(traffic::RETRY_US));
+            return Poll::Until(timer::now() + ticks(traffic::RETRY_US));
         }
         if !self.primary.end(slot) {
-            return Pause::Busy;
+            return Poll::Busy;
         }
         tally::end(slot.guest.id);
         guests::end_copy(slot.guest.id);
-        Pause::Over
+        Poll::Over
     }
 }

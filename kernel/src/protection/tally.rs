@@ -11,7 +11,7 @@ use cluster_proto::service::checkpoints::{BoardCheckpoints, Checkpoints};
 use el2_hyp::arch::timer::{self, microseconds};
 use el2_hyp::lock::Mutex;
 
-use crate::migration::progress::shortened;
+use crate::migration::progress::saturate;
 use crate::{guests, info};
 
 /// A tool is told of the last so many microseconds at least, and of about twice as many at most.
@@ -101,7 +101,7 @@ pub(super) fn count_backup(ticks: u64) {
 /// What a tool is told.
 pub fn of_late() -> BoardCheckpoints {
     let (table, now) = (TABLE.lock(), timer::now());
-    let us = |ticks| shortened(microseconds(ticks));
+    let us = |ticks| saturate(microseconds(ticks));
     let told = table.iter().take(BOARD_STANDBYS).map(|entry| {
         let (all, (since, then)) = (&entry.all, &entry.windows[0]);
         Checkpoints {
@@ -111,8 +111,8 @@ pub fn of_late() -> BoardCheckpoints {
             window_ms: entry
                 .safe
                 .map_or(0, |_| us(now.saturating_sub(*since)) / 1000),
-            count: shortened(all.count - then.count),
-            pages: shortened(all.pages - then.pages),
+            count: saturate(all.count - then.count),
+            pages: saturate(all.pages - then.pages),
             bytes: all.bytes - then.bytes,
             still_us: us(all.still - then.still),
             throttled_us: us(all.throttled - then.throttled),

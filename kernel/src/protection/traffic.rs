@@ -16,7 +16,7 @@ use el2_hyp::switch::{Delivery, Forwarded, Loss, PortId};
 
 use crate::guests::{self, Slot};
 use crate::memory::Owned;
-use crate::migration::lanes;
+use crate::migration::inbox;
 use crate::net::ports::View;
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{console, net, replication};
@@ -87,7 +87,7 @@ pub fn note_waiting(place: usize) {
     let since = &TRAFFIC[place].waits_since;
     if since.load(Ordering::SeqCst) == 0 {
         since.store(timer::now(), Ordering::SeqCst);
-        lanes::stir(place);
+        inbox::wake(place);
     }
 }
 

@@ -16,12 +16,12 @@ use alloc::boxed::Box;
 use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
-use cluster_proto::bulk::frame::{Secret, claim};
+use cluster_proto::bulk::frame::{StreamSecret, peek};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, Span};
 use cluster_proto::limits::BOARD_REPLICAS;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::owner::Other;
-use cluster_proto::service::volumes::Renewals;
+use cluster_proto::service::volumes::Resyncs;
 use cluster_proto::state::types::{Phase, Replicas, SetChange, Volume, VolumeKind};
 use el2_hyp::arch::timer;
 use el2_hyp::device::virtio::block::disk::{Operation, Piece, Refused, Tag};
@@ -188,7 +188,7 @@ pub struct Own<'a> {
     pub board: BoardId,
     pub incarnation: Incarnation,
     pub era: Era,
-    pub secret: &'a Secret,
+    pub secret: &'a StreamSecret,
     /// Where a guest is among the board's, if it is here.
     pub place_of: &'a dyn Fn(GuestId) -> Option<usize>,
 }
@@ -382,7 +382,7 @@ pub enum Mismatch {
 
 /// A frame of a stream of writes has come.
 pub fn receive(frame: &[u8]) {
-    let Some((name, chunk)) = claim(frame) else {
+    let Some((name, chunk)) = peek(frame) else {
         return;
     };
     for place in sets() {
@@ -426,7 +426,7 @@ pub fn next_unfit() -> Option<usize> {
 }
 
 /// How far other boards' copies of volumes are brought up to date.
-pub fn renewals() -> Renewals {
+pub fn renewals() -> Resyncs {
     let renewal = |place: &Mutex<Option<Box<Set>>>| place.lock().as_ref()?.renewal(now());
     sets().iter().filter_map(renewal).collect()
 }

@@ -8,7 +8,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::Chunk;
-use cluster_proto::bulk::frame::{Body, Key, Name, Secret};
+use cluster_proto::bulk::frame::{Body, StreamId, StreamKey, StreamSecret};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Incarnation, Micros, MigrationId, Span};
 use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::replication::comparison::Comparison;
@@ -16,7 +16,7 @@ use cluster_proto::replication::follower::{Follower, may_follow};
 use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::{self, Others, Owner, Setup};
 use cluster_proto::replication::{Mark, PEERS, Position, Tag};
-use cluster_proto::service::volumes::Renewal;
+use cluster_proto::service::volumes::ResyncProgress;
 use cluster_proto::state::types::{Replicas, SetChange};
 use el2_hyp::device::virtio::block::disk::{self, Operation, Piece, Refused};
 use el2_hyp::volume::{Extent, Sector};
@@ -53,7 +53,7 @@ pub struct Known {
     pub board: BoardId,
     pub incarnation: Incarnation,
     pub era: Era,
-    pub secret: Secret,
+    pub secret: StreamSecret,
 }
 
 impl Known {
@@ -74,7 +74,7 @@ enum Role {
 }
 
 /// How frames leave: to where, under which key, and room to make them in.
-pub type Send<'a> = dyn FnMut(Endpoint, (&Key, &Body<'_>), &mut Room) + 'a;
+pub type Send<'a> = dyn FnMut(Endpoint, (&StreamKey, &Body<'_>), &mut Room) + 'a;
 
 /// The volumes.
 pub struct Set {
@@ -91,7 +91,7 @@ pub struct Set {
     epoch: Epoch,
     position: Position,
     /// The stream that it follows, or has last, and whose that is.
-    stream: Option<(Key, BoardId)>,
+    stream: Option<(StreamKey, BoardId)>,
     /// Its volumes become replicated, or local, while the guest runs.
     pub passage: Option<Passage>,
     /// Since when requests are under way of a guest that is gone.
@@ -252,7 +252,7 @@ impl Set {
     }
 
     /// A frame of a stream has come that names this guest.
-    pub fn receive(&mut self, name: Name, chunk: Option<u32>, frame: &[u8]) {
+    pub fn receive(&mut self, name: StreamId, chunk: Option<u32>, frame: &[u8]) {
         let Some(known) = &self.known else { return };
         match &mut self.role {
             Role::Owner(owner) if chunk.is_none() => {
@@ -296,7 +296,7 @@ impl Set {
         match &mut self.role {
             Role::Owner(owner) => owner.complete(tag, well),
             Role::Follower(follower) => {
-                let none = Key::within(Name {
+                let none = StreamKey::local(StreamId {
                     guest: self.guest,
                     epoch: Epoch(0),
                     id: MigrationId(0),
@@ -324,12 +324,12 @@ impl Set {
     }
 
     /// How far other copies are brought up to date.
-    pub fn renewal(&self, now: Micros) -> Option<Renewal> {
+    pub fn renewal(&self, now: Micros) -> Option<ResyncProgress> {
         let Role::Owner(owner) = &self.role else {
             return None;
         };
         let (done, left) = owner.brought(now)?;
-        Some(Renewal {
+        Some(ResyncProgress {
             guest: self.guest,
             done,
             left_s: u32::try_from(left.0 / 1_000_000).unwrap_or(u32::MAX),
@@ -377,7 +377,7 @@ impl Set {
             Role::Owner(owner) => {
                 for &(board, at) in &known.endpoints {
                     if owner.wants_link(board) {
-                        let name = Name {
+                        let name = StreamId {
                             guest: self.guest,
                             epoch: self.epoch,
                             id: MigrationId::of_volumes(

@@ -12,8 +12,8 @@ mod reading;
 use core::task::Poll;
 
 use cluster_proto::ids::MigrationId;
-use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
-use cluster_proto::service::volumes::{VolumeOrder, VolumeState, VolumeTask, VolumeTrouble};
+use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
+use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeState, VolumeTask};
 use el2_hyp::arch::timer;
 use el2_hyp::volume::checksums::BLOCK_BYTES;
 use el2_hyp::volume::marks::WORDS;
@@ -66,7 +66,7 @@ enum Step {
 
 /// What comes from the tool, or goes there.
 struct Passage {
-    gathered: Gathered,
+    gathered: ChunkProgress,
     /// The chunk that is gathered, while the one before is written; or the one that was found.
     buffer: Buffer,
     /// From which chunk on one was looked for.
@@ -79,10 +79,10 @@ impl Passage {
     /// None if there is no memory for it.
     fn new(task: VolumeTask) -> Option<Self> {
         Some(Self {
-            gathered: Gathered {
+            gathered: ChunkProgress {
                 // Of a volume that is read nothing is known yet.
                 has_room: task == VolumeTask::Fill,
-                ..Gathered::NONE
+                ..ChunkProgress::NONE
             },
             buffer: Buffer::new(CHUNK as u32)?,
             from: u32::MAX,
@@ -94,7 +94,7 @@ impl Passage {
 /// An order that is carried out.
 pub struct Job {
     /// Which.
-    pub order: VolumeOrder,
+    pub order: VolumeRequest,
     /// What comes of it.
     pub plan: Plan,
     step: Step,
@@ -133,7 +133,7 @@ pub enum End {
     /// It is carried out.
     Done,
     /// It is not, for that reason.
-    Refused(VolumeTrouble),
+    Refused(VolumeError),
     /// A volume that it read is damaged. The disk as a whole is still in use.
     Damaged,
 }
@@ -143,17 +143,17 @@ impl Job {
     ///
     /// # Errors
     /// Why that cannot be.
-    pub fn new(order: &VolumeOrder) -> Result<Self, VolumeTrouble> {
-        let disk = disk().ok_or(VolumeTrouble::NoDisk)?;
+    pub fn new(order: &VolumeRequest) -> Result<Self, VolumeError> {
+        let disk = disk().ok_or(VolumeError::NoDisk)?;
         let plan = Plan::new(order, disk)?;
         let is_passed = order.task == VolumeTask::Fill || order.task.is_read();
         let passage = match is_passed {
-            true => Some(Passage::new(order.task).ok_or(VolumeTrouble::Busy)?),
+            true => Some(Passage::new(order.task).ok_or(VolumeError::Busy)?),
             false => None,
         };
         let Some(mut buffer) = Buffer::new(CHUNK as u32) else {
             passage.into_iter().for_each(|it| it.buffer.give_back());
-            return Err(VolumeTrouble::Busy);
+            return Err(VolumeError::Busy);
         };
         buffer.bytes(CHUNK).fill(0);
         BoardSums::begin(disk);
@@ -190,7 +190,7 @@ impl Job {
         };
         let begun = job.plan.hold(order.task, disk).and_then(|()| {
             let is_kept = sources.is_empty() || keep().is_some();
-            is_kept.then_some(()).ok_or(VolumeTrouble::Busy)
+            is_kept.then_some(()).ok_or(VolumeError::Busy)
         });
         match begun {
             Ok(()) => Ok(job),
@@ -234,7 +234,7 @@ impl Job {
         let passage = passage.filter(|_| matches!(self.step, Step::Fill | Step::Seek(_)));
         VolumeState {
             done: passed.and_then(part).unwrap_or(990),
-            trouble: VolumeTrouble::None,
+            trouble: VolumeError::None,
             gathered: passage.map(|it| it.gathered),
         }
     }

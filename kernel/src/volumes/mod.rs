@@ -17,7 +17,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use cluster_proto::replication::Mark;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::volumes::{
-    DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeOrder, VolumeState, VolumeTask, VolumeTrouble,
+    DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeError, VolumeRequest, VolumeState, VolumeTask,
 };
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::table::UNIT_SECTORS;
@@ -90,14 +90,14 @@ pub fn list(from: u8) -> Option<DiskVolumes> {
 }
 
 /// Takes an order, or says how far it is.
-pub fn change(order: &VolumeOrder) -> VolumeState {
+pub fn change(order: &VolumeRequest) -> VolumeState {
     let maker = &mut *MAKER.lock();
     let is_known = maker.ended.iter().any(|it| it.0 == order.id);
     match &mut maker.job {
         _ if is_known => {}
         Some(job) if job.order.id == order.id => job.hear(),
         // A tool that was refused does not wait: a service message of it that comes late must not begin anything.
-        Some(_) => maker.note(order.id, VolumeState::refused(VolumeTrouble::Busy)),
+        Some(_) => maker.note(order.id, VolumeState::refused(VolumeError::Busy)),
         None => match Job::new(order) {
             Ok(job) => {
                 maker.job = Some(job);
@@ -148,7 +148,7 @@ pub fn poll() {
     }
     let maker = &mut *MAKER.lock();
     let is_left = maker.job.as_ref().is_some_and(Job::is_left);
-    maker.end_if(is_left, End::Refused(VolumeTrouble::Silent));
+    maker.end_if(is_left, End::Refused(VolumeError::Silent));
     maker.poll();
     let has_job = maker.job.is_some();
     let has_sums = disk().is_some_and(|disk| sums::poll(disk, has_job));
@@ -166,7 +166,7 @@ pub fn completed(well: bool) {
         if well {
             let (has_ended, is_left) = (job.advance(), job.is_left());
             maker.end_if(has_ended, End::Done);
-            maker.end_if(is_left, End::Refused(VolumeTrouble::Silent));
+            maker.end_if(is_left, End::Refused(VolumeError::Silent));
         } else if let Some(end) = job.fail() {
             maker.end_if(true, end);
         }
@@ -181,7 +181,7 @@ impl Maker {
         let own = self.job.as_ref().filter(|job| job.order.id == id);
         let underway = || own.map(Job::state);
         let state = ended.map(|it| it.1).or_else(underway);
-        state.unwrap_or(VolumeState::refused(VolumeTrouble::Busy))
+        state.unwrap_or(VolumeState::refused(VolumeError::Busy))
     }
 
     /// Remembers how an order has ended.
@@ -223,7 +223,7 @@ impl Maker {
                     self.end_if(has_ended, End::Done);
                 }
                 Submitted::Damaged => self.end_if(true, End::Damaged),
-                Submitted::Failed => self.end_if(true, End::Refused(VolumeTrouble::Disk)),
+                Submitted::Failed => self.end_if(true, End::Refused(VolumeError::Disk)),
             }
         }
     }
@@ -234,12 +234,12 @@ impl Maker {
         };
         let name = &job.plan.name;
         let trouble = match end {
-            End::Done => VolumeTrouble::None,
+            End::Done => VolumeError::None,
             End::Refused(trouble) => trouble,
-            End::Damaged => VolumeTrouble::Disk,
+            End::Damaged => VolumeError::Disk,
         };
         let done = match trouble {
-            VolumeTrouble::None => VolumeState::DONE,
+            VolumeError::None => VolumeState::DONE,
             _ => 0,
         };
         let state = VolumeState {
@@ -253,7 +253,7 @@ impl Maker {
                 warn!("disk: the job for volume {name} met a damaged block, and is given up");
             }
             _ if !job.changes_table() => {}
-            (VolumeTrouble::None, task) => {
+            (VolumeError::None, task) => {
                 let what = match task {
                     VolumeTask::Remove => "is removed",
                     VolumeTask::Grow => "has grown",
@@ -274,7 +274,7 @@ impl Maker {
                     "disk: it has failed: nobody has volume {name} before a restart shows whether it is there"
                 );
             }
-            (VolumeTrouble::Silent, _) => {
+            (VolumeError::Silent, _) => {
                 warn!("disk: volume {name} is not made: its tool is gone")
             }
             _ => warn!("disk: it has failed, and its volumes are as they were"),
@@ -284,8 +284,8 @@ impl Maker {
         }
         match trouble {
             _ if !job.changes_table() => {}
-            VolumeTrouble::None => disk.set_table(job.plan.table.clone()),
-            VolumeTrouble::Disk if end != End::Damaged => disk.note_failure(),
+            VolumeError::None => disk.set_table(job.plan.table.clone()),
+            VolumeError::Disk if end != End::Damaged => disk.note_failure(),
             _ => {}
         }
         job.end(disk);

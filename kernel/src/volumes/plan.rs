@@ -1,7 +1,7 @@
 //! What an order does to the disk's table, and which volumes it needs for that.
 
 use cluster_proto::manifest::MAX_DISKS;
-use cluster_proto::service::volumes::{VolumeOrder, VolumeTask, VolumeTrouble};
+use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeTask};
 use el2_hyp::volume::table::{CreateError, Table, UNIT_SECTORS};
 use el2_hyp::volume::{Extent, Label};
 use heapless::Vec;
@@ -30,15 +30,15 @@ impl Plan {
     ///
     /// # Errors
     /// Why it cannot be carried out.
-    pub fn new(order: &VolumeOrder, disk: &BoardDisk) -> Result<Self, VolumeTrouble> {
+    pub fn new(order: &VolumeRequest, disk: &BoardDisk) -> Result<Self, VolumeError> {
         // The disk may have a table in which sectors are taken that this one calls free.
         if !order.task.is_read() && disk.holders().has(Holder::Doubt) {
-            return Err(VolumeTrouble::Disk);
+            return Err(VolumeError::Disk);
         }
         let table = disk.table().filter(|_| !disk.is_read_only());
-        let label = |name: &str| Label::new(name).ok_or(VolumeTrouble::Unknown);
+        let label = |name: &str| Label::new(name).ok_or(VolumeError::Unknown);
         let mut plan = Self {
-            table: table.ok_or(VolumeTrouble::NoDisk)?,
+            table: table.ok_or(VolumeError::NoDisk)?,
             name: label(&order.name)?,
             extent: None,
             sources: Vec::new(),
@@ -47,20 +47,20 @@ impl Plan {
         };
         let (table, name) = (&mut plan.table, &plan.name);
         let known = |table: &Table, name: &Label| {
-            let volume = table.find(name).ok_or(VolumeTrouble::Unknown);
+            let volume = table.find(name).ok_or(VolumeError::Unknown);
             volume.map(|volume| volume.extent())
         };
         let sectors = u64::from(order.mib) * UNIT_SECTORS;
         match (order.task, &order.others[..]) {
             (VolumeTask::Read | VolumeTask::Salvage, _) => plan.extent = Some(known(table, name)?),
-            (VolumeTask::Remove, _) => drop(table.remove(name).ok_or(VolumeTrouble::Unknown)?),
+            (VolumeTask::Remove, _) => drop(table.remove(name).ok_or(VolumeError::Unknown)?),
             (VolumeTask::Exchange, [other, kept]) => {
                 let other = plan.other.insert(label(other)?);
                 known(table, name).and(known(table, other))?;
                 let done = table.exchange(name, other, label(kept)?);
-                done.ok_or(VolumeTrouble::Exists)?;
+                done.ok_or(VolumeError::Exists)?;
             }
-            (VolumeTask::Exchange, _) => return Err(VolumeTrouble::Unknown),
+            (VolumeTask::Exchange, _) => return Err(VolumeError::Unknown),
             (VolumeTask::Grow, _) => {
                 let before = known(table, name)?;
                 plan.extent = table.grow(name, sectors).map_err(trouble)?;
@@ -76,7 +76,7 @@ impl Plan {
                 for other in others {
                     let source = known(table, &label(other)?)?;
                     if plan.sources.contains(&source) {
-                        return Err(VolumeTrouble::Exists);
+                        return Err(VolumeError::Exists);
                     }
                     plan.sources.extend([source]);
                     plan.kept += source.sectors();
@@ -92,7 +92,7 @@ impl Plan {
     ///
     /// # Errors
     /// Somebody has one. One that is only read may be a guest's that is stopped.
-    pub fn hold(&self, task: VolumeTask, disk: &BoardDisk) -> Result<(), VolumeTrouble> {
+    pub fn hold(&self, task: VolumeTask, disk: &BoardDisk) -> Result<(), VolumeError> {
         for name in [&self.name].into_iter().chain(&self.other) {
             let holder = disk.holders().of(name);
             match (holder, task) {
@@ -100,7 +100,7 @@ impl Plan {
                 (Some(_), _) if task.is_read() => continue,
                 (Some(Holder::Set(set)), VolumeTask::Grow | VolumeTask::Exchange)
                     if replication::release(set) => {}
-                (Some(_), _) => return Err(VolumeTrouble::Taken),
+                (Some(_), _) => return Err(VolumeError::Taken),
             }
             disk.holders().add(name.clone(), Holder::Order);
         }
@@ -116,11 +116,9 @@ impl Plan {
     }
 }
 
-fn trouble(why: CreateError) -> VolumeTrouble {
+fn trouble(why: CreateError) -> VolumeError {
     match why {
-        CreateError::NameTaken => VolumeTrouble::Exists,
-        CreateError::TableFull | CreateError::Empty | CreateError::NoRoom(_) => {
-            VolumeTrouble::NoRoom
-        }
+        CreateError::NameTaken => VolumeError::Exists,
+        CreateError::TableFull | CreateError::Empty | CreateError::NoRoom(_) => VolumeError::NoRoom,
     }
 }

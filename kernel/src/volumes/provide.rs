@@ -3,7 +3,7 @@
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::Mark;
-use cluster_proto::service::volumes::{VolumeOrder, VolumeTask};
+use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{ReplicaObstacle, Volume, VolumeKind};
 use el2_hyp::volume::Label;
@@ -78,7 +78,7 @@ pub fn provide(
     }
     let is_idle = MAKER.lock().job.is_none();
     if let Some((task, name, mib)) = first.filter(|_| is_idle && wish == Provision::Make) {
-        super::change(&VolumeOrder {
+        super::change(&VolumeRequest {
             id: u64::from_le_bytes(random::draw()),
             task,
             name: name.clone(),

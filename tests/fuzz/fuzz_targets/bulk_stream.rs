@@ -1,13 +1,15 @@
 //! The bulk stream of a guest that moves: frames as a stranger sends them, and what a board with the key may say to either end.
 #![no_main]
 
-use cluster_proto::bulk::frame::{Body, MAX_FRAME, Name, Part, Secret, claim};
-use cluster_proto::bulk::{Chunk, Incoming, MAX_RING, Outgoing, Refusal, Seen, Verdict};
+use cluster_proto::bulk::frame::{Body, Fragment, MAX_FRAME, StreamId, StreamSecret, peek};
+use cluster_proto::bulk::{
+    Ack, Chunk, MAX_RING, ReceiveWindow, ReceiverStatus, Refusal, SendWindow,
+};
 use cluster_proto::ids::{Epoch, Era, GuestId, Micros, MigrationId};
 use libfuzzer_sys::arbitrary::{self, Arbitrary, Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
 
-const NAME: Name = Name {
+const NAME: StreamId = StreamId {
     guest: GuestId(1),
     epoch: Epoch(2),
     id: MigrationId(3),
@@ -39,15 +41,15 @@ enum Step<'a> {
 }
 
 fn run(steps: Vec<Step>, length: usize) {
-    let key = Secret::new(&[7; 32], 9).stream(Era::BLANK, NAME);
+    let key = StreamSecret::new(&[7; 32], 9).stream(Era::BLANK, NAME);
     let length = length % MAX_RING + 1;
-    let mut into = Incoming::new(vec![Chunk::EMPTY; length]);
-    let mut out = Outgoing::new(vec![Chunk::EMPTY; length], Micros(0));
+    let mut into = ReceiveWindow::new(vec![Chunk::EMPTY; length]);
+    let mut out = SendWindow::new(vec![Chunk::EMPTY; length], Micros(0));
     let (mut now, mut came, mut room) = (0, 0, [0; MAX_FRAME]);
     for step in steps {
         match step {
             Step::Stranger(bytes) => {
-                let _ = claim(bytes);
+                let _ = peek(bytes);
                 assert!(key.read(bytes).is_none());
             }
             Step::Chunk { number, bytes } => {
@@ -55,13 +57,13 @@ fn run(steps: Vec<Step>, length: usize) {
                 let body = Body::Chunk { number, bytes };
                 let written = key.write(&body, &mut room);
                 assert_eq!(key.read(&room[..written]), Some(body));
-                let before = into.seen(Verdict::Going).next;
-                let taken = into.take(number, bytes, |_| {
+                let before = into.ack(ReceiverStatus::Going).next;
+                let taken = into.receive_chunk(number, bytes, |_| {
                     came += 1;
                     Ok::<(), ()>(())
                 });
                 assert!(taken.is_ok());
-                let after = into.seen(Verdict::Going).next;
+                let after = into.ack(ReceiverStatus::Going).next;
                 assert!(after >= before && after == came && (after - before) as usize <= length);
             }
             Step::Part {
@@ -71,7 +73,7 @@ fn run(steps: Vec<Step>, length: usize) {
                 bytes,
             } => {
                 let bytes = &bytes[..bytes.len().min(cluster_proto::bulk::CHUNK)];
-                let part = Part { index, count };
+                let part = Fragment { index, count };
                 let body = Body::Part {
                     number,
                     part,
@@ -79,11 +81,11 @@ fn run(steps: Vec<Step>, length: usize) {
                 };
                 let written = key.write(&body, &mut room);
                 assert_eq!(key.read(&room[..written]), Some(body));
-                let taken = into.take_frame(&body, |_| {
+                let taken = into.receive(&body, |_| {
                     came += 1;
                     Ok::<(), ()>(())
                 });
-                assert!(taken.is_ok() && into.seen(Verdict::Going).next == came);
+                assert!(taken.is_ok() && into.ack(ReceiverStatus::Going).next == came);
             }
             Step::Said {
                 next,
@@ -91,13 +93,13 @@ fn run(steps: Vec<Step>, length: usize) {
                 verdict,
             } => {
                 let verdict = [
-                    Verdict::Going,
-                    Verdict::Whole,
-                    Verdict::Refused(Refusal::Record),
+                    ReceiverStatus::Going,
+                    ReceiverStatus::Whole,
+                    ReceiverStatus::Refused(Refusal::Record),
                 ][usize::from(verdict % 3)];
-                out.hear(
+                out.on_ack(
                     Micros(now),
-                    &Seen {
+                    &Ack {
                         next,
                         beyond,
                         verdict,
@@ -105,7 +107,7 @@ fn run(steps: Vec<Step>, length: usize) {
                 );
             }
             Step::Push(bytes) => {
-                if out.has_room() {
+                if out.can_send() {
                     let bytes = &bytes[..bytes.len().min(cluster_proto::bulk::CHUNK)];
                     let number = out.push(Micros(now), bytes);
                     assert_eq!(

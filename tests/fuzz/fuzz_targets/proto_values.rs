@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use cluster_proto::service::load::{BoardLoad, Counts, Courses};
+use cluster_proto::service::load::{BoardLoad, Counts, LoadHistories};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{Entry, Membership};
 use cluster_proto::wire::codec::{Reader, Wire, Writer};
@@ -42,7 +42,7 @@ fuzz_target!(|data: &[u8]| {
     same::<Entry>(body);
     same::<Membership>(body);
     same::<BoardLoad>(body);
-    same::<Courses>(body);
+    same::<LoadHistories>(body);
     same::<Counts>(body);
     read_echoes(body).for_each(drop);
     read_entries(body).for_each(drop);

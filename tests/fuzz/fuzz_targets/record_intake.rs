@@ -12,8 +12,8 @@ use el2_hyp::device::virtio::DeviceId;
 use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::device::virtio::block::{self, Block, Serial};
 use el2_hyp::device::virtio::testing::Ram;
-use el2_hyp::record::device::Parts;
-use el2_hyp::record::intake::{Event, Intake, Taken};
+use el2_hyp::record::device::DeviceKindState;
+use el2_hyp::record::intake::{Event, RecordReader, Taken};
 use el2_hyp::record::units::{Content, UNIT_BYTES, Units};
 use el2_hyp::record::{Decoder, Encoder, Kind, MAX_SECTION, Section, Writer};
 use el2_hyp::vgic::{Intid, MappedInterrupt};
@@ -196,7 +196,7 @@ fuzz_target!(|input: &[u8]| {
         virtual_intid: Intid::VIRTUAL_TIMER,
         physical_intid: 27,
     };
-    let (mut intake, mut at, mut payloads) = (Intake::new(mapped), 0, Vec::new());
+    let (mut intake, mut at, mut payloads) = (RecordReader::new(mapped), 0, Vec::new());
     loop {
         let Ok(Taken::Section(length, event)) = intake.take(&record[at..]) else {
             break;
@@ -232,7 +232,9 @@ fuzz_target!(|input: &[u8]| {
     is_same(find(Kind::Uart, 0), |to| parts.uart.to_record(to));
     is_same(find(Kind::Watchdog, 0), |to| parts.watchdog.to_record(to));
     for (index, vcpu) in parts.vcpus.iter().enumerate() {
-        is_same(find(Kind::Vcpu, index), |to| vcpu.to_record(to, parts.header.machine));
+        is_same(find(Kind::Vcpu, index), |to| {
+            vcpu.to_record(to, parts.header.machine)
+        });
     }
     for (index, device) in parts.devices.into_iter().enumerate() {
         let payload = find(Kind::Device, index);
@@ -240,9 +242,9 @@ fuzz_target!(|input: &[u8]| {
             to.u8(payload[0]);
             device.signals.to_record(to);
             match device.parts {
-                Parts::Console(console) => console.to_record(to),
-                Parts::Entropy(entropy) => entropy.to_record(to),
-                Parts::Network(card) => {
+                DeviceKindState::Console(console) => console.to_record(to),
+                DeviceKindState::Entropy(entropy) => entropy.to_record(to),
+                DeviceKindState::Network(card) => {
                     use el2_hyp::device::virtio::net::record::{stations_to_record, to_record};
                     to_record(&card.control, &card.transmit, &card.receive, to);
                     if parts.header.machine >= el2_hyp::machine::Version::V3 {
@@ -250,7 +252,7 @@ fuzz_target!(|input: &[u8]| {
                     }
                     stations_to_record(&card.behind, to);
                 }
-                Parts::Block(parts) => {
+                DeviceKindState::Block(parts) => {
                     // A replicated disk that takes no buffer is read as taking one.
                     let is_mended = payload[SEGMENTS - 1..=SEGMENTS] == [0xff, 0];
                     if is_mended || !adopt(*parts, to) {

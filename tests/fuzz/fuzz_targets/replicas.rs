@@ -2,8 +2,8 @@
 #![no_main]
 
 use cluster_proto::bulk::Chunk;
-use cluster_proto::bulk::frame::{Body, Key, MAX_WORD, Name, Secret};
-use cluster_proto::bulk::{Seen, Verdict};
+use cluster_proto::bulk::frame::{Body, MAX_REPLY, StreamId, StreamKey, StreamSecret};
+use cluster_proto::bulk::{Ack, ReceiverStatus};
 use cluster_proto::ids::{
     BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MigrationId,
 };
@@ -125,7 +125,7 @@ enum Step<'a> {
     },
 }
 
-fn follow(steps: &[Step], key: &Key) {
+fn follow(steps: &[Step], key: &StreamKey) {
     let (mut disk, mut next) = (Disk::new(), 0);
     let mut follower = Follower::new(LIFE, &SIZES, Mark::NONE, Position::UNKNOWN);
     let ring = || vec![Chunk::EMPTY; CHUNKS];
@@ -183,7 +183,7 @@ fn follow(steps: &[Step], key: &Key) {
     assert!(follower.is_drained());
 }
 
-fn own(steps: &[Step], key: &Key) {
+fn own(steps: &[Step], key: &StreamKey) {
     let mut disk = Disk::new();
     let setup = Setup {
         board: BoardId(0),
@@ -216,7 +216,7 @@ fn own(steps: &[Step], key: &Key) {
     for step in steps {
         match step {
             Step::Word(second, bytes) => {
-                let bytes = &bytes[..bytes.len().min(MAX_WORD)];
+                let bytes = &bytes[..bytes.len().min(MAX_REPLY)];
                 owner.hear(now, from(second), &Body::Word(bytes));
             }
             Step::Says {
@@ -246,7 +246,7 @@ fn own(steps: &[Step], key: &Key) {
                     turn_number: u32::from(name >> 3),
                     saved: word.flushed,
                 });
-                let room = &mut [0; MAX_WORD];
+                let room = &mut [0; MAX_REPLY];
                 owner.hear(
                     now,
                     from(second),
@@ -260,10 +260,10 @@ fn own(steps: &[Step], key: &Key) {
             } => owner.hear(
                 now,
                 from(second),
-                &Body::Seen(Seen {
+                &Body::Seen(Ack {
                     next: u32::from(*next),
                     beyond: u128::from(*beyond),
-                    verdict: Verdict::Going,
+                    verdict: ReceiverStatus::Going,
                 }),
             ),
             Step::Answer { which, well } => {
@@ -350,12 +350,12 @@ fn steps<'input>(input: &mut Unstructured<'input>) -> Result<Vec<Step<'input>>> 
 
 fuzz_target!(|input: &[u8]| {
     if let Ok(steps) = steps(&mut Unstructured::new(input)) {
-        let name = Name {
+        let name = StreamId {
             guest: GuestId(1),
             epoch: Epoch(2),
             id: MigrationId::of_volumes(1, BoardId(1)),
         };
-        let key = Secret::new(&[7; 32], 9).stream(Era::BLANK, name);
+        let key = StreamSecret::new(&[7; 32], 9).stream(Era::BLANK, name);
         follow(&steps, &key);
         own(&steps, &key);
     }

@@ -8,7 +8,7 @@ use crate::agent::peers::Destination;
 use crate::agent::{AgentHost, GuestHost, Provision, RestoreProgress};
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use crate::node::{Journal, Local};
-use crate::service::Unsaved;
+use crate::service::SaveRefusal;
 use crate::service::balancing::BackendReport;
 use crate::service::fetch::Store;
 use crate::service::load::Totals;
@@ -160,10 +160,10 @@ impl GuestHost<B, G, D> for Body {
         epoch: Epoch,
         id: MigrationId,
         at: Destination,
-    ) -> Option<Unsaved> {
+    ) -> Option<SaveRefusal> {
         let copy = self.copies.get(&guest).filter(|copy| copy.epoch == epoch);
         if copy.is_none() {
-            return Some(Unsaved::NotHere);
+            return Some(SaveRefusal::NotHere);
         }
         self.saves.push((guest, epoch, id, at));
         None

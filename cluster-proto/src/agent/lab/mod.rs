@@ -12,7 +12,7 @@ use super::peers::{Destination, Endpoint};
 use crate::client::{Client, Question, Reply};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros, Span};
 use crate::node::{FrameKey, Path, Setup};
-use crate::service::{ServiceMessage, Unwanted};
+use crate::service::{ImageRefusal, ServiceMessage};
 use crate::state::ClusterState;
 use crate::state::types::{
     Board, Capacity, Digest, GuestSpec, Image, Name, Operation, Outcome, Phase,
@@ -346,7 +346,12 @@ impl Lab {
     }
 
     /// Offers an image and gives what is asked for, until the board has it or refuses.
-    pub fn upload(&mut self, board: usize, digest: Digest, bytes: &[u8]) -> Result<(), Unwanted> {
+    pub fn upload(
+        &mut self,
+        board: usize,
+        digest: Digest,
+        bytes: &[u8],
+    ) -> Result<(), ImageRefusal> {
         let length = bytes.len() as u32;
         for _ in 0..4_000 {
             self.run(Span::millis(2));

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name};
-use cluster_proto::bulk::{Chunk, MAX_RING, Outgoing, Verdict};
+use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamId, StreamKey};
+use cluster_proto::bulk::{Chunk, MAX_RING, ReceiverStatus, SendWindow};
 use cluster_proto::ids::{BoardId, Span};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
@@ -26,8 +26,8 @@ const BATCH: usize = 16;
 pub struct Bringing<'a> {
     session: &'a mut Session,
     board: BoardId,
-    key: Key,
-    out: Outgoing<Vec<Chunk>>,
+    key: StreamKey,
+    out: SendWindow<Vec<Chunk>>,
     sections: Sections,
     /// The guest's disks, as the board is to see them in the record.
     disks: &'a [Disk],
@@ -44,13 +44,13 @@ impl<'a> Bringing<'a> {
     /// Opens a record of so many bytes, for the stream of that name.
     pub fn open(
         session: &'a mut Session,
-        (board, stream): (BoardId, Name),
+        (board, stream): (BoardId, StreamId),
         (path, bytes): (&Path, u64),
         disks: &'a [Disk],
     ) -> Result<Self, Failure> {
         Ok(Self {
             key: session.stream_key(stream),
-            out: Outgoing::new(vec![Chunk::EMPTY; MAX_RING], session.now()),
+            out: SendWindow::new(vec![Chunk::EMPTY; MAX_RING], session.now()),
             session,
             board,
             sections: Sections::open(path, bytes)?,
@@ -73,7 +73,7 @@ impl<'a> Bringing<'a> {
             }
             let sent = self.send_again()? + self.send()?;
             let now = self.session.now();
-            if self.is_read && self.out.is_all_seen() && now.since(asked) >= ASK_EVERY {
+            if self.is_read && self.out.is_all_acked() && now.since(asked) >= ASK_EVERY {
                 asked = now;
                 if let Some(last) = self.out.last() {
                     self.send_chunk(last)?;
@@ -81,12 +81,12 @@ impl<'a> Bringing<'a> {
             }
             let due = self.out.deadline().min(now.after(ASK_EVERY)).since(now);
             self.hear(if sent > 0 { Span(0) } else { due })?;
-            match self.out.verdict() {
-                Verdict::Whole => return Ok(()),
-                Verdict::Refused(why) => return Err(Fails::Refused(why)),
-                Verdict::Going => {}
+            match self.out.status() {
+                ReceiverStatus::Whole => return Ok(()),
+                ReceiverStatus::Refused(why) => return Err(Fails::Refused(why)),
+                ReceiverStatus::Going => {}
             }
-            if self.session.now().since(self.out.heard()) > TIMEOUT {
+            if self.session.now().since(self.out.last_heard()) > TIMEOUT {
                 return Err(Fails::Silent);
             }
             bar.show_part(self.sent, self.total);
@@ -108,8 +108,8 @@ impl<'a> Bringing<'a> {
     /// Sends what there is room for; how much.
     fn send(&mut self) -> Result<usize, Failure> {
         let mut count = 0;
-        while count < BATCH && self.out.has_room() && self.has_more()? {
-            let end = self.section.len().min(self.at + self.out.length());
+        while count < BATCH && self.out.can_send() && self.has_more()? {
+            let end = self.section.len().min(self.at + self.out.chunk_length());
             let now = self.session.now();
             let number = self.out.push(now, &self.section[self.at..end]);
             self.sent += (end - self.at) as u64;
@@ -149,7 +149,7 @@ impl<'a> Bringing<'a> {
             timeout = Duration::ZERO;
             if let Some(Body::Seen(seen)) = self.key.read(&frame) {
                 let now = self.session.now();
-                self.out.hear(now, &seen);
+                self.out.on_ack(now, &seen);
             }
         }
         Ok(())

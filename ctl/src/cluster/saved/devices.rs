@@ -7,7 +7,7 @@ use el2_hyp::device::virtio::DeviceId;
 use el2_hyp::device::virtio::block::Serial;
 use el2_hyp::record::checksum::checksum;
 use el2_hyp::record::codec::{Decoder, Malformed};
-use el2_hyp::record::section::{HEAD_BYTES, Kind, claim};
+use el2_hyp::record::section::{HEAD_BYTES, Kind, peek_head};
 
 /// Offsets in a section: of the slot and the checksum in its head, and of a device's own fields, which follow its ID
 /// and its signals.
@@ -60,7 +60,7 @@ fn slot(section: &[u8]) -> u16 {
 }
 
 fn is_device(section: &[u8], id: DeviceId) -> bool {
-    matches!(claim(section), Some((Some(Kind::Device), _)))
+    matches!(peek_head(section), Some((Some(Kind::Device), _)))
         && section.get(HEAD_BYTES) == Some(&(id as u8))
 }
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use el2_hyp::record::header::Header;
 use el2_hyp::record::images::Digest;
-use el2_hyp::record::intake::{Error, Event, Intake, Taken};
+use el2_hyp::record::intake::{Error, Event, RecordReader, Taken};
 use el2_hyp::record::section::HEAD_BYTES;
 use el2_hyp::record::units::{UNIT_BYTES, Units};
 use el2_hyp::record::{MAX_SECTION, Malformed};
@@ -29,7 +29,7 @@ const LENGTH_AT: usize = 8;
 
 /// Looks at a record, section by section, as a board does.
 pub struct Checker {
-    intake: Intake,
+    intake: RecordReader,
     images: Vec<Digest>,
     devices: Devices,
     /// The highest page so far, and whether pages have begun anew: further rounds.
@@ -42,7 +42,7 @@ impl Checker {
     /// Nothing has come.
     pub fn new() -> Self {
         Self {
-            intake: Intake::new(ANY_TIMER),
+            intake: RecordReader::new(ANY_TIMER),
             images: Vec::new(),
             devices: Devices::default(),
             page: 0,

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::state::types::Name;
 use cluster_proto::wire::codec::{Reader, Wire as _, Writer};
-use el2_hyp::record::checksum::carry_on;
+use el2_hyp::record::checksum::update;
 
 const MAGIC: [u8; 8] = *b"HEARTHSV";
 const VERSION: u32 = 1;
@@ -61,7 +61,7 @@ fn sum(file: &File, record: u64) -> io::Result<u32> {
         let piece = &mut piece[..(length - at).min(PIECE as u64) as usize];
         file.read_exact_at(piece, at)?;
         if *piece != zeros[..piece.len()] {
-            sum = carry_on(carry_on(sum, &at.to_le_bytes()), piece);
+            sum = update(update(sum, &at.to_le_bytes()), piece);
         }
     }
     Ok(sum)

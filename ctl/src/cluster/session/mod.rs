@@ -378,8 +378,8 @@ impl Session {
     }
 
     /// The key of a guest's way to or from a file.
-    pub fn stream_key(&self, name: stream::Name) -> stream::Key {
-        stream::Secret::new(&self.key.key, self.key.cluster).stream(Era::BLANK, name)
+    pub fn stream_key(&self, name: stream::StreamId) -> stream::StreamKey {
+        stream::StreamSecret::new(&self.key.key, self.key.cluster).stream(Era::BLANK, name)
     }
 
     /// Sends a frame of a bulk stream to a board.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::card::{CardState, CardStep, Trouble};
+use cluster_proto::service::sd_card::{CardState, CardStep, Trouble};
 use cluster_proto::service::seal::Seal;
 use cluster_proto::state::types::Digest;
 use hearth_common::interrupt::Interrupt;
@@ -146,7 +146,7 @@ impl OnCard {
             let piece = &mut piece[..PIECE.min((length - at) as usize)];
             file.read_exact_at(piece, at).map_err(trouble)?;
             // A partition that is longer is refused by the board.
-            seal.turn(session.key(), at as u32, piece);
+            seal.apply_cipher(session.key(), at as u32, piece);
             file.write_all_at(piece, at).map_err(trouble)?;
         }
         let found = measure()?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::volumes::{
-    MAX_ORDER, VolumeOrder, VolumeState, VolumeTask, VolumeTrouble,
+    MAX_REQUEST, VolumeError, VolumeRequest, VolumeState, VolumeTask,
 };
 use cluster_proto::wire::codec::{Wire as _, Writer};
 use el2_hyp::volume::Label;
@@ -54,7 +54,7 @@ impl Task {
     ///
     /// # Errors
     /// The system has no random numbers.
-    pub fn order(&self, name: &Label, mib: u32) -> Result<VolumeOrder, Failure> {
+    pub fn order(&self, name: &Label, mib: u32) -> Result<VolumeRequest, Failure> {
         let (task, others) = match self {
             Self::Make => (VolumeTask::Make, &[][..]),
             Self::Fill(_) => (VolumeTask::Fill, &[][..]),
@@ -68,7 +68,7 @@ impl Task {
         };
         // Both have as many letters.
         let named = |name: &Label| name.as_str().try_into().unwrap_or_default();
-        Ok(VolumeOrder {
+        Ok(VolumeRequest {
             id: match self {
                 Self::CopyWhenSaved(id, _) => *id,
                 _ => order_number()?,
@@ -101,7 +101,7 @@ pub fn carry_out(
 ) -> Result<(), Failure> {
     let interrupt = Interrupt::catch()?;
     let order = task.order(name, mib)?;
-    let mut room = [0; MAX_ORDER];
+    let mut room = [0; MAX_REQUEST];
     let question = question(&order, &mut room);
     let bar = Bar::new(match &task {
         Task::Copy(of) => format!("{of} is copied"),
@@ -116,7 +116,7 @@ pub fn carry_out(
             let told = ask(session, *board, &order)?;
             let on = look.board_name(*board);
             match told {
-                Some(state) if state.trouble != VolumeTrouble::None => {
+                Some(state) if state.trouble != VolumeError::None => {
                     let others = match boards.len() {
                         1 => "",
                         _ => ". The others go on: `hearth volume list` shows the result",
@@ -168,9 +168,9 @@ pub fn carry_out(
 pub fn ask(
     session: &mut Session,
     board: BoardId,
-    order: &VolumeOrder,
+    order: &VolumeRequest,
 ) -> Result<Option<VolumeState>, Failure> {
-    let mut room = [0; MAX_ORDER];
+    let mut room = [0; MAX_REQUEST];
     session.told(
         board,
         &question(order, &mut room),
@@ -182,7 +182,7 @@ pub fn ask(
 }
 
 /// The order as a service message, which also asks how far it is.
-pub fn question<'a>(order: &VolumeOrder, room: &'a mut [u8; MAX_ORDER]) -> ServiceMessage<'a> {
+pub fn question<'a>(order: &VolumeRequest, room: &'a mut [u8; MAX_REQUEST]) -> ServiceMessage<'a> {
     let mut to = Writer::new(&mut room[..]);
     let fits = order.put(&mut to).is_ok();
     assert!(fits, "a name has 63 letters at most");
@@ -193,28 +193,28 @@ pub fn question<'a>(order: &VolumeOrder, room: &'a mut [u8; MAX_ORDER]) -> Servi
 }
 
 /// That a board does not carry an order out, and why.
-pub fn refused(session: &Session, board: BoardId, why: VolumeTrouble) -> Failure {
+pub fn refused(session: &Session, board: BoardId, why: VolumeError) -> Failure {
     Failure::Trouble(format!("{}: {}", session.name(board), trouble(why)))
 }
 
 /// Whether a board has given a job up because its disk failed, or a volume on it is damaged.
 pub fn is_disk_failure(failure: &Failure) -> bool {
-    matches!(failure, Failure::Trouble(why) if why.contains(trouble(VolumeTrouble::Disk)))
+    matches!(failure, Failure::Trouble(why) if why.contains(trouble(VolumeError::Disk)))
 }
 
-fn trouble(why: VolumeTrouble) -> &'static str {
+fn trouble(why: VolumeError) -> &'static str {
     match why {
-        VolumeTrouble::None => "it does not say why",
-        VolumeTrouble::NoDisk => "it has no disk with volumes that can be written to",
-        VolumeTrouble::Busy => "it makes or removes another volume just now: order it again then",
-        VolumeTrouble::Exists => "it has a volume of that name by now",
-        VolumeTrouble::Unknown => "it has no volume of that name any more",
-        VolumeTrouble::NoRoom => "its disk has no room for that any more",
-        VolumeTrouble::Taken => "a guest has the volume by now",
-        VolumeTrouble::Disk => {
+        VolumeError::None => "it does not say why",
+        VolumeError::NoDisk => "it has no disk with volumes that can be written to",
+        VolumeError::Busy => "it makes or removes another volume just now: order it again then",
+        VolumeError::Exists => "it has a volume of that name by now",
+        VolumeError::Unknown => "it has no volume of that name any more",
+        VolumeError::NoRoom => "its disk has no room for that any more",
+        VolumeError::Taken => "a guest has the volume by now",
+        VolumeError::Disk => {
             "its disk has failed or is damaged (see `hearth status`), and the volumes are as they were"
         }
-        VolumeTrouble::Silent => {
+        VolumeError::Silent => {
             "it did not hear this tool any more: its volumes are as they were, so try again"
         }
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
-use cluster_proto::service::volumes::MAX_ORDER;
+use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
+use cluster_proto::service::volumes::MAX_REQUEST;
 use el2_hyp::volume::Label;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
@@ -72,7 +72,7 @@ fn read(
     let order = task.order(name, 0)?;
     let trouble = |error| Failure::file("write", path, error);
     file.set_len(from + length).map_err(trouble)?;
-    let mut room = [0; MAX_ORDER];
+    let mut room = [0; MAX_REQUEST];
     ask(session, board, order.id, &question(&order, &mut room), None)?;
     let bar = Bar::new(format!("{name} is read"));
     let mut next = 0;
@@ -148,7 +148,7 @@ fn ask(
     id: u64,
     question: &ServiceMessage<'_>,
     mut incoming: Option<&mut Incoming>,
-) -> Result<Gathered, Failure> {
+) -> Result<ChunkProgress, Failure> {
     let begun = Instant::now();
     while begun.elapsed() < TIMEOUT {
         session.post(board, question)?;

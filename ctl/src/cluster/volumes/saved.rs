@@ -4,7 +4,7 @@ use std::path::Path;
 
 use cluster_proto::ids::{BoardId, GuestId, MigrationId};
 use cluster_proto::placement::{Verdict, verdict_in_class};
-use cluster_proto::service::volumes::{MAX_ORDER, VolumeTrouble};
+use cluster_proto::service::volumes::{MAX_REQUEST, VolumeError};
 use cluster_proto::state::types::{Class, Operation};
 use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
@@ -77,7 +77,7 @@ impl Aside {
         no_room(&disk, it.bytes(), "while the guest's volumes are saved")?;
         let state = ask(session, board, &it.task().order(&it.name, 0)?)?;
         match state.ok_or_else(|| silent(look, board))?.trouble {
-            VolumeTrouble::None => Ok(Some(it)),
+            VolumeError::None => Ok(Some(it)),
             why => Err(refused(session, board, why)),
         }
     }
@@ -102,7 +102,7 @@ impl Aside {
     /// # Errors
     /// The way there is broken.
     pub fn remind(&self, session: &mut Session) -> Result<(), Failure> {
-        let (order, mut room) = (self.task().order(&self.name, 0)?, [0; MAX_ORDER]);
+        let (order, mut room) = (self.task().order(&self.name, 0)?, [0; MAX_REQUEST]);
         session
             .post(self.board, &question(&order, &mut room))
             .map(drop)

@@ -10,7 +10,7 @@ use crate::arch::model::Exit;
 use crate::exit::Width;
 use crate::guest::Guest;
 use crate::machine::{GENERATION_BASE, GENERATION_SPI, GICD_BASE, UART_BASE, Version};
-use crate::record::intake::{Intake, Parts};
+use crate::record::intake::{GuestState, RecordReader};
 use crate::record::{Kind, MAX_SECTION, Writer, images};
 use crate::vgic::VcpuId;
 
@@ -18,9 +18,9 @@ const GICD_ISPENDR1: Ipa = Ipa(GICD_BASE + 0x204);
 const GICD_ICFGR2: Ipa = Ipa(GICD_BASE + 0xc08);
 
 /// What comes of a guest's record.
-fn parts(guest: &Guest) -> Parts {
+fn parts(guest: &Guest) -> GuestState {
     let (mut writer, room) = (Writer::new(), &mut vec![0; MAX_SECTION]);
-    let mut intake = Intake::new(guest.mapped_interrupt());
+    let mut intake = RecordReader::new(guest.mapped_interrupt());
     writer
         .section(room, Kind::Header, 0, |to| guest.header().to_record(to))
         .unwrap();

@@ -2,8 +2,8 @@
 
 use core::task::Poll;
 
-use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, Gathered};
-use cluster_proto::service::volumes::{VolumeTask, VolumeTrouble};
+use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
+use cluster_proto::service::volumes::{VolumeError, VolumeTask};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use platform::disk::Operation;
 
@@ -53,7 +53,7 @@ impl Job {
     /// The chunk that may be what the tool looks for is here, or there is none.
     pub(super) fn found(&mut self, chunk: u32) -> Option<u32> {
         let passage = self.passage.as_mut()?;
-        let mut found = Gathered::NONE;
+        let mut found = ChunkProgress::NONE;
         if self.part.is_some() {
             let pieces = self.buffer.bytes(CHUNK).chunks_exact(CHUNK_PIECE);
             let holds = pieces.map(|piece| piece.iter().any(|byte| *byte != 0));
@@ -63,7 +63,7 @@ impl Job {
             if missing == 0 {
                 return Some(chunk + 1);
             }
-            found = Gathered {
+            found = ChunkProgress {
                 chunk,
                 missing,
                 has_room: true,
@@ -107,7 +107,7 @@ impl Job {
     pub fn fail(&mut self) -> Option<End> {
         let is_reading = matches!(self.step, Step::Copy | Step::Seek(Some(_)));
         let Some(part) = self.part.filter(|_| is_reading) else {
-            return Some(End::Refused(VolumeTrouble::Disk));
+            return Some(End::Refused(VolumeError::Disk));
         };
         self.verifier.report(part, u16::MAX);
         match self.step {
@@ -116,7 +116,7 @@ impl Job {
                 None
             }
             // The cluster grows replicas by itself, and would try for ever on a disk that is still in use.
-            _ if self.order.task == VolumeTask::Grow => Some(End::Refused(VolumeTrouble::Disk)),
+            _ if self.order.task == VolumeTask::Grow => Some(End::Refused(VolumeError::Disk)),
             _ => Some(End::Damaged),
         }
     }

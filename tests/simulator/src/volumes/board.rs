@@ -1,7 +1,7 @@
 //! A board of that world: its disk, and what it is to the guest's volumes, as the cluster state that it knows says.
 
 use cluster_proto::bulk::Chunk;
-use cluster_proto::bulk::frame::{Body, Key, MAX_FRAME, Name, Secret, claim};
+use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamId, StreamKey, StreamSecret, peek};
 use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation, Micros, MigrationId};
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::follower::{Follower, may_follow};
@@ -39,7 +39,7 @@ pub struct Running {
 }
 
 /// The key of a stream that is followed, and whose that is.
-type Followed = (Key, BoardId);
+type Followed = (StreamKey, BoardId);
 
 /// A board with a replica.
 pub struct Board {
@@ -63,7 +63,7 @@ pub struct Board {
     pub is_frozen: bool,
     /// When it wants a turn.
     pub due: Micros,
-    secret: Secret,
+    secret: StreamSecret,
     fault: Fault,
 }
 
@@ -106,7 +106,7 @@ impl Board {
             has_failed: false,
             is_frozen: false,
             due: Micros(0),
-            secret: Secret::new(&[7; 32], 9),
+            secret: StreamSecret::new(&[7; 32], 9),
             fault,
         }
     }
@@ -137,7 +137,7 @@ impl Board {
 
     /// A frame has come; what it answers.
     pub fn receive(&mut self, now: Micros, state: &Agreed, bytes: &[u8]) -> Frames {
-        let Some((name, chunk)) = claim(bytes) else {
+        let Some((name, chunk)) = peek(bytes) else {
             return Vec::new();
         };
         if chunk.is_none() {
@@ -186,7 +186,7 @@ impl Board {
             if let Some(owner) = &mut self.owner {
                 owner.it.complete(tag, well);
             } else if let Some((follower, key)) = &mut self.follower {
-                let none = Key::within(Name {
+                let none = StreamKey::local(StreamId {
                     guest: GUEST,
                     epoch: Epoch(0),
                     id: MigrationId(0),
@@ -217,7 +217,7 @@ impl Board {
         for other in others {
             if owner.it.wants_link(other.board) {
                 owner.streams += 1;
-                let name = Name {
+                let name = StreamId {
                     guest: GUEST,
                     epoch: owner.epoch,
                     id: MigrationId::of_volumes(owner.streams, other.board),
@@ -230,7 +230,8 @@ impl Board {
             }
         }
         let known = Known { replicas, others };
-        let mut send = |to, key: &Key, body: &Body<'_>| turn.frames.push((to, frame(key, body)));
+        let mut send =
+            |to, key: &StreamKey, body: &Body<'_>| turn.frames.push((to, frame(key, body)));
         self.due = owner.it.turn(now, &known, &mut self.disk, &mut send);
         turn.swept
             .extend(std::iter::from_fn(|| owner.it.take_swept()));
@@ -328,7 +329,7 @@ impl Board {
     }
 }
 
-fn frame(key: &Key, body: &Body<'_>) -> Vec<u8> {
+fn frame(key: &StreamKey, body: &Body<'_>) -> Vec<u8> {
     let mut frame = [0; MAX_FRAME];
     let length = key.write(body, &mut frame);
     frame[..length].to_vec()

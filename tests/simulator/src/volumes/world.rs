@@ -1,6 +1,6 @@
 //! Boards of which two or three have a guest's volumes, a network between these, and the cluster state that they see later than it is agreed.
 
-use cluster_proto::bulk::frame::{Name, claim};
+use cluster_proto::bulk::frame::{StreamId, peek};
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MigrationId, Term};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::replication::fault::Fault;
@@ -92,7 +92,7 @@ pub struct World {
     pub boards: Vec<Board>,
     frames: Vec<Frame>,
     /// The newest streams, as somebody has recorded them.
-    recorded: Vec<(Name, Vec<Frame>)>,
+    recorded: Vec<(StreamId, Vec<Frame>)>,
     /// Changes of the set that are on their way to be agreed.
     pub(super) questions: Vec<(Micros, Epoch, SetChange)>,
     /// The guest.
@@ -404,7 +404,7 @@ impl World {
                 to,
                 bytes,
             };
-            if let Some((name, Some(_))) = claim(&frame.bytes) {
+            if let Some((name, Some(_))) = peek(&frame.bytes) {
                 self.record(name, &frame);
             }
             let is_cut = self.weather.cut[from] || self.weather.deaf[to];
@@ -415,7 +415,7 @@ impl World {
         }
     }
 
-    fn record(&mut self, name: Name, frame: &Frame) {
+    fn record(&mut self, name: StreamId, frame: &Frame) {
         match self.recorded.iter_mut().rfind(|it| it.0 == name) {
             Some((_, frames)) if frames.len() < RECORDED => frames.push(frame.clone()),
             Some(_) => {}

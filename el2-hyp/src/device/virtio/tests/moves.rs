@@ -19,8 +19,8 @@ use crate::device::virtio::{DeviceId, block, feature};
 use crate::frame::{Frame, Mac};
 use crate::machine::Version;
 use crate::record::codec::{Decoder, Encoder};
-use crate::record::content::{Which, put_blocks, write_blocks};
-use crate::record::device::{Arrived, Parts, begin};
+use crate::record::content::{BlockFilter, put_blocks, write_blocks};
+use crate::record::device::{DeviceKindState, DeviceState, begin};
 use crate::record::section::Section;
 use crate::record::units::{Packer, Units};
 use crate::record::{MAX_SECTION, Writer};
@@ -258,7 +258,7 @@ impl Guest {
             begin(DeviceId::Console, &self.signals[0], to);
             self.console.to_record(to);
         });
-        let Parts::Console(console) = self.arrive(0, DeviceId::Console, &bytes) else {
+        let DeviceKindState::Console(console) = self.arrive(0, DeviceId::Console, &bytes) else {
             unreachable!()
         };
         self.console = *console;
@@ -266,7 +266,7 @@ impl Guest {
             begin(DeviceId::Network, &self.signals[1], to);
             net::record::to_record(&self.card.0, &self.card.1, &self.card.2, to);
         });
-        let Parts::Network(card) = self.arrive(1, DeviceId::Network, &bytes) else {
+        let DeviceKindState::Network(card) = self.arrive(1, DeviceId::Network, &bytes) else {
             unreachable!()
         };
         self.card = (card.control, card.transmit, card.receive);
@@ -278,7 +278,7 @@ impl Guest {
             begin(DeviceId::Block, &self.signals[2], to);
             self.block.to_record(to);
         });
-        let Parts::Block(parts) = self.arrive(2, DeviceId::Block, &bytes) else {
+        let DeviceKindState::Block(parts) = self.arrive(2, DeviceId::Block, &bytes) else {
             unreachable!()
         };
         let begun = self.block.is_in_the_middle();
@@ -295,9 +295,9 @@ impl Guest {
         }
     }
 
-    fn arrive(&mut self, device: usize, kind: DeviceId, bytes: &[u8]) -> Parts {
+    fn arrive(&mut self, device: usize, kind: DeviceId, bytes: &[u8]) -> DeviceKindState {
         let mut decoder = Decoder::new(bytes);
-        let arrived = Arrived::from_record(&mut decoder, kind, Version::V2).unwrap();
+        let arrived = DeviceState::from_record(&mut decoder, kind, Version::V2).unwrap();
         decoder.end().unwrap();
         self.signals[device] = Signals::new();
         self.signals[device].adopt(&arrived.signals);
@@ -334,7 +334,7 @@ fn copy_disk(from: &mut Block<'static>, to: &mut Block<'static>) {
             &mut writer,
             &mut buffer,
             (0, overlay),
-            (blocks, Which::Changed),
+            (blocks, BlockFilter::Changed),
             Some(&mut packer),
         )
         .unwrap();
@@ -436,7 +436,7 @@ proptest! {
             let at = at.index(bytes.len());
             bytes[at] ^= byte;
         }
-        if let Ok(Arrived { parts: Parts::Console(console), .. }) = Arrived::from_record(&mut Decoder::new(&bytes), DeviceId::Console, Version::V2) {
+        if let Ok(DeviceState { parts: DeviceKindState::Console(console), .. }) = DeviceState::from_record(&mut Decoder::new(&bytes), DeviceId::Console, Version::V2) {
             guest.console = *console;
             // It may not find its rings, and then says so; it does no harm.
             for step in after.iter().filter(|step| matches!(step, Step::Console(_) | Step::Type(_))) {

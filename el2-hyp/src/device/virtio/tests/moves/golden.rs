@@ -10,7 +10,7 @@ use crate::machine;
 use crate::record::content::put_pages;
 use crate::record::header::tests::header;
 use crate::record::images::{self, Digest};
-use crate::record::intake::{Event, Intake, Taken};
+use crate::record::intake::{Event, RecordReader, Taken};
 use crate::record::vcpu::tests::a_vcpu;
 use crate::record::{Kind, NoRoom};
 use crate::vgic::{Intid, MappedInterrupt, Version, Vgic};
@@ -123,8 +123,13 @@ fn record(guest: &mut Guest) -> Vec<Vec<u8>> {
     overlay.change_all(0..overlay.blocks());
     it.put(|writer, buffer| {
         let all = 0..overlay.blocks();
-        let (written, rest) =
-            write_blocks(writer, buffer, (2, overlay), (all, Which::Changed), None)?;
+        let (written, rest) = write_blocks(
+            writer,
+            buffer,
+            (2, overlay),
+            (all, BlockFilter::Changed),
+            None,
+        )?;
         assert_eq!(rest, None);
         Ok(written.bytes)
     });
@@ -195,7 +200,7 @@ fn a_guest_in_the_middle_of_its_work_looks_like_this_and_comes_back() {
     let (ram, (mut block, _backing)) = (Ram::new(2), disk());
     // What was there before does not shine through.
     ram.write(Ipa(ram.base().0 + 4096), &[9; 3 * 4096]).unwrap();
-    let mut intake = Intake::new(MAPPED);
+    let mut intake = RecordReader::new(MAPPED);
     for section in &sections {
         let Taken::Section(length, event) = intake.take(section).unwrap() else {
             panic!("it is whole");
@@ -222,16 +227,16 @@ fn a_guest_in_the_middle_of_its_work_looks_like_this_and_comes_back() {
         let again = encode(|to| {
             begin(SLOTS[device], &signals, to);
             match arrived.parts {
-                Parts::Console(console) => console.to_record(to),
-                Parts::Network(card) => {
+                DeviceKindState::Console(console) => console.to_record(to),
+                DeviceKindState::Network(card) => {
                     net::record::to_record(&card.control, &card.transmit, &card.receive, to);
                 }
-                Parts::Block(parts) => {
+                DeviceKindState::Block(parts) => {
                     block.fits(&parts).unwrap();
                     block.adopt(*parts);
                     block.to_record(to);
                 }
-                Parts::Entropy(_) => unreachable!("there is none"),
+                DeviceKindState::Entropy(_) => unreachable!("there is none"),
             }
         });
         assert!(section[16..] == again[..], "device {device}");

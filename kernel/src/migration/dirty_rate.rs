@@ -7,7 +7,7 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 use el2_hyp::arch::timer;
 use el2_hyp::lock::Mutex;
-use el2_hyp::migration::log::Log;
+use el2_hyp::migration::log::DirtyLogging;
 use el2_hyp::stage2::dirty::HARVEST_WORDS;
 use heapless::Vec;
 
@@ -19,7 +19,7 @@ use crate::{info, percore, warn};
 const INTERVALS: u32 = 100;
 
 /// Watches that wait for their next interval, and when the first is due, by the counter.
-static PARKED: Mutex<Vec<Box<Watch>, MAX_BOARD_GUESTS>> = Mutex::new(Vec::new());
+static PARKED: Mutex<Vec<Box<DirtyRateProbe>, MAX_BOARD_GUESTS>> = Mutex::new(Vec::new());
 static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// When some core is to go on with a watch, by the counter.
@@ -28,7 +28,7 @@ pub fn next_due() -> u64 {
 }
 
 /// A watch that is due, for this core.
-pub fn next() -> Option<Box<Watch>> {
+pub fn next() -> Option<Box<DirtyRateProbe>> {
     let now = timer::now();
     if next_due() > now {
         return None;
@@ -40,7 +40,7 @@ pub fn next() -> Option<Box<Watch>> {
     found
 }
 
-fn park(watch: Box<Watch>) {
+fn park(watch: Box<DirtyRateProbe>) {
     let mut parked = PARKED.lock();
     if parked.push(watch).is_err() {
         unreachable!("each guest has one watch at most");
@@ -51,7 +51,7 @@ fn park(watch: Box<Watch>) {
     percore::reschedule(0);
 }
 
-fn note_due(parked: &[Box<Watch>]) {
+fn note_due(parked: &[Box<DirtyRateProbe>]) {
     let first = parked.iter().map(|watch| watch.due).min();
     DUE.store(first.unwrap_or(u64::MAX), Ordering::Relaxed);
 }
@@ -62,10 +62,10 @@ fn note_due(parked: &[Box<Watch>]) {
 /// Why it is not.
 pub fn begin(slot: &Slot, every_ms: u64) -> Result<(), Stays> {
     guests::begin_copy(slot.guest.id)?;
-    park(Box::new(Watch {
+    park(Box::new(DirtyRateProbe {
         id: slot.guest.id,
         every_ms,
-        log: Log::new(),
+        log: DirtyLogging::new(),
         word: 0,
         due: 0,
         taken: 0,
@@ -75,10 +75,10 @@ pub fn begin(slot: &Slot, every_ms: u64) -> Result<(), Stays> {
 }
 
 /// A guest that is watched.
-pub struct Watch {
+pub struct DirtyRateProbe {
     id: usize,
     every_ms: u64,
-    log: Log<Slot>,
+    log: DirtyLogging<Slot>,
     /// The next word of the log that is to be taken.
     word: usize,
     /// When it goes on, by the counter.
@@ -88,7 +88,7 @@ pub struct Watch {
     pages: u64,
 }
 
-impl Watch {
+impl DirtyRateProbe {
     /// Goes on by a step. None when there is no more to do, or nothing before the next interval.
     pub fn poll(mut self: Box<Self>) -> Option<Box<Self>> {
         if self.step() {

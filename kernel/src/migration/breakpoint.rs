@@ -62,7 +62,7 @@ static HELD: AtomicU8 = AtomicU8::new(0);
 static UNTIL: AtomicU64 = AtomicU64::new(0);
 
 /// The operator's order, by its key. Another key lets a move go that waits.
-pub fn order(key: u8) {
+pub fn set(key: u8) {
     UNTIL.store(0, Ordering::Relaxed);
     let found = ALL.iter().find(|(step, _)| *step as u8 == key);
     HELD.store(found.map_or(0, |_| key), Ordering::SeqCst);
@@ -87,7 +87,7 @@ pub fn waits(step: Step, place: usize) -> Option<u64> {
         }
         until if until <= now => {
             warn!("hold: guest {name} has waited long enough");
-            order(0);
+            set(0);
             return None;
         }
         _ => {}

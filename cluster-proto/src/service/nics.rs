@@ -7,7 +7,7 @@ use crate::wire::codec::record;
 
 record! {
     /// The counters of one card, in frames, since the guest came to its board.
-    CardCounts {
+    NicCounters {
         /// The card's own address.
         mac: [u8; 6],
         /// What the guest sent, what was dropped included.
@@ -36,7 +36,7 @@ record! {
 }
 
 /// The counters of a guest's cards, in their order.
-pub type Cards = Vec<CardCounts, MAX_NICS>;
+pub type GuestNicCounters = Vec<NicCounters, MAX_NICS>;
 
 /// The most that they take up, encoded, bytes.
-pub const MAX_CARDS: usize = 2 + MAX_NICS * (2 * 6 + 10 * 8);
+pub const MAX_NIC_COUNTERS: usize = 2 + MAX_NICS * (2 * 6 + 10 * 8);

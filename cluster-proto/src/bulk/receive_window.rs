@@ -1,10 +1,10 @@
 //! The receiving end.
 
-use super::frame::{Body, Part};
-use super::{Chunk, MAX_RING, Seen, Verdict};
+use super::frame::{Body, Fragment};
+use super::{Ack, Chunk, MAX_RING, ReceiverStatus};
 
 /// What comes in. `R` keeps chunks that came before their turn.
-pub struct Incoming<R> {
+pub struct ReceiveWindow<R> {
     ring: R,
     /// The first chunk that has not come.
     next: u32,
@@ -12,18 +12,18 @@ pub struct Incoming<R> {
     beyond: u128,
 }
 
-impl<R> Incoming<R> {
+impl<R> ReceiveWindow<R> {
     /// What the other end is told.
-    pub fn seen(&self, verdict: Verdict) -> Seen {
-        Seen {
+    pub fn ack(&self, status: ReceiverStatus) -> Ack {
+        Ack {
             next: self.next,
             beyond: self.beyond,
-            verdict,
+            verdict: status,
         }
     }
 }
 
-impl<R: AsMut<[Chunk]>> Incoming<R> {
+impl<R: AsMut<[Chunk]>> ReceiveWindow<R> {
     /// Nothing has come.
     ///
     /// # Panics
@@ -37,30 +37,30 @@ impl<R: AsMut<[Chunk]>> Incoming<R> {
         }
     }
 
-    /// A frame has come: a chunk, or a part of one. As [`take`](Self::take).
+    /// A frame has come: a chunk, or a part of one. As [`receive_chunk`](Self::receive_chunk).
     ///
     /// # Errors
     /// As there.
-    pub fn take_frame<E>(
+    pub fn receive<E>(
         &mut self,
         body: &Body<'_>,
         deliver: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         match *body {
-            Body::Chunk { number, bytes } => self.take(number, bytes, deliver),
+            Body::Chunk { number, bytes } => self.receive_chunk(number, bytes, deliver),
             Body::Part {
                 number,
                 part,
                 bytes,
-            } => self.take_part(number, part, bytes, deliver),
+            } => self.receive_fragment(number, part, bytes, deliver),
             Body::Seen(_) | Body::Word(_) => Ok(()),
         }
     }
 
-    fn take_part<E>(
+    fn receive_fragment<E>(
         &mut self,
         number: u32,
-        part: Part,
+        part: Fragment,
         bytes: &[u8],
         mut deliver: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
@@ -71,23 +71,23 @@ impl<R: AsMut<[Chunk]>> Incoming<R> {
         };
         let is_here = ahead > 0 && self.beyond >> (ahead - 1) & 1 != 0;
         let chunk = &mut ring[number as usize % ring.len()];
-        if is_here || !chunk.put_part(part, bytes) {
+        if is_here || !chunk.put_fragment(part, bytes) {
             return Ok(());
         }
-        chunk.parts = 0;
+        chunk.fragments = 0;
         if ahead > 0 {
             self.beyond |= 1 << (ahead - 1);
             return Ok(());
         }
         deliver(chunk.bytes())?;
-        self.go_on(deliver)
+        self.advance(deliver)
     }
 
     /// A chunk has come. Gives `deliver` what its turn has come for, in order.
     ///
     /// # Errors
     /// What `deliver` says; the stream is of no use any more.
-    pub fn take<E>(
+    pub fn receive_chunk<E>(
         &mut self,
         number: u32,
         bytes: &[u8],
@@ -106,13 +106,13 @@ impl<R: AsMut<[Chunk]>> Incoming<R> {
             return Ok(());
         }
         // Parts of it may have come before.
-        ring[number as usize % ring.len()].parts = 0;
+        ring[number as usize % ring.len()].fragments = 0;
         deliver(bytes)?;
-        self.go_on(deliver)
+        self.advance(deliver)
     }
 
     /// The chunk whose turn it was was delivered: so are those behind it that are here.
-    fn go_on<E>(&mut self, mut deliver: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+    fn advance<E>(&mut self, mut deliver: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let ring = self.ring.as_mut();
         loop {
             self.next += 1;

@@ -7,23 +7,23 @@ use heapless::Vec;
 use super::super::{Agent, AgentHost};
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 use crate::limits::IMAGES_PER_GUEST;
-use crate::service::{IMAGE_MAX, Unwanted};
+use crate::service::{IMAGE_MAX, ImageRefusal};
 use crate::state::types::{Digest, Operation, fetched_marker};
 use crate::wire::auth::Authenticator;
 
 /// Between two looks at the cluster state's images, of which each is at one.
-const LOOK: Span = Span::millis(100);
+const SCAN_INTERVAL: Span = Span::millis(100);
 /// What a tool has brought is kept for so long after it was last heard with an image: it may be about to have a guest made of it.
-const AWAITED: Span = Span::millis(10_000);
+const UPLOAD_GRACE: Span = Span::millis(10_000);
 
 /// Images that a tool has brought of late: those of a guest at the most.
-pub(super) struct Given {
+pub(super) struct RecentUploads {
     images: Vec<Digest, IMAGES_PER_GUEST>,
     /// When a tool was last heard with an image.
     at: Option<Micros>,
 }
 
-impl Given {
+impl RecentUploads {
     pub(super) const NONE: Self = Self {
         images: Vec::new(),
         at: None,
@@ -31,7 +31,7 @@ impl Given {
 
     /// Whether guests may yet be made of what was brought.
     fn are_awaited(&self, now: Micros) -> bool {
-        self.at.is_some_and(|at| now.since(at) < AWAITED)
+        self.at.is_some_and(|at| now.since(at) < UPLOAD_GRACE)
     }
 
     fn awaits(&self, digest: &Digest, now: Micros) -> bool {
@@ -59,21 +59,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// Looks at one of the cluster state's images: lets go of it if no guest needs it any more, corrects what is said there of this board, and fetches it if this board is to keep a copy for
     /// guests of others.
-    pub(in crate::agent) fn look_at_image<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
-        let (due, at) = self.images.look;
+    pub(in crate::agent) fn scan_next_image<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
+        let (due, at) = self.images.next_scan;
         let (state, board) = (self.node.cluster_state(), self.node.board());
         if self.now < due || state.tenure(board).0 == 0 || self.node.leader().is_none() {
             return;
         }
         let found = state.images.get(at).map(|image| image.digest);
         let next = if found.is_some() { at + 1 } else { 0 };
-        self.images.look = (self.now.after(LOOK), next);
+        self.images.next_scan = (self.now.after(SCAN_INTERVAL), next);
         let Some(digest) = found else {
             return;
         };
         if !state.names_image(&digest)
             && host.is_fetched(&digest)
-            && !self.images.given.are_awaited(self.now)
+            && !self.images.uploads.are_awaited(self.now)
         {
             host.drop_images(&|other| *other != digest);
         }
@@ -89,20 +89,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// Has room made for an image, at the cost of those that no guest needs any more; and unless it is `spare` itself, at that of copies for guests of others.
-    pub(super) fn make_room<H: AgentHost<B, G, D>>(
+    pub(super) fn allocate_image<H: AgentHost<B, G, D>>(
         &mut self,
         (digest, length): (&Digest, u32),
         spare: bool,
         host: &mut H,
-    ) -> Result<(), Unwanted> {
+    ) -> Result<(), ImageRefusal> {
         if !(1..=IMAGE_MAX).contains(&length) {
-            return Err(Unwanted::Length);
+            return Err(ImageRefusal::Length);
         }
         if host.begin_image(digest, length) {
             return Ok(());
         }
         let (state, board) = (self.node.cluster_state(), self.node.board());
-        let awaited = |digest: &Digest| self.images.given.awaits(digest, self.now);
+        let awaited = |digest: &Digest| self.images.uploads.awaits(digest, self.now);
         host.drop_images(&|digest| state.names_image(digest) || awaited(digest));
         if host.begin_image(digest, length) {
             return Ok(());
@@ -113,13 +113,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 return Ok(());
             }
         }
-        Err(Unwanted::NoRoom)
+        Err(ImageRefusal::NoRoom)
     }
 
     /// Has it agreed whether this board holds an image, and whether it took memory for it, if the cluster state says otherwise.
     pub(super) fn announce<H: AgentHost<B, G, D>>(&mut self, digest: &Digest, host: &mut H) {
         let (board, length) = (self.node.board(), host.image_length(digest));
-        let known = self.known(digest).map_or(BoardSet(0), |image| image.held);
+        let known = self
+            .image_record(digest)
+            .map_or(BoardSet(0), |image| image.held);
         // In this order, so that nobody takes it for one of the package meanwhile.
         let notes = [
             (fetched_marker(board), host.is_fetched(digest)),

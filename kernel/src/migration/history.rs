@@ -22,7 +22,7 @@ struct Sample {
 
 /// A move's course.
 #[derive(Clone)]
-pub struct Course {
+pub struct History {
     samples: Vec<Sample, SAMPLES>,
     /// Of so many moments one is kept, and how many have passed since one was.
     every: u32,
@@ -31,9 +31,9 @@ pub struct Course {
     frozen_at: u64,
 }
 
-static NEWEST: Mutex<Course> = Mutex::new(Course::new(0));
+static NEWEST: Mutex<History> = Mutex::new(History::new(0));
 
-impl Course {
+impl History {
     /// That of a move that began then, by the counter.
     pub const fn new(began: u64) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl Course {
 }
 
 /// Tells the operator the newest course.
-pub fn tell() {
+pub fn print() {
     let course = &*NEWEST.lock();
     let since = |at: u64| microseconds(at.saturating_sub(course.began));
     for sample in &course.samples {

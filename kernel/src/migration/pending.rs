@@ -12,13 +12,13 @@ use crate::percore;
 /// Frames that ask for an end, at most; who asks asks again.
 const KNOCKS: usize = 4;
 
-struct Knocks {
+struct PendingStreams {
     frames: [[u8; MAX_FRAME]; KNOCKS],
     from: Deque<(Endpoint, usize), KNOCKS>,
     next: usize,
 }
 
-static KNOCKING: Mutex<Knocks> = Mutex::new(Knocks {
+static KNOCKING: Mutex<PendingStreams> = Mutex::new(PendingStreams {
     frames: [[0; MAX_FRAME]; KNOCKS],
     from: Deque::new(),
     next: 0,
@@ -40,8 +40,8 @@ pub fn put(from: Endpoint, frame: &[u8]) {
 }
 
 /// The next frame that asks for an end which is not there, into `room`.
-pub fn next_knock(room: &mut [u8; MAX_FRAME]) -> Option<(Endpoint, usize)> {
-    if !has_knock() {
+pub fn next_pending(room: &mut [u8; MAX_FRAME]) -> Option<(Endpoint, usize)> {
+    if !has_pending() {
         return None;
     }
     let knocks = &mut *KNOCKING.lock();
@@ -55,7 +55,7 @@ pub fn next_knock(room: &mut [u8; MAX_FRAME]) -> Option<(Endpoint, usize)> {
     Some((from, length))
 }
 
-/// Whether [`next_knock`] has something.
-pub fn has_knock() -> bool {
+/// Whether [`next_pending`] has something.
+pub fn has_pending() -> bool {
     HAS_KNOCK.load(Ordering::Acquire)
 }

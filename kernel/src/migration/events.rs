@@ -2,7 +2,7 @@
 
 use core::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::node::Local;
 use cluster_proto::state::types::Reason;
 use el2_hyp::lock::Mutex;
@@ -11,17 +11,17 @@ use heapless::Deque;
 use crate::percore;
 use crate::queue::MAX_BOARD_GUESTS;
 
-/// What [`tell`] was told and nobody has heard yet.
+/// What [`publish`] was told and nobody has heard yet.
 static NEWS: Mutex<Deque<Local, { 4 * MAX_BOARD_GUESTS }>> = Mutex::new(Deque::new());
 static HAS_NEWS: AtomicBool = AtomicBool::new(false);
 
-/// Whether [`take_news`] has something.
-pub fn has_news() -> bool {
+/// Whether [`take_event`] has something.
+pub fn has_events() -> bool {
     HAS_NEWS.load(Ordering::Acquire)
 }
 
 /// Tells how a move goes.
-pub fn tell(news: Local) {
+pub fn publish(news: Local) {
     let told = NEWS.lock().push_back(news);
     assert!(told.is_ok(), "a move has few ends");
     HAS_NEWS.store(true, Ordering::Release);
@@ -29,8 +29,8 @@ pub fn tell(news: Local) {
 }
 
 /// Tells that a guest's backup is to be given up.
-pub fn unbacked(Name { guest, epoch, id }: Name, reason: Reason) {
-    tell(Local::Unbacked {
+pub fn standby_lost(StreamId { guest, epoch, id }: StreamId, reason: Reason) {
+    publish(Local::Unbacked {
         guest,
         epoch,
         id,
@@ -38,9 +38,9 @@ pub fn unbacked(Name { guest, epoch, id }: Name, reason: Reason) {
     });
 }
 
-/// The next of what [`tell`] was told.
-pub fn take_news() -> Option<Local> {
-    if !has_news() {
+/// The next of what [`publish`] was told.
+pub fn take_event() -> Option<Local> {
+    if !has_events() {
         return None;
     }
     let news = &mut *NEWS.lock();

@@ -1,18 +1,18 @@
 //! The ends of moves, while no core has them in hand, and when they have something to do.
 //!
-//! **Locks.** A place's comes before its [lane](super::lanes)'s. So what comes for an end that is just being parked is seen by the core that parks it, or calls for it, and who
+//! **Locks.** A place's comes before its [lane](super::inbox)'s. So what comes for an end that is just being parked is seen by the core that parks it, or calls for it, and who
 //! answers that finds it here.
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use cluster_proto::bulk::frame::Name;
+use cluster_proto::bulk::frame::StreamId;
 use el2_hyp::arch::timer;
 use el2_hyp::host::Host;
 use el2_hyp::lock::Mutex;
 
-use super::lanes::{self, Pause};
-use super::stream::Way;
+use super::inbox::{self, Poll};
+use super::stream::Route;
 use super::{Arrival, Departure};
 use crate::percore;
 use crate::protection::{Backup, Protector};
@@ -22,7 +22,7 @@ use crate::queue::MAX_BOARD_GUESTS;
 const SHARE_US: u64 = 2_000;
 
 /// An end of a move, or of a guest's checkpoints.
-pub enum End {
+pub enum StreamTask {
     /// Of a guest that leaves.
     Departure(Box<Departure>),
     /// Of one that comes.
@@ -35,7 +35,7 @@ pub enum End {
 
 /// An end that waits.
 struct Parked {
-    end: End,
+    end: StreamTask,
     /// Until when, by the counter, if nothing comes.
     due: u64,
 }
@@ -51,21 +51,21 @@ static TURN: AtomicU32 = AtomicU32::new(0);
 static GIVES_WAY: [AtomicU64; MAX_BOARD_GUESTS] = [const { AtomicU64::new(0) }; MAX_BOARD_GUESTS];
 
 /// Opens the lane of a guest's place, with its end, which has something to do at once.
-pub fn open(end: End) {
+pub fn open(end: StreamTask) {
     let place = end.way().place;
-    let departs = matches!(end, End::Departure(_) | End::Protector(_));
-    let protects = matches!(end, End::Protector(_) | End::Backup(_));
-    lanes::open(place, end.way().key.clone(), departs, protects);
+    let departs = matches!(end, StreamTask::Departure(_) | StreamTask::Protector(_));
+    let protects = matches!(end, StreamTask::Protector(_) | StreamTask::Backup(_));
+    inbox::open(place, end.way().key.clone(), departs, protects);
     let due = u64::MAX;
     let former = PARKED[place].lock().replace(Parked { end, due });
     // What it has goes back to the heap without the lock.
     drop(former);
-    lanes::call(place);
+    inbox::call(place);
 }
 
 /// Whether an end waits for a core.
 pub fn is_waiting() -> bool {
-    lanes::called() != 0 || next_due() <= timer::now()
+    inbox::called() != 0 || next_due() <= timer::now()
 }
 
 /// When some core is to take up an end, by the counter.
@@ -79,7 +79,7 @@ fn call_due(now: u64) {
     for (place, parked) in PARKED.iter().enumerate() {
         if let Some(parked) = parked.lock().as_ref() {
             if parked.due <= now {
-                lanes::call(place);
+                inbox::call(place);
             } else {
                 DUE.fetch_min(parked.due, Ordering::SeqCst);
             }
@@ -88,23 +88,23 @@ fn call_due(now: u64) {
 }
 
 /// An end that has something to do, for this core.
-pub fn next() -> Option<End> {
+pub fn next() -> Option<StreamTask> {
     let now = timer::now();
     if next_due() <= now {
         call_due(now);
     }
     let turn = TURN.load(Ordering::Relaxed);
-    let mut left = lanes::called().rotate_right(turn);
+    let mut left = inbox::called().rotate_right(turn);
     while left != 0 {
         let place = ((left.trailing_zeros() + turn) % u16::BITS) as usize;
         left &= left - 1;
-        if !lanes::answer(place) {
+        if !inbox::answer(place) {
             continue;
         }
         // One that another core has in hand is told when that core parks it.
         let mut parked = PARKED[place].lock();
         if let Some(Parked { end, .. }) = parked.take() {
-            lanes::take_up(place);
+            inbox::take_up(place);
             GIVES_WAY[place].store(now + timer::ticks(SHARE_US), Ordering::Relaxed);
             TURN.store(place as u32 + 1, Ordering::Relaxed);
             return Some(end);
@@ -114,24 +114,24 @@ pub fn next() -> Option<End> {
 }
 
 /// Parks an end until something comes or `due`; drops it if its lane is not there any more.
-fn park(place: usize, name: Name, end: End, due: u64) {
+fn park(place: usize, name: StreamId, end: StreamTask, due: u64) {
     let mut room = PARKED[place].lock();
-    let Some(has_more) = lanes::park(place, name) else {
+    let Some(has_more) = inbox::park(place, name) else {
         drop(room);
         return drop(end);
     };
     *room = Some(Parked { end, due });
     drop(room);
     if has_more {
-        lanes::call(place);
+        inbox::call(place);
     } else if DUE.fetch_min(due, Ordering::SeqCst) > due {
         // Core 0 keeps the timer.
         percore::reschedule(0);
     }
 }
 
-impl End {
-    fn way(&self) -> &Way {
+impl StreamTask {
+    fn way(&self) -> &Route {
         match self {
             Self::Departure(it) => it.way(),
             Self::Arrival(it) => it.way(),
@@ -156,10 +156,10 @@ impl End {
         };
         let (place, name) = (self.way().place, self.way().key.name());
         match pause {
-            Pause::Busy if self.gives_way(place) => park(place, name, self, 0),
-            Pause::Busy => return Some(self),
-            Pause::Until(due) => park(place, name, self, due),
-            Pause::Over => lanes::close(place, name),
+            Poll::Busy if self.gives_way(place) => park(place, name, self, 0),
+            Poll::Busy => return Some(self),
+            Poll::Until(due) => park(place, name, self, due),
+            Poll::Over => inbox::close(place, name),
         }
         None
     }
