@@ -1,8 +1,8 @@
-//! Backups in the cluster state: who may have one, what takes it away, and where a guest goes on.
+//! Standbys in the cluster state: who may have one, what takes it away, and where a guest goes on.
 
 use cluster_proto::ids::*;
 use cluster_proto::limits::PAYLOAD;
-use cluster_proto::placement::{Choice, choose, choose_backup};
+use cluster_proto::placement::{Choice, choose, choose_standby};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::*;
@@ -38,7 +38,7 @@ impl Scene {
         self
     }
 
-    fn shelter(&self) -> &Shelter {
+    fn protection(&self) -> &ProtectionState {
         self.0.protection_state(GUEST)
     }
 
@@ -58,7 +58,7 @@ impl Scene {
         let last = [EventKind::Unbacked, EventKind::Left].map(|it| (it, reason, Some(board)));
         assert!(told.ends_with(&last), "{told:?}");
         assert_eq!(
-            (self.guest().phase, self.shelter().backup),
+            (self.guest().phase, self.protection().backup),
             (Phase::Unowned, None)
         );
     }
@@ -132,7 +132,7 @@ fn the_backup_is_the_other_replica_in_step_and_the_guest_goes_on_there() {
     scene.in_sync(&[OWNER, BACKUP]);
     assert_eq!(scene.back(GUEST, THIRD), None);
     let mut scene = scene.backed();
-    let id = scene.shelter().backup.expect("named").id;
+    let id = scene.protection().backup.expect("named").id;
     scene.fence(OWNER);
     assert_eq!(scene.last(), (EventKind::Continued, Reason::Silent, BACKUP));
     assert_eq!(scene.guest().origin, Origin::Arrived { id });
@@ -158,7 +158,7 @@ fn what_takes_a_replica_out_of_the_set_takes_the_backup_away() {
         scene.in_sync(&[OWNER, BACKUP]);
         let mut scene = scene.backed();
         way(&mut scene);
-        assert_eq!(scene.shelter().backup, None, "way {at}");
+        assert_eq!(scene.protection().backup, None, "way {at}");
     }
 }
 
@@ -199,7 +199,7 @@ fn boards_that_refuse_take_turns_and_count_until_one_is_ready_or_fenced() {
         let mut scene = Scene::new();
         scene.protect(GUEST, Protection::Memory);
         let next = |scene: &mut Scene| {
-            let to = choose_backup(&scene.0, GUEST, BoardSet(0)).expect("room");
+            let to = choose_standby(&scene.0, GUEST, BoardSet(0)).expect("room");
             let (epoch, tenure) = (scene.epoch(), scene.0.tenure(to));
             scene.apply(Command::Back {
                 guest: GUEST,
@@ -207,21 +207,21 @@ fn boards_that_refuse_take_turns_and_count_until_one_is_ready_or_fenced() {
                 to,
                 tenure,
             });
-            scene.shelter().backup.expect("named")
+            scene.protection().backup.expect("named")
         };
         for turn in [BACKUP, THIRD, BACKUP] {
-            let Backup { id, board, .. } = next(&mut scene);
+            let Standby { id, board, .. } = next(&mut scene);
             assert_eq!(board, turn);
             let reason = Reason::DestinationRefused;
             scene.observe(GUEST, Observation::Unbacked { id, reason });
         }
-        let Backup { id, board, .. } = next(&mut scene);
-        assert_eq!(scene.shelter().lapses, 3);
+        let Standby { id, board, .. } = next(&mut scene);
+        assert_eq!(scene.protection().lapses, 3);
         match is_fenced {
             true => scene.fence(board),
             false => scene.observe(GUEST, Observation::Backed { id }),
         }
-        assert_eq!(scene.shelter().lapses, 0);
+        assert_eq!(scene.protection().lapses, 0);
     }
 }
 
@@ -246,9 +246,9 @@ fn a_backup_ends_with_whatever_it_rests_on() {
     ];
     for (at, way) in ways.iter().enumerate() {
         let mut scene = Scene::new().backed();
-        let id = scene.shelter().backup.expect("named").id;
+        let id = scene.protection().backup.expect("named").id;
         way(&mut scene);
-        assert_eq!(scene.shelter().backup, None, "way {at}");
+        assert_eq!(scene.protection().backup, None, "way {at}");
         scene.observe(GUEST, Observation::Backed { id });
         scene.fence(OWNER);
         assert_eq!(scene.guest().phase, Phase::Unowned, "way {at}");
@@ -274,7 +274,7 @@ fn a_backup_needs_room_for_the_images_too() {
     let (other, digest) = (scene.add("db"), [7; 32]);
     scene.run(other, THIRD);
     scene.back(other, BACKUP).expect("room");
-    assert_eq!(choose_backup(&scene.0, GUEST, BoardSet(0)), Some(BACKUP));
+    assert_eq!(choose_standby(&scene.0, GUEST, BoardSet(0)), Some(BACKUP));
     scene.spec(GUEST).kernel = digest;
     scene.order(Operation::HoldImage {
         digest,
@@ -282,7 +282,7 @@ fn a_backup_needs_room_for_the_images_too() {
         board: OWNER,
         holds: true,
     });
-    assert_eq!(choose_backup(&scene.0, GUEST, BoardSet(0)), None);
+    assert_eq!(choose_standby(&scene.0, GUEST, BoardSet(0)), None);
 }
 
 #[test]

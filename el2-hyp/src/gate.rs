@@ -20,7 +20,7 @@
 //! Gate::shut().open(Ticks::NEVER, 0);
 //! ```
 //!
-//! **What waits for a backup.** If another board keeps a copy of the guest that is to go on in its stead, nothing may leave it before that copy has all that led to it. So a guest's frame enters the switch, its byte is shown on
+//! **What waits for a standby.** If another board keeps a copy of the guest that is to go on in its stead, nothing may leave it before that copy has all that led to it. So a guest's frame enters the switch, its byte is shown on
 //! a console, and its write goes to replicated volumes only with a [`Cleared`] value, which the guest's gate alone makes: for what was sent before a checkpoint that is safe there, or of a guest without such a copy.
 //!
 //! ```compile_fail,E0423
@@ -107,7 +107,7 @@ pub struct Gate {
     /// The checkpoint for which what the guest sends now waits; zero if it does not wait. Numbers only grow.
     awaited: AtomicU64,
     /// The newest checkpoint that is safe elsewhere.
-    safe: AtomicU64,
+    acknowledged: AtomicU64,
 }
 
 impl Gate {
@@ -117,24 +117,26 @@ impl Gate {
             until: AtomicU64::new(0),
             epoch: AtomicU64::new(0),
             awaited: AtomicU64::new(0),
-            safe: AtomicU64::new(0),
+            acknowledged: AtomicU64::new(0),
         }
     }
 
     /// The guest is at rest for a checkpoint, whose number this gives. What it sends from now on waits for the next one.
     pub fn checkpoint(&self) -> u64 {
-        let number = self.awaited().max(self.safe.load(Ordering::Acquire) + 1);
+        let number = self
+            .awaited()
+            .max(self.acknowledged.load(Ordering::Acquire) + 1);
         self.awaited.store(number + 1, Ordering::Release);
         number
     }
 
     /// The guest can go on elsewhere from that checkpoint, or will never go on from an earlier one.
-    pub fn note_safe(&self, checkpoint: u64) {
-        self.safe.fetch_max(checkpoint, Ordering::AcqRel);
+    pub fn note_acknowledged(&self, checkpoint: u64) {
+        self.acknowledged.fetch_max(checkpoint, Ordering::AcqRel);
     }
 
-    /// The guest has no backup, and nothing of it waits: what it sends from now on does not either.
-    pub fn wait_no_more(&self) {
+    /// The guest has no standby, and nothing of it waits: what it sends from now on does not either.
+    pub fn stop_holding(&self) {
         self.awaited.store(0, Ordering::Release);
     }
 
@@ -152,7 +154,7 @@ impl Gate {
 
     /// Leave for what the guest sent before that checkpoint, if that is safe.
     pub fn clear_before(&self, checkpoint: u64) -> Option<Cleared> {
-        (self.safe.load(Ordering::Acquire) >= checkpoint).then_some(Cleared(()))
+        (self.acknowledged.load(Ordering::Acquire) >= checkpoint).then_some(Cleared(()))
     }
 
     /// Opens it until a moment, exclusive, or shuts it with moment zero. One core at a time opens gates.
@@ -252,14 +254,14 @@ mod tests {
         assert!(gate.clear().is_some());
         let first = gate.checkpoint();
         let sent = gate.awaited();
-        gate.note_safe(first);
+        gate.note_acknowledged(first);
         assert!(gate.clear().is_none() && gate.clear_before(sent).is_none());
-        gate.note_safe(gate.checkpoint());
+        gate.note_acknowledged(gate.checkpoint());
         assert!(gate.clear().is_none() && gate.clear_before(sent).is_some());
-        gate.wait_no_more();
+        gate.stop_holding();
         assert!(gate.clear().is_some());
-        // With another backup, what was cleared stays so, and nothing else is.
-        gate.note_safe(gate.checkpoint());
+        // With another standby, what was cleared stays so, and nothing else is.
+        gate.note_acknowledged(gate.checkpoint());
         assert!(gate.clear_before(sent).is_some() && gate.clear_before(gate.awaited()).is_none());
     }
 

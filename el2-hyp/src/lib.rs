@@ -13,7 +13,7 @@
 //! - [`balancer`]: service addresses on that network.
 //! - [`machine`]: the guest machine's map. - [`image`], [`fdt`]: a kernel's place in memory, and the device tree that it is given.
 //! - [`sched`]: which vCPU runs on which core. - [`meter`]: how long something has lasted. - [`published`]: what all cores find without a lock.
-//! - [`record`]: a guest as bytes. - [`migration`]: how it becomes them while it runs, and what they become. - [`checkpoint`]: again and again, for its backup.
+//! - [`record`]: a guest as bytes. - [`migration`]: how it becomes them while it runs, and what they become. - [`checkpoint`]: again and again, for its standby.
 //! - [`arch`]: system registers and assembly. - [`errata`]: what some cores need besides. - [`vcpu`], [`guest`]: the virtual machine put together.
 #![cfg_attr(not(test), no_std)]
 

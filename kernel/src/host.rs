@@ -350,7 +350,7 @@ impl Sink for GuestConsole {
     fn put(&mut self, byte: u8) {
         match guests::gate(self.0).clear() {
             Some(cleared) => console::put(self.0, byte, &cleared),
-            None => traffic::say(self.0, byte),
+            None => traffic::hold_console_byte(self.0, byte),
         }
     }
 

@@ -106,7 +106,7 @@ fn tell_status() {
     health::tell_status();
     agent::log_status();
     replication::tell_status();
-    protection::tally::tell_status();
+    protection::stats::print_status();
     if let Some(network) = net::network() {
         network.tell_status();
     }

@@ -24,7 +24,7 @@ use crate::images::Source;
 use crate::migration::stream::Route;
 use crate::migration::tasks::{self, StreamTask};
 use crate::migration::{Arrival, Departure, Target, events, inbox, limits, report};
-use crate::protection::{Backup, Protector};
+use crate::protection::{Protector, StandbyTask};
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{console, info, net, random, warn};
 
@@ -133,13 +133,13 @@ pub fn move_within(slot: &Slot) {
     }
 }
 
-/// Keeps a backup of a guest in another place of this board, or no longer: what protection costs, rehearsed without another board.
+/// Keeps a standby of a guest in another place of this board, or no longer: what protection costs, rehearsed without another board.
 pub fn protect_within(slot: &Slot) {
     let name = &slot.guest.name;
     if inbox::checkpoint_stream(slot.guest.id).is_some() {
         call_off(slot.guest.id);
         info!("guest {name} has no backup any more");
-    } else if let Err(why) = begin_backup(slot) {
+    } else if let Err(why) = begin_standby(slot) {
         warn!("guest {name} gets no backup: {why}");
     }
 }
@@ -183,17 +183,17 @@ fn begin_move(slot: &Slot) -> Result<(), Unmoved> {
     Ok(())
 }
 
-fn begin_backup(slot: &Slot) -> Result<(), Unmoved> {
+fn begin_standby(slot: &Slot) -> Result<(), Unmoved> {
     if inbox::arrivals().count() >= BOARD_STANDBYS {
         return Err(Unmoved::Busy);
     }
     let (copy, [from, to]) = second_place(slot)?;
-    let Some(backup) = Backup::new(copy, to) else {
+    let Some(standby) = StandbyTask::new(copy, to) else {
         return Err(no_memory(slot, copy));
     };
     let protector = Protector::new(slot, from, Protection::Memory, Timing::DEFAULT);
     let protector = protector.ok_or_else(|| no_memory(slot, copy))?;
-    tasks::open(StreamTask::Backup(backup));
+    tasks::open(StreamTask::Standby(standby));
     tasks::open(StreamTask::Protector(protector));
     Ok(())
 }

@@ -237,7 +237,7 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// Ends that: nothing of the guest waits for the copy any more.
     fn unprotect(&mut self, _: GuestId, _: Epoch, _: MigrationId) {}
 
-    /// How the backups of this board's guests are kept up to date.
+    /// How the standbys of this board's guests are kept up to date.
     fn checkpoints(&self) -> BoardCheckpoints {
         BoardCheckpoints::new()
     }

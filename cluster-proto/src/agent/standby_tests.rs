@@ -1,4 +1,4 @@
-//! What an agent does for backups beyond passing words on.
+//! What an agent does for standbys beyond passing words on.
 
 use super::lab::Lab;
 use super::*;

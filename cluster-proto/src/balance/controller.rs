@@ -2,7 +2,7 @@
 
 use super::{Balancer, CapScaler, DAY, QUIET_FOR, Rebalancing, Rule, Shortage};
 use crate::ids::{BoardId, GuestId, Index, Micros, MigrationId, Span};
-use crate::placement::{Verdict, displaces_backup, is_more_crowded, shares_cores, verdict_live};
+use crate::placement::{Verdict, displaces_standby, is_more_crowded, shares_cores, verdict_live};
 use crate::service::load::BoardLoad;
 use crate::state::ClusterState;
 use crate::state::types::{CapLimits, Command, Guest, Origin, Phase, Reason};
@@ -230,7 +230,7 @@ impl<const B: usize, const G: usize> Controller<B, G> {
                 *board != guest.owner
                     && hears(*board)
                     && matches!(verdict_live(state, id, *board), Verdict::Fits { .. })
-                    && !displaces_backup(state, id, *board)
+                    && !displaces_standby(state, id, *board)
                     && !is_more_crowded(state, id, *board)
                     && shares_cores(state, id, *board).is_none()
                     && has_room(cap, *board)

@@ -22,7 +22,7 @@ pub use rule::Rule;
 use crate::contention::contention_on;
 use crate::ids::{BoardId, GuestId, Micros, Span};
 use crate::limits::MIGRATIONS_PER_DAY;
-use crate::placement::{Verdict, displaces_backup, is_more_crowded, shares_cores, verdict_live};
+use crate::placement::{Verdict, displaces_standby, is_more_crowded, shares_cores, verdict_live};
 use crate::service::load::{BoardLoad, GuestLoad};
 use crate::shares::{keeps_promises, share_of};
 use crate::state::ClusterState;
@@ -295,7 +295,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         lasted >= SHORTAGE_DURATION || !self.obeys(Rule::Patience)
     }
 
-    /// Whether the cluster may move a guest by itself: not one that is to stay, or was moved lately or too often today, or is protected: it has no backup while it moves.
+    /// Whether the cluster may move a guest by itself: not one that is to stay, or was moved lately or too often today, or is protected: it has no standby while it moves.
     fn may_migrate<const D: usize>(
         &self,
         now: Micros,
@@ -360,7 +360,7 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
     ) -> Option<i64> {
         let fits = self.has_fresh_report(now, to)
             && matches!(verdict_live(state, guest, to), Verdict::Fits { .. })
-            && !displaces_backup(state, guest, to)
+            && !displaces_standby(state, guest, to)
             && !is_more_crowded(state, guest, to)
             && shares_cores(state, guest, to).is_none()
             && (keeps_promises(state, guest, share_of(state, guest), to)

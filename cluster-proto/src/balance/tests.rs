@@ -4,7 +4,7 @@ use super::*;
 use crate::contention::CORE;
 use crate::ids::{BoardSet, Incarnation, MigrationId, Tenure};
 use crate::service::time::FIRST_MS;
-use crate::state::types::{Backup, CapLimits, Capacity, Command, GuestSpec, Protection, Reason};
+use crate::state::types::{CapLimits, Capacity, Command, GuestSpec, Protection, Reason, Standby};
 use crate::wire::frame::VERSION_6;
 
 const ALPHA: BoardId = BoardId(0);
@@ -179,9 +179,9 @@ fn who_is_to_stay_is_left_alone_and_others_go() {
 #[test]
 fn a_protected_guest_is_left_alone_and_keeps_its_backup() {
     let mut scene = Scene::new(&[1_500, 1_500]);
-    let shelter = &mut scene.cluster_state.outfits[0].shelter;
-    shelter.wanted = Protection::Memory;
-    shelter.backup = Some(Backup {
+    let protection = &mut scene.cluster_state.outfits[0].shelter;
+    protection.wanted = Protection::Memory;
+    protection.backup = Some(Standby {
         id: MigrationId(1),
         board: BETA,
         tenure: Tenure(1),

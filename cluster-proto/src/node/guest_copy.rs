@@ -62,9 +62,9 @@ pub(super) struct GuestCopy {
     pub migration: Option<MigrationId>,
     /// Once it was asked, no word but the cluster state's lets the copy go on.
     pub handover: Option<HandoverRequest>,
-    /// The backup that the driver was told of last, until it is told that it is over.
-    pub backup: Option<MigrationId>,
-    /// What the leader is to be told of that backup: that it is ready, or why it is given up.
+    /// The standby that the driver was told of last, until it is told that it is over.
+    pub standby: Option<MigrationId>,
+    /// What the leader is to be told of that standby: that it is ready, or why it is given up.
     pub standby_report: Option<Result<(), Reason>>,
 }
 
@@ -79,7 +79,7 @@ impl GuestCopy {
         report_at: Micros(0),
         migration: None,
         handover: None,
-        backup: None,
+        standby: None,
         standby_report: None,
     };
 
@@ -101,7 +101,7 @@ impl GuestCopy {
     pub fn begin_destroy(&mut self) {
         self.state = CopyState::Going;
         (self.report, self.migration, self.handover) = (None, None, None);
-        (self.backup, self.standby_report) = (None, None);
+        (self.standby, self.standby_report) = (None, None);
     }
 }
 

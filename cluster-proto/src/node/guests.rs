@@ -4,7 +4,7 @@ use super::guest_copy::{CopyReport, GuestCopy};
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardId, Epoch, GuestId, MigrationId, Tenure};
 use crate::limits::{REPORT_GAP, STEADY};
-use crate::state::types::{Guest, Migration, Observation, Origin, Phase, Reason, Shelter};
+use crate::state::types::{Guest, Migration, Observation, Origin, Phase, ProtectionState, Reason};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{JoinRequest, Message, Report, Role};
 
@@ -68,7 +68,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.reconcile_copy(id, &assignment, out);
             self.report_if_steady(id);
             self.report_copy(id, out);
-            self.report_backup(id, is_due, out);
+            self.report_standby(id, is_due, out);
             self.request_handover(id, out);
         }
         self.retry_set_requests(out);
@@ -130,9 +130,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     });
                 }
                 // The driver copies a guest for one purpose at a time: what ends comes first.
-                self.end_backup(id, &assignment.protection, out);
+                self.end_standby(id, &assignment.protection, out);
                 self.poll_migration(id, assignment.migration.as_ref(), out);
-                self.begin_backup(id, &assignment.protection, out);
+                self.begin_standby(id, &assignment.protection, out);
             }
             CopyState::Going => {}
         }
@@ -249,7 +249,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         copy.state = CopyState::None;
         (copy.frozen, copy.migration, copy.handover) = (false, None, None);
-        (copy.backup, copy.standby_report) = (None, None);
+        (copy.standby, copy.standby_report) = (None, None);
         let reason = match reason {
             // Boards of the last release, which may be in, could not read it.
             Reason::NoVolume if self.cluster_state.terms.version < 6 => Reason::StartFailed,
@@ -318,7 +318,7 @@ pub(super) struct Assignment {
     pub origin: Origin,
     /// The move that was ordered.
     pub migration: Option<Migration>,
-    pub protection: Shelter,
+    pub protection: ProtectionState,
     pub has_lease: bool,
     pub confirmed: bool,
 }

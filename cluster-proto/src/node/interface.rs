@@ -107,9 +107,9 @@ pub enum Mutation {
     OlderState,
     /// A journal's last record that was completed and is damaged counts as one that was not written to its end.
     DamageForgiven,
-    /// A backup is said to be ready before it has a checkpoint.
+    /// A standby is said to be ready before it has a checkpoint.
     BackedAtOnce,
-    /// An owner that gives a backup up lets output go at once, and not when the cluster state says so.
+    /// An owner that gives a standby up lets output go at once, and not when the cluster state says so.
     UnbackedAtOnce,
     /// A voter keeps its journal when it is told that the journal is behind.
     OldJournalKept,
@@ -188,7 +188,7 @@ pub enum Effect<'a> {
         /// Which move.
         id: MigrationId,
     },
-    /// Keep a copy of a running guest up to date on another board, its backup, and report by [`Local::Backed`] and [`Local::Unbacked`] how that goes.
+    /// Keep a copy of a running guest up to date on another board, its standby, and report by [`Local::Backed`] and [`Local::Unbacked`] how that goes.
     Protect {
         /// Which.
         guest: GuestId,
@@ -196,12 +196,12 @@ pub enum Effect<'a> {
         epoch: Epoch,
         /// By which order.
         id: MigrationId,
-        /// The backup.
+        /// The standby.
         to: BoardId,
         /// How much of the guest is to be left if this board is lost.
         wanted: Protection,
     },
-    /// A guest has that backup no longer: nothing waits for it from here on.
+    /// A guest has that standby no longer: nothing waits for it from here on.
     Unprotect {
         /// Which.
         guest: GuestId,
@@ -327,7 +327,7 @@ pub enum Local {
         /// Why.
         reason: Reason,
     },
-    /// The backup of a copy can go on, and will be able to until [`Effect::Unprotect`], whatever leaves this one.
+    /// The standby of a copy can go on, and will be able to until [`Effect::Unprotect`], whatever leaves this one.
     Backed {
         /// Which.
         guest: GuestId,
@@ -336,7 +336,7 @@ pub enum Local {
         /// By which order.
         id: MigrationId,
     },
-    /// A backup is given up. What waits for it goes on waiting until [`Effect::Unprotect`].
+    /// A standby is given up. What waits for it goes on waiting until [`Effect::Unprotect`].
     Unbacked {
         /// Which copy's.
         guest: GuestId,

@@ -204,7 +204,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.cluster_state.epoch(report.guest) != report.epoch || guest.phase == Phase::Unowned {
             return;
         }
-        if matches!(report.seen, Observation::Unbacked { .. }) && self.needs_backup(report.guest) {
+        if matches!(report.seen, Observation::Unbacked { .. }) && self.needs_standby(report.guest) {
             return;
         }
         let command = Command::Observe {
@@ -272,11 +272,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let placement = self.next_placement(avoid);
         let departure = placement.or_else(|| self.next_evacuation(away, avoid));
-        if let Some(command) = departure.or_else(|| self.next_backup(avoid.away)) {
+        if let Some(command) = departure.or_else(|| self.next_standby(avoid.away)) {
             match &command {
                 Command::Place { guest, .. } => self.backoff[guest.at()].tried(),
                 Command::Send { guest, .. } => self.migration_backoff[guest.at()].tried(),
-                Command::Back { guest, .. } => self.backup_backoff[guest.at()].tried(),
+                Command::Back { guest, .. } => self.standby_backoff[guest.at()].tried(),
                 _ => {}
             }
             self.propose(command, out);
@@ -295,7 +295,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             let away = avoid.away | self.unready_boards(id);
             match choose_except(&self.cluster_state, id, PlacementHints { away, ..avoid }) {
-                Choice::Board(board) if self.endangers_backup(id, board) => {}
+                Choice::Board(board) if self.endangers_standby(id, board) => {}
                 Choice::Board(board) if self.awaits_joining_board(id, board) => {}
                 Choice::Board(board) if !self.to_fence.has(board) && !cleared.has(board) => {
                     let (epoch, tenure) = (
@@ -395,13 +395,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let guest = self.cluster_state.guest(id)?;
         let board = self.cluster_state.board(guest.owner)?;
         let drained = board.drained && board.tenure.0 != 0 && !away.has(guest.owner);
-        if !guest.is_settled() || !drained || self.needs_backup(id) {
+        if !guest.is_settled() || !drained || self.needs_standby(id) {
             return None;
         }
         let (owner, movable) = (guest.owner, guest.stay != Reason::CannotMove);
         let (epoch, reason) = (self.cluster_state.epoch(id), Reason::Drained);
         match choose_live_except(&self.cluster_state, id, avoid).filter(|_| movable) {
-            Some(to) if self.endangers_backup(id, to) => None,
+            Some(to) if self.endangers_standby(id, to) => None,
             Some(to) => self.may_migrate(id).then(|| Command::Send {
                 guest: id,
                 epoch,

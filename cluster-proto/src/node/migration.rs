@@ -33,8 +33,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let tenure = self.own_tenure();
         let here = |(to, there): (_, Tenure)| to == self.board && there == tenure && tenure.0 != 0;
-        let backup = self.cluster_state.protection_state(guest).backup;
-        let backs = backup.is_some_and(|it| it.id == id && here((it.board, it.tenure)));
+        let standby = self.cluster_state.protection_state(guest).backup;
+        let backs = standby.is_some_and(|it| it.id == id && here((it.board, it.tenure)));
         if newest == epoch && backs {
             return Arrival::Awaited;
         }

@@ -195,14 +195,14 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     set_requests: heapless::Vec<replicas::SetRequest, { crate::limits::BOARD_REPLICAS }>,
     backoff: [Backoff; G],
     migration_backoff: [Backoff; G],
-    backup_backoff: [Backoff; G],
+    standby_backoff: [Backoff; G],
     services: ServiceState<G>,
 
     heartbeat_at: Micros,
     lead_at: Micros,
     /// Whether something changed that the agent or the leader should look at.
     dirty: bool,
-    /// When the leader is next told of backups. Guests' output may wait for that, so it does not wait for a heartbeat.
+    /// When the leader is next told of standbys. Guests' output may wait for that, so it does not wait for a heartbeat.
     standbys_at: Option<Micros>,
     counters: Counters,
 }
@@ -298,7 +298,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             set_requests: heapless::Vec::new(),
             backoff: [const { Backoff::NONE }; G],
             migration_backoff: [const { Backoff::NONE }; G],
-            backup_backoff: [const { Backoff::NONE }; G],
+            standby_backoff: [const { Backoff::NONE }; G],
             services: ServiceState::NEW,
             heartbeat_at: Micros(0),
             lead_at: Micros(0),
@@ -425,7 +425,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.election_at = self.now.after(self.quorum_timeout());
         self.backoff.fill(Backoff::NONE);
         self.migration_backoff.fill(Backoff::NONE);
-        self.backup_backoff.fill(Backoff::NONE);
+        self.standby_backoff.fill(Backoff::NONE);
         self.replica_wait_since.fill(Micros(0));
         self.volumes = OwnVolumes::NONE;
         self.dirty = true;

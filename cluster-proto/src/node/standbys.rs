@@ -3,21 +3,26 @@
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MigrationId};
 use crate::limits::REPORT_GAP;
-use crate::placement::{choose_backup, displaces_backup};
-use crate::state::types::{Backup, Command, Observation, Reason, Shelter};
+use crate::placement::{choose_standby, displaces_standby};
+use crate::state::types::{Command, Observation, ProtectionState, Reason, Standby};
 use crate::wire::auth::Authenticator;
 
-/// The version of the protocol from which on boards know of backups.
+/// The version of the protocol from which on boards know of standbys.
 const MIN_VERSION: u8 = 6;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Tells the driver that a copy's backup is over, once the cluster state says so.
-    pub(super) fn end_backup(&mut self, id: GuestId, protection: &Shelter, out: &mut dyn Sink) {
+    /// Tells the driver that a copy's standby is over, once the cluster state says so.
+    pub(super) fn end_standby(
+        &mut self,
+        id: GuestId,
+        protection: &ProtectionState,
+        out: &mut dyn Sink,
+    ) {
         let agreed = protection.backup.map(|it| it.id);
         let copy = &mut self.copies[id.at()];
-        if let Some(over) = copy.backup.take_if(|it| Some(*it) != agreed) {
+        if let Some(over) = copy.standby.take_if(|it| Some(*it) != agreed) {
             copy.standby_report = None;
             out.emit(Effect::Unprotect {
                 guest: id,
@@ -27,28 +32,33 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Tells the driver of a new backup, once the copy runs.
-    pub(super) fn begin_backup(&mut self, id: GuestId, protection: &Shelter, out: &mut dyn Sink) {
+    /// Tells the driver of a new standby, once the copy runs.
+    pub(super) fn begin_standby(
+        &mut self,
+        id: GuestId,
+        protection: &ProtectionState,
+        out: &mut dyn Sink,
+    ) {
         let copy = &mut self.copies[id.at()];
-        let is_free = copy.state == CopyState::Running && copy.runs() && copy.backup.is_none();
-        if let Some(backup) = protection.backup.filter(|_| is_free) {
+        let is_free = copy.state == CopyState::Running && copy.runs() && copy.standby.is_none();
+        if let Some(standby) = protection.backup.filter(|_| is_free) {
             let epoch = copy.epoch;
-            copy.backup = Some(backup.id);
+            copy.standby = Some(standby.id);
             out.emit(Effect::Protect {
                 guest: id,
                 epoch,
-                id: backup.id,
-                to: backup.board,
+                id: standby.id,
+                to: standby.board,
                 wanted: protection.wanted,
             });
             #[cfg(feature = "mutations")]
             if self.mutated(super::Mutation::BackedAtOnce) {
-                self.on_standby_event((id, epoch, backup.id), Ok(()));
+                self.on_standby_event((id, epoch, standby.id), Ok(()));
             }
         }
     }
 
-    /// The driver has news of a copy's backup. One that it has given up stays so.
+    /// The driver has news of a copy's standby. One that it has given up stays so.
     pub(super) fn on_standby_event(
         &mut self,
         (guest, epoch, id): (GuestId, Epoch, MigrationId),
@@ -56,7 +66,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ) {
         if let Some(copy) = self.copies.get_mut(guest.at())
             && copy.epoch == epoch
-            && copy.backup == Some(id)
+            && copy.standby == Some(id)
             && !matches!(copy.standby_report, Some(Err(_)))
         {
             copy.standby_report = Some(seen);
@@ -65,16 +75,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Tells the leader what it does not know yet of a copy's backup, until the cluster state shows it.
-    pub(super) fn report_backup(&mut self, guest: GuestId, is_due: bool, out: &mut dyn Sink) {
+    /// Tells the leader what it does not know yet of a copy's standby, until the cluster state shows it.
+    pub(super) fn report_standby(&mut self, guest: GuestId, is_due: bool, out: &mut dyn Sink) {
         let copy = &self.copies[guest.at()];
-        let backup = self.cluster_state.protection_state(guest).backup;
-        let Some(Backup { id, ready, .. }) = backup.filter(|it| Some(it.id) == copy.backup) else {
+        let standby = self.cluster_state.protection_state(guest).backup;
+        let Some(Standby { id, ready, .. }) = standby.filter(|it| Some(it.id) == copy.standby)
+        else {
             return;
         };
         let seen = match copy.standby_report {
             Some(Ok(())) if !ready => Observation::Backed { id },
-            // An owner without a lease may be the one that is cut off. Then the backup is about to be needed.
+            // An owner without a lease may be the one that is cut off. Then the standby is about to be needed.
             Some(Err(reason)) if !copy.frozen => Observation::Unbacked { id, reason },
             _ => return,
         };
@@ -84,8 +95,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether a guest is about to go on at its backup, since this leader wants its board fenced. Nothing is to take that backup away.
-    pub(super) fn needs_backup(&self, id: GuestId) -> bool {
+    /// Whether a guest is about to go on at its standby, since this leader wants its board fenced. Nothing is to take that standby away.
+    pub(super) fn needs_standby(&self, id: GuestId) -> bool {
         let is_ready = self
             .cluster_state
             .protection_state(id)
@@ -95,16 +106,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         is_ready && guest.is_some_and(|it| self.to_fence.has(it.owner))
     }
 
-    /// Whether guest `id` would take the room of such a backup on `board`.
-    pub(super) fn endangers_backup(&self, id: GuestId, board: BoardId) -> bool {
+    /// Whether guest `id` would take the room of such a standby on `board`.
+    pub(super) fn endangers_standby(&self, id: GuestId, board: BoardId) -> bool {
         self.cluster_state
             .standbys_on(board)
-            .any(|it| self.needs_backup(it))
-            && displaces_backup(&self.cluster_state, id, board)
+            .any(|it| self.needs_standby(it))
+            && displaces_standby(&self.cluster_state, id, board)
     }
 
-    /// The next backup that is to be named, or given up because its board is drained and another can take its place.
-    pub(super) fn next_backup(&mut self, away: BoardSet) -> Option<Command> {
+    /// The next standby that is to be named, or given up because its board is drained and another can take its place.
+    pub(super) fn next_standby(&mut self, away: BoardSet) -> Option<Command> {
         let away = away | self.to_fence;
         // G is a small capacity, far below 65,536.
         (0..G).find_map(|at| self.standby_command(GuestId(at as u16), away))
@@ -124,11 +135,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !wants_one || !runs || self.common_version() < MIN_VERSION {
             return None;
         }
-        let to = choose_backup(&self.cluster_state, id, away)?;
-        if let Some(backup) = protection.backup {
+        let to = choose_standby(&self.cluster_state, id, away)?;
+        if let Some(standby) = protection.backup {
             return Some(Command::Unback {
                 guest: id,
-                id: backup.id,
+                id: standby.id,
                 reason: Reason::Drained,
             });
         }
@@ -137,7 +148,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Reason::Drained => 0,
             _ => protection.lapses,
         };
-        let until = self.backup_backoff[id.at()].until(lapses, self.now);
+        let until = self.standby_backoff[id.at()].until(lapses, self.now);
         self.is_due(until).then(|| Command::Back {
             guest: id,
             epoch: self.cluster_state.epoch(id),

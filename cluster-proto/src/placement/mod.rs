@@ -21,7 +21,7 @@ use preemption::displace;
 pub use spare::{absorbs, lacks_service_memory, missing_spare};
 pub(crate) use spare::{fits_instead_of, fits_somewhere};
 pub use spread::{Crowding, crowding, is_more_crowded, less_crowded_board, unwanted_neighbours};
-pub use standbys::{choose_backup, displaces_backup, free_mib_as_standby, is_overfull};
+pub use standbys::{choose_standby, displaces_standby, free_mib_as_standby, is_overfull};
 
 /// Guests go on on fewer cores than they have vCPUs where nobody is in who is older than this version.
 pub const SHARED_SINCE: u8 = 6;
@@ -347,7 +347,7 @@ fn begins_elsewhere<const B: usize, const G: usize, const D: usize>(
     replicas.is_some_and(|it| it.in_sync.is_empty() && it.first != board)
 }
 
-/// Of the boards that fit and are not `away`, one on which no backup has to give way, then one that has a core for each
+/// Of the boards that fit and are not `away`, one on which no standby has to give way, then one that has a core for each
 /// vCPU, if there is one, then one on which all caps can be kept, then the least [crowded](crowding), then one where
 /// guests do not wait for cores, or the least, then one that has the guest's images, then the one that would have the
 /// most memory left, then the lowest number: a guest with too little of the cores is better off than one that does not
@@ -375,7 +375,7 @@ fn best_board<const B: usize, const G: usize, const D: usize>(
             let waits = hints.added_contention(state, id, board);
             let is_second = begins_elsewhere(state, id, board);
             let fetches = counts == Accounting::All && !state.has_images(id, board);
-            let displaces = displaces_backup(state, id, board);
+            let displaces = displaces_standby(state, id, board);
             let is_worse = [is_second, displaces, is_slow, is_short];
             let costs = (crowding(state, id, board), waits, fetches, u32::MAX - left);
             (is_worse, costs, board)

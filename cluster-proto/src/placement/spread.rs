@@ -1,6 +1,6 @@
 //! Soft anti-affinity: a group's members, and guests with the same `prefer_apart`, avoid each other's boards.
 
-use super::{PlacementHints, choose_live_except, displaces_backup, shares_cores};
+use super::{PlacementHints, choose_live_except, displaces_standby, shares_cores};
 use crate::ids::{BoardId, GuestId, GuestSet};
 use crate::shares::keeps_caps;
 use crate::state::ClusterState;
@@ -100,7 +100,7 @@ pub fn less_crowded_board<const B: usize, const G: usize, const D: usize>(
     }
     choose_live_except(state, id, avoid).filter(|&to| {
         crowding(state, id, to).staying < here
-            && !displaces_backup(state, id, to)
+            && !displaces_standby(state, id, to)
             && shares_cores(state, id, to).is_none()
             && keeps_caps(state, id, to)
     })

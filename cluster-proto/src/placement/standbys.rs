@@ -31,9 +31,9 @@ pub fn is_overfull<const B: usize, const G: usize, const D: usize>(
     free_mib_with_standbys(state, board, None).is_none()
 }
 
-/// Whether another guest would lose its backup if guest `id` came to `board`.
+/// Whether another guest would lose its standby if guest `id` came to `board`.
 #[must_use]
-pub fn displaces_backup<const B: usize, const G: usize, const D: usize>(
+pub fn displaces_standby<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
     board: BoardId,
@@ -63,9 +63,9 @@ pub fn free_mib_as_standby<const B: usize, const G: usize, const D: usize>(
     may.then(|| free_mib_with_standbys(state, board, Some(id)))?
 }
 
-/// The board that is to be the backup of guest `id`: of those that can, the one with the most memory left. After one that was given up, the next by number.
+/// The board that is to be the standby of guest `id`: of those that can, the one with the most memory left. After one that was given up, the next by number.
 #[must_use]
-pub fn choose_backup<const B: usize, const G: usize, const D: usize>(
+pub fn choose_standby<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
     away: BoardSet,

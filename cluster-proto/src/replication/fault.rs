@@ -33,7 +33,7 @@ pub enum Mutation {
     LastGivenUp,
     /// A guest that moves is handed over to a board whose replica is not in step.
     HandedToAny,
-    /// A board stays a guest's backup when its replica has left the set.
+    /// A board stays a guest's standby when its replica has left the set.
     BackupOutOfStep,
     /// A guest goes on with fewer copies than its operator allows.
     TooFewCopies,

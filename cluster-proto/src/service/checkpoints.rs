@@ -1,4 +1,4 @@
-//! How guests' backups are kept up to date, as the guests' board tells who asks. It decides nothing: which backup counts is in the cluster state.
+//! How guests' standbys are kept up to date, as the guests' board tells who asks. It decides nothing: which standby counts is in the cluster state.
 
 use heapless::Vec;
 
@@ -11,7 +11,7 @@ record! {
     Checkpoints {
         /// Whose.
         guest: GuestId,
-        /// Bytes that are left to send of the first copy, at most; zero once the backup has that.
+        /// Bytes that are left to send of the first copy, at most; zero once the standby has that.
         first_left: u64,
         /// The age of the newest checkpoint that is safe, microseconds: so much the guest would lose. Zero while there is none.
         lag_us: u32,
@@ -21,11 +21,11 @@ record! {
         count: u32,
         /// Pages that the guest wrote, each once for a checkpoint.
         pages: u32,
-        /// Bytes that went to the backup.
+        /// Bytes that went to the standby.
         bytes: u64,
         /// How long the guest stood still, microseconds.
         still_us: u32,
-        /// The part of that for which it waited for the line to its backup, microseconds.
+        /// The part of that for which it waited for the line to its standby, microseconds.
         throttled_us: u32,
         /// How long the first output behind a checkpoint waited, on average, microseconds; zero if none did.
         delay_us: u32,

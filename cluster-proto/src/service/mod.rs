@@ -419,7 +419,7 @@ pub enum ServiceMessage<'a> {
         /// How it is; none if its firmware does not tell.
         health: Option<BoardHealth>,
     },
-    /// From a tool: how are the backups of the board's guests kept up to date? Known since version 6, as the answer.
+    /// From a tool: how are the standbys of the board's guests kept up to date? Known since version 6, as the answer.
     AskCheckpoints {},
     /// Answers [`AskCheckpoints`](Self::AskCheckpoints).
     Checkpoints {

@@ -235,7 +235,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     self.record_event(EventKind::Ran, Reason::None, owner, Some(id));
                 }
             }
-            // The backup has failed, and not the guest: it starts anew at once, as after any loss of its board.
+            // The standby has failed, and not the guest: it starts anew at once, as after any loss of its board.
             Observation::Gone { reason }
                 if guest.is_taken_over() && !matches!(reason, Reason::Crashed | Reason::Hung) =>
             {

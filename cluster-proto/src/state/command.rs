@@ -33,12 +33,12 @@ tagged! {
             /// What changes.
             change: SetChange,
         },
-        /// The guest can go on at its backup from here on. This and what follows is known since version 6.
+        /// The guest can go on at its standby from here on. This and what follows is known since version 6.
         5 => Backed {
             /// By which order.
             id: MigrationId,
         },
-        /// Its backup is given up.
+        /// Its standby is given up.
         6 => Unbacked {
             /// By which order it was one.
             id: MigrationId,
@@ -194,7 +194,7 @@ tagged! {
             /// In which of its tenures.
             tenure: Tenure,
         },
-        /// Gives up a guest's backup. Known since version 6.
+        /// Gives up a guest's standby. Known since version 6.
         16 => Unback {
             /// Which guest's.
             guest: GuestId,

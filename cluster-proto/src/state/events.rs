@@ -80,11 +80,11 @@ choice! {
         Protected = 33,
         /// An operator does not want that any more.
         Unprotected = 34,
-        /// A guest can go on at a board, its backup, if its own is lost.
+        /// A guest can go on at a board, its standby, if its own is lost.
         Backed = 35,
-        /// A guest's backup was given up. Directly before `Left` it says that the guest's memory is lost: with a fence's reason there was no backup to go on, with `StartFailed` the backup could not.
+        /// A guest's standby was given up. Directly before `Left` it says that the guest's memory is lost: with a fence's reason there was no standby to go on, with `StartFailed` the standby could not.
         Unbacked = 36,
-        /// A guest whose board was lost goes on at its backup.
+        /// A guest whose board was lost goes on at its standby.
         Continued = 37,
         /// A board gets a copy of a guest's volumes by itself, since one is lost.
         Rebuilding = 38,

@@ -21,7 +21,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         for at in 0..G {
             // at is below G, a small capacity.
             let id = GuestId(at as u16);
-            self.lose_backup(id, board);
+            self.lose_standby(id, board);
             let is_lost = |guest: &Guest| guest.owner == board && guest.tenure == tenure;
             if self.guest(id).is_some_and(is_lost) && self.fail_over_to_standby(id, reason) {
                 continue;

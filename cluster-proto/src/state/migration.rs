@@ -100,7 +100,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return;
         };
         place.epoch = Epoch(epoch.0 + 1);
-        // A backup may have been named since the move ended. Its board keeps a copy for one epoch only.
+        // A standby may have been named since the move ended. Its board keeps a copy for one epoch only.
         self.outfits[id.at()].shelter.reset(None);
         match order {
             Some(order) => self.transfer_ownership(id, &order),

@@ -1,4 +1,4 @@
-//! Guests of which another board keeps a copy, their backup, so that they go on there when their own board is lost (`docs/protection.md`).
+//! Guests of which another board keeps a copy, their standby, so that they go on there when their own board is lost (`docs/protection.md`).
 
 use super::ClusterState;
 use super::events::EventKind;
@@ -22,7 +22,7 @@ choice! {
 }
 
 impl Protection {
-    /// Whether a guest that goes on at its backup finds a volume of that kind as its memory expects it.
+    /// Whether a guest that goes on at its standby finds a volume of that kind as its memory expects it.
     #[must_use]
     pub fn allows(self, kind: VolumeKind) -> bool {
         match kind {
@@ -35,7 +35,7 @@ impl Protection {
 
 record! {
     /// The board that keeps a copy of a guest.
-    Backup {
+    Standby {
         /// By which order. It is named like a move.
         id: MigrationId,
         /// Which board.
@@ -47,16 +47,16 @@ record! {
     }
 }
 
-impl Copy for Backup {}
+impl Copy for Standby {}
 
 record! {
     /// What is agreed of a guest's protection.
-    Shelter {
+    ProtectionState {
         /// What its operator wants.
         wanted: Protection,
-        /// Its backup; only while it runs and does not move.
-        backup: Option<Backup>,
-        /// How many backups were given up in a row. The count ends when one is ready or its board is fenced, when the guest stops or moves, and when an operator touches this.
+        /// Its standby; only while it runs and does not move.
+        backup: Option<Standby>,
+        /// How many standbys were given up in a row. The count ends when one is ready or its board is fenced, when the guest stops or moves, and when an operator touches this.
         lapses: u8,
         /// Why the last one was given up.
         lapse: Reason,
@@ -65,7 +65,7 @@ record! {
     }
 }
 
-impl Shelter {
+impl ProtectionState {
     /// That of a guest that is not protected.
     pub const NONE: Self = Self {
         wanted: Protection::None,
@@ -75,23 +75,23 @@ impl Shelter {
         lapsed_on: None,
     };
 
-    /// Has that backup from here on, and forgets those that were given up.
-    pub(super) fn reset(&mut self, backup: Option<Backup>) {
+    /// Has that standby from here on, and forgets those that were given up.
+    pub(super) fn reset(&mut self, standby: Option<Standby>) {
         *self = Self {
             wanted: self.wanted,
-            backup,
+            backup: standby,
             ..Self::NONE
         };
     }
 }
 
 impl Guest {
-    /// Whether it runs and does not move: only such a guest has a backup.
+    /// Whether it runs and does not move: only such a guest has a standby.
     pub(crate) fn is_settled(&self) -> bool {
         self.phase == Phase::Running && self.moving.is_none()
     }
 
-    /// Whether a fence has given it to its backup, which has not started it yet.
+    /// Whether a fence has given it to its standby, which has not started it yet.
     pub(super) fn is_taken_over(&self) -> bool {
         self.phase == Phase::Starting
             && matches!(self.origin, Origin::Arrived { .. })
@@ -105,17 +105,17 @@ impl Guest {
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// What is agreed of a guest's protection.
     #[must_use]
-    pub fn protection_state(&self, id: GuestId) -> &Shelter {
+    pub fn protection_state(&self, id: GuestId) -> &ProtectionState {
         self.outfits
             .get(id.at())
-            .map_or(&Shelter::NONE, |it| &it.shelter)
+            .map_or(&ProtectionState::NONE, |it| &it.shelter)
     }
 
-    /// Guests whose backup a board is.
+    /// Guests whose standby a board is.
     pub fn standbys_on(&self, board: BoardId) -> impl Iterator<Item = GuestId> {
         let is_there = move |id: &GuestId| {
-            let backup = self.protection_state(*id).backup;
-            backup.is_some_and(|it| it.board == board)
+            let standby = self.protection_state(*id).backup;
+            standby.is_some_and(|it| it.board == board)
         };
         // G is a small capacity, far below 65,536.
         (0..G).map(|at| GuestId(at as u16)).filter(is_there)
@@ -152,11 +152,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::LocalVolume);
         }
         let protection = &mut self.outfits[id.at()].shelter;
-        let backup = protection.backup.filter(|_| protection.wanted == wanted);
-        *protection = Shelter {
+        let standby = protection.backup.filter(|_| protection.wanted == wanted);
+        *protection = ProtectionState {
             wanted,
-            backup,
-            ..Shelter::NONE
+            backup: standby,
+            ..ProtectionState::NONE
         };
         let what = match wanted {
             Protection::None => EventKind::Unprotected,
@@ -166,7 +166,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Names a guest's backup, if the guest still needs one and that board can be it.
+    /// Names a guest's standby, if the guest still needs one and that board can be it.
     pub(super) fn assign_standby(
         &mut self,
         id: GuestId,
@@ -184,7 +184,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if free_mib_as_standby(self, id, board).is_none() {
             return;
         }
-        self.outfits[id.at()].shelter.backup = Some(Backup {
+        self.outfits[id.at()].shelter.backup = Some(Standby {
             id: MigrationId(self.index.0),
             board,
             tenure,
@@ -192,40 +192,40 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         });
     }
 
-    /// The guest can go on at its backup from here on.
+    /// The guest can go on at its standby from here on.
     pub(super) fn mark_standby_ready(&mut self, id: GuestId, order: MigrationId) {
         let protection = &mut self.outfits[id.at()].shelter;
-        if let Some(backup) = protection.backup.filter(|it| it.id == order && !it.ready) {
-            protection.reset(Some(Backup {
+        if let Some(standby) = protection.backup.filter(|it| it.id == order && !it.ready) {
+            protection.reset(Some(Standby {
                 ready: true,
-                ..backup
+                ..standby
             }));
-            self.record_event(EventKind::Backed, Reason::None, backup.board, Some(id));
+            self.record_event(EventKind::Backed, Reason::None, standby.board, Some(id));
         }
     }
 
-    /// A guest's backup is given up, if it still is that one.
+    /// A guest's standby is given up, if it still is that one.
     pub(super) fn drop_standby(&mut self, id: GuestId, order: MigrationId, reason: Reason) {
         let Some(extensions) = self.outfits.get_mut(id.at()) else {
             return;
         };
         let protection = &mut extensions.shelter;
-        let Some(backup) = protection.backup.take_if(|it| it.id == order) else {
+        let Some(standby) = protection.backup.take_if(|it| it.id == order) else {
             return;
         };
         protection.lapses = protection.lapses.saturating_add(1);
-        (protection.lapse, protection.lapsed_on) = (reason, Some(backup.board));
-        self.record_event(EventKind::Unbacked, reason, backup.board, Some(id));
+        (protection.lapse, protection.lapsed_on) = (reason, Some(standby.board));
+        self.record_event(EventKind::Unbacked, reason, standby.board, Some(id));
     }
 
-    /// A board is fenced. If it was the guest's backup, the next is named without a pause, also where the owner noticed the loss first.
-    pub(super) fn lose_backup(&mut self, id: GuestId, board: BoardId) {
-        if let Some(backup) = self
+    /// A board is fenced. If it was the guest's standby, the next is named without a pause, also where the owner noticed the loss first.
+    pub(super) fn lose_standby(&mut self, id: GuestId, board: BoardId) {
+        if let Some(standby) = self
             .protection_state(id)
             .backup
             .filter(|it| it.board == board)
         {
-            self.drop_standby(id, backup.id, Reason::DestinationLost);
+            self.drop_standby(id, standby.id, Reason::DestinationLost);
         }
         let protection = &mut self.outfits[id.at()].shelter;
         if protection.lapsed_on.take_if(|it| *it == board).is_some() {
@@ -233,12 +233,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Gives a guest whose owner is lost to its backup; whether it has one that can go on.
+    /// Gives a guest whose owner is lost to its standby; whether it has one that can go on.
     pub(super) fn fail_over_to_standby(&mut self, id: GuestId, reason: Reason) -> bool {
-        let backup = self.protection_state(id).backup.filter(|it| it.ready);
-        let backup = backup.filter(|it| self.tenure(it.board) == it.tenure);
-        // The cluster state of a reform may lack the log entry by which the owner went on without that backup.
-        let Some(backup) = backup.filter(|_| reason != Reason::Reformed) else {
+        let standby = self.protection_state(id).backup.filter(|it| it.ready);
+        let standby = standby.filter(|it| self.tenure(it.board) == it.tenure);
+        // The cluster state of a reform may lack the log entry by which the owner went on without that standby.
+        let Some(standby) = standby.filter(|_| reason != Reason::Reformed) else {
             return false;
         };
         let Some(place) = self.guests.get_mut(id.at()) else {
@@ -250,14 +250,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return false;
         };
         place.epoch = Epoch(place.epoch.0 + 1);
-        (guest.phase, guest.owner, guest.tenure) = (Phase::Starting, backup.board, backup.tenure);
-        (guest.reason, guest.origin) = (reason, Origin::Arrived { id: backup.id });
+        (guest.phase, guest.owner, guest.tenure) = (Phase::Starting, standby.board, standby.tenure);
+        (guest.reason, guest.origin) = (reason, Origin::Arrived { id: standby.id });
         (guest.stays, guest.stay) = (0, Reason::None);
-        self.record_event(EventKind::Continued, reason, backup.board, Some(id));
+        self.record_event(EventKind::Continued, reason, standby.board, Some(id));
         true
     }
 
-    /// Takes away each backup at which its guest could not go on, in the log entry that made it so.
+    /// Takes away each standby at which its guest could not go on, in the log entry that made it so.
     pub(super) fn drop_unusable_standbys(&mut self) {
         let mut keepers = BoardSet(0);
         for at in 0..G {
@@ -270,12 +270,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.outfits[at].shelter.reset(None);
                 continue;
             };
-            let Some(backup) = self.protection_state(id).backup else {
+            let Some(standby) = self.protection_state(id).backup else {
                 continue;
             };
-            match self.standby_obstacle(id, guest, backup) {
-                Some(reason) => self.drop_standby(id, backup.id, reason),
-                None => keepers.set(backup.board, true),
+            match self.standby_obstacle(id, guest, standby) {
+                Some(reason) => self.drop_standby(id, standby.id, reason),
+                None => keepers.set(standby.board, true),
             }
         }
         for board in keepers.iter() {
@@ -283,10 +283,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Why a guest could not go on at its backup, memory aside.
-    fn standby_obstacle(&self, id: GuestId, guest: &Guest, backup: Backup) -> Option<Reason> {
-        let (board, allowed) = (backup.board, guest.spec.allowed);
-        if self.tenure(board) != backup.tenure {
+    /// Why a guest could not go on at its standby, memory aside.
+    fn standby_obstacle(&self, id: GuestId, guest: &Guest, standby: Standby) -> Option<Reason> {
+        let (board, allowed) = (standby.board, guest.spec.allowed);
+        if self.tenure(board) != standby.tenure {
             // A board that is dismissed leaves without a fence.
             Some(Reason::DestinationLost)
         } else if !self.in_step(id).has(board) && !self.fault.is(Mutation::BackupOutOfStep) {
@@ -298,17 +298,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Gives up backups on a board until its guests have room, those of the lowest priority first.
+    /// Gives up standbys on a board until its guests have room, those of the lowest priority first.
     fn evict_standbys(&mut self, board: BoardId) {
         while is_overfull(self, board) {
             let priority = |id: &GuestId| self.guest(*id).map(|it| it.spec.priority);
             let least = self.standbys_on(board).min_by_key(priority);
-            let Some((id, backup)) =
+            let Some((id, standby)) =
                 least.and_then(|id| Some((id, self.protection_state(id).backup?)))
             else {
                 return;
             };
-            self.drop_standby(id, backup.id, Reason::Displaced);
+            self.drop_standby(id, standby.id, Reason::Displaced);
         }
     }
 }

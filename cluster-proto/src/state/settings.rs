@@ -6,7 +6,7 @@ use heapless::{String, Vec};
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::protection::Shelter;
+use super::protection::ProtectionState;
 use super::records::{Denied, NO_NUMBER};
 use super::replicas::Replicas;
 use crate::ids::{BoardId, GuestId, Index};
@@ -147,7 +147,7 @@ record! {
         /// The log entries by which it was last to be moved, the oldest first.
         moves: Vec<Index, MIGRATIONS_PER_DAY>,
         /// What is agreed of its protection.
-        shelter: Shelter,
+        shelter: ProtectionState,
         /// The board that its description names for its local volumes, if they have moved to another one.
         described_home: Option<BoardId>,
     }
@@ -163,7 +163,7 @@ impl GuestExtensions {
         stay: false,
         replicas: Replicas::NONE,
         moves: Vec::new(),
-        shelter: Shelter::NONE,
+        shelter: ProtectionState::NONE,
         described_home: None,
     };
 }

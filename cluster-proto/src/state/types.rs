@@ -11,7 +11,7 @@ pub use super::images::{Image, fetched_marker};
 pub use super::membership::Membership;
 pub use super::operation::Operation;
 pub use super::options::{GuestOptions, Manager};
-pub use super::protection::{Backup, Protection, Shelter};
+pub use super::protection::{Protection, ProtectionState, Standby};
 pub use super::reconcile::ServiceChange;
 pub use super::records::*;
 pub use super::replica_policy::{Declined, ReplicaObstacle, ReplicaRules, Vacancy};

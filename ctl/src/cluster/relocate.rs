@@ -306,13 +306,13 @@ impl Change {
     }
 }
 
-/// Whose copy is given up if nobody says it: that of a board that is out or lacks something, or else one that neither runs the guest nor is its backup. None if nothing tells two apart; of three the last.
+/// Whose copy is given up if nobody says it: that of a board that is out or lacks something, or else one that neither runs the guest nor is its standby. None if nothing tells two apart; of three the last.
 fn given_up(look: &Look, id: GuestId, known: &Replicas) -> Option<BoardId> {
     let guest = look.ledger.guest(id)?;
     let owner = (guest.phase != Phase::Unowned).then_some(guest.owner);
     let is_out = |board: &BoardId| look.ledger.tenure(*board).0 == 0;
     let lacks = |board: &BoardId| !look.ledger.in_step(id).has(*board);
-    let backup = look
+    let standby = look
         .ledger
         .protection_state(id)
         .backup
@@ -323,7 +323,7 @@ fn given_up(look: &Look, id: GuestId, known: &Replicas) -> Option<BoardId> {
             !is_out(it),
             !lacks(it),
             Some(*it) == owner,
-            Some(*it) == backup,
+            Some(*it) == standby,
         )
     };
     let mut boards: Vec<_> = known.boards.iter().collect();

@@ -128,8 +128,8 @@ impl View {
         ]];
         for guest in self.guests.iter().filter(|it| it.protection.is_wanted()) {
             let it = &guest.protection;
-            let backup = it.backup.as_deref().unwrap_or("-");
-            let mut row = row![guest.name, it.kind, backup, it.progress()];
+            let standby = it.backup.as_deref().unwrap_or("-");
+            let mut row = row![guest.name, it.kind, standby, it.progress()];
             if let Some(rates) = &it.measured.checkpoints {
                 row.extend(rates.cells());
                 let hint = || format!("writes too fast: `hearth why {}`", guest.name);

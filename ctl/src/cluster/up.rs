@@ -182,7 +182,7 @@ struct Forwarded {
 struct Runs {
     name: String,
     board: String,
-    /// Whether its backup is ready.
+    /// Whether its standby is ready.
     protected: bool,
 }
 

@@ -128,7 +128,7 @@ pub fn stay(why: Reason) -> &'static str {
     }
 }
 
-/// Why a backup was given up.
+/// Why a standby was given up.
 pub fn lapse(why: Reason) -> &'static str {
     match why {
         Reason::DestinationLost => "the backup's board left the cluster or no longer answered",

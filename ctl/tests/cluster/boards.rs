@@ -41,7 +41,7 @@ use hearth_pack::FullClusterState;
 use serde_json::Value;
 
 use super::disks::{Disk, resync};
-use super::protect::Backups;
+use super::protect::Standbys;
 use super::services::Switches;
 use super::visible::Consoles;
 
@@ -68,7 +68,7 @@ pub enum Moves {
 #[derive(Default)]
 struct Weather {
     moves: Moves,
-    backups: Backups,
+    standbys: Standbys,
     consoles: Consoles,
     switches: Switches,
     off: BTreeSet<usize>,
@@ -240,12 +240,15 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Body {
         _: Protection,
     ) {
         self.events
-            .extend(self.weather.lock().unwrap().backups.outcome(order));
+            .extend(self.weather.lock().unwrap().standbys.outcome(order));
     }
 
     fn checkpoints(&self) -> BoardCheckpoints {
-        let backups = self.weather.lock().unwrap().backups;
-        self.copies.keys().map(|it| backups.measured(*it)).collect()
+        let standbys = self.weather.lock().unwrap().standbys;
+        self.copies
+            .keys()
+            .map(|it| standbys.measured(*it))
+            .collect()
     }
 
     fn backend_report(&self, _: ServiceId, guest: GuestId) -> Option<BackendReport> {
@@ -584,9 +587,9 @@ impl Boards {
         self.weather.lock().unwrap().asleep.insert(guest);
     }
 
-    /// What becomes of backups from now on.
-    pub fn backups(&self, backups: Backups) {
-        self.weather.lock().unwrap().backups = backups;
+    /// What becomes of standbys from now on.
+    pub fn standbys(&self, standbys: Standbys) {
+        self.weather.lock().unwrap().standbys = standbys;
     }
 
     /// From now on boards lose all images of this many bytes, and keep the cluster state.

@@ -10,9 +10,9 @@ use cluster_proto::state::types::Reason;
 use super::boards::Boards;
 use super::{NAMES, THREE, named};
 
-/// What boards make of an order to keep a backup.
+/// What boards make of an order to keep a standby.
 #[derive(Clone, Copy, Default, PartialEq)]
-pub enum Backups {
+pub enum Standbys {
     /// It is ready at once.
     #[default]
     Ready,
@@ -24,7 +24,7 @@ pub enum Backups {
     Refused,
 }
 
-impl Backups {
+impl Standbys {
     /// What a board reports.
     pub fn outcome(self, (guest, epoch, id): (GuestId, Epoch, MigrationId)) -> Option<Local> {
         match self {
@@ -101,7 +101,7 @@ fn a_guest_is_protected_and_goes_on_at_its_backup() {
         "metrics",
         &["checkpoint_lag_seconds{guest=\"web\"} 0.012"],
     );
-    boards.backups(Backups::Throttled);
+    boards.standbys(Standbys::Throttled);
     says(
         &boards,
         0,
@@ -142,7 +142,7 @@ fn a_guest_is_protected_and_goes_on_at_its_backup() {
 fn a_guest_without_a_backup_is_a_trouble_with_a_reason() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     boards.well();
-    boards.backups(Backups::Endless);
+    boards.standbys(Standbys::Endless);
     says(
         &boards,
         1,
@@ -158,7 +158,7 @@ fn a_guest_without_a_backup_is_a_trouble_with_a_reason() {
         "status --check",
         &["! guest web: not protected", "first copy, 48"],
     );
-    boards.backups(Backups::Refused);
+    boards.standbys(Standbys::Refused);
     says(
         &boards,
         1,

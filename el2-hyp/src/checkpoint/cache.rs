@@ -1,4 +1,4 @@
-//! The pages that a guest wrote lately, as its backup has them or is about to.
+//! The pages that a guest wrote lately, as its standby has them or is about to.
 //!
 //! They serve twice. A stop copies pages aside into them, so that the guest goes on before anything is sent. And of a page that was here before, only the words that differ are sent.
 //! A page that was not written for long makes room, by the clock algorithm.
@@ -35,7 +35,7 @@ struct Slot {
     /// It was written again since the hand passed.
     is_hot: bool,
     /// It is in the queue.
-    waits: bool,
+    is_queued: bool,
 }
 
 /// Pages in buffers `B`.
@@ -61,7 +61,7 @@ impl<B: Buffer> Cache<B> {
             page: VACANT,
             next: NONE,
             is_hot: false,
-            waits: false,
+            is_queued: false,
         };
         (count > 0).then(|| Self {
             buffers,
@@ -100,19 +100,22 @@ impl<B: Buffer> Cache<B> {
         };
         read.expect("a page of the guest");
         let slot = &mut self.slots[at];
-        assert!(!slot.waits, "a checkpoint is sent before the next is taken");
-        (slot.waits, slot.is_hot) = (true, known.is_some());
+        assert!(
+            !slot.is_queued,
+            "a checkpoint is sent before the next is taken"
+        );
+        (slot.is_queued, slot.is_hot) = (true, known.is_some());
         self.queue.push_back(at as u16);
     }
 
-    /// Writes what has changed of up to `most` pages that wait, as long as there is room.
-    pub fn drain(&mut self, most: usize, to: &mut Encoder<'_>) {
-        for _ in 0..most {
+    /// Writes what has changed of up to `limit` pages that wait, as long as there is room.
+    pub fn drain(&mut self, limit: usize, to: &mut Encoder<'_>) {
+        for _ in 0..limit {
             let Some(at) = self.queue.pop_front_if(|_| to.left() >= MAX_CHANGE) else {
                 return;
             };
             let slot = &mut self.slots[usize::from(at)];
-            slot.waits = false;
+            slot.is_queued = false;
             let page = slot.page;
             let (bytes, mask) = self.bytes(at.into());
             changes::to_record(page, mask, bytes, to);
@@ -148,7 +151,7 @@ impl<B: Buffer> Cache<B> {
         let at = loop {
             self.hand = (self.hand + 1) % self.slots.len();
             let slot = &mut self.slots[self.hand];
-            if !slot.waits && !core::mem::take(&mut slot.is_hot) {
+            if !slot.is_queued && !core::mem::take(&mut slot.is_hot) {
                 break self.hand;
             }
         };

@@ -7,7 +7,7 @@ use alloc::collections::VecDeque;
 use super::Buffer;
 use crate::record::MAX_SECTION;
 
-struct Part<B> {
+struct Segment<B> {
     buffer: B,
     /// Where what waits in it begins, and where that ends.
     first: usize,
@@ -17,7 +17,7 @@ struct Part<B> {
 /// Sections in buffers `B`.
 pub struct Spool<B> {
     /// Never none. Only the last may be empty.
-    parts: VecDeque<Part<B>>,
+    segments: VecDeque<Segment<B>>,
     waiting: usize,
 }
 
@@ -25,10 +25,10 @@ impl<B: Buffer> Spool<B> {
     /// An empty one, with its first buffer: while it is empty it always has room.
     pub fn new() -> Option<Self> {
         let mut it = Self {
-            parts: VecDeque::new(),
+            segments: VecDeque::new(),
             waiting: 0,
         };
-        it.room()?;
+        it.reserve()?;
         Some(it)
     }
 
@@ -37,41 +37,43 @@ impl<B: Buffer> Spool<B> {
         self.waiting
     }
 
-    /// Room for the next section, whatever its length; none if there is no memory. It is the same room, with the same bytes, until it is [filled](Self::fill).
-    pub fn room(&mut self) -> Option<&mut [u8; MAX_SECTION]> {
-        let is_full = |part: &Part<B>| B::BYTES - part.end < MAX_SECTION;
-        if self.parts.back().is_none_or(is_full) {
-            let used = self.parts.pop_back_if(|part| part.first == part.end);
-            self.parts.push_back(Part {
-                buffer: used.map(|part| part.buffer).or_else(B::take)?,
+    /// Room for the next section, whatever its length; none if there is no memory. It is the same room, with the same bytes, until it is [filled](Self::commit).
+    pub fn reserve(&mut self) -> Option<&mut [u8; MAX_SECTION]> {
+        let is_full = |segment: &Segment<B>| B::BYTES - segment.end < MAX_SECTION;
+        if self.segments.back().is_none_or(is_full) {
+            let used = self
+                .segments
+                .pop_back_if(|segment| segment.first == segment.end);
+            self.segments.push_back(Segment {
+                buffer: used.map(|segment| segment.buffer).or_else(B::take)?,
                 first: 0,
                 end: 0,
             });
         }
-        let part = self.parts.back_mut()?;
-        part.buffer.as_mut()[part.end..].first_chunk_mut()
+        let segment = self.segments.back_mut()?;
+        segment.buffer.as_mut()[segment.end..].first_chunk_mut()
     }
 
-    /// So many bytes of the [room](Self::room) are the next section.
-    pub fn fill(&mut self, length: usize) {
-        if let Some(part) = self.parts.back_mut() {
-            part.end += length;
+    /// So many bytes of the [room](Self::reserve) are the next section.
+    pub fn commit(&mut self, length: usize) {
+        if let Some(segment) = self.segments.back_mut() {
+            segment.end += length;
             self.waiting += length;
         }
     }
 
     /// The first of the bytes that wait, up to the end of some section; empty only if none waits.
     pub fn first(&self) -> &[u8] {
-        let part = &self.parts[0];
-        &part.buffer.as_ref()[part.first..part.end]
+        let segment = &self.segments[0];
+        &segment.buffer.as_ref()[segment.first..segment.end]
     }
 
     /// So many of the [first](Self::first) bytes wait no longer.
     pub fn consume(&mut self, length: usize) {
-        self.parts[0].first += length;
+        self.segments[0].first += length;
         self.waiting -= length;
-        if self.first().is_empty() && self.parts.len() > 1 {
-            self.parts.pop_front();
+        if self.first().is_empty() && self.segments.len() > 1 {
+            self.segments.pop_front();
         }
     }
 }

@@ -8,9 +8,9 @@ use proptest::collection;
 use proptest::prelude::*;
 
 use super::Buffer;
-use super::cadence::{Demand, LEAST_GAP, MOST_GAP};
+use super::cadence::{Demand, MAX_GAP, MIN_GAP};
 use super::primary::{Primary, Step};
-use super::standby::{Standby, Unstaged};
+use super::standby::{StageError, Standby};
 use crate::addr::{BLOCK_2M, PAGE_SIZE};
 use crate::balancer::tests::lan::{CLIENT, Lan};
 use crate::device::virtio::block::{Block, Serial};
@@ -183,7 +183,7 @@ fn without_memory_the_primary_waits_and_the_standby_keeps_its_copy() {
     (0..PAGES).for_each(|page| pair.from.store(page * PAGE_SIZE, 7));
     assert!(pair.primary.is_overdue(&pair.from));
     let stream = pair.checkpoint(|_| {});
-    assert_eq!(pair.standby.stage(&stream), Err(Unstaged::NoMemory));
+    assert_eq!(pair.standby.stage(&stream), Err(StageError::NoMemory));
     assert!(pair.standby.finish().is_some() && pair.to.bytes() == before);
 }
 
@@ -231,8 +231,8 @@ fn a_copy_that_is_behind_is_no_guest() {
 #[test]
 fn long_stops_are_rare_unless_the_guest_waits() {
     let gaps = [100, 2_000, 50_000].map(|still| Demand::Busy.gap(still));
-    assert_eq!(gaps, [LEAST_GAP, 18_000, MOST_GAP]);
-    assert_eq!(Demand::Idle.gap(50_000), LEAST_GAP);
+    assert_eq!(gaps, [MIN_GAP, 18_000, MAX_GAP]);
+    assert_eq!(Demand::Idle.gap(50_000), MIN_GAP);
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::migration::stream::Route;
 use crate::migration::tasks::{self, StreamTask};
 use crate::migration::{Arrival, breakpoint, inbox, pending, progress};
 use crate::net::datagram::Room;
-use crate::protection::Backup;
+use crate::protection::StandbyTask;
 use crate::{info, random, warn};
 
 impl<H: Host> AgentHost<'_, H> {
@@ -44,7 +44,7 @@ impl<H: Host> AgentHost<'_, H> {
                 continue;
             }
             let StreamId { guest, epoch, id } = name;
-            let is_backup = is_backup(agent.node().cluster_state(), name);
+            let is_backup = is_standby(agent.node().cluster_state(), name);
             let verdict = match agent.await_guest(now, (guest, epoch, id), self) {
                 ArrivalStatus::Over => ReceiverStatus::Refused(Refusal::Unawaited),
                 ArrivalStatus::Here if is_backup || inbox::count().1 < inbox::MAX_ARRIVALS => {
@@ -85,15 +85,15 @@ impl<H: Host> AgentHost<'_, H> {
             guests::create_for_arrival(again.ok_or(why)?)
         });
         match made {
-            Ok(place) if is_backup(state, key.name()) => {
+            Ok(place) if is_standby(state, key.name()) => {
                 let slot = guests::find(place).expect("it was just made");
-                let Some(end) = Backup::new(slot, Route::new(place, key, from)) else {
+                let Some(end) = StandbyTask::new(slot, Route::new(place, key, from)) else {
                     warn!("guest {name} is not let in: no memory is left for its checkpoints");
                     guests::arrival_failed(place);
                     return Err(NO_ROOM);
                 };
                 info!("this board is the backup of guest {name}");
-                tasks::open(StreamTask::Backup(end));
+                tasks::open(StreamTask::Standby(end));
                 Ok(())
             }
             Ok(place) => {
@@ -182,14 +182,14 @@ impl<H: Host> AgentHost<'_, H> {
     }
 }
 
-/// Whether the stream of that name is for a guest's backup.
-fn is_backup(state: &BoardClusterState, name: StreamId) -> bool {
-    let backup = state.protection_state(name.guest).backup;
-    backup.is_some_and(|it| it.id == name.id)
+/// Whether the stream of that name is for a guest's standby.
+fn is_standby(state: &BoardClusterState, name: StreamId) -> bool {
+    let standby = state.protection_state(name.guest).backup;
+    standby.is_some_and(|it| it.id == name.id)
 }
 
-/// Whether a place is about to be free: its guest is being taken apart, or it has a backup that the cluster state has given up.
+/// Whether a place is about to be free: its guest is being taken apart, or it has a standby that the cluster state has given up.
 pub(super) fn is_freeing_slot(state: &BoardClusterState) -> bool {
-    let is_given_up = |(place, name)| inbox::is_standby(place) && !is_backup(state, name);
+    let is_given_up = |(place, name)| inbox::is_standby(place) && !is_standby(state, name);
     guests::is_leaving() || inbox::arrivals().any(is_given_up)
 }

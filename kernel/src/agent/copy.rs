@@ -14,8 +14,8 @@ pub struct GuestCopy {
     pub reason: Reason,
     /// A move that was ordered and has not begun.
     pub migration: Option<PendingMigration>,
-    /// A backup that was ordered and has not begun.
-    pub backup: Option<PendingStandby>,
+    /// A standby that was ordered and has not begun.
+    pub standby: Option<PendingStandby>,
     /// Until then none begins: a tool wants the guest saved, and the log of what it writes serves one at a time.
     pub reserved_until: Micros,
     /// What it has of the board's cores.
@@ -32,7 +32,7 @@ impl GuestCopy {
             epoch,
             reason: Reason::Operator,
             migration: None,
-            backup: None,
+            standby: None,
             reserved_until: Micros(0),
             share: Share::DEFAULT,
             save: None,
@@ -50,7 +50,7 @@ pub struct PendingMigration {
     pub downtime: Option<u16>,
 }
 
-/// An ordered backup.
+/// An ordered standby.
 #[derive(Clone, Copy)]
 pub struct PendingStandby {
     pub id: MigrationId,

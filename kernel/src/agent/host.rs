@@ -44,7 +44,7 @@ use crate::boot::image;
 use crate::clock::ticks_at;
 use crate::guests::{self, News};
 use crate::migration::{events, inbox, progress};
-use crate::protection::tally;
+use crate::protection::stats;
 use crate::queue;
 use crate::upgrade::{self, Sealed};
 use crate::{console, damage, health, info, journal, replication, volumes, warn};
@@ -223,7 +223,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
                 guests::start(place);
                 Ok(())
             }
-            // A backup may have what it needs, and is about to give way.
+            // A standby may have what it needs, and is about to give way.
             Err(why) if why.lacks_room() && is_freeing_slot(state) => Err(Reason::Busy),
             Err(why) => {
                 warn!("guest {name} cannot be started: {why}");
@@ -267,7 +267,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
         if let Some(place) = self.state.slot_of(guest, epoch)
             && let Some(copy) = &mut self.state.copies[place]
         {
-            copy.backup = Some(PendingStandby { id, to, at, kind });
+            copy.standby = Some(PendingStandby { id, to, at, kind });
         }
     }
 
@@ -276,7 +276,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn checkpoints(&self) -> BoardCheckpoints {
-        tally::of_late()
+        stats::recent()
     }
 
     fn progress(&self, guest: GuestId) -> Option<Progress> {
@@ -425,7 +425,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
             && let Some(copy) = &mut self.state.copies[place]
         {
             copy.migration = copy.migration.filter(|ordered| ordered.id != id);
-            copy.backup = copy.backup.filter(|ordered| ordered.id != id);
+            copy.standby = copy.standby.filter(|ordered| ordered.id != id);
             inbox::cancel(place, StreamId { guest, epoch, id });
         }
     }

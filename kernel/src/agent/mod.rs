@@ -1,7 +1,7 @@
 //! The board's part in its cluster: the protocol's agent, with the board's hands.
 //!
 //! - here: its life on core 0, which alone runs it. - [`host`]: what it does to the board. - [`state`]: what it keeps of it, with its [`copy`] of each guest. - [`addresses`]: which are whose. - [`view`]: a guest of the cluster state as a board starts it.
-//! - [`load`]: how busy the board is. - [`arrivals`], [`departures`]: guests that come and go. - [`saves`]: guests that are saved to files. - [`backups`]: guests that are protected. - [`volumes`]: those that another board has, too.
+//! - [`load`]: how busy the board is. - [`arrivals`], [`departures`]: guests that come and go. - [`saves`]: guests that are saved to files. - [`standbys`]: guests that are protected. - [`volumes`]: those that another board has, too.
 //! - [`services`]: the balancer's configuration and reports.
 //!
 //! **Time.** Core 0 serves it whenever a datagram has come or its deadline has passed: EL2's timer is armed for that, also while a guest runs there. Nothing else
@@ -11,7 +11,6 @@
 
 mod addresses;
 mod arrivals;
-mod backups;
 mod copy;
 mod departures;
 mod host;
@@ -19,6 +18,7 @@ mod load;
 mod saves;
 mod services;
 mod source;
+mod standbys;
 mod state;
 mod volumes;
 
@@ -320,11 +320,11 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     }
     if !agent.node().keeps_former_key() && hands.state.retire_former_key() {
         // Their streams would go on under the former key for ever.
-        (0..MAX_BOARD_GUESTS).for_each(backups::renew);
+        (0..MAX_BOARD_GUESTS).for_each(standbys::replace_standby);
     }
     hands.resume_arrivals();
     hands.begin_migrations(agent.node().era());
-    hands.begin_backups(agent.node().era());
+    hands.begin_protection(agent.node().era());
     hands.drop_stale_arrivals(agent);
     hands.apply_shares(agent.node().cluster_state());
     hands.keep_volumes(agent);

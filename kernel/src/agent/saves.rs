@@ -9,7 +9,7 @@ use cluster_proto::service::SaveRefusal;
 use cluster_proto::state::types::Reason;
 use el2_hyp::host::Host;
 
-use super::backups;
+use super::standbys;
 use super::state::AgentHost;
 use crate::clock::now;
 use crate::guests;
@@ -63,7 +63,7 @@ impl<H: Host> AgentHost<'_, H> {
         if let Some(copy) = &mut self.state.copies[place]
             && core::mem::replace(&mut copy.reserved_until, now().after(ASKS_AGAIN)) <= now()
         {
-            backups::renew(place);
+            standbys::replace_standby(place);
         }
         guests::begin_copy_with_volumes(place).map_err(|why| match why {
             guests::Stays::NotRunning => SaveRefusal::NotHere,

@@ -25,7 +25,7 @@ pub enum Command {
         /// Which guest.
         guest: usize,
     },
-    /// Keep a backup of the guest in focus in another place of this board, or no longer.
+    /// Keep a standby of the guest in focus in another place of this board, or no longer.
     Protect {
         /// Which guest.
         guest: usize,

@@ -133,7 +133,7 @@ pub fn all() -> impl Iterator<Item = &'static Slot> {
 /// All cores find a guest from now on, whose gate is shut.
 pub(super) fn publish(id: usize, slot: Box<Slot>) {
     PLACES[id].gate.close();
-    PLACES[id].gate.wait_no_more();
+    PLACES[id].gate.stop_holding();
     PLACES[id].slot.publish(slot);
 }
 

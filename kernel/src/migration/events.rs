@@ -28,7 +28,7 @@ pub fn publish(news: Local) {
     percore::reschedule(0);
 }
 
-/// Tells that a guest's backup is to be given up.
+/// Tells that a guest's standby is to be given up.
 pub fn standby_lost(StreamId { guest, epoch, id }: StreamId, reason: Reason) {
     publish(Local::Unbacked {
         guest,

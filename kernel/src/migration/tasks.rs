@@ -15,7 +15,7 @@ use super::inbox::{self, Poll};
 use super::stream::Route;
 use super::{Arrival, Departure};
 use crate::percore;
-use crate::protection::{Backup, Protector};
+use crate::protection::{Protector, StandbyTask};
 use crate::queue::MAX_BOARD_GUESTS;
 
 /// How long an end keeps its core while another waits for one, microseconds.
@@ -30,7 +30,7 @@ pub enum StreamTask {
     /// Of one that is protected.
     Protector(Box<Protector>),
     /// Of its copy.
-    Backup(Box<Backup>),
+    Standby(Box<StandbyTask>),
 }
 
 /// An end that waits.
@@ -54,7 +54,7 @@ static GIVES_WAY: [AtomicU64; MAX_BOARD_GUESTS] = [const { AtomicU64::new(0) }; 
 pub fn open(end: StreamTask) {
     let place = end.way().place;
     let departs = matches!(end, StreamTask::Departure(_) | StreamTask::Protector(_));
-    let protects = matches!(end, StreamTask::Protector(_) | StreamTask::Backup(_));
+    let protects = matches!(end, StreamTask::Protector(_) | StreamTask::Standby(_));
     inbox::open(place, end.way().key.clone(), departs, protects);
     let due = u64::MAX;
     let former = PARKED[place].lock().replace(Parked { end, due });
@@ -136,7 +136,7 @@ impl StreamTask {
             Self::Departure(it) => it.way(),
             Self::Arrival(it) => it.way(),
             Self::Protector(it) => it.way(),
-            Self::Backup(it) => it.way(),
+            Self::Standby(it) => it.way(),
         }
     }
 
@@ -152,7 +152,7 @@ impl StreamTask {
             Self::Departure(it) => it.turn(host),
             Self::Arrival(it) => it.turn(host),
             Self::Protector(it) => it.turn(host),
-            Self::Backup(it) => it.turn(host),
+            Self::Standby(it) => it.turn(host),
         };
         let (place, name) = (self.way().place, self.way().key.name());
         match pause {

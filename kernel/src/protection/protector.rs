@@ -1,7 +1,7 @@
 //! The end at which a protected guest runs: it stops the guest for checkpoints, sends them, and lets output go when they are safe.
 //!
-//! One checkpoint is under way at a time. If the backup fails, output goes on waiting: the cluster could still give it the guest. Only when the lane is [abandoned](inbox::abandon),
-//! which is when the cluster state shows no backup, all of it leaves.
+//! One checkpoint is under way at a time. If the standby fails, output goes on waiting: the cluster could still give it the guest. Only when the lane is [abandoned](inbox::abandon),
+//! which is when the cluster state shows no standby, all of it leaves.
 
 use alloc::boxed::Box;
 use core::fmt::Display;
@@ -18,7 +18,7 @@ use el2_hyp::checkpoint::primary::{Primary, Step};
 use el2_hyp::host::Host;
 use el2_hyp::migration::sender::SendError;
 
-use super::tally::{self, Sums};
+use super::stats::{self, Sums};
 use super::{Buffer, traffic};
 use crate::guests::{self, Slot};
 use crate::migration::events;
@@ -34,7 +34,7 @@ const IDLE_US: u64 = 1_000;
 const IDLE_SHARE: u64 = 4;
 /// A stop that comes too early wastes about one of so many parts of its time. The other pages would have been copied all the same, and are not written again.
 const WASTED_SHARE: u64 = 4;
-/// A backup may be silent for so many leases at least. If it is this board that is cut off, it is fenced before it gives the backup up.
+/// A standby may be silent for so many leases at least. If it is this board that is cut off, it is fenced before it gives the standby up.
 const SILENT_LEASES: u64 = 4;
 /// A guest's cache is at most one of so many parts of the board's memory. So all take half of what the cluster does not give to guests.
 const BOARD_SHARE: usize = 16 * cluster_proto::limits::BOARD_STANDBYS;
@@ -59,7 +59,7 @@ pub struct Protector {
     outlet: StreamSender,
     primary: Primary<Slot, Buffer>,
     holds_output: bool,
-    /// How long the backup may be silent.
+    /// How long the standby may be silent.
     timeout: Span,
     underway: Option<Underway>,
     /// Since when the guest stands still, and since when it does for the line's sake, by the counter.
@@ -87,7 +87,7 @@ impl Protector {
         let traffic = traffic::Memory::new()?;
         let primary = Primary::new(slot, memory::frames().1 / BOARD_SHARE)?;
         traffic::begin(way.place, traffic);
-        tally::begin(way.place, way.key.name().guest);
+        stats::begin(way.place, way.key.name().guest);
         Some(Box::new(Self {
             outlet: StreamSender::new(way),
             primary,
@@ -203,8 +203,8 @@ impl Protector {
             let nanoseconds = GIGABIT.0 * (bytes as u64 + GIGABIT.1 * chunks as u64);
             self.passed_at = self.passed_at.max(began) + ticks(nanoseconds.div_ceil(1000));
         }
-        if let Some(left) = self.primary.first_left() {
-            tally::note_first(self.way().place, left);
+        if let Some(left) = self.primary.initial_copy_left() {
+            stats::note_first(self.way().place, left);
         }
         chunks > 0
     }
@@ -281,12 +281,12 @@ impl Protector {
 
     fn note_safe(&mut self, host: &impl Host, slot: &Slot, checkpoint: Underway) {
         if let Some(number) = checkpoint.number {
-            traffic::clear(host, slot, number, self.primary.said());
+            traffic::clear(host, slot, number, self.primary.console_position());
         }
         if let Some(since) = checkpoint.wanted_at {
             (self.sums.delayed, self.sums.delay) = (1, timer::now().saturating_sub(since));
         }
-        tally::count(
+        stats::count(
             slot.guest.id,
             &core::mem::take(&mut self.sums),
             checkpoint.stopped_at,
@@ -307,7 +307,7 @@ impl Protector {
         0
     }
 
-    /// The guest has no backup any more, or `is_gone`.
+    /// The guest has no standby any more, or `is_gone`.
     #[cold]
     fn end(&mut self, host: &impl Host, slot: &Slot, is_gone: bool) -> Poll {
         self.unpause(host, slot);
@@ -321,7 +321,7 @@ impl Protector {
         if !self.primary.end(slot) {
             return Poll::Busy;
         }
-        tally::end(slot.guest.id);
+        stats::end(slot.guest.id);
         guests::end_copy(slot.guest.id);
         Poll::Over
     }

@@ -122,7 +122,7 @@ pub fn send(place: usize, from: PortId, frame: &Frame, view: &View<'_, impl Host
 
 /// A byte for the console, of a guest whose gate has not cleared it.
 #[cold]
-pub fn say(place: usize, byte: u8) {
+pub fn hold_console_byte(place: usize, byte: u8) {
     let _outbound = TRAFFIC[place].outbound.lock();
     console::withhold(place, byte);
     match guests::gate(place).clear() {
@@ -169,7 +169,7 @@ pub(super) fn deliver(place: usize) {
 /// A checkpoint is safe, by which the guest had `said` so many bytes: what waited for it leaves, frames as they [flow].
 pub(super) fn clear(host: &impl Host, slot: &Slot, checkpoint: u64, said: u64) {
     let gate = guests::gate(slot.guest.id);
-    gate.note_safe(checkpoint);
+    gate.note_acknowledged(checkpoint);
     if let Some(cleared) = gate.clear_before(checkpoint) {
         console::show(slot.guest.id, said, &cleared);
     }
@@ -258,7 +258,7 @@ fn resume_cards(host: &impl Host, slot: &Slot) {
     (0..slot.guest.slots()).for_each(|card| slot.guest.resume_transmit(host, card.into()));
 }
 
-/// The guest has no backup any more: all that waits goes on, by a step. Whether nothing does any more.
+/// The guest has no standby any more: all that waits goes on, by a step. Whether nothing does any more.
 pub(super) fn release(host: &impl Host, slot: &Slot) -> bool {
     let place = slot.guest.id;
     let (traffic, gate) = (&TRAFFIC[place], guests::gate(place));
@@ -276,7 +276,7 @@ pub(super) fn release(host: &impl Host, slot: &Slot) -> bool {
     if let Some(cleared) = gate.clear_before(gate.awaited()).filter(|_| is_through) {
         // Under the lock, so that nothing overtakes.
         console::show(place, u64::MAX, &cleared);
-        gate.wait_no_more();
+        gate.stop_holding();
     }
     drop(outbound);
     resume_cards(host, slot);

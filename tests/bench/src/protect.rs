@@ -1,7 +1,7 @@
 //! What it costs a guest to be protected.
 //!
-//! A board of one core keeps the backup in another of its places, and has the stream take as long as on a gigabit line. So that one core does the work of both ends, and
-//! of the client, which is a neighbour. The board tells what checkpoints took, and what of that was the backup's. Pauses after kills are by the clock of a lab.
+//! A board of one core keeps the standby in another of its places, and has the stream take as long as on a gigabit line. So that one core does the work of both ends, and
+//! of the client, which is a neighbour. The board tells what checkpoints took, and what of that was the standby's. Pauses after kills are by the clock of a lab.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ pub fn counted() -> Measured {
             ("page_instructions", busy.owner_us() * 1e3 / busy.pages),
             (
                 "backup_page_instructions",
-                busy.backup_us * 1e3 / busy.pages,
+                busy.standby_us * 1e3 / busy.pages,
             ),
             (
                 "quiet_cpu",
@@ -82,7 +82,7 @@ struct Spent {
     checkpoints: f64,
     pages: f64,
     still_us: f64,
-    backup_us: f64,
+    standby_us: f64,
     el2_us: f64,
 }
 
@@ -92,13 +92,13 @@ impl Spent {
         let before = Self::so_far(board);
         body(board);
         let after = Self::so_far(board);
-        let [checkpoints, pages, bytes, still_us, backup_us, el2_us] =
+        let [checkpoints, pages, bytes, still_us, standby_us, el2_us] =
             std::array::from_fn(|at| after[at] - before[at]);
         let it = Self {
             checkpoints,
             pages,
             still_us,
-            backup_us,
+            standby_us,
             el2_us,
         };
         eprintln!("{name}: {it:.0?}, {bytes} bytes");
@@ -115,9 +115,9 @@ impl Spent {
         [a, b, c, d, e, el2_us]
     }
 
-    /// All that EL2 has done but for the backup's end.
+    /// All that EL2 has done but for the standby's end.
     fn owner_us(&self) -> f64 {
-        self.el2_us - self.backup_us
+        self.el2_us - self.standby_us
     }
 }
 

@@ -9,7 +9,7 @@ use cluster_proto::state::types::{Outcome, Protection, RequestId};
 use cluster_proto::wire::auth::{Authenticator, IncarnationKey, TAG};
 use cluster_proto::wire::frame::Recipient;
 
-use crate::protection::{Gate, Standby};
+use crate::protection::{Gate, StandbyCopy};
 use crate::services::announcers::Address;
 
 /// Boards of a simulated cluster at most.
@@ -254,7 +254,7 @@ pub struct Running {
     pub stopped: bool,
     /// The guest's state: how often it has had effects since it was started from its images.
     pub count: u64,
-    /// Where its output waits, while it has a backup.
+    /// Where its output waits, while it has a standby.
     pub gate: Option<Gate>,
 }
 
@@ -310,8 +310,8 @@ pub struct Machine {
     pub copies: [Option<Running>; GUESTS],
     /// Copies that moves have brought.
     pub arrived: [Option<Arrived>; GUESTS],
-    /// Copies that it keeps as the backup of others' guests.
-    pub standbys: [Option<Standby>; GUESTS],
+    /// Copies that it keeps as the standby of others' guests.
+    pub standbys: [Option<StandbyCopy>; GUESTS],
     /// Guests that a tool is to bring from a file, and in which epoch.
     pub awaited: [Option<Epoch>; GUESTS],
     /// Whether it is a witness.

@@ -73,7 +73,7 @@ pub struct Oracle {
     pub votes: Votes,
     /// What it knows of guests that move.
     pub moves: HandOvers,
-    /// What it knows of guests with a backup.
+    /// What it knows of guests with a standby.
     pub outputs: Outputs,
     /// Who announces each service address.
     pub announcers: Announcers,

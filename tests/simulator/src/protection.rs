@@ -1,18 +1,18 @@
-//! What must hold of guests with a backup: no output that left is undone, a checkpoint is whole or not there, and a ready backup is used.
+//! What must hold of guests with a standby: no output that left is undone, a checkpoint is whole or not there, and a ready standby is used.
 //!
 //! A guest's state is a count ([`crate::handover`]), and its output tells how far that has come.
 
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Index, MigrationId, Tenure};
-use cluster_proto::placement::choose_backup;
-use cluster_proto::state::types::{Backup, Command, Origin, Phase, Protection};
+use cluster_proto::placement::choose_standby;
+use cluster_proto::state::types::{Command, Origin, Phase, Protection, Standby};
 
 use crate::handover::EFFECTS;
 use crate::machine::{GUESTS, Machine, SimNode};
 use crate::oracle::{Violation, effective, violation};
 
-/// Where a guest's output waits for its backup.
+/// Where a guest's output waits for its standby.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gate {
     /// By which order.
@@ -21,13 +21,13 @@ pub struct Gate {
     pub cleared: Option<u64>,
     /// How many checkpoints were acknowledged.
     pub safe: u32,
-    /// Whether the backup was given up.
+    /// Whether the standby was given up.
     pub is_given_up: bool,
 }
 
-/// A backup's copy of a guest. Memory has two halves, each of which shows the state in which it was copied.
+/// A standby's copy of a guest. Memory has two halves, each of which shows the state in which it was copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standby {
+pub struct StandbyCopy {
     /// In which history.
     pub era: Era,
     /// In which epoch.
@@ -42,7 +42,7 @@ pub struct Standby {
     pub memory: [Option<u64>; 2],
 }
 
-impl Standby {
+impl StandbyCopy {
     /// Applies what is staged, if that is a whole checkpoint.
     pub fn apply(&mut self) {
         if self.staged.iter().all(Option::is_some) {
@@ -51,19 +51,19 @@ impl Standby {
     }
 }
 
-/// A backup that is agreed to be ready, and the owner whose fence it waits for.
+/// A standby that is agreed to be ready, and the owner whose fence it waits for.
 #[derive(Clone, Copy, Debug)]
 struct Ready {
-    backup: Backup,
+    standby: Standby,
     owner: (BoardId, Tenure),
 }
 
-/// What the oracle knows of guests' output and their backups.
+/// What the oracle knows of guests' output and their standbys.
 #[derive(Debug, Default)]
 pub struct Outputs {
     /// For each beginning of a guest, the newest state of which output has left.
     heard: BTreeMap<u64, u64>,
-    /// The newest cluster state that any board has had, and its ready backups.
+    /// The newest cluster state that any board has had, and its ready standbys.
     newest: (Era, Index),
     ready: [Option<Ready>; GUESTS],
 }
@@ -99,7 +99,9 @@ impl Outputs {
                 *heard = left.max(*heard);
             }
             // A fence may come at any moment.
-            if let Some(Ready { backup, .. }) = self.ready[guest]
+            if let Some(Ready {
+                standby: backup, ..
+            }) = self.ready[guest]
                 && let Some(mut standby) = machines[backup.board.at()].standbys[guest]
                 && (standby.era, standby.id) == (era, backup.id)
             {
@@ -111,7 +113,7 @@ impl Outputs {
     }
 
     /// A guest may go on only from one whole checkpoint, which has all that was heard of it.
-    pub(crate) fn may_go_on(&self, guest: usize, standby: &Standby) -> Result<(), Violation> {
+    pub(crate) fn may_go_on(&self, guest: usize, standby: &StandbyCopy) -> Result<(), Violation> {
         let [first, second] = standby.memory;
         let Some(state) = first.filter(|_| first == second) else {
             return violation(
@@ -129,7 +131,7 @@ impl Outputs {
         Ok(())
     }
 
-    /// A node has a newer cluster state than any had. Where the owner's fence is the only news, a ready backup has the guest now.
+    /// A node has a newer cluster state than any had. Where the owner's fence is the only news, a ready standby has the guest now.
     fn follow(&mut self, node: &SimNode) -> Result<(), Violation> {
         let state = node.cluster_state();
         let (era, before) = std::mem::replace(&mut self.newest, (node.era(), state.index));
@@ -145,22 +147,22 @@ impl Outputs {
         };
         for (id, ready) in (0..).map(GuestId).zip(&mut self.ready) {
             let guest = state.guest(id);
-            if let Some(Ready { backup, .. }) = ready.filter(is_only_fenced) {
+            if let Some(Ready { standby, .. }) = ready.filter(is_only_fenced) {
                 let goes_on = (
                     Phase::Starting,
-                    backup.board,
-                    &Origin::Arrived { id: backup.id },
+                    standby.board,
+                    &Origin::Arrived { id: standby.id },
                 );
                 if guest.map(|it| (it.phase, it.owner, &it.origin)) != Some(goes_on) {
                     return violation(
                         "takeover",
-                        format!("guest {id} does not go on at {backup:?}"),
+                        format!("guest {id} does not go on at {standby:?}"),
                     );
                 }
             }
-            let backup = state.protection_state(id).backup.filter(|it| it.ready);
-            *ready = backup.zip(guest).map(|(backup, it)| Ready {
-                backup,
+            let standby = state.protection_state(id).backup.filter(|it| it.ready);
+            *ready = standby.zip(guest).map(|(standby, it)| Ready {
+                standby,
                 owner: (it.owner, it.tenure),
             });
         }
@@ -168,7 +170,7 @@ impl Outputs {
     }
 }
 
-/// What is amiss with backups in a cluster whose guests are all in their places, if anything is.
+/// What is amiss with standbys in a cluster whose guests are all in their places, if anything is.
 pub(crate) fn unprotected(machines: &[Machine], leader: usize) -> Option<String> {
     let state = machines[leader].node.cluster_state();
     state.guests().find_map(|(id, _, guest)| {
@@ -177,19 +179,19 @@ pub(crate) fn unprotected(machines: &[Machine], leader: usize) -> Option<String>
             .iter()
             .filter_map(|it| Some((it.node.board(), it.standbys[id.at()]?.id)));
         let wants_one = state.is_protected(id) && guest.phase == Phase::Running;
-        let has_room = wants_one && choose_backup(state, id, BoardSet(0)).is_some();
-        let backup = state.protection_state(id).backup;
-        let is_well = match backup {
+        let has_room = wants_one && choose_standby(state, id, BoardSet(0)).is_some();
+        let standby = state.protection_state(id).backup;
+        let is_well = match standby {
             None => !has_room && gates.next().is_none(),
-            Some(backup) => {
+            Some(standby) => {
                 let is_to_leave =
-                    has_room && state.board(backup.board).is_some_and(|it| it.drained);
-                backup.ready
+                    has_room && state.board(standby.board).is_some_and(|it| it.drained);
+                standby.ready
                     && !is_to_leave
-                    && gates.any(|it| it.id == backup.id && !it.is_given_up)
+                    && gates.any(|it| it.id == standby.id && !it.is_given_up)
             }
         };
-        let is_kept = kept.eq(backup.map(|it| (it.board, it.id)));
+        let is_kept = kept.eq(standby.map(|it| (it.board, it.id)));
         (!is_well || !is_kept).then(|| {
             format!(
                 "guest {id} is not protected as it should be: {:?}",

@@ -1,7 +1,7 @@
-//! Guests with a backup: losses and orders at each step, and among all other faults.
+//! Guests with a standby: losses and orders at each step, and among all other faults.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::types::{Backup, Guest, Operation, Protection};
+use cluster_proto::state::types::{Guest, Operation, Protection, Standby};
 use cluster_proto::timing::Timing;
 use simulator::campaign::{design, heal, run, until_whole};
 use simulator::dice::Dice;
@@ -51,7 +51,7 @@ pub fn guest(world: &World) -> &Guest {
         .expect("nobody deletes it")
 }
 
-fn backup(world: &World) -> Option<Backup> {
+fn standby(world: &World) -> Option<Standby> {
     world.machines[leading(world)]
         .node
         .cluster_state()
@@ -95,16 +95,16 @@ pub fn drain(board: usize, on: bool) -> Operation {
     }
 }
 
-/// Protects the guest; returns its owner and its backup.
+/// Protects the guest; returns its owner and its standby.
 pub fn backed(world: &mut World) -> Held<(usize, usize)> {
     settle(world, protect(Protection::Memory))?;
     Ok((
         guest(world).owner.at(),
-        backup(world).expect("room").board.at(),
+        standby(world).expect("room").board.at(),
     ))
 }
 
-/// Five boards, whose guest has just been given a backup. With odd seeds its owner does not lead.
+/// Five boards, whose guest has just been given a standby. With odd seeds its owner does not lead.
 fn named(seed: u64) -> Held<(World, usize, usize)> {
     let mut world = cluster(seed, 5, |_| {})?;
     let to = (leading(&world) + seed as usize % 2) % 5;
@@ -112,7 +112,7 @@ fn named(seed: u64) -> Held<(World, usize, usize)> {
     order(&mut world, protect(Protection::Memory))?;
     let end = world.now + SECOND;
     loop {
-        if let Some(backup) = backup(&world) {
+        if let Some(backup) = standby(&world) {
             return Ok((world, to, backup.board.at()));
         }
         assert!(world.now < end, "no backup is named");
@@ -149,7 +149,7 @@ fn progress(world: &World) -> impl PartialEq + use<> {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Who {
     Owner,
-    Backup,
+    Standby,
     Leader,
 }
 
@@ -177,7 +177,7 @@ pub fn strike(
 ) -> Held<usize> {
     let board = match who {
         Who::Owner => owner,
-        Who::Backup => kept,
+        Who::Standby => kept,
         Who::Leader => leader(world).unwrap_or(owner),
     };
     match loss {
@@ -196,7 +196,7 @@ pub fn strike(
 #[test]
 fn a_loss_at_any_step_of_the_first_checkpoints_undoes_nothing() {
     let steps = |seed| steps(named(seed).expect("no trouble").0, SECOND / 4, progress);
-    let troubles = troubles(&[Who::Owner, Who::Backup, Who::Leader]);
+    let troubles = troubles(&[Who::Owner, Who::Standby, Who::Leader]);
     everywhere(
         1..campaign(3, 13),
         &troubles,
@@ -205,7 +205,7 @@ fn a_loss_at_any_step_of_the_first_checkpoints_undoes_nothing() {
             let (mut world, owner, kept) = named(seed)?;
             (0..place).try_for_each(|_| world.next_event())?;
             let (was_ready, started) =
-                (backup(&world).is_some_and(|it| it.ready), world.started[0]);
+                (standby(&world).is_some_and(|it| it.ready), world.started[0]);
             let struck = strike(&mut world, (owner, kept), trouble)?;
             let case = format!("seed {seed}, event {place}: {trouble:?}");
             if struck != owner {
@@ -214,7 +214,7 @@ fn a_loss_at_any_step_of_the_first_checkpoints_undoes_nothing() {
                 assert!(went_on(&world) && world.started[0].1 == kept, "{case}");
             }
             heal(&mut world)?;
-            assert!(backup(&world).is_some_and(|it| it.ready), "{case}");
+            assert!(standby(&world).is_some_and(|it| it.ready), "{case}");
             Ok(())
         },
     );
@@ -229,7 +229,7 @@ fn a_second_loss_at_any_step_of_a_takeover_undoes_nothing() {
         Ok((world, owner, kept))
     };
     let steps = |seed| steps(lost(seed).expect("no trouble").0, SECOND / 2, progress);
-    let troubles = troubles(&[Who::Backup, Who::Leader]);
+    let troubles = troubles(&[Who::Standby, Who::Leader]);
     everywhere(
         1..campaign(3, 13),
         &troubles,
@@ -252,16 +252,16 @@ fn a_second_loss_at_any_step_of_a_takeover_undoes_nothing() {
 fn a_drained_backup_stays_until_another_board_can_take_its_place() -> Held {
     let mut world = cluster(1, 3, |_| {})?;
     let (owner, kept) = backed(&mut world)?;
-    let (third, before) = (3 - owner - kept, backup(&world));
+    let (third, before) = (3 - owner - kept, standby(&world));
     settle(&mut world, drain(third, true))?;
     settle(&mut world, drain(kept, true))?;
-    assert_eq!(backup(&world), before);
+    assert_eq!(standby(&world), before);
     settle(&mut world, drain(third, false))?;
-    assert_eq!(backup(&world).map(|it| it.board.at()), Some(third));
+    assert_eq!(standby(&world).map(|it| it.board.at()), Some(third));
     Ok(())
 }
 
-/// The next backup is named while the owner may have asked for the hand-over, which begins another epoch.
+/// The next standby is named while the owner may have asked for the hand-over, which begins another epoch.
 #[test]
 fn a_move_that_is_cancelled_at_any_step_leaves_a_backup_that_works() {
     let moving = |seed| -> Held<World> {

@@ -55,7 +55,7 @@ fn race(prepare: impl Fn(&mut World), asks: impl Fn(&mut World, usize) -> Held) 
 }
 
 fn gives_up(world: &mut World, owner: usize) -> Held {
-    world.give_backup_up(owner, GUEST, Reason::DestinationLost);
+    world.give_standby_up(owner, GUEST, Reason::DestinationLost);
     Ok(())
 }
 
@@ -93,7 +93,7 @@ fn an_owner_without_a_lease_does_not_give_its_backup_up() -> Held {
     Ok(())
 }
 
-/// Two boards are lost at once. The other guest, which is to stay apart, has nowhere to go but to the backup.
+/// Two boards are lost at once. The other guest, which is to stay apart, has nowhere to go but to the standby.
 #[test]
 fn the_first_of_two_fences_takes_no_backup_that_the_second_needs() -> Held {
     for seed in 0..20 {

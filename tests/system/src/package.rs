@@ -149,7 +149,7 @@ impl Guest {
         self.key("virtio_console = true")
     }
 
-    /// With a backup of that kind.
+    /// With a standby of that kind.
     pub fn protected(self, kind: &str) -> Self {
         self.key(&format!("protect = {kind:?}"))
     }

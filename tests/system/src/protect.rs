@@ -17,12 +17,12 @@ const VALUE_BYTES: usize = 1000;
 pub(crate) const WRONG: [&str; 4] = ["FAIL", "I/O error", "Kernel panic", "EXT4-fs error"];
 
 impl Cluster {
-    /// Waits until a guest has a backup that is ready; that board.
+    /// Waits until a guest has a standby that is ready; that board.
     ///
     /// # Panics
     /// If that takes too long.
     #[track_caller]
-    pub fn backup(&self, guest: &str) -> &'static str {
+    pub fn standby(&self, guest: &str) -> &'static str {
         let mut said = String::new();
         let is_ready = self.until(WHOLE, || {
             said = self.good(&["protect", guest, "--json"]);
@@ -33,7 +33,7 @@ impl Cluster {
         BOARDS.into_iter().find(is_named).expect("a board")
     }
 
-    /// Kills the board of a guest as soon as it has a backup, where it has to go on. The board comes back.
+    /// Kills the board of a guest as soon as it has a standby, where it has to go on. The board comes back.
     ///
     /// # Panics
     /// If the guest runs elsewhere then, or nowhere.
@@ -48,7 +48,7 @@ impl Cluster {
     /// As [`fails_over`](Self::fails_over).
     #[track_caller]
     pub fn fails_over_by(&self, guest: &str, kill: impl FnOnce(&str)) {
-        let (backup, owner) = (self.backup(guest), self.owner(guest));
+        let (standby, owner) = (self.standby(guest), self.owner(guest));
         kill(owner);
         self.good(&[
             "drill",
@@ -59,7 +59,7 @@ impl Cluster {
             "--not-owner",
             owner,
         ]);
-        assert_eq!(self.owner(guest), backup);
+        assert_eq!(self.owner(guest), standby);
         self.good(&["lab", "restart", owner]);
         self.settles(guest);
     }

@@ -357,7 +357,7 @@ fn what_postgresql_has_committed_outlives_its_boards() {
     );
 }
 
-/// One session lasts through all kills. Then the backup is lost with the owner, and the guest boots from what its lives have written.
+/// One session lasts through all kills. Then the standby is lost with the owner, and the guest boots from what its lives have written.
 #[test]
 fn the_clients_of_a_protected_postgresql_notice_a_pause_and_no_more() {
     let name = "postgres_protected";
@@ -374,7 +374,7 @@ fn the_clients_of_a_protected_postgresql_notice_a_pause_and_no_more() {
     });
     client.finds_all(&mut session);
     cluster.has_booted(GUEST, 1);
-    cluster.backup(GUEST);
+    cluster.standby(GUEST);
     scene.outlives(Loss::All(BOARDS));
     let events = scene.cluster.good(&["events"]);
     assert!(events.contains("has lost its memory"), "{events}");

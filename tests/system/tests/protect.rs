@@ -54,12 +54,12 @@ fn a_guest_goes_on_from_its_snapshot_of_seconds_ago() {
     /// Ticks between two snapshots, and a few while one is on its way.
     const LOST: u64 = 25;
     let cluster = counter("protect_snapshot", "snapshot", "3");
-    let (owner, backup) = (cluster.owner("count"), cluster.backup("count"));
+    let (owner, standby) = (cluster.owner("count"), cluster.standby("count"));
     cluster.said(owner, "COUNT 60");
     cluster.fails_over("count");
     let last = cluster.numbers(owner, "COUNT ").pop().expect("ticks");
-    cluster.said(backup, &format!("COUNT {}", last + 5));
-    let first = cluster.numbers(backup, "COUNT ")[0];
+    cluster.said(standby, &format!("COUNT {}", last + 5));
+    let first = cluster.numbers(standby, "COUNT ")[0];
     assert!(first + LOST >= last, "from {last} back to {first}");
     cluster.has_booted("count", 1);
 }
@@ -101,7 +101,7 @@ fn a_protected_guest_is_moved_scaled_saved_and_drained() {
         &|| good(&["scale", "web", "--weight", "200", "--cpu-cap", "90"]),
         &|| good(&["guest", "save", "web", "--to", "web.hearth", "--force"]),
         &|| drains(cluster.owner("web")),
-        &|| drains(cluster.backup("web")),
+        &|| drains(cluster.standby("web")),
         &|| {
             good(&["protect", "web", "--off"]);
             good(&["protect", "web", "--on"]);
@@ -110,7 +110,7 @@ fn a_protected_guest_is_moved_scaled_saved_and_drained() {
     let acts: Vec<_> = some(&acts, 2).collect();
     let round = |round| redis_round(&mut client, round);
     cluster.under(round, WHOLE, acts.len() + 1, |time| {
-        cluster.backup("web");
+        cluster.standby("web");
         match acts.get(time) {
             Some(act) => act(),
             None => cluster.fails_over("web"),
@@ -130,7 +130,7 @@ fn a_guest_writes_faster_than_its_line_takes() {
         "dirty",
         &["--smp=1", "--memory=512"],
     );
-    let backup = cluster.backup("dirty");
+    let standby = cluster.standby("dirty");
     let why = || cluster.good(&["why", "dirty"]);
     assert!(
         cluster.until(WHOLE, || why().contains("too fast")),
@@ -138,7 +138,7 @@ fn a_guest_writes_faster_than_its_line_takes() {
         why()
     );
     cluster.fails_over("dirty");
-    cluster.said(backup, "DIRTY pages=");
+    cluster.said(standby, "DIRTY pages=");
     cluster.has_booted("dirty", 1);
 }
 

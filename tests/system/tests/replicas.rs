@@ -449,13 +449,13 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
     writes("old");
 
     let [owner, _] = first_two(&cluster);
-    let (card, backup) = (
+    let (card, standby) = (
         cluster.folder().join(format!("{owner}.img")),
         cluster.folder().join("card.bak"),
     );
     restarts(&|| {
         all("kill");
-        fs::copy(&card, &backup).expect("it is copied");
+        fs::copy(&card, &standby).expect("it is copied");
         cluster.damages(owner, BLOCK);
         all("restart");
     });
@@ -466,7 +466,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
 
     restarts(&|| {
         all("kill");
-        fs::copy(&backup, &card).expect("it is put back");
+        fs::copy(&standby, &card).expect("it is put back");
         all("restart");
     });
     cluster.is_in_step();

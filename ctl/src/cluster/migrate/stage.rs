@@ -102,7 +102,7 @@ impl Watched {
         }
         if epoch == self.next() {
             match (&guest.origin, guest.phase) {
-                // The move was given up, and a backup has taken over since.
+                // The move was given up, and a standby has taken over since.
                 (Origin::Arrived { id: by }, _) if *by != id => {}
                 (Origin::Arrived { .. }, Phase::Starting) => return Stage::Handed,
                 (Origin::Arrived { .. }, Phase::Running) => return Stage::Moved,

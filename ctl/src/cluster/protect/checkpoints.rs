@@ -37,7 +37,7 @@ pub struct Rates {
     pub delay_ms: f64,
     /// What they take of one core of the guest's board.
     pub cpu_percent: f64,
-    /// What goes to the backup.
+    /// What goes to the standby.
     pub bytes_per_second: f64,
     /// Pages that the guest writes, each once for a checkpoint.
     pub pages_per_second: f64,
@@ -47,7 +47,7 @@ pub struct Rates {
     pub throttled_percent: f64,
 }
 
-/// What is measured of guests that have a backup: by the boards that answer, or by `only` one.
+/// What is measured of guests that have a standby: by the boards that answer, or by `only` one.
 ///
 /// # Errors
 /// The way there is broken.
@@ -56,8 +56,8 @@ pub fn ask(
     look: &Look,
     only: Option<BoardId>,
 ) -> Result<Vec<(GuestId, Measured)>, Failure> {
-    let has_backup = |id| look.ledger.protection_state(id).backup.is_some();
-    if !look.ledger.guests().any(|it| has_backup(it.0)) {
+    let has_standby = |id| look.ledger.protection_state(id).backup.is_some();
+    if !look.ledger.guests().any(|it| has_standby(it.0)) {
         return Ok(Vec::new());
     }
     ask_owners(
@@ -70,7 +70,7 @@ pub fn ask(
                 return None;
             };
             let guests: BoardCheckpoints = whole(guests).ok()?;
-            let backed = guests.iter().filter(|it| has_backup(it.guest));
+            let backed = guests.iter().filter(|it| has_standby(it.guest));
             Some(backed.map(|it| (it.guest, Measured::of(it))).collect())
         },
     )
@@ -101,7 +101,7 @@ impl Measured {
 }
 
 impl Rates {
-    /// Whether the guest writes more than the line to its backup carries in good time.
+    /// Whether the guest writes more than the line to its standby carries in good time.
     pub fn is_too_fast(&self) -> bool {
         self.throttled_percent >= THROTTLED_PERCENT || self.delay_ms >= LONG_DELAY_MS
     }

@@ -1,17 +1,17 @@
-//! Why a guest that is to be protected has no backup that is ready, and what to do.
+//! Why a guest that is to be protected has no standby that is ready, and what to do.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::limits::BOARD_STANDBYS;
-use cluster_proto::placement::{Choice, Verdict, choose, choose_backup, verdict_live};
+use cluster_proto::placement::{Choice, Verdict, choose, choose_standby, verdict_live};
 use cluster_proto::state::types::{Phase, Protection, Reason};
 
 use crate::cluster::session::Look;
 use crate::cluster::words;
 
-/// Nobody waits for another one when so many backups were given up.
+/// Nobody waits for another one when so many standbys were given up.
 const MAX_LAPSES: u8 = 3;
 
-/// What a guest's backup waits for.
+/// What a guest's standby waits for.
 enum Lack {
     FirstCopy(BoardId),
     /// Why the guest's volumes allow none, and what to do.
@@ -28,21 +28,21 @@ enum Lack {
 
 fn lack(look: &Look, id: GuestId) -> Option<Lack> {
     let state = &look.ledger;
-    let (guest, shelter) = (state.guest(id)?, state.protection_state(id));
+    let (guest, protection) = (state.guest(id)?, state.protection_state(id));
     let neighbours = state.owned_by(guest.owner);
     let backed = neighbours
         .filter(|it| state.protection_state(it.0).backup.is_some())
         .count();
-    Some(match shelter.backup {
-        _ if shelter.wanted == Protection::None => return None,
-        Some(backup) if backup.ready => return None,
-        Some(backup) => Lack::FirstCopy(backup.board),
-        None if let Some(why) = super::against(state, id, shelter.wanted) => Lack::Volumes(why),
+    Some(match protection.backup {
+        _ if protection.wanted == Protection::None => return None,
+        Some(standby) if standby.ready => return None,
+        Some(standby) => Lack::FirstCopy(standby.board),
+        None if let Some(why) = super::against(state, id, protection.wanted) => Lack::Volumes(why),
         None if guest.phase != Phase::Running => Lack::NotRunning(guest.phase),
         None if guest.moving.is_some() => Lack::Moving,
         None if backed >= BOARD_STANDBYS => Lack::Limit(guest.owner),
         None => {
-            choose_backup(state, id, BoardSet(0)).map_or(Lack::NoBoard(guest.owner), Lack::Named)
+            choose_standby(state, id, BoardSet(0)).map_or(Lack::NoBoard(guest.owner), Lack::Named)
         }
     })
 }
@@ -80,10 +80,10 @@ pub fn troubles(look: &Look, lasting: bool) -> impl Iterator<Item = String> {
     guests.filter_map(|(id, _, it)| Some(format!("guest {}: {}", it.spec.name, trouble(look, id)?)))
 }
 
-/// The backups that are still to be made when a drained board has no guests any more.
+/// The standbys that are still to be made when a drained board has no guests any more.
 pub fn after_drain(look: &Look, board: BoardId) -> impl Iterator<Item = String> {
     let state = &look.ledger;
-    let can_leave = move |id: &GuestId| choose_backup(state, *id, BoardSet(board.bit())).is_some();
+    let can_leave = move |id: &GuestId| choose_standby(state, *id, BoardSet(board.bit())).is_some();
     let here = state
         .standbys_on(board)
         .filter(can_leave)
@@ -99,7 +99,7 @@ pub fn after_drain(look: &Look, board: BoardId) -> impl Iterator<Item = String> 
     here.chain(copied.map(|it| format!("the next backup of {}", it.2.spec.name)))
 }
 
-/// Whether there will be no backup as things are.
+/// Whether there will be no standby as things are.
 pub fn lasts(look: &Look, id: GuestId) -> bool {
     let is_renewed = |board| {
         let verdict = verdict_live(&look.ledger, id, board);
@@ -117,7 +117,7 @@ pub fn lasts(look: &Look, id: GuestId) -> bool {
     }
 }
 
-/// What keeps each board from being the backup, what became of the last one, and what to do.
+/// What keeps each board from being the standby, what became of the last one, and what to do.
 pub fn notes(look: &Look, id: GuestId) -> Vec<String> {
     let name = look.guest_name(id);
     let mut notes = match lack(look, id) {
@@ -136,9 +136,9 @@ pub fn notes(look: &Look, id: GuestId) -> Vec<String> {
         }
         Some(_) => Vec::new(),
     };
-    let shelter = look.ledger.protection_state(id);
-    if shelter.lapse != Reason::None {
-        let why = words::lapse(shelter.lapse);
+    let protection = look.ledger.protection_state(id);
+    if protection.lapse != Reason::None {
+        let why = words::lapse(protection.lapse);
         notes.push(format!("its last backup was given up: {why}"));
     }
     notes
@@ -156,7 +156,7 @@ fn has_replica(look: &Look, id: GuestId, board: BoardId) -> bool {
         .is_some_and(|it| it.boards.has(board))
 }
 
-/// Why a board cannot be the guest's backup.
+/// Why a board cannot be the guest's standby.
 fn obstacle(look: &Look, id: GuestId, board: BoardId) -> String {
     let name = look.board_name(board);
     match verdict_live(&look.ledger, id, board) {

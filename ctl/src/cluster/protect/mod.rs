@@ -1,6 +1,6 @@
-//! `hearth protect`: a guest goes on at its backup when its board is lost.
+//! `hearth protect`: a guest goes on at its standby when its board is lost.
 //!
-//! [`standing`] is how a protected guest is, [`checkpoints`] what its board measures, and [`lack`] why it has no backup.
+//! [`standing`] is how a protected guest is, [`checkpoints`] what its board measures, and [`lack`] why it has no standby.
 
 pub mod checkpoints;
 pub mod lack;
@@ -37,7 +37,7 @@ Write `protect = \"memory\"` or `\"snapshot\"` under its [[guest]] in cluster.to
 pub struct Arguments {
     /// The guest.
     guest: String,
-    /// Protect its memory: it loses nothing, and its connections go on. Its answers wait for the backup.
+    /// Protect its memory: it loses nothing, and its connections go on. Its answers wait for the standby.
     #[arg(long, group = "kind")]
     on: bool,
     /// Copy it every few seconds: it loses those, and nothing waits. For guests without volumes.
@@ -46,7 +46,7 @@ pub struct Arguments {
     /// Do not protect it: it boots anew when its board is lost.
     #[arg(long, group = "kind")]
     off: bool,
-    /// Do not wait until the backup is ready.
+    /// Do not wait until the standby is ready.
     #[arg(long, requires = "kind")]
     no_wait: bool,
     /// Wait no longer than so many seconds; then the exit code is 1.
@@ -82,7 +82,7 @@ impl fmt::Display for Told {
 /// Changes a guest's protection, or tells of it.
 ///
 /// # Errors
-/// It is refused, nobody answers, or the backup that was waited for is not ready.
+/// It is refused, nobody answers, or the standby that was waited for is not ready.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let wanted = match arguments {
         Arguments { on: true, .. } => Protection::Memory,
@@ -140,20 +140,20 @@ fn change(
             .ledger
             .guest(guest)
             .ok_or_else(|| look.no_guest(name))?;
-        let shelter = look.ledger.protection_state(guest);
+        let protection = look.ledger.protection_state(guest);
         let mut told = tell(session, &look, guest)?;
         let needs_none = wanted == Protection::None || known.wanted == Wanted::Stopped;
         if arguments.no_wait || needs_none {
             return Ok(told.into());
         }
-        let is_ready = told.protection.ready && shelter.wanted == wanted;
+        let is_ready = told.protection.ready && protection.wanted == wanted;
         told.done.complete = Some(is_ready);
         if is_ready {
             return Ok(told.into());
         }
         line.show(|| format!("{name}: {}", told.protection.progress()));
         // Only the leader is sure to know of this order, and so of a later one.
-        let is_overruled = shelter.wanted != wanted && look.leader == Some(look.source);
+        let is_overruled = protection.wanted != wanted && look.leader == Some(look.source);
         let is_stuck = is_overruled || lack::lasts(&look, guest);
         if is_stuck || begun.elapsed() > timeout || interrupt.wait(AGAIN) {
             told.notes.extend(

@@ -35,17 +35,17 @@ pub struct Standing {
 impl Standing {
     /// As far as the cluster state knows.
     pub fn of(look: &Look, id: GuestId) -> Self {
-        let shelter = look.ledger.protection_state(id);
+        let protection = look.ledger.protection_state(id);
         let owner = look
             .ledger
             .guest(id)
             .and_then(|it| look.ledger.board(it.owner));
         Self {
             is_disarmed: look.ledger.disarmed || owner.is_some_and(|it| it.disarmed),
-            wanted: shelter.wanted,
-            kind: protect::name(shelter.wanted),
-            backup: shelter.backup.map(|it| look.board_name(it.board)),
-            ready: shelter.backup.is_some_and(|it| it.ready),
+            wanted: protection.wanted,
+            kind: protect::name(protection.wanted),
+            backup: protection.backup.map(|it| look.board_name(it.board)),
+            ready: protection.backup.is_some_and(|it| it.ready),
             lacks: lack::why(look, id),
             measured: Measured::default(),
         }
@@ -70,17 +70,19 @@ impl Standing {
         self.wanted != Protection::None
     }
 
-    /// What becomes of the guest if its board is lost, where its backup is ready.
+    /// What becomes of the guest if its board is lost, where its standby is ready.
     pub fn outlook(&self) -> Option<String> {
-        let backup = self.backup.as_ref().filter(|_| self.ready)?;
+        let standby = self.backup.as_ref().filter(|_| self.ready)?;
         Some(match self.wanted {
-            _ if self.is_disarmed => format!("it goes on at {backup} only after `hearth arm`"),
-            Protection::Snapshot => format!("it goes on at {backup} as it was some seconds before"),
-            _ => format!("it goes on at {backup} with its memory and its connections"),
+            _ if self.is_disarmed => format!("it goes on at {standby} only after `hearth arm`"),
+            Protection::Snapshot => {
+                format!("it goes on at {standby} as it was some seconds before")
+            }
+            _ => format!("it goes on at {standby} with its memory and its connections"),
         })
     }
 
-    /// How far its backup is, in a few words.
+    /// How far its standby is, in a few words.
     pub fn progress(&self) -> String {
         match (&self.backup, self.measured.first_copy_left_bytes) {
             _ if self.ready => "ready".into(),

@@ -83,7 +83,7 @@ impl Look {
             .is_some_and(|it| it.status.speaks >= version)
     }
 
-    /// Whether a guest came to its board by going on from its backup there, as far as the cluster state remembers.
+    /// Whether a guest came to its board by going on from its standby there, as far as the cluster state remembers.
     pub fn has_survived(&self, guest: GuestId) -> bool {
         let survived = (EventKind::Continued, Some(guest), self.ledger.epoch(guest));
         let mut events = self.ledger.events.iter();

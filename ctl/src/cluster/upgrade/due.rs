@@ -140,10 +140,10 @@ pub fn stuck(mut look: Look, boards: &[Due]) -> Option<String> {
         .find_map(|due| without_place(&look, due.board))
 }
 
-/// What is wrong with the cluster, but for what an upgrade mends, and for backups that cannot be had.
+/// What is wrong with the cluster, but for what an upgrade mends, and for standbys that cannot be had.
 pub fn troubles(cluster: &str, look: &Look) -> Vec<String> {
     let mut mended = packed_differently(look);
-    // A board that an interrupted upgrade has left drained may be the only one that could be a backup.
+    // A board that an interrupted upgrade has left drained may be the only one that could be a standby.
     mended.extend(lack::troubles(look, true));
     let view = View::of(cluster, look);
     // A broken application must not keep boards from being upgraded. The rollout waits for those that worked.

@@ -1,4 +1,4 @@
-//! How boards keep a backup up to date: a stop, the checkpoint in two halves, and the backup's word that it has both. Each step may meet a board that is off, asleep
+//! How boards keep a standby up to date: a stop, the checkpoint in two halves, and the standby's word that it has both. Each step may meet a board that is off, asleep
 //! or cut off.
 
 use cluster_proto::ids::{BoardId, GuestId, MigrationId};
@@ -7,7 +7,7 @@ use cluster_proto::state::types::{Protection, Reason, Replica, SetChange};
 
 use super::{Happening, World};
 use crate::oracle::{Violation, violation};
-use crate::protection::{Gate, Standby};
+use crate::protection::{Gate, StandbyCopy};
 
 /// Before each stop, in microseconds.
 const GAP_MIN: u64 = 5_000;
@@ -34,21 +34,21 @@ pub enum Slip {
 enum Step {
     /// The owner takes a checkpoint.
     Stop,
-    /// That half of it reaches the backup.
+    /// That half of it reaches the standby.
     Deliver(usize),
-    /// The backup's word reaches the owner.
+    /// The standby's word reaches the owner.
     Acknowledge,
 }
 
-/// The checkpoints of one guest for one backup.
+/// The checkpoints of one guest for one standby.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stream {
     from: usize,
     life: u64,
     to: usize,
     guest: GuestId,
-    /// The copy with which the backup begins. It names the stream.
-    blank: Standby,
+    /// The copy with which the standby begins. It names the stream.
+    blank: StandbyCopy,
     /// The guest's state at the last stop.
     state: u64,
     step: Step,
@@ -82,7 +82,7 @@ impl World {
             safe: 0,
             is_given_up: false,
         });
-        let blank = Standby {
+        let blank = StandbyCopy {
             era: machine.node.era(),
             epoch: copy.epoch,
             id,
@@ -103,7 +103,7 @@ impl World {
             timeout,
         };
         match self.dice.chance(self.move_fails) {
-            true => self.give_backup_up(board, guest, Reason::DestinationRefused),
+            true => self.give_standby_up(board, guest, Reason::DestinationRefused),
             false => self.plan_step(stream, Step::Stop, 0),
         }
         Ok(())
@@ -115,8 +115,8 @@ impl World {
         }
     }
 
-    /// The driver on `board` gives a guest's backup up. Output goes on waiting.
-    pub fn give_backup_up(&mut self, board: usize, guest: GuestId, reason: Reason) {
+    /// The driver on `board` gives a guest's standby up. Output goes on waiting.
+    pub fn give_standby_up(&mut self, board: usize, guest: GuestId, reason: Reason) {
         let life = self.machines[board].life;
         if let Some(copy) = &mut self.machines[board].copies[guest.at()]
             && let Some(gate) = &mut copy.gate
@@ -166,7 +166,7 @@ impl World {
         })
     }
 
-    /// Makes a backup's copy the guest, if that order brought one. Returns the state with which it runs.
+    /// Makes a standby's copy the guest, if that order brought one. Returns the state with which it runs.
     pub(super) fn wake_standby(
         &mut self,
         board: usize,
@@ -196,7 +196,7 @@ impl World {
         Ok(Some(self.oracle.moves.begin()))
     }
 
-    /// A board drops the copies that it is no backup for any more.
+    /// A board drops the copies that it is no standby for any more.
     pub(super) fn drop_standbys(&mut self, board: usize) {
         let machine = &mut self.machines[board];
         let node = &machine.node;
@@ -227,7 +227,7 @@ impl World {
         let Stream {
             from, to, guest, ..
         } = stream;
-        let Standby {
+        let StandbyCopy {
             epoch, id, wanted, ..
         } = stream.blank;
         if let Some(at) = self.paused(from) {
@@ -256,7 +256,7 @@ impl World {
             step if !is_done && stream.tries < stream.timeout => {
                 self.plan_step(stream, step, stream.tries + 1)
             }
-            _ if !is_done => self.give_backup_up(from, guest, Reason::DestinationLost),
+            _ if !is_done => self.give_standby_up(from, guest, Reason::DestinationLost),
             Step::Stop => {
                 stream.state = copy.count;
                 if wanted == Protection::Memory
@@ -290,7 +290,7 @@ impl World {
         listens && !self.cut[from][to] && !self.dice.chance(self.weather.loss)
     }
 
-    /// Whether the backup takes half a checkpoint. It applies the one before as late as it may.
+    /// Whether the standby takes half a checkpoint. It applies the one before as late as it may.
     fn stage(&mut self, stream: &Stream, half: usize) -> bool {
         let (guest, blank) = (stream.guest, stream.blank);
         let machine = &mut self.machines[stream.to];

@@ -148,7 +148,7 @@ pub struct World {
     pub disk_damages: u32,
     /// How likely a start fails, per million.
     pub start_fails: u32,
-    /// How likely a move or a new backup is given up, per million.
+    /// How likely a move or a new standby is given up, per million.
     pub move_fails: u32,
     /// How likely a tool does not bring all of a guest, per million.
     pub restore_fails: u32,

@@ -137,7 +137,7 @@ fn outage_of_a_disk_that_kept_nothing(dice: &mut Dice, copies: usize) -> Strikes
 }
 
 /// A disk is copied while all boards are off, and put back after a later outage. Its board is the first to return.
-fn cold_backup_put_back(dice: &mut Dice, copies: usize) -> Strikes {
+fn cold_standby_put_back(dice: &mut Dice, copies: usize) -> Strikes {
     let old = dice.pick(copies);
     let mut strikes = vec![(BUSY, Strike::Outage), (1, Strike::TakeImage(old))];
     strikes.extend(boot_all(copies));
@@ -224,8 +224,8 @@ fn no_guest_starts_on_a_disk_that_is_behind_another() {
 
 #[test]
 fn no_guest_starts_on_a_disk_that_is_behind_the_cluster_state() {
-    holds(cold_backup_put_back);
-    is_seen(Mutation::StaleMarkCounts, cold_backup_put_back);
+    holds(cold_standby_put_back);
+    is_seen(Mutation::StaleMarkCounts, cold_standby_put_back);
 }
 
 #[test]

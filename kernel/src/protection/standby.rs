@@ -8,10 +8,10 @@ use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::bulk::{ReceiverStatus, Refusal};
 use cluster_proto::node::Local;
 use el2_hyp::arch::{maintenance, timer};
-use el2_hyp::checkpoint::standby::{Standby, Unstaged};
+use el2_hyp::checkpoint::standby::{StageError, Standby};
 use el2_hyp::host::Host;
 
-use super::{Buffer, tally};
+use super::{Buffer, stats};
 use crate::guests::{self, Slot};
 use crate::migration::inbox::{self, Poll};
 use crate::migration::stream::{Route, StreamReceiver};
@@ -19,13 +19,13 @@ use crate::migration::{events, receiver};
 use crate::{memory, warn};
 
 /// A guest's copy.
-pub struct Backup {
+pub struct StandbyTask {
     inlet: StreamReceiver,
     /// None when the copy is spoilt, or was given to its lane.
     standby: Option<Standby<Buffer>>,
 }
 
-impl Backup {
+impl StandbyTask {
     /// In the place `slot`, which was made for it; none if the board has no memory for checkpoints.
     pub fn new(slot: &Slot, way: Route) -> Option<Box<Self>> {
         memory::double_heap()?;
@@ -47,7 +47,7 @@ impl Backup {
             return Poll::Over;
         };
         let pause = self.step(host, slot, name);
-        tally::count_backup(timer::now() - began);
+        stats::count_standby(timer::now() - began);
         pause
     }
 
@@ -74,11 +74,11 @@ impl Backup {
             events::publish(Local::Backed { guest, epoch, id });
         }
         let standby = &mut self.standby;
-        let stage = |bytes: &[u8]| standby.as_mut().ok_or(Unstaged::Malformed)?.stage(bytes);
+        let stage = |bytes: &[u8]| standby.as_mut().ok_or(StageError::Malformed)?.stage(bytes);
         if let Err(why) = self.inlet.take(stage) {
             self.inlet.verdict = ReceiverStatus::Refused(match why {
-                Unstaged::NoMemory => Refusal::NoRoom,
-                Unstaged::Malformed => Refusal::Record,
+                StageError::NoMemory => Refusal::NoRoom,
+                StageError::Malformed => Refusal::Record,
             });
         }
         match &self.standby {

@@ -1,4 +1,4 @@
-//! Backups of this board's guests: ordered, begun when the guest is free for it, and ended.
+//! Standbys of this board's guests: ordered, begun when the guest is free for it, and ended.
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::StreamId;
@@ -20,22 +20,22 @@ use crate::{info, warn};
 
 impl<H: Host> AgentHost<'_, H> {
     /// Begins to protect guests for which that was ordered, unless they are copied otherwise, or about to be.
-    pub fn begin_backups(&mut self, era: Era) {
+    pub fn begin_protection(&mut self, era: Era) {
         for place in 0..MAX_BOARD_GUESTS {
             let Some(copy) = &mut self.state.copies[place] else {
                 continue;
             };
-            let Some(order) = copy.backup.filter(|_| now() >= copy.reserved_until) else {
+            let Some(order) = copy.standby.filter(|_| now() >= copy.reserved_until) else {
                 continue;
             };
             let marked = match guests::begin_copy(place) {
                 Err(Stays::Copied | Stays::Frozen | Stays::NotRunning) => continue,
                 marked => marked.map_err(|_| Reason::CannotMove),
             };
-            copy.backup = None;
+            copy.standby = None;
             let (guest, epoch, id) = (copy.guest, copy.epoch, order.id);
             let name = StreamId { guest, epoch, id };
-            if let Err(reason) = marked.and_then(|()| self.begin_backup(place, (era, name), order))
+            if let Err(reason) = marked.and_then(|()| self.begin_standby(place, (era, name), order))
             {
                 guests::end_copy(place);
                 events::standby_lost(name, reason);
@@ -43,7 +43,7 @@ impl<H: Host> AgentHost<'_, H> {
         }
     }
 
-    fn begin_backup(
+    fn begin_standby(
         &self,
         place: usize,
         (era, name): (Era, StreamId),
@@ -73,8 +73,8 @@ impl<H: Host> AgentHost<'_, H> {
     }
 }
 
-/// Has the cluster give up the backup of the guest of a place, if it has one, and name another.
-pub(super) fn renew(place: usize) {
+/// Has the cluster give up the standby of the guest of a place, if it has one, and name another.
+pub(super) fn replace_standby(place: usize) {
     if let Some(name) = inbox::checkpoint_stream(place) {
         events::standby_lost(name, Reason::Busy);
     }

@@ -46,7 +46,7 @@ struct Entry {
 
 static TABLE: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
 /// Ticks for which cores have worked for the copies of other boards' guests.
-static BACKUP_WORK: AtomicU64 = AtomicU64::new(0);
+static STANDBY_WORK: AtomicU64 = AtomicU64::new(0);
 
 pub(super) fn begin(place: usize, guest: GuestId) {
     TABLE.lock().push(Entry {
@@ -94,12 +94,12 @@ pub(super) fn count(place: usize, its: &Sums, stopped_at: u64) {
     }
 }
 
-pub(super) fn count_backup(ticks: u64) {
-    BACKUP_WORK.fetch_add(ticks, Ordering::Relaxed);
+pub(super) fn count_standby(ticks: u64) {
+    STANDBY_WORK.fetch_add(ticks, Ordering::Relaxed);
 }
 
 /// What a tool is told.
-pub fn of_late() -> BoardCheckpoints {
+pub fn recent() -> BoardCheckpoints {
     let (table, now) = (TABLE.lock(), timer::now());
     let us = |ticks| saturate(microseconds(ticks));
     let told = table.iter().take(BOARD_STANDBYS).map(|entry| {
@@ -124,7 +124,7 @@ pub fn of_late() -> BoardCheckpoints {
 }
 
 /// Tells the operator at the console of all checkpoints so far.
-pub fn tell_status() {
+pub fn print_status() {
     let table = TABLE.lock().clone();
     for Entry { place, all, .. } in &table {
         let Some(slot) = guests::find(*place) else {
@@ -140,7 +140,7 @@ pub fn tell_status() {
             microseconds(all.work),
         );
     }
-    let work = microseconds(BACKUP_WORK.load(Ordering::Relaxed));
+    let work = microseconds(STANDBY_WORK.load(Ordering::Relaxed));
     if work > 0 {
         info!("status: backups here have taken {work} us");
     }
