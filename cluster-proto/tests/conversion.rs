@@ -164,9 +164,9 @@ fn a_third_copy_is_chosen_by_the_ledger_only_before_the_first_use() {
     }
     assert_eq!(scene.order(rules(3, 3)), DONE);
     scene.in_sync(&[SOURCE, THIRD, THIRD]);
-    assert!(scene.0.in_step(GUEST).is_empty(), "nobody counts twice");
+    assert!(scene.0.in_sync(GUEST).is_empty(), "nobody counts twice");
     scene.in_sync(&all);
-    assert_eq!(scene.0.in_step(GUEST), all.into_iter().collect());
+    assert_eq!(scene.0.in_sync(GUEST), all.into_iter().collect());
     assert_eq!(scene.order(rules(2, 1)), refused(Denied::Invalid));
     assert_eq!(scene.order(keep_on(&all[1..])), refused(Denied::NoData));
     assert_eq!(scene.order(keep_on(&all[..1])), refused(Denied::NoBoard));

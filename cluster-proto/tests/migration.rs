@@ -362,7 +362,7 @@ fn replicated_volumes_say_where_a_guest_may_go() {
     scene.run_with_volume(VolumeKind::Replicated);
     assert_eq!(scene.migrate(None), refused(Denied::NoBoard));
 
-    let in_step = |scene: &mut Scene, boards: &[BoardId]| {
+    let in_sync = |scene: &mut Scene, boards: &[BoardId]| {
         let from = scene.0.replicas(GUEST).expect("a volume").generation;
         let replica = |board: &BoardId| Replica {
             board: *board,
@@ -377,7 +377,7 @@ fn replicated_volumes_say_where_a_guest_may_go() {
         };
         scene.observe(GUEST, Observation::Replicated { change });
     };
-    in_step(&mut scene, &[SOURCE, DESTINATION]);
+    in_sync(&mut scene, &[SOURCE, DESTINATION]);
     let other = scene.migrate(Some(BoardId(2)));
     assert_eq!(other, refused(Denied::NoBoard));
     assert_eq!(scene.migrate(None), Outcome::Done { number: 0 });
@@ -393,9 +393,9 @@ fn replicated_volumes_say_where_a_guest_may_go() {
         let guest = scene.0.guest(GUEST).expect("it is there");
         (guest.owner, guest.stay)
     };
-    in_step(&mut scene, &[SOURCE]);
+    in_sync(&mut scene, &[SOURCE]);
     assert_eq!(hand(&mut scene), (SOURCE, Reason::OldVolumes));
-    in_step(&mut scene, &[SOURCE, DESTINATION]);
+    in_sync(&mut scene, &[SOURCE, DESTINATION]);
     assert_eq!(scene.migrate(None), Outcome::Done { number: 0 });
     assert_eq!(hand(&mut scene), (DESTINATION, Reason::None));
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use el2_hyp::volume::slots::{Choice, Slots};
+use el2_hyp::volume::slots::{BootChoice, BootSlots};
 use el2_hyp::volume::table::{Copies, Table};
 use serde_json::Value;
 
@@ -110,10 +110,13 @@ fn the_same_files_make_the_same_card_with_room_for_volumes() {
     assert_eq!((first + sectors) * 512, 3 << 30);
     // A board finds the sector that chooses what it boots.
     let card = bytes[0][..512].try_into().unwrap();
-    let slots = Slots::find(card, (3 << 30) / 512).unwrap();
+    let slots = BootSlots::find(card, (3 << 30) / 512).unwrap();
     let sector = |at: u64| bytes[0][at as usize * 512..][..512].try_into().unwrap();
     let choice = slots.choice(sector(slots.start.first().0)).unwrap();
-    assert_eq!(Choice::read(sector(choice.0)), Some(Choice::Usual(0)));
+    assert_eq!(
+        BootChoice::read(sector(choice.0)),
+        Some(BootChoice::Usual(0))
+    );
 
     let mut copies = Copies::default();
     for (start, bytes) in copies.each_mut() {

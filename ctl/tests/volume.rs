@@ -8,9 +8,9 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use cluster_proto::replication::Mark;
+use cluster_proto::replication::ReplicaMetadata;
 use el2_hyp::volume::Label;
-use el2_hyp::volume::marks::{Marks, PLACE_BYTES, START, WORDS};
+use el2_hyp::volume::metadata::{MetadataTable, PAYLOAD_BYTES, REGION_BYTES, START};
 use el2_hyp::volume::table::{Copies, Table};
 use serde_json::Value;
 
@@ -239,16 +239,16 @@ fn images_go_in_and_out() {
 #[test]
 fn an_import_ends_what_all_volumes_of_a_replica_are() {
     let folder = ready();
-    let mut marks = Marks::NONE;
+    let mut marks = MetadataTable::NONE;
     let path = folder.path().join("disk.img");
     for (name, replica) in [("data", 5), ("log", 5), ("other", 6)] {
         done(folder.path(), &["create", "disk.img", name, "--size", "1M"]);
-        let mark = Mark {
+        let mark = ReplicaMetadata {
             name: replica,
-            ..Mark::NONE
+            ..ReplicaMetadata::NONE
         };
-        let mut says = [0; WORDS];
-        says[..Mark::BYTES].copy_from_slice(&mark.to_bytes());
+        let mut says = [0; PAYLOAD_BYTES];
+        says[..ReplicaMetadata::BYTES].copy_from_slice(&mark.to_bytes());
         let (sector, bytes) = marks
             .write(&Label::new(name).unwrap(), &says, |_| true)
             .unwrap();
@@ -259,11 +259,11 @@ fn an_import_ends_what_all_volumes_of_a_replica_are() {
     done(folder.path(), &["import", "disk.img", "data", "new.img"]);
     let disk = File::open(&path).unwrap();
     let places = START.map(|start| {
-        let mut place = [0; PLACE_BYTES];
+        let mut place = [0; REGION_BYTES];
         disk.read_exact_at(&mut place, start.0 * 512).unwrap();
         place
     });
-    let marks = Marks::read([&places[0], &places[1]]);
+    let marks = MetadataTable::read([&places[0], &places[1]]);
     let is_marked = |name| marks.find(&Label::new(name).unwrap()).is_some();
     assert_eq!(
         ["data", "log", "other"].map(is_marked),

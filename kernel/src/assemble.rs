@@ -16,9 +16,9 @@ use el2_hyp::record::intake::GuestState;
 use el2_hyp::switch::AttachError;
 use el2_hyp::volume::SECTOR_BYTES;
 use el2_hyp::volume::overlay::{BLOCK_BYTES, Overlay, OverlayError, OverlayMemory};
-use el2_hyp::volume::pieces::Pieces;
+use el2_hyp::volume::pieces::ImageBytes;
 
-use crate::disk::{self, Holder, NoVolume};
+use crate::disk::{self, Holder, VolumeError};
 use crate::guests::places::Holdings;
 use crate::images::{Held, Source};
 use crate::{memory, net, random, replication};
@@ -30,7 +30,7 @@ pub enum Unmade {
     /// A disk that makes no sense.
     Overlay(OverlayError),
     /// A volume.
-    Volume(Name, NoVolume),
+    Volume(Name, VolumeError),
     /// A network card.
     Card(AttachError),
     /// There is no network.
@@ -113,7 +113,7 @@ impl Holdings {
         }
         if let Some((guest, disk)) = self.volumes.take().zip(disk::disk()) {
             replication::detach(guest);
-            disk.holders().give_back(Holder::Guest(guest));
+            disk.holders().release(Holder::Guest(guest));
         }
         let left = self.memory.len().saturating_sub(BLOCKS_AT_ONCE);
         memory::free_blocks(&self.memory[left..]);
@@ -176,9 +176,9 @@ fn block(
         Backing::Local { volume } | Backing::Replicated { volume, .. } => {
             holdings.volumes = Some(place.0);
             let unmade = |why| Unmade::Volume(volume.clone(), why);
-            let own = disk::disk().ok_or_else(|| unmade(NoVolume::NoTable))?;
+            let own = disk::disk().ok_or_else(|| unmade(VolumeError::NoTable))?;
             let found = match disk.backing {
-                Backing::Local { .. } => own.take(volume.as_str(), place.0),
+                Backing::Local { .. } => own.claim(volume.as_str(), place.0),
                 _ => replication::attach(place, volume.as_str()).map(|extent| (extent, false)),
             };
             let (extent, read_only) = found.map_err(unmade)?;
@@ -186,7 +186,7 @@ fn block(
             Ok(Block::local(extent, own.limits(), read_only, serial))
         }
         Backing::Ephemeral { size, overlay, .. } => {
-            let image = image.map_or_else(|| Pieces::of(&[]), |image| image.bytes().clone());
+            let image = image.map_or_else(|| ImageBytes::of(&[]), |image| image.bytes().clone());
             let sectors = u64::from(size.sectors());
             let room = overlay.as_ref().map_or(0, |mib| u64::from(mib.get()) << 20);
             let memory = overlay_memory(sectors, room, holdings)?;

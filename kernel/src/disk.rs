@@ -16,11 +16,13 @@ use cluster_proto::manifest::MAX_DISKS;
 use cluster_proto::replication;
 use el2_hyp::arch::timer;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
-use el2_hyp::device::virtio::block::disk::{self as requests, Limits, MAX_PIECES, Piece};
+use el2_hyp::device::virtio::block::disk::{
+    self as requests, DmaSegment, Limits, MAX_DMA_SEGMENTS,
+};
 use el2_hyp::host::Host;
 use el2_hyp::lock::{Mutex, MutexGuard};
-use el2_hyp::volume::marks::{self, Marks, WORDS};
-use el2_hyp::volume::place::FirstSector;
+use el2_hyp::volume::metadata::{self, MetadataTable, PAYLOAD_BYTES};
+use el2_hyp::volume::partition::FirstSector;
 use el2_hyp::volume::table::Table;
 use el2_hyp::volume::{Extent, Label, Sector};
 use platform::disk::any::{AnyDisk, MOST_REQUESTS};
@@ -29,11 +31,11 @@ use spin::Once;
 
 use crate::devices::Opened;
 use crate::queue::MAX_BOARD_GUESTS;
-use crate::volumes::moment;
+use crate::volumes::snapshot;
 use crate::{alert, guests, info, smp, warn};
 use boot::{read_marks, read_now, read_sector, read_table, wait};
-pub use buffer::Buffer;
-pub use guest::Requests;
+pub use buffer::DmaBuffer;
+pub use guest::GuestDisk;
 pub use holders::{Holder, Holders};
 
 /// The journal's requests, and those at boot: no guest has such a number, so an answer that comes too late is nobody's.
@@ -64,7 +66,7 @@ pub struct BoardDisk {
     /// It has failed to write a replica or a new volume since the board started.
     has_failed: AtomicBool,
     /// What the disk says of its replicated volumes.
-    marks: Mutex<Marks>,
+    metadata: Mutex<MetadataTable>,
     /// Flushes of guests for which there was no place: a device without a driver that flushes asks for one behind each write, whether there is room or not.
     late: Mutex<heapless::Deque<Tag, MOST_LATE>>,
     limits: Limits,
@@ -75,7 +77,7 @@ pub struct BoardDisk {
 
 /// What guests had the disk do.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counted {
+pub struct DiskStats {
     /// Reads.
     pub reads: u64,
     /// Their bytes.
@@ -97,7 +99,7 @@ pub fn disk() -> Option<&'static BoardDisk> {
 
 /// Why a guest cannot have a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoVolume {
+pub enum VolumeError {
     /// There is no disk, or no table on it.
     NoTable,
     /// The table has none of that name.
@@ -109,17 +111,17 @@ pub enum NoVolume {
     /// There is no memory for what is under way to another board.
     Memory,
     /// The board has as many replicas as it can.
-    Sets,
+    TooManyReplicas,
 }
 
-impl NoVolume {
+impl VolumeError {
     /// Whether the disk has no such volume.
     pub fn is_absent(self) -> bool {
         matches!(self, Self::NoTable | Self::Unknown)
     }
 }
 
-impl core::fmt::Display for NoVolume {
+impl core::fmt::Display for VolumeError {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str(match self {
             Self::NoTable => "this board has no disk with volumes",
@@ -127,24 +129,24 @@ impl core::fmt::Display for NoVolume {
             Self::Taken => "another guest has it",
             Self::ReadOnly => "it can only be read, and is to be replicated",
             Self::Memory => "there is no memory for what is under way to the other board",
-            Self::Sets => "this board has as many replicated volumes as it can",
+            Self::TooManyReplicas => "this board has as many replicated volumes as it can",
         })
     }
 }
 
 /// What a set of replicas has the disk do something for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub enum ReplicaIo {
     /// For what is under way in both replicas.
-    Order = 0,
+    Log = 0,
     /// For what it says of its own.
-    Marks = 1,
+    Metadata = 1,
     /// For a guest that reads.
-    Read = 2,
+    GuestRead = 2,
 }
 
 /// The name of a request that a set of replicas makes.
-pub fn replica_tag(set: usize, purpose: Purpose, tag: u32) -> Tag {
+pub fn replica_tag(set: usize, purpose: ReplicaIo, tag: u32) -> Tag {
     Tag(((REPLICAS + set) as u64) << 40 | (purpose as u64) << 32 | u64::from(tag))
 }
 
@@ -159,7 +161,7 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>) {
     };
     let mut device = device;
     let sectors = device.sectors().0;
-    let mut marks = Marks::NONE;
+    let mut marks = MetadataTable::NONE;
     let found = read_table(&mut device);
     let is_ours = found.is_ok();
     let (start, table) = match found {
@@ -198,7 +200,7 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>) {
         table: Mutex::new(table),
         holders: Mutex::new(Holders::NONE),
         has_failed: AtomicBool::new(false),
-        marks: Mutex::new(marks),
+        metadata: Mutex::new(marks),
         late: Mutex::new(heapless::Deque::new()),
         limits,
         passed: [const { [const { AtomicU64::new(0) }; 2] }; 2],
@@ -208,10 +210,10 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>) {
 
 impl BoardDisk {
     /// A volume's extent, and whether it is only for reading.
-    pub fn find(&self, name: &Label) -> Result<(Extent, bool), NoVolume> {
+    pub fn find(&self, name: &Label) -> Result<(Extent, bool), VolumeError> {
         let table = self.table.lock();
-        let table = table.as_ref().ok_or(NoVolume::NoTable)?;
-        let volume = table.find(name).ok_or(NoVolume::Unknown)?;
+        let table = table.as_ref().ok_or(VolumeError::NoTable)?;
+        let volume = table.find(name).ok_or(VolumeError::Unknown)?;
         Ok((
             volume.extent(),
             volume.is_read_only() || self.is_read_only(),
@@ -219,11 +221,11 @@ impl BoardDisk {
     }
 
     /// The same, for the guest of a place, which has it from now on.
-    pub fn take(&self, name: &str, place: usize) -> Result<(Extent, bool), NoVolume> {
-        let name = Label::new(name).ok_or(NoVolume::Unknown)?;
+    pub fn claim(&self, name: &str, place: usize) -> Result<(Extent, bool), VolumeError> {
+        let name = Label::new(name).ok_or(VolumeError::Unknown)?;
         let (found, mut holders) = (self.find(&name)?, self.holders());
         if holders.of(&name).is_some() {
-            return Err(NoVolume::Taken);
+            return Err(VolumeError::Taken);
         }
         holders.add(name, Holder::Guest(place));
         Ok(found)
@@ -265,19 +267,23 @@ impl BoardDisk {
     }
 
     /// Has it say that of a volume: the sector that is to be written. None if there is no place for that.
-    pub fn mark(&self, name: &Label, says: &[u8; WORDS]) -> Option<(Sector, marks::Bytes)> {
+    pub fn update_metadata(
+        &self,
+        name: &Label,
+        says: &[u8; PAYLOAD_BYTES],
+    ) -> Option<(Sector, metadata::Bytes)> {
         let table = self.table.lock();
         let has = |name: &Label| table.as_ref().is_some_and(|it| it.find(name).is_some());
-        let (holders, mut marks) = (self.holders(), self.marks());
+        let (holders, mut marks) = (self.holders(), self.metadata());
         // At last a volume that is no replica any more loses its mark. That makes a guest wait after a reform, at the worst.
-        let is_replica = |name: &Label| matches!(holders.of(name), Some(Holder::Set(_)));
+        let is_replica = |name: &Label| matches!(holders.of(name), Some(Holder::Group(_)));
         let written = marks.write(name, says, has);
         written.or_else(|| marks.write(name, says, is_replica))
     }
 
     /// What it says of its replicated volumes.
-    pub fn marks(&self) -> MutexGuard<'_, Marks> {
-        self.marks.lock()
+    pub fn metadata(&self) -> MutexGuard<'_, MetadataTable> {
+        self.metadata.lock()
     }
 
     /// The device, if it takes more than what is kept free.
@@ -289,8 +295,8 @@ impl BoardDisk {
         }
     }
 
-    /// Has it read or write a piece of a set's own memory at a sector of the volumes' place. It begins with [`begin`](Self::begin).
-    pub fn submit_piece(
+    /// Has it read or write a piece of a set's own memory at a sector of the volumes' place. It begins with [`start_submitted`](Self::start_submitted).
+    pub fn submit_segment(
         &self,
         tag: Tag,
         operation: replication::Operation,
@@ -301,10 +307,10 @@ impl BoardDisk {
             replication::Operation::Read => Operation::Read,
             replication::Operation::Write => Operation::Write,
         };
-        if operation == Operation::Write && !moment::allows(first, piece.bytes.into()) {
+        if operation == Operation::Write && !snapshot::allows(first, piece.bytes.into()) {
             return Err(NotTaken::Full);
         }
-        let first = platform::disk::Sector(self.at(first).0);
+        let first = platform::disk::Sector(self.absolute(first).0);
         let mut device = self.with_room()?;
         // SAFETY: the set's own frames, whose piece nobody changes until the disk has answered, or reads while the disk writes there.
         unsafe { device.submit(tag, operation, first, &[piece]) }?;
@@ -315,7 +321,7 @@ impl BoardDisk {
 
     /// Takes a guest's write that had to wait.
     pub fn write_held(&self, tag: Tag, first: Sector, data: &[Segment]) -> Result<(), NotTaken> {
-        let first = platform::disk::Sector(self.at(first).0);
+        let first = platform::disk::Sector(self.absolute(first).0);
         let mut device = self.with_room()?;
         // SAFETY: as for the guests' other requests: the device counts it as under way since it was made.
         let taken = unsafe { device.submit(tag, Operation::Write, first, data) };
@@ -324,10 +330,10 @@ impl BoardDisk {
     }
 
     /// Has it read to a guest's memory, whether it answers well or not; false if it has no room now.
-    pub fn read_for_guest(&self, tag: Tag, first: Sector, pieces: &[Piece]) -> bool {
-        let mut data: heapless::Vec<Segment, MAX_PIECES> = heapless::Vec::new();
+    pub fn read_for_guest(&self, tag: Tag, first: Sector, pieces: &[DmaSegment]) -> bool {
+        let mut data: heapless::Vec<Segment, MAX_DMA_SEGMENTS> = heapless::Vec::new();
         data.extend(pieces.iter().map(segment));
-        let first = platform::disk::Sector(self.at(first).0);
+        let first = platform::disk::Sector(self.absolute(first).0);
         let taken = self.with_room().and_then(|mut device| {
             // SAFETY: the pieces are a guest's memory, to which EL2 has no references, and which is not used otherwise until the request has
             // completed: `guests` waits for that before it starts a guest anew.
@@ -353,7 +359,7 @@ impl BoardDisk {
     }
 
     /// Begins what was submitted.
-    pub fn begin(&self) {
+    pub fn start_submitted(&self) {
         self.kick(&mut self.device.lock());
     }
 
@@ -378,10 +384,10 @@ impl BoardDisk {
     }
 
     /// What guests had it do until now.
-    pub fn counted(&self) -> Counted {
+    pub fn stats(&self) -> DiskStats {
         let [[reads, bytes_read], [writes, bytes_written]] = &self.passed;
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Counted {
+        DiskStats {
             reads: load(reads),
             bytes_read: load(bytes_read),
             writes: load(writes),
@@ -391,13 +397,13 @@ impl BoardDisk {
     }
 
     /// Whether the cluster's journal may be written here. A disk without a table is somebody else's.
-    pub fn has_room_for_a_journal(&self) -> bool {
+    pub fn can_hold_journal(&self) -> bool {
         self.is_ours && !self.is_read_only()
     }
 
     /// Reads into memory that was taken for it and that nobody refers to, and waits: only while there are no guests. Returns whether it can be read.
     pub fn read_at_boot(&self, first: Sector, to: Segment) -> Result<bool, &'static str> {
-        read_now(&mut self.device.lock(), self.at(first), to)
+        read_now(&mut self.device.lock(), self.absolute(first), to)
     }
 
     /// How many sectors the whole disk has.
@@ -423,13 +429,13 @@ impl BoardDisk {
 
     /// Where on the disk a sector of the volumes' place is.
     #[inline]
-    pub fn at(&self, sector: Sector) -> Sector {
+    pub fn absolute(&self, sector: Sector) -> Sector {
         Sector(self.start.0 + sector.0)
     }
 
     /// Begins to write a piece of the journal, which stays as it is until `journal::completed`.
     pub fn write_journal(&self, first: Sector, from: Segment) -> Result<(), NotTaken> {
-        let first = platform::disk::Sector(self.at(first).0);
+        let first = platform::disk::Sector(self.absolute(first).0);
         let mut device = self.device.lock();
         // SAFETY: the journal's memory, to which nobody refers until the disk has written it.
         unsafe { device.submit(JOURNAL, Operation::Write, first, &[from]) }?;
@@ -454,10 +460,10 @@ impl BoardDisk {
         tag: Tag,
         operation: Operation,
         first: Sector,
-        buffer: &mut Buffer,
+        buffer: &mut DmaBuffer,
         length: usize,
     ) -> Result<(), NotTaken> {
-        let piece = buffer.piece(0, length);
+        let piece = buffer.segment(0, length);
         let first = platform::disk::Sector(first.0);
         let mut device = self.device.lock();
         // SAFETY: the buffer's own frames, to which nobody refers until the disk is done.
@@ -549,7 +555,7 @@ impl BoardDisk {
         self.errors.fetch_add(failed as u64, Ordering::Relaxed);
         let (guest, slot) = owner(batch[0].0);
         if let Some(set) = guest.checked_sub(REPLICAS) {
-            let purposes = [Purpose::Order, Purpose::Marks, Purpose::Read];
+            let purposes = [ReplicaIo::Log, ReplicaIo::Metadata, ReplicaIo::GuestRead];
             for &(tag, well) in batch {
                 crate::replication::completed(set, purposes[slot], tag as u32, well);
             }
@@ -601,7 +607,7 @@ fn owner(tag: u64) -> (usize, usize) {
     ((tag >> 40) as usize, (tag >> 32 & 0xff) as usize)
 }
 
-fn segment(piece: &Piece) -> Segment {
+fn segment(piece: &DmaSegment) -> Segment {
     Segment {
         address: piece.address.0,
         bytes: piece.bytes,

@@ -209,7 +209,7 @@ impl CoreHost {
 impl Host for CoreHost {
     type Console<'a> = GuestConsole;
     type Network<'a> = net::ports::View<'a, Self>;
-    type Disk<'a> = disk::Requests;
+    type Disk<'a> = disk::GuestDisk;
 
     #[inline(always)]
     fn core(&self) -> u8 {
@@ -337,8 +337,8 @@ impl Host for CoreHost {
     }
 
     #[inline]
-    fn disk(&self, guest: usize, slot: usize) -> disk::Requests {
-        disk::Requests::new(guest, slot)
+    fn disk(&self, guest: usize, slot: usize) -> disk::GuestDisk {
+        disk::GuestDisk::new(guest, slot)
     }
 }
 

@@ -11,7 +11,7 @@ use cluster_proto::package::{EntryName, Fault, GuestView, ImageView, Package};
 use cluster_proto::state::types::Digest;
 use el2_hyp::addr::{BLOCK_2M, Pa};
 use el2_hyp::record::checksum;
-use el2_hyp::volume::pieces::{Pieces, Room};
+use el2_hyp::volume::pieces::{ImageBuffer, ImageBytes};
 
 use crate::memory;
 
@@ -20,14 +20,14 @@ use crate::memory;
 pub struct Held {
     /// What is known of it.
     pub image: Image,
-    bytes: Pieces<'static>,
+    bytes: ImageBytes<'static>,
     /// Keeps a fetched one where it is.
     blocks: Option<Arc<Blocks>>,
 }
 
 impl Held {
     /// Its bytes, for as long as this image is held.
-    pub fn bytes(&self) -> &Pieces<'static> {
+    pub fn bytes(&self) -> &ImageBytes<'static> {
         &self.bytes
     }
 
@@ -53,7 +53,7 @@ impl From<ImageView<'static>> for Held {
     fn from(view: ImageView<'static>) -> Self {
         Self {
             image: view.image,
-            bytes: Pieces::of(view.bytes),
+            bytes: ImageBytes::of(view.bytes),
             blocks: None,
         }
     }
@@ -122,7 +122,7 @@ struct Growing {
     length: u32,
     /// CRC-32C of what has passed.
     crc: u32,
-    room: Room<'static>,
+    room: ImageBuffer<'static>,
     /// What the room is made of.
     blocks: Blocks,
 }
@@ -178,7 +178,7 @@ impl Images {
             digest: *digest,
             length,
             crc: !0,
-            room: Room::new(pieces, length as usize),
+            room: ImageBuffer::new(pieces, length as usize),
             blocks,
         });
         true

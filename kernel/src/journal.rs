@@ -45,7 +45,7 @@ enum Step {
     Flushing,
 }
 
-struct Desk {
+struct DiskJournal {
     journal_writer: JournalWriter<'static>,
     /// What is written lies here. The disk reads it from the moment when it is told to write, until it has flushed.
     room: Pa,
@@ -62,11 +62,11 @@ struct Desk {
     lost: Option<bool>,
 }
 
-static DESK: Mutex<Option<Desk>> = Mutex::new(None);
+static DESK: Mutex<Option<DiskJournal>> = Mutex::new(None);
 
 /// The board's disk, if a journal can be kept there: it is made ready for volumes, so what lies between the copies of the table is nobody else's.
 fn place() -> Option<&'static BoardDisk> {
-    disk::disk().filter(|disk| disk.has_room_for_a_journal())
+    disk::disk().filter(|disk| disk.can_hold_journal())
 }
 
 /// Whether this board can keep a journal.
@@ -101,7 +101,7 @@ pub fn open(owner: u64, recall: impl FnOnce(Found<'_>)) -> Result<(), &'static s
     }
     recall(found);
     let salt = u64::from_le_bytes(random::draw());
-    *DESK.lock() = Some(Desk {
+    *DESK.lock() = Some(DiskJournal {
         journal_writer: JournalWriter::new(owner, salt, newest, staging),
         room: frames[1],
         place: None,
@@ -143,7 +143,7 @@ pub fn progress() -> Result<u32, JournalLost> {
 }
 
 /// Whether the agent has something to hear.
-pub fn has_news() -> bool {
+pub fn has_progress() -> bool {
     let desk = DESK.lock();
     desk.as_ref()
         .is_some_and(|desk| desk.durable > 0 || desk.lost == Some(false))
@@ -183,7 +183,7 @@ pub fn lose_disk() {
     }
 }
 
-impl Desk {
+impl DiskJournal {
     fn durable_now(&mut self) -> Step {
         self.durable += self.journal_writer.done();
         Step::Idle

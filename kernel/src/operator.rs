@@ -105,7 +105,7 @@ fn tell_status() {
     power::tell_status();
     health::tell_status();
     agent::log_status();
-    replication::tell_status();
+    replication::print_status();
     protection::stats::print_status();
     if let Some(network) = net::network() {
         network.tell_status();

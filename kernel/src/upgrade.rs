@@ -12,12 +12,12 @@ use cluster_proto::state::types::Digest;
 use el2_hyp::arch::timer;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::pieces::PIECE_BYTES;
-use el2_hyp::volume::slots::{Choice, SLOTS, Slots};
+use el2_hyp::volume::slots::{BootChoice, BootSlots, SLOTS};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::Operation;
 use platform::tree::Loader;
 
-use crate::disk::{Buffer, UPGRADE, disk};
+use crate::disk::{DmaBuffer, UPGRADE, disk};
 use crate::images::Held;
 use crate::{health, info, power, warn};
 
@@ -66,17 +66,17 @@ enum Job {
     /// Reads it back.
     Check(u32),
     /// Tells the loader what to boot.
-    Choose(Choice),
+    Choose(BootChoice),
 }
 
 struct Card {
-    slots: Slots,
+    slots: BootSlots,
     /// Which of them this board has booted from.
     own: usize,
     choice: Sector,
     loader: Loader,
     /// Room for what is read, and for the choice.
-    buffer: Buffer,
+    buffer: DmaBuffer,
     job: Option<Job>,
     /// Whether the disk has the job's request.
     waits: bool,
@@ -92,18 +92,18 @@ struct Card {
 /// Takes note of a card with room for another image, if the loader has said from which partition it booted. There are no guests yet.
 pub fn initialise(loader: Option<Loader>) {
     let found = loader.zip(disk()).and_then(|(loader, disk)| {
-        let slots = Slots::find(&disk.read_sector_at_boot(Sector(0))?, disk.sectors())?;
+        let slots = BootSlots::find(&disk.read_sector_at_boot(Sector(0))?, disk.sectors())?;
         let own = SLOTS
             .iter()
             .position(|it| u32::from(*it) == loader.partition)?;
         let choice = slots.choice(&disk.read_sector_at_boot(slots.start.first())?)?;
-        let said = Choice::read(&disk.read_sector_at_boot(choice)?)?;
+        let said = BootChoice::read(&disk.read_sector_at_boot(choice)?)?;
         Some((loader, slots, own, choice, said))
     });
     let Some((loader, slots, own, choice, said)) = found else {
         return;
     };
-    let Some(buffer) = Buffer::new(CHUNK) else {
+    let Some(buffer) = DmaBuffer::new(CHUNK) else {
         return;
     };
     let on_trial = said.usual() != own;
@@ -111,14 +111,14 @@ pub fn initialise(loader: Option<Loader>) {
         info!("this image is on trial: the board restarts from its old one unless it is kept");
     }
     // What was tried and not kept is over: older loaders would not understand it.
-    let over = !on_trial && said != Choice::Usual(own);
+    let over = !on_trial && said != BootChoice::Usual(own);
     *CARD.lock() = Some(Card {
         slots,
         own,
         choice,
         loader,
         buffer,
-        job: over.then_some(Job::Choose(Choice::Usual(own))),
+        job: over.then_some(Job::Choose(BootChoice::Usual(own))),
         waits: false,
         image: None,
         checked: 0,
@@ -193,11 +193,11 @@ impl Card {
             }
             CardStep::Try if !self.loader.can_try => self.trouble = Trouble::OldLoader,
             CardStep::Try if is_here && self.is_written() => {
-                self.job = Some(Job::Choose(Choice::Trial(self.own)));
+                self.job = Some(Job::Choose(BootChoice::Trial(self.own)));
             }
             CardStep::Try => self.trouble = Trouble::NotHere,
             CardStep::Keep if self.until.is_some() => {
-                self.job = Some(Job::Choose(Choice::Usual(self.own)));
+                self.job = Some(Job::Choose(BootChoice::Usual(self.own)));
             }
             CardStep::GoBack if self.until.is_some() => power::restart(),
             CardStep::Keep | CardStep::GoBack => {}
@@ -289,17 +289,17 @@ impl Card {
                 self.checked = from + length as u32;
                 self.job = next(from).map(Job::Check);
             }
-            Job::Choose(Choice::Trial(_)) => {
+            Job::Choose(BootChoice::Trial(_)) => {
                 info!("the next image is tried");
                 if !health::try_once() {
                     warn!("the firmware does not agree: the board comes back with its old image");
                 }
                 power::restart();
             }
-            Job::Choose(Choice::Usual(_)) if self.until.take().is_some() => {
+            Job::Choose(BootChoice::Usual(_)) if self.until.take().is_some() => {
                 info!("this image is kept");
             }
-            Job::Choose(Choice::Usual(_)) => {}
+            Job::Choose(BootChoice::Usual(_)) => {}
         }
     }
 }

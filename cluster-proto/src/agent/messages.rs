@@ -129,9 +129,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 let renewals = encode_optional(Some(&host.renewals()), &mut buffer);
                 self.send_message(from, &ServiceMessage::Renewals { renewals }, host);
             }
-            Ok(ServiceMessage::Compare { guest, id, mends }) => {
+            Ok(ServiceMessage::Compare {
+                guest,
+                id,
+                mends: repairs,
+            }) => {
                 if let Party::Operator(_) = from {
-                    let state = host.compare_volumes(guest, id, mends);
+                    let state = host.compare_volumes(guest, id, repairs);
                     self.send_message(from, &ServiceMessage::Compared { id, state }, host);
                 }
             }

@@ -419,9 +419,9 @@ pub fn verdict_live<const B: usize, const G: usize, const D: usize>(
         Some(owner) => verdict_in_class(state, id, &owner.capacity.class, board),
         None => verdict(state, id, board),
     };
-    let in_step = state.in_step(id);
+    let in_sync = state.in_sync(id);
     match verdict {
-        Verdict::Fits { .. } if !in_step.has(board) => Verdict::NoReplica(in_step),
+        Verdict::Fits { .. } if !in_sync.has(board) => Verdict::NoReplica(in_sync),
         verdict => verdict,
     }
 }

@@ -7,15 +7,15 @@
 
 use heapless::Vec;
 
-use super::order::Run;
-use super::{PEERS, PIECE, SECTOR};
+use super::queue::SectorRange;
+use super::{PEERS, SECTOR, SEGMENT};
 use crate::ids::{BoardId, BoardSet};
 use crate::manifest::MAX_DISKS;
 
 /// Regions of all volumes, at most: larger volumes have larger ones.
 const MAX_REGIONS: u64 = 1 << 20;
 /// The least that a region has.
-const LEAST_SECTORS: u64 = (PIECE / SECTOR) as u64;
+const MIN_REGION_SECTORS: u64 = (SEGMENT / SECTOR) as u64;
 /// Turns in one stream after which the other end knows what the owner's disk may lack.
 const KNOWN_AFTER: u8 = 2;
 
@@ -36,7 +36,7 @@ impl Regions {
         let all: u64 = sizes.iter().sum();
         let sectors = all.div_ceil(MAX_REGIONS).next_power_of_two();
         let mut regions = Self {
-            sectors: sectors.max(LEAST_SECTORS),
+            sectors: sectors.max(MIN_REGION_SECTORS),
             firsts: Vec::new(),
             count: 0,
         };
@@ -56,7 +56,7 @@ impl Regions {
     }
 
     /// The regions that a run touches.
-    fn touched(&self, run: &Run) -> core::ops::RangeInclusive<u64> {
+    fn touched(&self, run: &SectorRange) -> core::ops::RangeInclusive<u64> {
         let first = self.firsts.get(usize::from(run.volume)).copied();
         let at = |sector: u64| first.unwrap_or(0) + sector / self.sectors;
         let last = run.first + u64::from(run.sectors.max(1)) - 1;
@@ -72,9 +72,9 @@ pub struct Changes<M> {
     /// For each of the owner's peers, by its place.
     older: [Older<M>; PEERS],
     /// Nothing was written since the last turn began.
-    is_still: bool,
+    is_clean: bool,
     /// How many there were in this stream, as the other end counts them.
-    turns: u8,
+    barriers: u8,
     /// Boards that may have got more of a former owner than this one.
     ahead: BoardSet,
 }
@@ -87,18 +87,18 @@ struct Older<M> {
     /// The name of that replica.
     of: u32,
     /// The [turn number](super::intents) that its disk has at least.
-    turn_number: u32,
+    barrier_number: u32,
 }
 
 fn set(map: &mut [u64], region: u64) {
-    if let Some(word) = map.get_mut((region / 64) as usize) {
-        *word |= 1 << (region % 64);
+    if let Some(status) = map.get_mut((region / 64) as usize) {
+        *status |= 1 << (region % 64);
     }
 }
 
 fn has(map: &[u64], region: u64) -> bool {
-    let word = map.get((region / 64) as usize);
-    word.is_none_or(|word| word >> (region % 64) & 1 != 0)
+    let status = map.get((region / 64) as usize);
+    status.is_none_or(|status| status >> (region % 64) & 1 != 0)
 }
 
 impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
@@ -113,10 +113,10 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
                 map: map(words),
                 is_known: false,
                 of: 0,
-                turn_number: 0,
+                barrier_number: 0,
             }),
-            is_still: true,
-            turns: 0,
+            is_clean: true,
+            barriers: 0,
             ahead: BoardSet(0),
         }
     }
@@ -126,9 +126,9 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
         self.newer.as_mut().fill(0);
         for older in &mut self.older {
             older.map.as_mut().fill(0);
-            (older.is_known, older.of, older.turn_number) = (false, 0, 0);
+            (older.is_known, older.of, older.barrier_number) = (false, 0, 0);
         }
-        (self.is_still, self.turns) = (true, 0);
+        (self.is_clean, self.barriers) = (true, 0);
     }
 
     /// What is known begins with a stream of that board.
@@ -149,17 +149,17 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
     }
 
     /// Sectors are written.
-    pub fn note(&mut self, run: &Run) {
+    pub fn note(&mut self, run: &SectorRange) {
         for region in self.regions.touched(run) {
             set(self.newer.as_mut(), region);
         }
-        self.is_still = false;
+        self.is_clean = false;
     }
 
     /// Whether nothing was written since the last turn began.
     #[must_use]
-    pub fn is_still(&self) -> bool {
-        self.is_still
+    pub fn is_clean(&self) -> bool {
+        self.is_clean
     }
 
     /// The member of the set in that place has that name.
@@ -168,40 +168,40 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
     }
 
     /// The owner begins a turn.
-    pub fn begin_turn(&mut self) {
+    pub fn begin_barrier(&mut self) {
         for older in &mut self.older {
             for (older, newer) in older.map.as_mut().iter_mut().zip(self.newer.as_ref()) {
                 *older |= newer;
             }
         }
         self.newer.as_mut().fill(0);
-        self.is_still = true;
+        self.is_clean = true;
     }
 
     /// This disk and that of the peer in that place have what was written before the turn.
-    pub fn end_turn(&mut self, at: usize) {
+    pub fn end_barrier(&mut self, at: usize) {
         self.older[at].map.as_mut().fill(0);
         self.older[at].is_known = true;
     }
 
     /// Another end hears that a turn begins: the one before has ended.
-    pub fn hear_turn(&mut self) {
-        self.turns = self.turns.saturating_add(1);
+    pub fn on_barrier(&mut self) {
+        self.barriers = self.barriers.saturating_add(1);
         for older in &mut self.older {
             older.map.as_mut().copy_from_slice(self.newer.as_ref());
-            older.is_known = self.turns >= KNOWN_AFTER;
+            older.is_known = self.barriers >= KNOWN_AFTER;
         }
         self.newer.as_mut().fill(0);
     }
 
     /// The disk of the replica in that place has completed the turn with this number.
-    pub(super) fn expect_turn_number(&mut self, at: usize, turn_number: u32) {
-        self.older[at].turn_number = turn_number;
+    pub(super) fn expect_barrier_number(&mut self, at: usize, barrier_number: u32) {
+        self.older[at].barrier_number = barrier_number;
     }
 
     /// Whether a disk with this turn number lacks a turn that the replica in that place had completed.
-    pub(super) fn has_gone_back(&self, at: usize, turn_number: u32) -> bool {
-        turn_number < self.older[at].turn_number
+    pub(super) fn has_gone_back(&self, at: usize, barrier_number: u32) -> bool {
+        barrier_number < self.older[at].barrier_number
     }
 
     /// Whether it is known how the replica in that place differs, if its name is still that which it had in the set.
@@ -212,7 +212,7 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
 
     /// Whether the replica in that place may differ there, if [how it does is known](Self::knows).
     #[must_use]
-    pub fn may_differ(&self, at: usize, run: &Run) -> bool {
+    pub fn may_differ(&self, at: usize, run: &SectorRange) -> bool {
         let maps = [self.newer.as_ref(), self.older[at].map.as_ref()];
         let mut touched = self.regions.touched(run);
         touched.any(|region| maps.iter().any(|map| has(map, region)))
@@ -227,8 +227,8 @@ mod tests {
         Changes::new(Regions::of(sizes), |words| vec![0; words])
     }
 
-    fn run(volume: u8, first: u64, sectors: u32) -> Run {
-        Run {
+    fn run(volume: u8, first: u64, sectors: u32) -> SectorRange {
+        SectorRange {
             volume,
             first,
             sectors,
@@ -240,7 +240,7 @@ mod tests {
         let mut changes = changes(&[1_000, 1_000]);
         changes.belong_to(0, 7);
         changes.note(&run(1, 127, 2));
-        changes.begin_turn();
+        changes.begin_barrier();
         changes.note(&run(0, 999, 1));
         assert!(!changes.knows(0, 7), "the turn has not ended");
         let differing = |changes: &Changes<_>| {
@@ -250,16 +250,16 @@ mod tests {
             pieces.filter(differs).collect::<std::vec::Vec<_>>()
         };
         assert_eq!(differing(&changes), [(0, 7), (1, 0), (1, 1)]);
-        changes.end_turn(0);
-        assert!(changes.knows(0, 7) && !changes.knows(0, 8) && !changes.is_still());
+        changes.end_barrier(0);
+        assert!(changes.knows(0, 7) && !changes.knows(0, 8) && !changes.is_clean());
         assert_eq!(differing(&changes), [(0, 7)]);
         assert!(
             changes.may_differ(1, &run(1, 127, 1)),
             "that one took no part"
         );
         // One that never ends leaves what it was to make safe.
-        changes.begin_turn();
-        changes.begin_turn();
+        changes.begin_barrier();
+        changes.begin_barrier();
         assert_eq!(differing(&changes), [(0, 7)]);
         changes.forget();
         assert!(!changes.knows(0, 7) && differing(&changes).is_empty());
@@ -270,10 +270,10 @@ mod tests {
         let mut changes = changes(&[1_000]);
         changes.belong_to(0, 7);
         changes.note(&run(0, 0, 1));
-        changes.hear_turn();
+        changes.on_barrier();
         assert!(!changes.knows(0, 7) && changes.may_differ(0, &run(0, 0, 1)));
         changes.note(&run(0, 300, 1));
-        changes.hear_turn();
+        changes.on_barrier();
         assert!(changes.knows(0, 7) && !changes.may_differ(0, &run(0, 0, 1)));
         assert!(changes.may_differ(0, &run(0, 300, 1)));
     }

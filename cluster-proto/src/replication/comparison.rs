@@ -1,9 +1,9 @@
 //! Copies are compared while they are in step, because somebody wants to know: disks forget, and nobody reads another copy before it is needed. The owner's is compared with one after another.
 
-use super::owner::{Owner, Part};
+use super::owner::{Owner, RequestKind};
 use super::peer::{Progress, Stream};
 use super::repair::Inspection;
-use super::word::Differing;
+use super::status::Differing;
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros};
 use crate::wire::codec::record;
@@ -48,15 +48,15 @@ pub(super) struct Comparing {
     /// Another number for which somebody asked meanwhile.
     joined: u64,
     /// What differs is mended.
-    mends: bool,
+    repairs: bool,
     /// The boards whose copies are yet to be compared, of so many.
     left: BoardSet,
     copies: usize,
     /// Where it goes on with the first of them: a volume, and a sector of it.
-    place: (u8, u64),
+    cursor: (u8, u64),
     /// Wrong blocks that differed there. Mostly the same ones do on the next.
     wrong: u32,
-    told: Comparison,
+    report: Comparison,
     /// Its end was taken note of.
     is_known: bool,
 }
@@ -64,7 +64,7 @@ pub(super) struct Comparing {
 impl Comparing {
     /// Counts the `blocks` of a piece that differ on `board`, and what was found on the `owner`'s disk.
     fn count(&mut self, board: BoardId, blocks: u16, owner: BoardId, own: Inspection) {
-        let (told, others) = (&mut self.told, blocks & !own.lost);
+        let (told, others) = (&mut self.report, blocks & !own.lost);
         self.wrong += own.lost.count_ones();
         let more_wrong = self.wrong.saturating_sub(told.wrong);
         told.wrong += more_wrong;
@@ -80,32 +80,32 @@ impl Comparing {
 
     /// Whether it is that board's turn.
     fn is_at(&self, board: BoardId) -> bool {
-        self.told.is_in_flight() && self.left.iter().next() == Some(board)
+        self.report.is_in_flight() && self.left.iter().next() == Some(board)
     }
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Has all copies that are in step compared while the guest writes, and what differs mended where a checksum shows this copy to be right; also where there is none, if that is wanted. How far that
     /// is. Who asks again gives the same number. Of two who ask at the same time both hear of the first one's. None: no other copy is in step.
-    pub fn compare(&mut self, id: u64, mends: bool) -> Option<Comparison> {
-        if let Some(known) = &mut self.comparing {
-            if known.told.is_in_flight() && known.id != id {
-                known.joined = id;
+    pub fn compare(&mut self, id: u64, repairs: bool) -> Option<Comparison> {
+        if let Some(view) = &mut self.comparing {
+            if view.report.is_in_flight() && view.id != id {
+                view.joined = id;
             }
-            if [known.id, known.joined].contains(&id) {
-                return Some(known.told);
+            if [view.id, view.joined].contains(&id) {
+                return Some(view.report);
             }
         }
-        let left = self.in_step();
+        let left = self.in_sync();
         self.comparing = (!left.is_empty()).then_some(Comparing {
             left,
             copies: left.len(),
             id,
             joined: id,
-            mends,
-            place: (0, 0),
+            repairs,
+            cursor: (0, 0),
             wrong: 0,
-            told: Comparison {
+            report: Comparison {
                 done: 0,
                 differing: 0,
                 right: 0,
@@ -116,24 +116,24 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             },
             is_known: false,
         });
-        self.comparing.map(|it| it.told)
+        self.comparing.map(|it| it.report)
     }
 
     /// Once, when one has ended: what it found.
     pub fn take_compared(&mut self) -> Option<Comparison> {
         let comparing = self.comparing.as_mut();
-        let ended = comparing.filter(|it| !it.told.is_in_flight() && !it.is_known)?;
+        let ended = comparing.filter(|it| !it.report.is_in_flight() && !it.is_known)?;
         ended.is_known = true;
-        Some(ended.told)
+        Some(ended.report)
     }
 
     /// The next sector to be compared with the replica at the end of a stream, for whatever reason, and its volume.
     pub(super) fn compared_next(&self, stream: &Stream<R>) -> Option<(u8, u64)> {
         match (stream.progress, &self.comparing) {
-            (Progress::Sweeps { volume, next }, _) => Some((volume, next)),
+            (Progress::Resyncing { volume, next }, _) => Some((volume, next)),
             // With a copy that lacks something nothing is compared, or even mended.
-            (Progress::InStep, Some(it)) if it.is_at(stream.board) => {
-                Some(it.place).filter(|_| self.standing.unfit.is_none())
+            (Progress::InSync, Some(it)) if it.is_at(stream.board) => {
+                Some(it.cursor).filter(|_| self.membership.error.is_none())
             }
             _ => None,
         }
@@ -142,44 +142,44 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// It goes on there with the peer in that place; behind the last volume it has ended.
     pub(super) fn compare_from(&mut self, at: usize, (volume, next): (u8, u64)) {
         let stream = self.peers[at].stream.as_ref();
-        if stream.is_some_and(|it| it.progress != Progress::InStep) {
-            return self.advance(at, Progress::Sweeps { volume, next });
+        if stream.is_some_and(|it| it.progress != Progress::InSync) {
+            return self.advance(at, Progress::Resyncing { volume, next });
         }
-        let part = usize::from(self.part(volume, next));
+        let part = usize::from(self.permille_before(volume, next));
         if let Some(it) = &mut self.comparing {
             let before = (it.copies - it.left.len()) * usize::from(Comparison::DONE);
             // At most a thousand.
             let done = ((before + part) / it.copies) as u16;
-            (it.place, it.told.done) = ((volume, next), done.min(Comparison::DONE - 1));
+            (it.cursor, it.report.done) = ((volume, next), done.min(Comparison::DONE - 1));
         }
     }
 
     /// The peer in that place has compared a piece. In a resync it gets all blocks that differ, except lost ones.
-    pub(super) fn hear_compared(&mut self, now: Micros, at: usize, compared: &Differing) {
+    pub(super) fn on_compared(&mut self, now: Micros, at: usize, compared: &Differing) {
         let Some(stream) = &mut self.peers[at].stream else {
             return;
         };
         let was_sent = compared.number < stream.cursor;
         let entry = self
-            .order
+            .queue
             .get_mut(compared.number)
             .filter(|it| was_sent && it.part.compares_with(stream.board));
         let is_read = entry
             .as_ref()
             .is_some_and(|it| it.run.widened(&self.sizes) == it.run);
-        let Some(Part::Compare {
+        let Some(RequestKind::Compare {
             differing: differing @ None,
-            over,
+            is_finished: over,
             own,
             ..
-        }) = entry.map(|it| &mut it.part.part)
+        }) = entry.map(|it| &mut it.part.kind)
         else {
             return;
         };
         let mut sent = compared.blocks & !own.lost;
-        if let (Progress::InStep, Some(comparing)) = (stream.progress, &mut self.comparing) {
+        if let (Progress::InSync, Some(comparing)) = (stream.progress, &mut self.comparing) {
             comparing.count(stream.board, sent, self.setup.board, *own);
-            sent &= match (self.standing.unfit, comparing.mends) {
+            sent &= match (self.membership.error, comparing.repairs) {
                 (Some(_), _) => 0,
                 (None, true) => u16::MAX,
                 (None, false) => own.right,
@@ -187,34 +187,34 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         } else {
             stream.lost += own.lost.count_ones() * u32::from(is_read);
             if stream.lost > MAX_LOST_BLOCKS {
-                self.standing.given_up.set(stream.board, true);
+                self.membership.given_up.set(stream.board, true);
             }
         }
         *differing = Some(sent);
         *over |= sent == 0;
-        stream.stepped = now;
+        stream.progress_at = now;
     }
 
     /// The last piece was compared with that board's.
-    pub(super) fn end_comparing(&mut self, with: BoardId) {
+    pub(super) fn finish_comparison(&mut self, with: BoardId) {
         if let Some(comparing) = &mut self.comparing {
-            (comparing.left, comparing.place) = (comparing.left.without(with), (0, 0));
+            (comparing.left, comparing.cursor) = (comparing.left.without(with), (0, 0));
             comparing.wrong = 0;
             if comparing.left.is_empty() {
-                comparing.told.done = Comparison::DONE;
+                comparing.report.done = Comparison::DONE;
             }
         }
     }
 
     /// That board's copy is in step no more.
-    pub(super) fn break_comparing(&mut self, board: BoardId) {
+    pub(super) fn abort_comparison(&mut self, board: BoardId) {
         if let Some(comparing) = &mut self.comparing {
-            comparing.told.is_broken |= comparing.left.has(board);
+            comparing.report.is_broken |= comparing.left.has(board);
         }
     }
 
     /// Which part of all volumes lies in front of a sector, in thousandths.
-    pub(super) fn part(&self, volume: u8, sector: u64) -> u16 {
+    pub(super) fn permille_before(&self, volume: u8, sector: u64) -> u16 {
         let before: u64 = self.sizes.iter().take(volume.into()).sum();
         let all: u64 = self.sizes.iter().sum();
         // At most a thousand.

@@ -58,9 +58,9 @@ pub enum Mutation {
     /// Any disk in a member's board may repair a block whose checksum is unsettled.
     RepairFromSwappedDisk,
     /// A replica that returns with an old turn number is compared only where the volumes have changed lately.
-    ReturningTurnIgnored,
+    ReturningBarrierIgnored,
     /// A guest starts on a restarted board although another member has a later turn number.
-    OwnTurnIgnored,
+    OwnBarrierIgnored,
     /// A guest starts on a member whose mark is from before the last confirmed round.
     StaleMarkCounts,
 }

@@ -13,14 +13,14 @@ use core::task::Poll;
 
 use heapless::Vec;
 
-use super::order::Run;
-use super::{PIECE, SECTOR};
+use super::queue::SectorRange;
+use super::{SECTOR, SEGMENT};
 use crate::manifest::MAX_DISKS;
 
 /// The number of regions into which all volumes of a replica are divided together.
 pub const REGIONS: u64 = u64::BITS as u64;
 /// The size of the smallest region, in sectors.
-const MIN_REGION_SECTORS: u64 = (PIECE / SECTOR) as u64;
+const MIN_REGION_SECTORS: u64 = (SEGMENT / SECTOR) as u64;
 /// The bits of a record that identify the volumes' layout.
 const LAYOUT_MASK: u32 = (1 << 24) - 1;
 /// Set in every record. A board of an earlier release leaves zeros in its place.
@@ -34,7 +34,7 @@ pub struct IntentRecord {
     /// The regions whose checksums may be stale, one bit each.
     regions: u64,
     /// The number of the last turn that the disk has completed, or 0 if that is not known.
-    turn_number: u32,
+    barrier_number: u32,
     /// Identifies the places and sizes of the volumes for which `regions` was computed.
     layout: u32,
     /// Every stale checksum belongs to a write that the other members still have in their maps of changes.
@@ -51,7 +51,7 @@ impl IntentRecord {
         let head = self.layout | PRESENT | if self.is_tracked { TRACKED } else { 0 };
         let mut bytes = [0; Self::BYTES];
         bytes[..4].copy_from_slice(&head.to_le_bytes());
-        bytes[4..8].copy_from_slice(&self.turn_number.to_le_bytes());
+        bytes[4..8].copy_from_slice(&self.barrier_number.to_le_bytes());
         bytes[8..].copy_from_slice(&self.regions.to_le_bytes());
         bytes
     }
@@ -60,11 +60,11 @@ impl IntentRecord {
     #[must_use]
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let (head, rest) = bytes.split_first_chunk()?;
-        let (turn_number, rest) = rest.split_first_chunk()?;
+        let (barrier_number, rest) = rest.split_first_chunk()?;
         let head = u32::from_le_bytes(*head);
         (head & PRESENT != 0).then_some(Self {
             regions: u64::from_le_bytes(*rest.first_chunk()?),
-            turn_number: u32::from_le_bytes(*turn_number),
+            barrier_number: u32::from_le_bytes(*barrier_number),
             layout: head & LAYOUT_MASK,
             is_tracked: head & TRACKED != 0,
         })
@@ -74,7 +74,7 @@ impl IntentRecord {
     fn merge(self, other: Self) -> Self {
         Self {
             regions: self.regions | other.regions,
-            turn_number: self.turn_number.min(other.turn_number),
+            barrier_number: self.barrier_number.min(other.barrier_number),
             layout: self.layout,
             is_tracked: self.is_tracked && other.is_tracked,
         }
@@ -87,10 +87,10 @@ enum Step {
     Done,
     Flushing,
     ChecksumsDue {
-        turn_number: u32,
+        barrier_number: u32,
     },
     WritingChecksums {
-        turn_number: u32,
+        barrier_number: u32,
     },
     RecordDue,
     WritingRecord,
@@ -117,7 +117,7 @@ pub struct WriteIntents {
     saving: u64,
     /// Regions that the last turn saved. They stay set for one more turn, so that a busy region is never cleared.
     lingering: u64,
-    turn_number: u32,
+    barrier_number: u32,
     is_tracked: bool,
     /// The guest was left to a replica with a later turn number since the last turn.
     has_deferred: bool,
@@ -148,14 +148,14 @@ impl WriteIntents {
         let layout = (hash >> 40) as u32;
         let unknown = IntentRecord {
             regions: u64::MAX,
-            turn_number: 0,
+            barrier_number: 0,
             layout,
             is_tracked: false,
         };
         let records = records.into_iter().map(|record| match record {
             Some(record) if record.layout == layout => record,
-            Some(IntentRecord { turn_number, .. }) => IntentRecord {
-                turn_number,
+            Some(IntentRecord { barrier_number, .. }) => IntentRecord {
+                barrier_number,
                 ..unknown
             },
             None => unknown,
@@ -170,7 +170,7 @@ impl WriteIntents {
             written: 0,
             saving: 0,
             lingering: 0,
-            turn_number: on_disk.turn_number,
+            barrier_number: on_disk.barrier_number,
             is_tracked: on_disk.is_tracked,
             has_deferred: false,
             step: Step::Done,
@@ -180,7 +180,7 @@ impl WriteIntents {
         }
     }
 
-    fn regions_of(&self, run: &Run) -> u64 {
+    fn regions_of(&self, run: &SectorRange) -> u64 {
         let start = self.starts.get(usize::from(run.volume)).copied();
         let first = start.unwrap_or(0).saturating_add(run.first);
         let last = first.saturating_add(u64::from(run.sectors.max(1)) - 1);
@@ -190,18 +190,18 @@ impl WriteIntents {
 
     /// Whether a block of `run` that fails its checksum is certainly damaged.
     #[must_use]
-    pub fn is_settled(&self, run: &Run) -> bool {
+    pub fn is_settled(&self, run: &SectorRange) -> bool {
         self.unsettled & self.regions_of(run) == 0
     }
 
     /// Notes a write that has entered the order, so that one record can cover all that wait.
-    pub(super) fn expect_write(&mut self, run: &Run) {
+    pub(super) fn expect_write(&mut self, run: &SectorRange) {
         self.written |= self.regions_of(run);
     }
 
     /// Notes that `run` is about to be written. Pending until the disk has a record that says so. False if that record
     /// could not be written: then the write fails.
-    pub fn may_write(&mut self, run: &Run) -> Poll<bool> {
+    pub fn may_write(&mut self, run: &SectorRange) -> Poll<bool> {
         let regions = self.regions_of(run);
         self.written |= regions;
         let durable = self.on_disk.regions & self.in_flight.map_or(u64::MAX, |it| it.regions);
@@ -229,8 +229,8 @@ impl WriteIntents {
 
     /// The number of the last turn that this disk has completed, or 0 if that is not known.
     #[must_use]
-    pub fn turn_number(&self) -> u32 {
-        self.turn_number
+    pub fn barrier_number(&self) -> u32 {
+        self.barrier_number
     }
 
     /// The guest is left to a replica that has come further.
@@ -240,44 +240,44 @@ impl WriteIntents {
 
     /// The latest turn number of another member beside which a guest may start here. A power cut during a turn leaves
     /// good disks one turn apart, and the later one may be unable to run the guest, so it is preferred only once.
-    pub(super) fn tolerated_turn_number(&self) -> u32 {
-        self.turn_number.saturating_add(self.has_deferred.into())
+    pub(super) fn tolerated_barrier_number(&self) -> u32 {
+        self.barrier_number.saturating_add(self.has_deferred.into())
     }
 
     /// Whether another turn would clear bits on the disk.
-    pub(super) fn wants_turn(&self) -> bool {
+    pub(super) fn wants_barrier(&self) -> bool {
         (self.written | self.saving | self.lingering) & !self.unsettled != 0
     }
 
     /// A turn begins. Its flush follows every write that was submitted so far.
-    pub(super) fn begin_turn(&mut self) {
+    pub(super) fn begin_barrier(&mut self) {
         self.saving |= core::mem::take(&mut self.written);
         self.step = Step::Flushing;
     }
 
     /// The turn's flush is done. An owner of an earlier release numbers no turns, and gives 0.
-    pub(super) fn flushed(&mut self, turn_number: u32) {
+    pub(super) fn flushed(&mut self, barrier_number: u32) {
         if self.step == Step::Flushing {
-            self.step = Step::ChecksumsDue { turn_number };
+            self.step = Step::ChecksumsDue { barrier_number };
         }
     }
 
     /// Whether the turn's checksums and number are durable.
-    pub(super) fn is_turn_done(&self) -> bool {
+    pub(super) fn is_barrier_done(&self) -> bool {
         self.step == Step::Done
     }
 
     /// Whether they never will be. Other members must not hear of another turn then: they would forget its changes.
-    pub(super) fn has_turn_failed(&self) -> bool {
+    pub(super) fn has_barrier_failed(&self) -> bool {
         self.step == Step::Failed
     }
 
     /// Returns true once for each turn: the board is to write every checksum that has changed until now.
     pub fn take_save_request(&mut self) -> bool {
-        let Step::ChecksumsDue { turn_number } = self.step else {
+        let Step::ChecksumsDue { barrier_number } = self.step else {
             return false;
         };
-        self.step = Step::WritingChecksums { turn_number };
+        self.step = Step::WritingChecksums { barrier_number };
         true
     }
 
@@ -289,7 +289,7 @@ impl WriteIntents {
 
     /// The checksums were written, or could not be. The flush of the next mark makes them durable.
     pub fn checksums_written(&mut self, succeeded: bool) {
-        let Step::WritingChecksums { turn_number } = self.step else {
+        let Step::WritingChecksums { barrier_number } = self.step else {
             return;
         };
         if !succeeded {
@@ -297,14 +297,15 @@ impl WriteIntents {
         }
         self.lingering = core::mem::take(&mut self.saving);
         // An owner of an earlier release forgets changes without waiting for their checksums.
-        self.is_tracked = turn_number != 0 && self.unsettled == 0;
-        (self.turn_number, self.has_deferred, self.step) = (turn_number, false, Step::RecordDue);
+        self.is_tracked = barrier_number != 0 && self.unsettled == 0;
+        (self.barrier_number, self.has_deferred, self.step) =
+            (barrier_number, false, Step::RecordDue);
     }
 
     fn record(&self) -> IntentRecord {
         IntentRecord {
             regions: self.unsettled | self.written | self.saving | self.lingering,
-            turn_number: self.turn_number,
+            barrier_number: self.barrier_number,
             layout: self.layout,
             is_tracked: self.is_tracked,
         }
@@ -352,8 +353,8 @@ mod tests {
 
     const EXTENTS: [(u64, u64); 2] = [(2048, 4096), (8192, 4096)];
 
-    fn block(volume: u8, first: u64) -> Run {
-        Run {
+    fn block(volume: u8, first: u64) -> SectorRange {
+        SectorRange {
             volume,
             first,
             sectors: 8,
@@ -367,12 +368,12 @@ mod tests {
         IntentRecord::read(&record.to_bytes()).expect("it was just encoded")
     }
 
-    fn turn(intents: &mut WriteIntents, turn_number: u32) -> IntentRecord {
-        intents.begin_turn();
-        intents.flushed(turn_number);
+    fn barrier(intents: &mut WriteIntents, barrier_number: u32) -> IntentRecord {
+        intents.begin_barrier();
+        intents.flushed(barrier_number);
         assert!(intents.take_save_request());
         intents.checksums_written(true);
-        assert!(!intents.is_turn_done());
+        assert!(!intents.is_barrier_done());
         write_record(intents)
     }
 
@@ -384,8 +385,8 @@ mod tests {
     fn idle() -> (WriteIntents, IntentRecord) {
         let mut intents = WriteIntents::new(&EXTENTS, [None; 2]);
         intents.settle(true);
-        turn(&mut intents, 1);
-        let record = turn(&mut intents, 2);
+        barrier(&mut intents, 1);
+        let record = barrier(&mut intents, 2);
         (intents, record)
     }
 
@@ -398,19 +399,19 @@ mod tests {
         assert_eq!(intents.may_write(&written), Poll::Ready(true));
         assert!(intents.is_settled(&written));
         assert!(!restarted.is_settled(&written) && restarted.is_settled(&idle));
-        assert!(!restart(turn(&mut intents, 3)).is_settled(&written));
-        assert!(intents.wants_turn());
-        let restarted = restart(turn(&mut intents, 4));
-        assert!(restarted.is_settled(&written) && !intents.wants_turn());
-        assert_eq!(restarted.turn_number(), 4);
+        assert!(!restart(barrier(&mut intents, 3)).is_settled(&written));
+        assert!(intents.wants_barrier());
+        let restarted = restart(barrier(&mut intents, 4));
+        assert!(restarted.is_settled(&written) && !intents.wants_barrier());
+        assert_eq!(restarted.barrier_number(), 4);
     }
 
     #[test]
     fn a_write_waits_while_its_bit_is_being_cleared() {
         let (mut intents, _) = idle();
         assert!(intents.may_write(&block(0, 0)).is_pending());
-        turn(&mut intents, 3);
-        intents.begin_turn();
+        barrier(&mut intents, 3);
+        intents.begin_barrier();
         intents.flushed(4);
         assert!(intents.take_save_request());
         intents.checksums_written(true);
@@ -435,15 +436,15 @@ mod tests {
     #[test]
     fn a_turn_fails_if_its_record_does() {
         let (mut intents, _) = idle();
-        intents.begin_turn();
+        intents.begin_barrier();
         intents.flushed(3);
         assert!(intents.take_save_request());
         intents.checksums_written(true);
         intents.begin_record();
         intents.end_record(false);
-        assert!(intents.has_turn_failed() && !intents.is_turn_done());
-        turn(&mut intents, 4);
-        assert!(intents.is_turn_done());
+        assert!(intents.has_barrier_failed() && !intents.is_barrier_done());
+        barrier(&mut intents, 4);
+        assert!(intents.is_barrier_done());
     }
 
     #[test]
@@ -464,10 +465,10 @@ mod tests {
 
     #[test]
     fn a_partial_resync_settles_only_what_the_owner_has_tracked() {
-        for (turn_number, is_settled) in [(3, true), (0, false)] {
+        for (barrier_number, is_settled) in [(3, true), (0, false)] {
             let (mut intents, _) = idle();
             assert!(intents.may_write(&block(0, 0)).is_pending());
-            let mut restarted = restart(turn(&mut intents, turn_number));
+            let mut restarted = restart(barrier(&mut intents, barrier_number));
             restarted.settle(false);
             assert_eq!(restarted.is_settled(&block(0, 0)), is_settled);
         }
@@ -477,7 +478,7 @@ mod tests {
     fn a_record_has_these_bytes() {
         let record = IntentRecord {
             regions: 1 << 63 | 5,
-            turn_number: 0x0102,
+            barrier_number: 0x0102,
             layout: 0x00ab_cdef,
             is_tracked: true,
         };

@@ -2,7 +2,7 @@
 
 use heapless::Deque;
 
-use super::order::ENTRIES;
+use super::queue::ENTRIES;
 use super::record::{EXTENDED, HEAD, Record};
 use super::{BLOCKS, Board};
 use crate::bulk::frame::Body;
@@ -14,14 +14,14 @@ const BATCH: usize = 16;
 /// The number of a chunk with which a stream is over, and another one begins.
 const LAST_CHUNK: u32 = 1 << 31;
 /// How often the other end is asked how it stands, when it has all and has yet to answer.
-const ASK_EVERY: Span = Span::millis(10);
+const STATUS_INTERVAL: Span = Span::millis(10);
 /// The longest payload that goes with its head.
-const MAX_SHORT: usize = BLOCKS * super::record::DIGEST;
-const _: () = assert!(HEAD + MAX_SHORT <= SAFE_CHUNK);
+const MAX_INLINE: usize = BLOCKS * super::record::DIGEST;
+const _: () = assert!(HEAD + MAX_INLINE <= SAFE_CHUNK);
 
 /// What a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Thing {
+pub(super) enum RecordOrigin {
     /// The entry with that number.
     Entry(u64),
     /// What the entry with that number found to differ; whether it is the last of that.
@@ -32,23 +32,23 @@ pub(super) enum Thing {
 
 /// A record that is being sent.
 struct Sending {
-    head: [u8; HEAD + MAX_SHORT],
+    head: [u8; HEAD + MAX_INLINE],
     length: usize,
     /// Where the rest of it is in the ring, and how much is left.
     at: usize,
     left: usize,
     has_begun: bool,
-    thing: Thing,
+    origin: RecordOrigin,
 }
 
 /// The stream to a life of another replica's board.
 pub(super) struct Link<R> {
     pub to: Incarnation,
-    out: SendWindow<R>,
+    window: SendWindow<R>,
     sending: Option<Sending>,
     /// What is on its way, with the number of its first chunk.
-    sent: Deque<(u32, Thing), { ENTRIES + BLOCKS }>,
-    asked: Micros,
+    sent: Deque<(u32, RecordOrigin), { ENTRIES + BLOCKS }>,
+    status_requested_at: Micros,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
@@ -56,12 +56,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
     pub fn new(ring: R, now: Micros, to: Incarnation, sizes: &[u64]) -> Self {
         let mut link = Self {
             to,
-            out: SendWindow::new(ring, now),
+            window: SendWindow::new(ring, now),
             sending: None,
             sent: Deque::new(),
-            asked: now,
+            status_requested_at: now,
         };
-        let mut payload = [0; MAX_SHORT];
+        let mut payload = [0; MAX_INLINE];
         let bytes = size_of_val(sizes);
         for (to, size) in payload.as_chunks_mut().0.iter_mut().zip(sizes) {
             *to = size.to_le_bytes();
@@ -71,19 +71,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
             // A guest has a few disks.
             volumes: sizes.len() as u8,
         };
-        link.begin(&hello, &payload[..bytes], 0, Thing::Other);
+        link.begin(&hello, &payload[..bytes], 0, RecordOrigin::Other);
         link.extend(EXTENDED);
         link
     }
 
     /// Whether it has to end before its chunks run out of numbers.
-    pub fn is_worn(&self) -> bool {
-        self.out.next() >= LAST_CHUNK
+    pub fn is_exhausted(&self) -> bool {
+        self.window.next() >= LAST_CHUNK
     }
 
     /// Whether all has come that was sent.
-    pub fn is_all_seen(&self) -> bool {
-        self.out.is_all_acked()
+    pub fn is_all_acked(&self) -> bool {
+        self.window.is_all_acked()
     }
 
     /// Whether the next record may begin.
@@ -91,19 +91,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         self.sending.is_none() && !self.sent.is_full()
     }
 
-    /// Begins a record: its payload is `short`, or as many bytes of the ring's memory as its head says, from `at` on.
-    pub fn begin(&mut self, record: &Record, short: &[u8], at: usize, thing: Thing) {
+    /// Begins a record: its payload is `inline`, or as many bytes of the ring's memory as its head says, from `at` on.
+    pub fn begin(&mut self, record: &Record, inline: &[u8], at: usize, origin: RecordOrigin) {
         debug_assert!(self.is_free());
-        let mut head = [0; HEAD + MAX_SHORT];
+        let mut head = [0; HEAD + MAX_INLINE];
         head[..HEAD].copy_from_slice(&record.to_bytes());
-        head[HEAD..HEAD + short.len()].copy_from_slice(short);
+        head[HEAD..HEAD + inline.len()].copy_from_slice(inline);
         self.sending = Some(Sending {
             head,
-            length: HEAD + short.len(),
+            length: HEAD + inline.len(),
             at,
-            left: record.payload() - short.len(),
+            left: record.payload() - inline.len(),
             has_begun: false,
-            thing,
+            origin,
         });
     }
 
@@ -122,29 +122,29 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         mut budget: usize,
         send: &mut dyn FnMut(&Body<'_>),
     ) -> usize {
-        while budget > 0 && self.out.can_send() {
+        while budget > 0 && self.window.can_send() {
             let Some(sending) = &mut self.sending else {
                 break;
             };
             let head = if sending.has_begun { 0 } else { sending.length };
-            let rest = sending.left.min(self.out.chunk_length() - head);
+            let rest = sending.left.min(self.window.chunk_length() - head);
             let bytes: &[u8] = match rest {
                 0 => &[],
                 _ => board.memory(sending.at, rest),
             };
-            let number = self.out.push_both(now, &sending.head[..head], bytes);
+            let number = self.window.push_both(now, &sending.head[..head], bytes);
             sending.at += rest;
             sending.left -= rest;
-            let (first, thing) = (!sending.has_begun, sending.thing);
+            let (first, origin) = (!sending.has_begun, sending.origin);
             sending.has_begun = true;
             if sending.left == 0 {
                 self.sending = None;
             }
             if first {
-                let room = self.sent.push_back((number, thing)).is_ok();
+                let room = self.sent.push_back((number, origin)).is_ok();
                 assert!(room, "nothing begins without a place for it");
             }
-            self.out.frames(number).for_each(|body| send(&body));
+            self.window.frames(number).for_each(|body| send(&body));
             budget -= 1;
         }
         budget
@@ -152,55 +152,55 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
 
     /// Whether the way seems to have lost something.
     pub fn has_lost(&self, now: Micros) -> bool {
-        self.out.has_lost(now)
+        self.window.has_lost(now)
     }
 
     /// Sends again what is taken for lost, and asks the other end if it has been silent for long. How many chunks there may still be in this turn.
-    pub fn send_again(&mut self, now: Micros, send: &mut dyn FnMut(&Body<'_>)) -> usize {
+    pub fn retransmit(&mut self, now: Micros, send: &mut dyn FnMut(&Body<'_>)) -> usize {
         let mut budget = BATCH;
         while budget > 0
-            && let Some(number) = self.out.next_lost(now)
+            && let Some(number) = self.window.next_lost(now)
         {
-            self.out.frames(number).for_each(|body| send(&body));
+            self.window.frames(number).for_each(|body| send(&body));
             budget -= 1;
         }
-        if now.since(self.asked) >= ASK_EVERY
-            && let Some(last) = self.out.last().filter(|_| self.out.is_all_acked())
+        if now.since(self.status_requested_at) >= STATUS_INTERVAL
+            && let Some(last) = self.window.last().filter(|_| self.window.is_all_acked())
         {
-            self.asked = now;
-            self.out.frames(last).for_each(|body| send(&body));
+            self.status_requested_at = now;
+            self.window.frames(last).for_each(|body| send(&body));
         }
         budget
     }
 
     /// The other end has said which chunks have come.
-    pub fn hear(&mut self, now: Micros, seen: &Ack) {
-        self.out.on_ack(now, seen);
+    pub fn on_ack(&mut self, now: Micros, ack: &Ack) {
+        self.window.on_ack(now, ack);
     }
 
     /// The next thing of which all has come.
-    pub fn next_seen(&mut self) -> Option<Thing> {
-        let mut things = self.sent.iter();
-        let (_, thing) = *things.next()?;
-        let end = match things.next() {
+    pub fn next_acked(&mut self) -> Option<RecordOrigin> {
+        let mut records = self.sent.iter();
+        let (_, origin) = *records.next()?;
+        let end = match records.next() {
             Some((next, _)) => *next,
             None if self.sending.as_ref().is_some_and(|it| it.has_begun) => return None,
-            None => self.out.next(),
+            None => self.window.next(),
         };
-        if self.out.first_missing() < end {
+        if self.window.first_missing() < end {
             return None;
         }
         self.sent.pop_front();
-        Some(thing)
+        Some(origin)
     }
 
     /// When it has to send again, or to ask.
-    pub fn deadline(&self, asks: bool) -> Micros {
-        let ask_at = if asks && self.out.is_all_acked() {
-            self.asked.after(ASK_EVERY)
+    pub fn deadline(&self, awaits_status: bool) -> Micros {
+        let ask_at = if awaits_status && self.window.is_all_acked() {
+            self.status_requested_at.after(STATUS_INTERVAL)
         } else {
             Micros(u64::MAX)
         };
-        self.out.deadline().min(ask_at)
+        self.window.deadline().min(ask_at)
     }
 }

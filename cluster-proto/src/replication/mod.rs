@@ -1,10 +1,10 @@
 //! A guest's volumes on the disks of two or three boards, in step (`docs/replication.md`).
 //!
-//! - [`order`]: writes in their order, in a ring of memory, and which of them may be under way at the same time.
-//! - [`record`]: what the owner sends, and [`word`] what another board says.
+//! - [`queue`]: writes in their order, in a ring of memory, and which of them may be under way at the same time.
+//! - [`record`]: what the owner sends, and [`status`] what another board says.
 //! - [`changes`]: which parts of the volumes another replica may lack.
-//! - [`owner`]: the board that runs the guest. [`peer`] is what it has of each other board, and [`link`] its end of the stream there; [`standing`] what it makes of the cluster state, and [`newest`] of
-//!   the disks' marks; [`flow`] how writes go their way, [`sweep`] how a replica is brought up to date, [`comparison`] how replicas are compared, and [`mend`] how what cannot be read is fetched.
+//! - [`owner`]: the board that runs the guest. [`peer`] is what it has of each other board, and [`link`] its end of the stream there; [`membership`] what it makes of the cluster state, and [`newest`] of
+//!   the disks' marks; [`write_path`] how writes go their way, [`resync`] how a replica is brought up to date, [`comparison`] how replicas are compared, and [`read_repair`] how what cannot be read is fetched.
 //! - [`follower`]: each other board.
 //! - [`intents`]: which checksums can be trusted after a power cut. [`repair`] verifies and repairs what the owner
 //!   reads, and `staleness` recognises a disk that has gone back in time.
@@ -16,23 +16,23 @@
 pub mod changes;
 pub mod comparison;
 pub mod fault;
-mod flow;
 pub mod follower;
 pub mod intents;
 mod link;
-pub mod mend;
+mod membership;
 mod newest;
-pub mod order;
 pub mod owner;
 mod peer;
+pub mod queue;
+pub mod read_repair;
 pub mod record;
 pub mod repair;
+mod resync;
 mod staleness;
-mod standing;
-mod sweep;
+pub mod status;
 #[cfg(test)]
 mod tests;
-pub mod word;
+mod write_path;
 
 use core::task::Poll;
 
@@ -41,24 +41,24 @@ use crate::limits::REPLICAS;
 use crate::wire::codec::record;
 use changes::Changes;
 use intents::WriteIntents;
-use order::Run;
-pub use sweep::Swept;
+use queue::SectorRange;
+pub use resync::ResyncStats;
 
 /// Other boards with a replica, at most.
 pub const PEERS: usize = REPLICAS - 1;
 /// Bytes of a volume that are written, or compared, as one, at most.
-pub const PIECE: usize = 64 << 10;
+pub const SEGMENT: usize = 64 << 10;
 /// Bytes of a block: the least that is compared.
 pub const BLOCK: usize = 4 << 10;
 /// Bytes of a sector.
 pub const SECTOR: usize = 512;
 /// Blocks of a piece.
-pub const BLOCKS: usize = PIECE / BLOCK;
+pub const BLOCKS: usize = SEGMENT / BLOCK;
 const _: () = assert!(BLOCKS <= u16::BITS as usize);
 /// Bytes of memory that either end has for what is under way.
 pub const RING: usize = 1 << 20;
 /// Pieces that are compared at the same time.
-pub const COMPARES: usize = 4;
+pub const MAX_COMPARISONS: usize = 4;
 
 /// The checksum of a block that has none.
 pub const NO_CHECKSUM: u32 = 0;
@@ -93,31 +93,31 @@ pub trait Board {
     fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8];
 
     /// Has the disk read or write sectors; the memory is the disk's until it has answered. False: it takes nothing more now.
-    fn submit(&mut self, tag: Tag, operation: Operation, run: Run, at: usize) -> bool;
+    fn submit(&mut self, tag: Tag, operation: Operation, run: SectorRange, at: usize) -> bool;
 
     /// Has the disk make durable what it has written. False: it takes nothing more now.
     fn flush(&mut self, tag: Tag) -> bool;
 
     /// Has a mark written to the disk, and made durable. False: it takes nothing more now.
-    fn write_mark(&mut self, tag: Tag, mark: &Mark) -> bool;
+    fn write_mark(&mut self, tag: Tag, metadata: &ReplicaMetadata) -> bool;
 
     /// The sectors that were read to the memory at `at` are to be as they are: the disk's checksums of them, if it has any, are taken anew. False: not now.
-    fn accept(&mut self, _run: Run, _at: usize) -> bool {
+    fn accept(&mut self, _run: SectorRange, _at: usize) -> bool {
         true
     }
 
     /// What the disk's checksums say of the blocks that were read there. None: not now.
-    fn verify(&mut self, _run: Run, _at: usize) -> Option<Verified> {
+    fn verify(&mut self, _run: SectorRange, _at: usize) -> Option<Verified> {
         Some(Verified::default())
     }
 
     /// The checksum that the disk has for a block, or [`NO_CHECKSUM`].
-    fn checksum(&mut self, _block: Run) -> Poll<u32> {
+    fn checksum(&mut self, _block: SectorRange) -> Poll<u32> {
         Poll::Ready(NO_CHECKSUM)
     }
 
     /// Gives a block this checksum, or [`NO_CHECKSUM`], whatever it holds. Returns false if that is not possible now.
-    fn set_checksum(&mut self, _block: Run, _checksum: u32) -> bool {
+    fn set_checksum(&mut self, _block: SectorRange, _checksum: u32) -> bool {
         true
     }
 
@@ -127,7 +127,7 @@ pub trait Board {
     }
 
     /// Tells the operator about a damaged block of this disk.
-    fn report(&mut self, _block: Run, _damage: Damage) {}
+    fn report(&mut self, _block: SectorRange, _damage: Damage) {}
 }
 
 /// What has become of a damaged block.
@@ -150,7 +150,7 @@ pub struct Verified {
 
 record! {
     /// What stands on a disk of the replica there.
-    Mark {
+    ReplicaMetadata {
         /// The random name of the replica. Zero: it was never in step, or is being brought up to date.
         name: u32,
         /// The newest generation of the in-sync set that it knows.
@@ -160,9 +160,9 @@ record! {
     }
 }
 
-impl Copy for Mark {}
+impl Copy for ReplicaMetadata {}
 
-impl Mark {
+impl ReplicaMetadata {
     /// Bytes of one, as it is sent and stands on a disk.
     pub const BYTES: usize = 16;
 
@@ -195,7 +195,7 @@ impl Position {
 
     /// Whether both are known to have the same bytes.
     #[must_use]
-    pub fn is_that_of(&self, other: &Self) -> bool {
+    pub fn matches(&self, other: &Self) -> bool {
         self.epoch.0 != 0 && self == other
     }
 }

@@ -1,11 +1,11 @@
-//! The cluster state does not know who is in step, before the first use or after a reform: the [marks](super::Mark) on the disks have to say it.
+//! The cluster state does not know who is in step, before the first use or after a reform: the [marks](super::ReplicaMetadata) on the disks have to say it.
 //!
 //! Nothing is acknowledged without a member before the disks of all who stay say so, and nobody is let in before the disks of all members name it. So a replica has everything if all whom
 //! its mark names answer, and none of them knows a later generation.
 
+use super::membership::{HELLO_TIMEOUT, OwnerError};
 use super::owner::Owner;
-use super::standing::{GREETING, Unfit};
-use super::{Board, Mark};
+use super::{Board, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::ids::{BoardSet, Micros};
 use crate::state::types::Replicas;
@@ -13,15 +13,15 @@ use crate::state::types::Replicas;
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Asks for a set of this replica alone, if it turns out to be the newest.
     pub(super) fn find_newest(&mut self, now: Micros, set: &Replicas, disk: &mut impl Board) {
-        let (own, board) = (self.mark, self.setup.board);
+        let (own, board) = (self.metadata, self.setup.board);
         let (is_first, others) = (set.first == board, set.boards.without(board));
         let heard = self.answering(|_| true);
         if set.forced && is_first {
             // Other replicas may have a higher generation, and are to be overwritten all the same.
-            let may_say = self.peers.iter().filter(|it| it.connects.is_some());
+            let may_say = self.peers.iter().filter(|it| it.connect_to.is_some());
             let may_say: BoardSet = may_say.filter_map(|it| it.board).collect();
-            let since = self.standing.since.unwrap_or(now);
-            if heard.covers(may_say) || now.since(since) >= GREETING {
+            let since = self.membership.since.unwrap_or(now);
+            if heard.covers(may_say) || now.since(since) >= HELLO_TIMEOUT {
                 self.found(set);
             }
             return;
@@ -33,16 +33,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         let is_new = own.generation == 0 && is_first;
         let may_count = is_member || is_new;
-        let is_newer = |its: &Mark| match may_count {
+        let is_newer = |its: &ReplicaMetadata| match may_count {
             true => its.generation > own.generation,
             false => its.generation >= own.generation,
         };
         // Within a generation only the turn numbers tell that this disk has gone back in time.
         let fellow_is_ahead = self.streams().any(|stream| {
-            let its = stream.word.as_ref().map(|word| word.mark);
-            let is_member = |its: Mark| its.name != 0 && its.members.has(stream.board);
+            let its = stream.status.as_ref().map(|status| status.mark);
+            let is_member = |its: ReplicaMetadata| its.name != 0 && its.members.has(stream.board);
             its.is_some_and(|its| its.generation == own.generation && is_member(its))
-                && self.has_later_turn_number(stream)
+                && self.has_later_barrier_number(stream)
         });
         if !self.answering(is_newer).is_empty() || fellow_is_ahead {
             return self.defer(disk);
@@ -63,38 +63,42 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         // Nobody is left to ask, as when two disks have changed boards. The guest must not seem to run meanwhile.
         if heard.covers(others) {
-            self.standing.unfit = Some(Unfit::Lost);
+            self.membership.error = Some(OwnerError::Lost);
         }
     }
 
     /// This replica is the newest. Until the guest wants its volumes, any other that is as new will do, too.
     fn claim(&mut self, set: &Replicas) {
-        if self.standing.is_wanted {
+        if self.membership.is_wanted {
             self.found(set);
         }
     }
 
     /// The boards that have answered with such a mark.
-    fn answering(&self, is_so: impl Fn(&Mark) -> bool) -> BoardSet {
+    fn answering(&self, predicate: impl Fn(&ReplicaMetadata) -> bool) -> BoardSet {
         let streams = self.streams();
-        let those = streams.filter(|it| it.word.as_ref().is_some_and(|word| is_so(&word.mark)));
+        let those = streams.filter(|it| {
+            it.status
+                .as_ref()
+                .is_some_and(|status| predicate(&status.mark))
+        });
         those.map(|it| it.board).collect()
     }
 
     /// What this board has is what counts. Its replica has a name on its disk before the cluster state knows that.
     fn found(&mut self, set: &Replicas) {
-        let mut mark = self.mark;
-        if mark.name == 0 {
-            mark.name = self.setup.name;
+        let mut metadata = self.metadata;
+        if metadata.name == 0 {
+            metadata.name = self.setup.name;
         }
         // Else a power cut just after the agreement would leave the only member stale.
         let generation = self.newest_generation(set);
-        if set.forced && mark.is_stale_in(generation.saturating_add(1)) {
-            (mark.generation, mark.members) = (generation, BoardSet::of(self.setup.board));
+        if set.forced && metadata.is_stale_in(generation.saturating_add(1)) {
+            (metadata.generation, metadata.members) = (generation, BoardSet::of(self.setup.board));
         }
-        match mark == self.mark {
-            true => self.ask(set, &[]),
-            false => self.marking = Some((mark, false)),
+        match metadata == self.metadata {
+            true => self.propose(set, &[]),
+            false => self.pending_metadata = Some((metadata, false)),
         }
     }
 }

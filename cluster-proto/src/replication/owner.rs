@@ -4,31 +4,31 @@ use heapless::{Deque, Vec};
 
 use super::comparison::Comparing;
 use super::fault::{Fault, Mutation};
-use super::link::{Link, Thing};
-use super::mend::Fetch;
-use super::order::{ENTRIES, Entry, OnDisk, Order, Run};
+use super::link::{Link, RecordOrigin};
+use super::membership::SetMembership;
 use super::peer::{Peer, Progress, Stream};
+use super::queue::{DiskState, ENTRIES, Entry, RequestQueue, SectorRange};
+use super::read_repair::Fetch;
 use super::repair::{Inspection, Repair};
-use super::standing::Standing;
-use super::sweep::Turn;
-use super::word::{Extension, Slice, Word};
-use super::{Board, Mark, PEERS, PIECE, Position, RING, Tag};
+use super::resync::Barrier;
+use super::status::{Extension, FollowerStatus, Slice};
+use super::{Board, PEERS, Position, RING, ReplicaMetadata, SEGMENT, Tag};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, StreamId, StreamKey};
 use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
 use crate::manifest::MAX_DISKS;
 use crate::state::types::{Replica, SetChange};
 
-pub use super::standing::{Known, Other, Others, Unfit};
+pub use super::membership::{ClusterView, OwnerError, PeerBoard, PeerBoards};
 
 /// How frames leave: to which board, under which key.
 pub type Send<'a> = dyn FnMut(BoardId, &StreamKey, &Body<'_>) + 'a;
 
 /// What an entry of the order is.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Part {
-    /// Sectors that the guest writes, or that are `mended` with what they should have had.
-    Write { token: u32, mended: bool },
+pub(super) enum RequestKind {
+    /// Sectors that the guest writes, or that are `is_repair` with what they should have had.
+    Write { token: u32, is_repair: bool },
     /// What the guest, or this end, wants durable.
     Flush {
         token: Option<u32>,
@@ -38,43 +38,49 @@ pub(super) enum Part {
     Compare {
         with: BoardId,
         differing: Option<u16>,
-        over: bool,
+        is_finished: bool,
         own: Inspection,
         /// Lost blocks of which the replica has been told.
-        told: u16,
+        lost_reported: u16,
     },
     /// A block that is read, verified and repaired for the guest.
     Read { token: u32, own: Inspection },
     /// What another board's disk is to say.
-    Mark(Mark),
+    Mark(ReplicaMetadata),
 }
 
 /// An entry, as this end has it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Item {
-    pub part: Part,
+pub(super) struct Request {
+    pub kind: RequestKind,
     /// Nobody waits for it any more.
-    pub answered: bool,
+    pub is_completed: bool,
     /// The boards to whose streams it is yet to be copied.
-    pub owed: BoardSet,
+    pub unsent_to: BoardSet,
     /// Those that have it: a write in their memory, a flush done.
-    pub had: BoardSet,
+    pub acked_by: BoardSet,
 }
 
-impl Item {
+impl Request {
     /// Whether it is a comparison that has not ended.
-    pub fn compares(&self) -> bool {
-        matches!(self.part, Part::Compare { over: false, .. })
+    pub fn is_comparing(&self) -> bool {
+        matches!(
+            self.kind,
+            RequestKind::Compare {
+                is_finished: false,
+                ..
+            }
+        )
     }
 
     /// Whether it reads sectors, and keeps later writes away from them for now.
     pub fn holds_sectors(&self) -> bool {
-        self.compares() || matches!(self.part, Part::Read { .. }) && !self.answered
+        self.is_comparing() || matches!(self.kind, RequestKind::Read { .. }) && !self.is_completed
     }
 
     /// Whether it is one with that board.
     pub fn compares_with(&self, board: BoardId) -> bool {
-        matches!(self.part, Part::Compare { with, over: false, .. } if with == board)
+        matches!(self.kind, RequestKind::Compare { with, is_finished: false, .. } if with == board)
     }
 }
 
@@ -88,7 +94,7 @@ pub struct Setup {
     /// The ownership epoch.
     pub epoch: Epoch,
     /// What its disk says.
-    pub mark: Mark,
+    pub mark: ReplicaMetadata,
     /// Which write it has last.
     pub position: Position,
     /// A random name, if its replica has none.
@@ -101,23 +107,23 @@ pub struct Setup {
 pub struct Owner<R> {
     pub(super) setup: Setup,
     pub(super) sizes: Vec<u64, MAX_DISKS>,
-    pub(super) order: Order<Item>,
+    pub(super) queue: RequestQueue<Request>,
     /// A board keeps its place for as long as it is to have a replica.
     pub(super) peers: [Peer<R>; PEERS],
     pub(super) position: Position,
-    pub(super) mark: Mark,
+    pub(super) metadata: ReplicaMetadata,
     /// A mark that the disk is to have: it has not begun, or has.
-    pub(super) marking: Option<(Mark, bool)>,
-    pub(super) standing: Standing,
+    pub(super) pending_metadata: Option<(ReplicaMetadata, bool)>,
+    pub(super) membership: SetMembership,
     /// The newest flush that all have done who were waited for.
     pub(super) confirmed: u64,
     /// The [turn](super::changes) that is under way, and when the last one began.
-    pub(super) turning: Option<Turn>,
-    pub(super) turned: Micros,
+    pub(super) barrier: Option<Barrier>,
+    pub(super) barrier_started_at: Micros,
     /// There may be more to compare at once.
-    pub(super) looks_on: bool,
+    pub(super) poll_again: bool,
     /// The last turn has found no room for entries of its own.
-    pub(super) wants_room: bool,
+    pub(super) needs_queue_space: bool,
     pub(super) done: Deque<(u32, bool), ENTRIES>,
     pub(super) is_closed: bool,
     pub(super) comparing: Option<Comparing>,
@@ -126,13 +132,13 @@ pub struct Owner<R> {
     pub(super) fetches: u64,
     pub(super) repair: Option<Repair>,
     /// There may be entries that have yet to be verified.
-    pub(super) inspects: bool,
+    pub(super) needs_inspection: bool,
     /// Verified reads that have not been answered.
     pub(super) reads: u32,
     /// The disk's [turn number](super::intents) when this owner took its first step.
-    pub(super) turn_number_at_start: Option<u32>,
+    pub(super) barrier_number_at_start: Option<u32>,
     /// A member with a later turn number than this has more than this board.
-    pub(super) tolerated_turn_number: u32,
+    pub(super) tolerated_barrier_number: u32,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
@@ -142,33 +148,33 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         Self {
             setup,
             sizes: sizes.iter().take(MAX_DISKS).copied().collect(),
-            order: Order::new(),
+            queue: RequestQueue::new(),
             peers: [const { Peer::VACANT }; PEERS],
             position: setup.position,
-            mark: setup.mark,
-            marking: None,
-            standing: Standing::new(now, setup.has_failed),
+            metadata: setup.mark,
+            pending_metadata: None,
+            membership: SetMembership::new(now, setup.has_failed),
             confirmed: 0,
-            turning: None,
-            turned: now,
-            looks_on: false,
-            wants_room: false,
+            barrier: None,
+            barrier_started_at: now,
+            poll_again: false,
+            needs_queue_space: false,
             done: Deque::new(),
             is_closed: false,
             comparing: None,
             fetch: None,
             fetches: 0,
             repair: None,
-            inspects: false,
+            needs_inspection: false,
             reads: 0,
-            turn_number_at_start: None,
-            tolerated_turn_number: 0,
+            barrier_number_at_start: None,
+            tolerated_barrier_number: 0,
         }
     }
 
     /// Which deliberate fault to make.
     pub fn mutate(&mut self, fault: Fault) {
-        self.order.fault = fault;
+        self.queue.fault = fault;
     }
 
     pub(super) fn streams(&self) -> impl Iterator<Item = &Stream<R>> {
@@ -176,50 +182,50 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// The place of a board among the peers.
-    pub(super) fn place(&self, board: BoardId) -> Option<usize> {
+    pub(super) fn peer_index(&self, board: BoardId) -> Option<usize> {
         self.peers.iter().position(|it| it.board == Some(board))
     }
 
     /// The boards with a stream whose replicas are that far.
-    pub(super) fn those(&self, is_so: fn(Progress) -> bool) -> BoardSet {
-        let streams = self.streams().filter(|it| is_so(it.progress));
+    pub(super) fn peers_where(&self, predicate: fn(Progress) -> bool) -> BoardSet {
+        let streams = self.streams().filter(|it| predicate(it.progress));
         streams.map(|it| it.board).collect()
     }
 
     /// The other replicas that have everything that this one has, and get everything that is written.
     #[must_use]
-    pub fn in_step(&self) -> BoardSet {
-        self.those(|it| it == Progress::InStep)
+    pub fn in_sync(&self) -> BoardSet {
+        self.peers_where(|it| it == Progress::InSync)
     }
 
     /// Whether the guest may read, and write a piece, now. Who asks before the volumes are open wants them to be.
-    pub fn has_room(&mut self) -> bool {
-        self.standing.is_wanted = true;
+    pub fn can_accept(&mut self) -> bool {
+        self.membership.is_wanted = true;
         // While replicas are compared, a part of the memory is for that.
         let compares = self.streams().any(|it| self.compared_next(it).is_some());
-        let (most, least) = match compares || self.wants_room {
+        let (most, least) = match compares || self.needs_queue_space {
             true => (RING / 2, ENTRIES / 4),
             false => (RING, 1),
         };
-        let has_part = self.order.used() < most && self.order.room() > least;
-        let is_open = self.standing.is_open && !self.standing.is_short && !self.is_closed;
-        is_open && has_part && self.order.has_room(PIECE)
+        let is_within_share = self.queue.used() < most && self.queue.free_entries() > least;
+        let is_open = self.membership.is_open && !self.membership.lacks_copies && !self.is_closed;
+        is_open && is_within_share && self.queue.has_space(SEGMENT)
     }
 
-    /// Takes a write of at most a [`PIECE`]; `fill` puts its bytes in their place. [`next_done`](Self::next_done) answers it by `token`.
+    /// Takes a write of at most a [`SEGMENT`]; `fill` puts its bytes in their place. [`next_done`](Self::next_done) answers it by `token`.
     ///
     /// # Panics
     /// If there is no [room](Self::has_room).
     pub fn write(
         &mut self,
         board: &mut impl Board,
-        run: Run,
+        run: SectorRange,
         token: u32,
         fill: impl FnOnce(&mut [u8]),
     ) {
-        let mended = false;
-        let item = self.item(Part::Write { token, mended });
-        let entry = self.order.push(run, run.bytes(), item);
+        let is_repair = false;
+        let item = self.new_request(RequestKind::Write { token, is_repair });
+        let entry = self.queue.push(run, run.bytes(), item);
         let entry = entry.expect("who writes has asked for room");
         fill(board.memory(entry.at, run.bytes()));
         board.changes().note(&run);
@@ -242,80 +248,82 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// An entry for all replicas that get what is written.
-    fn item(&self, part: Part) -> Item {
-        Item {
-            part,
-            answered: false,
-            owed: self.those(|it| it != Progress::None),
-            had: BoardSet(0),
+    fn new_request(&self, part: RequestKind) -> Request {
+        Request {
+            kind: part,
+            is_completed: false,
+            unsent_to: self.peers_where(|it| it != Progress::None),
+            acked_by: BoardSet(0),
         }
     }
 
     pub(super) fn push_flush(&mut self, token: Option<u32>) -> Option<u64> {
         let position = self.position;
-        let item = self.item(Part::Flush { token, position });
-        Some(self.order.push(Run::NONE, 0, item)?.number)
+        let item = self.new_request(RequestKind::Flush { token, position });
+        Some(self.queue.push(SectorRange::NONE, 0, item)?.number)
     }
 
     /// Adds an entry for one board, for which nobody waits; whether there was room.
-    pub(super) fn push_for(&mut self, board: BoardId, run: Run, part: Part) -> bool {
-        let item = Item {
-            part,
-            answered: true,
-            owed: BoardSet::of(board),
-            had: BoardSet(0),
+    pub(super) fn push_for(&mut self, board: BoardId, run: SectorRange, part: RequestKind) -> bool {
+        let item = Request {
+            kind: part,
+            is_completed: true,
+            unsent_to: BoardSet::of(board),
+            acked_by: BoardSet(0),
         };
-        let Some(entry) = self.order.push(run, run.bytes(), item) else {
+        let Some(entry) = self.queue.push(run, run.bytes(), item) else {
             return false;
         };
-        if let Part::Mark(_) = part {
-            entry.disk = OnDisk::Done;
+        if let RequestKind::Mark(_) = part {
+            entry.disk = DiskState::Done;
         }
         true
     }
 
     /// Whether these sectors are being written: whoever reads them waits, or could see what another replica never gets.
     #[must_use]
-    pub fn is_written(&self, run: &Run) -> bool {
-        let is_write = |entry: &Entry<Item>| {
-            matches!(entry.part.part, Part::Write { .. }) && !entry.part.answered
+    pub fn overlaps_pending_write(&self, run: &SectorRange) -> bool {
+        let is_write = |entry: &Entry<Request>| {
+            matches!(entry.part.kind, RequestKind::Write { .. }) && !entry.part.is_completed
         };
-        self.order.overlaps(run, is_write)
+        self.queue.overlaps(run, is_write)
     }
 
     /// The next write or flush that has ended, and whether it went well. What ends while there are too few copies is told when there are enough again: the new one has it then.
     pub fn next_done(&mut self) -> Option<(u32, bool)> {
-        let is_short = self.standing.is_short;
+        let is_short = self.membership.lacks_copies;
         if is_short && !self.is_closed {
             return None;
         }
-        let (token, well) = self.done.pop_front()?;
-        Some((token, well && !is_short))
+        let (token, succeeded) = self.done.pop_front()?;
+        Some((token, succeeded && !is_short))
     }
 
     /// The disk is done with a request.
-    pub fn complete(&mut self, tag: Tag, well: bool) {
+    pub fn complete(&mut self, tag: Tag, succeeded: bool) {
         if tag == Tag::OWN {
-            if let Some((mark, true)) = self.marking.take() {
-                if well {
-                    self.mark = mark;
+            if let Some((metadata, true)) = self.pending_metadata.take() {
+                if succeeded {
+                    self.metadata = metadata;
                 } else {
-                    self.standing.unfit = Some(Unfit::DiskFailed);
+                    self.membership.error = Some(OwnerError::DiskFailed);
                 }
             }
             return;
         }
-        let Some(entry) = self.order.complete(tag, well).filter(|_| !well) else {
+        let Some(entry) = self.queue.complete(tag, succeeded).filter(|_| !succeeded) else {
             return;
         };
-        match &mut entry.part.part {
+        match &mut entry.part.kind {
             // The block is repaired, or lost.
-            Part::Compare { .. } | Part::Read { .. } => {}
+            RequestKind::Compare { .. } | RequestKind::Read { .. } => {}
             // The guest goes on elsewhere, where all of it is.
-            _ if self.standing.may_leave => self.standing.unfit = Some(Unfit::DiskFailed),
+            _ if self.membership.can_fail_over => {
+                self.membership.error = Some(OwnerError::DiskFailed)
+            }
             // It hears of the failure. What differs now may have been compared already, and this replica has not what it stands for.
             _ => {
-                self.standing.given_up = self.those(|_| true);
+                self.membership.given_up = self.peers_where(|_| true);
                 self.position = Position::UNKNOWN;
             }
         }
@@ -323,16 +331,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// The disk does nothing any more: what it had has failed.
     pub fn lose_disk(&mut self) {
-        self.order.fail();
-        self.marking = None;
-        self.standing.unfit = Some(Unfit::DiskFailed);
+        self.queue.fail();
+        self.pending_metadata = None;
+        self.membership.error = Some(OwnerError::DiskFailed);
     }
 
     /// The place of a board to which a stream is wanted, and to which life of it.
     fn wanted_link(&self, to: BoardId) -> Option<(usize, Incarnation)> {
-        let at = self.place(to).filter(|_| !self.is_closed)?;
+        let at = self.peer_index(to).filter(|_| !self.is_closed)?;
         let peer = &self.peers[at];
-        Some((at, peer.connects.filter(|_| peer.stream.is_none())?))
+        Some((at, peer.connect_to.filter(|_| peer.stream.is_none())?))
     }
 
     /// Whether a stream to that board is wanted.
@@ -343,8 +351,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// A stream begins to a board for which it was [wanted](Self::wants_link). No other has its key. `name` is random.
     pub fn connect(&mut self, to: BoardId, (key, ring): (StreamKey, R), now: Micros, name: u32) {
-        if let Some((at, life)) = self.wanted_link(to) {
-            let link = Link::new(ring, now, life, &self.sizes);
+        if let Some((at, incarnation)) = self.wanted_link(to) {
+            let link = Link::new(ring, now, incarnation, &self.sizes);
             self.peers[at].stream = Some(Stream::new(to, link, key, name, now));
         }
     }
@@ -360,27 +368,29 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub fn receive(&mut self, now: Micros, name: StreamId, frame: &[u8]) {
         let stream = self.streams().find(|it| it.key.name() == name);
         if let Some((from, body)) = stream.and_then(|it| Some((it.board, it.key.read(frame)?))) {
-            self.hear(now, from, &body);
+            self.on_frame(now, from, &body);
         }
     }
 
     /// Something authentic has come from a board.
-    pub fn hear(&mut self, now: Micros, from: BoardId, body: &Body<'_>) {
-        let Some(at) = self.place(from) else { return };
+    pub fn on_frame(&mut self, now: Micros, from: BoardId, body: &Body<'_>) {
+        let Some(at) = self.peer_index(from) else {
+            return;
+        };
         match body {
-            Body::Seen(seen) => {
+            Body::Seen(ack) => {
                 let Some(stream) = &mut self.peers[at].stream else {
                     return;
                 };
-                stream.link.hear(now, seen);
-                while let Some(thing) = stream.link.next_seen() {
-                    stream.stepped = now;
-                    note_seen(&mut self.order, from, thing);
+                stream.link.on_ack(now, ack);
+                while let Some(origin) = stream.link.next_acked() {
+                    stream.progress_at = now;
+                    note_acked(&mut self.queue, from, origin);
                 }
             }
-            Body::Word(bytes) => match (Word::from_extended(bytes), &mut self.fetch) {
-                (Ok((word, extension)), _) => self.hear_word(now, at, word, extension),
-                (Err(_), Some(fetch)) => fetch.hear(from, Slice::from_bytes(bytes)),
+            Body::Word(bytes) => match (FollowerStatus::from_extended(bytes), &mut self.fetch) {
+                (Ok((status, extension)), _) => self.on_status(now, at, status, extension),
+                (Err(_), Some(fetch)) => fetch.on_slice(from, Slice::from_bytes(bytes)),
                 (Err(_), None) => {}
             },
             Body::Chunk { .. } | Body::Part { .. } => {}
@@ -388,33 +398,41 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Words may overtake one another.
-    fn hear_word(&mut self, now: Micros, at: usize, word: Word, extension: Option<Extension>) {
+    fn on_status(
+        &mut self,
+        now: Micros,
+        at: usize,
+        status: FollowerStatus,
+        extension: Option<Extension>,
+    ) {
         let Some(stream) = &mut self.peers[at].stream else {
             return;
         };
-        if word.marked > stream.marked {
-            (stream.marked, stream.stepped) = (word.marked, now);
+        if status.marked > stream.metadata_written {
+            (stream.metadata_written, stream.progress_at) = (status.marked, now);
         }
-        if word.flushed > stream.flushed {
-            (stream.flushed, stream.stepped) = (word.flushed, now);
-            for entry in self.order.iter_mut() {
-                if entry.number <= word.flushed && matches!(entry.part.part, Part::Flush { .. }) {
-                    entry.part.had.set(stream.board, true);
+        if status.flushed > stream.flushed {
+            (stream.flushed, stream.progress_at) = (status.flushed, now);
+            for entry in self.queue.iter_mut() {
+                if entry.number <= status.flushed
+                    && matches!(entry.part.kind, RequestKind::Flush { .. })
+                {
+                    entry.part.acked_by.set(stream.board, true);
                 }
             }
         }
         if extension.map(|it| it.saved) > stream.extension.map(|it| it.saved) {
             stream.extension = extension;
         }
-        let compared = word.compared;
-        if stream.word.replace(word).is_none() {
+        let compared = status.compared;
+        if stream.status.replace(status).is_none() {
             let stream = self.peers[at].stream.as_ref();
             let recent = stream.filter(|it| self.shows_recent_replica(at, it));
             let peer_in = recent.map(|it| it.link.to);
             self.peers[at].recent_in = peer_in.or(self.peers[at].recent_in);
         }
         for compared in compared.iter().filter(|it| it.number != 0) {
-            self.hear_compared(now, at, compared);
+            self.on_compared(now, at, compared);
         }
     }
 
@@ -424,60 +442,67 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(board) = peer.stream.as_ref().map(|it| it.board) else {
             return;
         };
-        (peer.stream, self.standing.whole_in) = (None, None);
-        self.break_comparing(board);
-        self.leave_turn(board);
-        for entry in self.order.iter_mut() {
-            entry.part.owed.set(board, false);
-            if let Part::Compare { with, over, .. } = &mut entry.part.part {
-                *over |= *with == board;
+        (peer.stream, self.membership.stable_in) = (None, None);
+        self.abort_comparison(board);
+        self.leave_barrier(board);
+        for entry in self.queue.iter_mut() {
+            entry.part.unsent_to.set(board, false);
+            if let RequestKind::Compare {
+                with, is_finished, ..
+            } = &mut entry.part.kind
+            {
+                *is_finished |= *with == board;
             }
         }
     }
 
-    /// Goes on with everything. `known` is what the cluster state says now. When it has to be called again if nothing happens.
-    pub fn turn(
+    /// Goes on with everything. `view` is what the cluster state says now. When it has to be called again if nothing happens.
+    pub fn poll(
         &mut self,
         now: Micros,
-        known: &Known<'_>,
+        view: &ClusterView<'_>,
         board: &mut impl Board,
         send: &mut Send<'_>,
     ) -> Micros {
-        (self.looks_on, self.wants_room) = (false, false);
+        (self.poll_again, self.needs_queue_space) = (false, false);
         self.note_start(board);
-        self.decide(now, known, board);
-        if let Some((mark, begun)) = &mut self.marking
+        self.decide(now, view, board);
+        if let Some((metadata, begun)) = &mut self.pending_metadata
             && !*begun
         {
-            *begun = board.write_mark(Tag::OWN, mark);
+            *begun = board.write_mark(Tag::OWN, metadata);
         }
-        self.go_on_mending(board);
+        self.poll_read_repair(board);
         self.inspect(board);
         for at in 0..PEERS {
-            self.go_on_comparing(at, board);
+            self.poll_comparison(at, board);
         }
-        self.go_on_turning(now, board);
-        self.give_to_disk(board);
+        self.poll_barrier(now, board);
+        self.submit_to_disk(board);
         for at in 0..PEERS {
-            self.give_to_peer(at, now, board, send);
+            self.send_to_peer(at, now, board, send);
         }
-        self.answer();
-        self.order.release(|entry| {
-            let is_over = match entry.part.part {
-                Part::Compare { over, .. } => over && entry.disk != OnDisk::Underway,
-                Part::Read { .. } => entry.part.answered && entry.disk != OnDisk::Underway,
-                _ => entry.part.answered,
+        self.complete_requests();
+        self.queue.release(|entry| {
+            let is_over = match entry.part.kind {
+                RequestKind::Compare { is_finished, .. } => {
+                    is_finished && entry.disk != DiskState::Underway
+                }
+                RequestKind::Read { .. } => {
+                    entry.part.is_completed && entry.disk != DiskState::Underway
+                }
+                _ => entry.part.is_completed,
             };
-            is_over && entry.part.owed.is_empty()
+            is_over && entry.part.unsent_to.is_empty()
         });
         self.deadline(now)
     }
 
     /// Whether the board at the end of a stream has yet to answer something.
     pub(super) fn awaits(&self, stream: &Stream<R>) -> bool {
-        let is_compared = |it: &Entry<Item>| it.part.compares_with(stream.board);
-        let entries = self.order.iter();
-        stream.owes()
+        let is_compared = |it: &Entry<Request>| it.part.compares_with(stream.board);
+        let entries = self.queue.iter();
+        stream.has_unacked()
             || (self.fetch.as_ref()).is_some_and(|it| it.awaits(stream.board))
             || entries
                 .take_while(|it| it.number <= stream.compare_sent)
@@ -485,17 +510,17 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     fn deadline(&self, now: Micros) -> Micros {
-        if self.looks_on {
+        if self.poll_again {
             return now;
         }
-        let mut next = self.standing.deadline(now);
+        let mut next = self.membership.deadline(now);
         for peer in &self.peers {
             if let Some(stream) = &peer.stream {
                 // Writing checksums may take long, so it is asked about but does not count as a step that is owed.
-                let asks = self.awaits(stream) || !stream.has_saved(stream.turn_sent);
+                let asks = self.awaits(stream) || !stream.has_saved(stream.barrier_sent);
                 next = next.min(stream.link.deadline(asks));
-            } else if peer.rest_until > now {
-                next = next.min(peer.rest_until);
+            } else if peer.retry_at > now {
+                next = next.min(peer.retry_at);
             }
         }
         next
@@ -506,16 +531,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if self.is_closed {
             return;
         }
-        for entry in self.order.iter_mut() {
-            let is_write = matches!(entry.part.part, Part::Write { .. });
-            let lacks = !entry.part.had.covers(self.standing.waits);
-            if is_write && entry.disk == OnDisk::Waits && lacks {
+        for entry in self.queue.iter_mut() {
+            let is_write = matches!(entry.part.kind, RequestKind::Write { .. });
+            let is_unreplicated = !entry.part.acked_by.covers(self.membership.required);
+            if is_write && entry.disk == DiskState::Waits && is_unreplicated {
                 // Another replica may never have it, and this disk has not.
-                entry.disk = OnDisk::Failed;
+                entry.disk = DiskState::Failed;
                 self.position = Position::UNKNOWN;
             }
             // Nobody is left to take the answer.
-            entry.part.answered |= matches!(entry.part.part, Part::Read { .. });
+            entry.part.is_completed |= matches!(entry.part.kind, RequestKind::Read { .. });
         }
         (self.is_closed, self.reads) = (true, 0);
         (0..PEERS).for_each(|at| self.disconnect(at));
@@ -524,62 +549,63 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Whether the disk has nothing more to do for it.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.order.is_empty() && self.marking.is_none()
+        self.queue.is_empty() && self.pending_metadata.is_none()
     }
 
     /// Which write it has last.
     #[must_use]
-    pub fn stands(&self) -> Position {
+    pub fn position(&self) -> Position {
         self.position
     }
 
     /// The change of the in-sync set for which it asks, if it does.
     #[must_use]
-    pub fn question(&self) -> Option<&SetChange> {
-        self.standing.asked.as_ref()
+    pub fn proposed_change(&self) -> Option<&SetChange> {
+        self.membership.proposed.as_ref()
     }
 
     /// Whether the disk says that this replica is the only one of that generation.
     #[must_use]
     pub fn is_alone(&self, generation: u32) -> bool {
         let alone = BoardSet::of(self.setup.board);
-        (self.mark.generation, self.mark.members) == (generation, alone) && self.marking.is_none()
+        (self.metadata.generation, self.metadata.members) == (generation, alone)
+            && self.pending_metadata.is_none()
     }
 
     /// How many writes and other things are under way, and how many bytes of memory they have.
     #[must_use]
     pub fn in_flight(&self) -> (usize, usize) {
-        (ENTRIES - self.order.room(), self.order.used())
+        (ENTRIES - self.queue.free_entries(), self.queue.used())
     }
 
     /// Why the guest cannot go on here, if that is so.
     #[must_use]
-    pub fn unfit(&self) -> Option<Unfit> {
-        self.standing.unfit
+    pub fn error(&self) -> Option<OwnerError> {
+        self.membership.error
     }
 
     pub(super) fn own_replica(&self) -> Replica {
         Replica {
             board: self.setup.board,
             incarnation: self.setup.incarnation,
-            name: self.mark.name,
+            name: self.metadata.name,
         }
     }
 }
 
 /// All of a record has reached a board.
-fn note_seen(order: &mut Order<Item>, board: BoardId, thing: Thing) {
-    let is_early = order.fault.is(Mutation::FlushAnsweredEarly);
-    let (Thing::Entry(number) | Thing::Repair(number, true)) = thing else {
+fn note_acked(queue: &mut RequestQueue<Request>, board: BoardId, origin: RecordOrigin) {
+    let is_early = queue.fault.is(Mutation::FlushAnsweredEarly);
+    let (RecordOrigin::Entry(number) | RecordOrigin::Repair(number, true)) = origin else {
         return;
     };
-    let Some(Entry { part: item, .. }) = order.get_mut(number) else {
+    let Some(Entry { part: item, .. }) = queue.get_mut(number) else {
         return;
     };
-    match (&mut item.part, thing) {
-        (Part::Compare { over, .. }, Thing::Repair(..)) => *over = true,
-        (Part::Write { .. }, _) => item.had.set(board, true),
-        (Part::Flush { .. }, _) if is_early => item.had.set(board, true),
+    match (&mut item.kind, origin) {
+        (RequestKind::Compare { is_finished, .. }, RecordOrigin::Repair(..)) => *is_finished = true,
+        (RequestKind::Write { .. }, _) => item.acked_by.set(board, true),
+        (RequestKind::Flush { .. }, _) if is_early => item.acked_by.set(board, true),
         _ => {}
     }
 }

@@ -1,8 +1,8 @@
 //! Another board with a replica, as the owner has it: the stream there, and how far that replica is.
 
 use super::link::Link;
-use super::word::{Extension, Word};
-use super::{Mark, Position};
+use super::status::{Extension, FollowerStatus};
+use super::{Position, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::bulk::frame::StreamKey;
 use crate::ids::{BoardId, Incarnation, Micros};
@@ -13,11 +13,11 @@ pub(super) enum Progress {
     /// Not at all: nothing is sent to it.
     None,
     /// So far it was compared: a volume, and the next sector of it.
-    Sweeps { volume: u8, next: u64 },
+    Resyncing { volume: u8, next: u64 },
     /// It has everything, when it has done the flush of that number.
-    Ends { flush: u64 },
+    Flushing { flush: u64 },
     /// It has everything that this board has.
-    InStep,
+    InSync,
 }
 
 /// What is compared to bring a replica up to date.
@@ -27,7 +27,7 @@ pub(super) enum Scope {
     All,
     /// What this board knows to have [changed](super::changes).
     Changes,
-    /// That, and the replica's [tail](super::word::Tail): it may have got more of a former owner than this board.
+    /// That, and the replica's [tail](super::status::Tail): it may have got more of a former owner than this board.
     ChangesAndTail,
 }
 
@@ -37,9 +37,9 @@ pub(super) struct Peer<R> {
     pub board: Option<BoardId>,
     pub stream: Option<Stream<R>>,
     /// To which life of the board a stream is wanted.
-    pub connects: Option<Incarnation>,
+    pub connect_to: Option<Incarnation>,
     /// From when on.
-    pub rest_until: Micros,
+    pub retry_at: Micros,
     /// In which incarnation the board has shown every write that was flushed before this owner began.
     pub recent_in: Option<Incarnation>,
     /// The first name under which this owner found the board's replica in the set.
@@ -50,8 +50,8 @@ impl<R> Peer<R> {
     pub const VACANT: Self = Self {
         board: None,
         stream: None,
-        connects: None,
-        rest_until: Micros(0),
+        connect_to: None,
+        retry_at: Micros(0),
         recent_in: None,
         member_name: None,
     };
@@ -63,13 +63,13 @@ pub(super) struct Stream<R> {
     pub link: Link<R>,
     pub key: StreamKey,
     /// What the board has said last.
-    pub word: Option<Word>,
+    pub status: Option<FollowerStatus>,
     /// What followed that. A board of release `d9584c5` sends none.
     pub extension: Option<Extension>,
     /// A `Settle` is to be sent, for all of the volumes or for what had changed.
     pub settle_due: Option<bool>,
     /// The flush of the last turn whose checksums it is expected to save.
-    pub turn_sent: u64,
+    pub barrier_sent: u64,
     /// Lost blocks that its resync has met.
     pub lost: u32,
     /// The random name that its replica gets when it joins the set.
@@ -85,18 +85,18 @@ pub(super) struct Stream<R> {
     /// The newest comparison that it was sent.
     pub compare_sent: u64,
     /// What its disk is to say, and whether that is yet to be sent.
-    pub mark: Mark,
-    pub is_mark_due: bool,
+    pub metadata: ReplicaMetadata,
+    pub is_metadata_due: bool,
     /// How many marks it was sent, and how many of them its disk has.
-    pub marks_sent: u32,
-    pub marked: u32,
+    pub metadata_sent: u32,
+    pub metadata_written: u32,
     /// [Turns](super::changes) in which it has taken part.
-    pub turns: u32,
+    pub barriers: u32,
     pub began: Micros,
     /// When it took its last step, or owed none.
-    pub stepped: Micros,
+    pub progress_at: Micros,
     /// Bytes that were compared to bring it up to date, and that had to be sent for that.
-    pub swept: (u64, u64),
+    pub resync_bytes: (u64, u64),
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
@@ -105,10 +105,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             board,
             link,
             key,
-            word: None,
+            status: None,
             extension: None,
             settle_due: None,
-            turn_sent: 0,
+            barrier_sent: 0,
             lost: 0,
             name,
             progress: Progress::None,
@@ -118,29 +118,29 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             flush_sent: 0,
             flushed: 0,
             compare_sent: 0,
-            mark: Mark::NONE,
-            is_mark_due: false,
-            marks_sent: 0,
-            marked: 0,
-            turns: 0,
+            metadata: ReplicaMetadata::NONE,
+            is_metadata_due: false,
+            metadata_sent: 0,
+            metadata_written: 0,
+            barriers: 0,
             began: now,
-            stepped: now,
-            swept: (0, 0),
+            progress_at: now,
+            resync_bytes: (0, 0),
         }
     }
 
     /// Whether its replica had this name and this last write when the stream began.
-    pub fn had(&self, position: &Position, is_its: impl FnOnce(u32) -> bool) -> bool {
-        let word = self.word.as_ref();
-        word.is_some_and(|it| it.position.is_that_of(position) && is_its(it.mark.name))
+    pub fn started_at(&self, position: &Position, is_its: impl FnOnce(u32) -> bool) -> bool {
+        let status = self.status.as_ref();
+        status.is_some_and(|it| it.position.matches(position) && is_its(it.mark.name))
     }
 
     /// Has its disk say that, ahead of whatever waits in the order; whether it does.
-    pub fn keep_marked(&mut self, mark: Mark) -> bool {
-        if self.mark != mark {
-            (self.mark, self.is_mark_due) = (mark, true);
+    pub fn ensure_metadata(&mut self, metadata: ReplicaMetadata) -> bool {
+        if self.metadata != metadata {
+            (self.metadata, self.is_metadata_due) = (metadata, true);
         }
-        !self.is_mark_due && self.marked >= self.marks_sent
+        !self.is_metadata_due && self.metadata_written >= self.metadata_sent
     }
 
     /// Whether its checksums are durable as of the turn with that flush, or it keeps no account of them.
@@ -149,10 +149,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
     }
 
     /// Whether it has yet to answer something that it was sent, comparisons and fetches aside.
-    pub fn owes(&self) -> bool {
+    pub fn has_unacked(&self) -> bool {
         self.progress == Progress::None
-            || !self.link.is_all_seen()
+            || !self.link.is_all_acked()
             || self.flushed < self.flush_sent
-            || self.marked < self.marks_sent
+            || self.metadata_written < self.metadata_sent
     }
 }

@@ -11,8 +11,8 @@
 //! `Hello` and `Flush` have no use for `sectors`, and release `d9584c5` ignores the field there. It carries their
 //! [extension](Record::extension). An owner sends `Lost` and `Settle` only to a board that has answered the extension.
 
-use super::order::Run;
-use super::{BLOCK, Mark, Position};
+use super::queue::SectorRange;
+use super::{BLOCK, Position, ReplicaMetadata};
 use crate::ids::{Epoch, Incarnation};
 use crate::manifest::MAX_DISKS;
 use crate::wire::codec::{Malformed, Reader, Wire, Writer, whole};
@@ -38,7 +38,7 @@ pub enum Record {
     /// Sectors to be written; they follow.
     Write {
         /// Where.
-        run: Run,
+        run: SectorRange,
         /// Which write it is; none if it only repairs.
         position: Option<Position>,
     },
@@ -56,7 +56,7 @@ pub enum Record {
         /// Its number, which grows.
         number: u64,
         /// Which.
-        run: Run,
+        run: SectorRange,
     },
     /// What the disk is to say of its replica. It follows.
     Mark,
@@ -65,12 +65,12 @@ pub enum Record {
         /// Its number, which grows.
         number: u64,
         /// Which.
-        run: Run,
+        run: SectorRange,
     },
     /// No replica has the right bytes of a block. Whatever the disk holds there is to fail its checksum.
     Lost {
         /// The block.
-        run: Run,
+        run: SectorRange,
         /// The checksum of the right bytes.
         checksum: u32,
     },
@@ -90,7 +90,7 @@ impl Record {
             Self::Write { run, .. } => run.bytes(),
             Self::Compare { run, .. } => run.bytes().div_ceil(BLOCK) * DIGEST,
             Self::Flush { .. } | Self::Fetch { .. } | Self::Lost { .. } | Self::Settle { .. } => 0,
-            Self::Mark => Mark::BYTES,
+            Self::Mark => ReplicaMetadata::BYTES,
         }
     }
 
@@ -103,7 +103,7 @@ impl Record {
                 incarnation,
                 volumes,
             } => {
-                let run = Run {
+                let run = SectorRange {
                     volume: volumes,
                     first: incarnation.0,
                     sectors: 0,
@@ -114,17 +114,17 @@ impl Record {
             Self::Flush {
                 number,
                 position,
-                turns,
+                turns: barriers,
             } => {
-                let run = Run {
-                    volume: turns.into(),
+                let run = SectorRange {
+                    volume: barriers.into(),
                     first: number,
                     sectors: 0,
                 };
                 (2, run, position)
             }
             Self::Compare { number, run } => (3, run, Position { number, ..none }),
-            Self::Mark => (4, Run::NONE, none),
+            Self::Mark => (4, SectorRange::NONE, none),
             Self::Fetch { number, run } => (5, run, Position { number, ..none }),
             Self::Lost { run, checksum } => {
                 let number = checksum.into();
@@ -132,7 +132,7 @@ impl Record {
             }
             Self::Settle { is_whole } => {
                 let number = is_whole.into();
-                (7, Run::NONE, Position { number, ..none })
+                (7, SectorRange::NONE, Position { number, ..none })
             }
         };
         let mut bytes = [0; HEAD];
@@ -173,18 +173,18 @@ impl Record {
             number,
         };
         from.end()?;
-        let run = Run {
+        let run = SectorRange {
             volume,
             first,
             sectors,
         };
-        let is_piece = run.is_piece();
+        let is_segment = run.is_segment();
         Ok(match kind {
             0 if usize::from(volume) <= MAX_DISKS => Self::Hello {
                 incarnation: Incarnation(first),
                 volumes: volume,
             },
-            1 if is_piece => Self::Write {
+            1 if is_segment => Self::Write {
                 run,
                 position: Some(position).filter(|it| it.epoch.0 != 0),
             },
@@ -193,10 +193,10 @@ impl Record {
                 position,
                 turns: volume == 1,
             },
-            3 if is_piece => Self::Compare { number, run },
+            3 if is_segment => Self::Compare { number, run },
             4 => Self::Mark,
-            5 if is_piece && run.bytes() <= BLOCK => Self::Fetch { number, run },
-            6 if is_piece && run.is_aligned() && run.bytes() <= BLOCK => Self::Lost {
+            5 if is_segment && run.bytes() <= BLOCK => Self::Fetch { number, run },
+            6 if is_segment && run.is_aligned() && run.bytes() <= BLOCK => Self::Lost {
                 run,
                 checksum: number.try_into().map_err(|_| Malformed::Range)?,
             },
@@ -208,7 +208,7 @@ impl Record {
     }
 }
 
-impl Mark {
+impl ReplicaMetadata {
     /// As it is sent, and stands on a disk.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
@@ -218,9 +218,9 @@ impl Mark {
         bytes
     }
 
-    /// The mark that `says` begins with, as a disk keeps it; more may follow.
+    /// The mark that `bytes` begins with, as a disk keeps it; more may follow.
     #[must_use]
-    pub fn read(says: &[u8]) -> Option<Self> {
-        whole(says.first_chunk::<{ Self::BYTES }>()?).ok()
+    pub fn read(bytes: &[u8]) -> Option<Self> {
+        whole(bytes.first_chunk::<{ Self::BYTES }>()?).ok()
     }
 }

@@ -8,11 +8,11 @@
 use core::task::Poll;
 
 use super::fault::Mutation;
-use super::mend::Fetch;
-use super::order::{Entry, OnDisk, Run};
-use super::owner::{Item, Owner, Part, Unfit};
+use super::owner::{Owner, OwnerError, Request, RequestKind};
 use super::peer::Progress;
-use super::word::Standing;
+use super::queue::{DiskState, Entry, SectorRange};
+use super::read_repair::Fetch;
+use super::status::FollowerHealth;
 use super::{BLOCK, Board, Damage, NO_CHECKSUM, Operation, Tag, Verified};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet};
@@ -66,7 +66,7 @@ pub(super) struct Repair {
     /// The entry's number and tag, its sectors, and where they are in the ring.
     number: u64,
     tag: Tag,
-    run: Run,
+    run: SectorRange,
     at: usize,
     /// The blocks that are left. The lowest is being repaired.
     suspects: u16,
@@ -107,7 +107,7 @@ impl BlockRepair {
 
 impl Repair {
     /// The sectors of the current block, and where they are in the ring.
-    fn current(&self) -> (Run, usize) {
+    fn current(&self) -> (SectorRange, usize) {
         let index = self.suspects.trailing_zeros() as usize;
         (self.run.block(index), self.at + index * BLOCK)
     }
@@ -121,14 +121,16 @@ impl Repair {
     }
 }
 
-impl Item {
+impl Request {
     /// What is known of the entry's blocks, if it reads any and is still wanted.
     fn inspection(&mut self) -> Option<&mut Inspection> {
-        match &mut self.part {
-            Part::Compare {
-                over: false, own, ..
+        match &mut self.kind {
+            RequestKind::Compare {
+                is_finished: false,
+                own,
+                ..
             } => Some(own),
-            Part::Read { own, .. } if !self.answered => Some(own),
+            RequestKind::Read { own, .. } if !self.is_completed => Some(own),
             _ => None,
         }
     }
@@ -139,18 +141,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     ///
     /// # Panics
     /// If there is no [room](Self::has_room), or `block` is not a block.
-    pub fn read_verified(&mut self, block: Run, token: u32) {
+    pub fn read_verified(&mut self, block: SectorRange, token: u32) {
         assert!(block.is_aligned() && (1..=BLOCK).contains(&block.bytes()));
         let own = Inspection::default();
-        let item = Item {
-            part: Part::Read { token, own },
-            answered: false,
-            owed: BoardSet(0),
-            had: BoardSet(0),
+        let item = Request {
+            kind: RequestKind::Read { token, own },
+            is_completed: false,
+            unsent_to: BoardSet(0),
+            acked_by: BoardSet(0),
         };
-        let entry = self.order.push(block, block.bytes(), item);
+        let entry = self.queue.push(block, block.bytes(), item);
         assert!(entry.is_some(), "the reader has asked for room");
-        self.inspects = true;
+        self.needs_inspection = true;
         self.reads += 1;
     }
 
@@ -161,9 +163,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         mut answer: impl FnMut(u32, ReadOutcome<'_>),
     ) {
         while self.reads > 0 {
-            let is_stopped = self.is_closed || self.standing.unfit.is_some();
-            let ended = self.order.iter().find_map(|entry| match entry.part.part {
-                Part::Read { token, own } if !entry.part.answered && own.is_done => {
+            let is_stopped = self.is_closed || self.membership.error.is_some();
+            let ended = self.queue.iter().find_map(|entry| match entry.part.kind {
+                RequestKind::Read { token, own } if !entry.part.is_completed && own.is_done => {
                     Some((entry.number, token, own.lost != 0, entry.run))
                 }
                 _ => None,
@@ -172,10 +174,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 return;
             };
             let is_superseded = self.is_written_after(number, &run);
-            let Some(entry) = self.order.get_mut(number) else {
+            let Some(entry) = self.queue.get_mut(number) else {
                 return;
             };
-            entry.part.answered = true;
+            entry.part.is_completed = true;
             self.reads -= 1;
             let outcome = match is_lost {
                 false => ReadOutcome::Verified(board.memory(entry.at, run.bytes())),
@@ -187,33 +189,34 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Whether a write to `run` follows the entry of that number. Other replicas may have it already.
-    fn is_written_after(&self, number: u64, run: &Run) -> bool {
-        let is_later =
-            |it: &Entry<Item>| it.number > number && matches!(it.part.part, Part::Write { .. });
-        self.order.overlaps(run, is_later)
+    fn is_written_after(&self, number: u64, run: &SectorRange) -> bool {
+        let is_later = |it: &Entry<Request>| {
+            it.number > number && matches!(it.part.kind, RequestKind::Write { .. })
+        };
+        self.queue.overlaps(run, is_later)
     }
 
     /// Verifies the entries that the disk has read, and advances the repair.
     pub(super) fn inspect(&mut self, board: &mut impl Board) {
-        if !self.inspects {
+        if !self.needs_inspection {
             return;
         }
         self.poll_repair(board);
-        self.inspects = false;
-        let trusts_all = self.order.fault.is(Mutation::ResyncUnverified);
-        for entry in self.order.iter_mut() {
+        self.needs_inspection = false;
+        let trusts_all = self.queue.fault.is(Mutation::ResyncUnverified);
+        for entry in self.queue.iter_mut() {
             let (number, tag, run, at) = (entry.number, entry.tag(), entry.run, entry.at);
-            let is_compare = matches!(entry.part.part, Part::Compare { .. });
+            let is_compare = matches!(entry.part.kind, RequestKind::Compare { .. });
             let Some(own) = entry.part.inspection().filter(|it| !it.is_done) else {
                 continue;
             };
-            self.inspects = true;
+            self.needs_inspection = true;
             let (suspects, first_step) = match entry.disk {
                 _ if self.repair.is_some_and(|it| it.number == number) => continue,
-                OnDisk::Waits | OnDisk::Underway => continue,
-                OnDisk::Failed => (run.all_blocks(), Step::Read),
-                OnDisk::Done if trusts_all && is_compare => (0, Step::Verify),
-                OnDisk::Done => {
+                DiskState::Waits | DiskState::Underway => continue,
+                DiskState::Failed => (run.all_blocks(), Step::Read),
+                DiskState::Done if trusts_all && is_compare => (0, Step::Verify),
+                DiskState::Done => {
                     let Some(verified) = verify(board, run, at) else {
                         continue;
                     };
@@ -233,7 +236,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     found: *own,
                     block: BlockRepair::new(first_step),
                 });
-                self.looks_on = true;
+                self.poll_again = true;
             }
         }
     }
@@ -242,9 +245,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(mut repair) = self.repair.take() else {
             return;
         };
-        while let Some(entry) = self.order.get_mut(repair.number) {
-            let is_stopped = self.is_closed || self.standing.unfit.is_some();
-            let is_busy = entry.disk == OnDisk::Underway;
+        while let Some(entry) = self.queue.get_mut(repair.number) {
+            let is_stopped = self.is_closed || self.membership.error.is_some();
+            let is_busy = entry.disk == DiskState::Underway;
             let Some(own) = entry.part.inspection() else {
                 break;
             };
@@ -252,10 +255,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 *own = repair.found;
                 (own.is_done, own.lost) = (true, own.lost | repair.suspects);
                 // A comparison that was cut short says nothing about its blocks.
-                if let Part::Compare { over, .. } = &mut entry.part.part {
+                if let RequestKind::Compare {
+                    is_finished: over, ..
+                } = &mut entry.part.kind
+                {
                     *over = is_stopped;
                 }
-                entry.disk = OnDisk::Done;
+                entry.disk = DiskState::Done;
                 break;
             }
             if is_busy || self.step(&mut repair, board).is_pending() {
@@ -272,7 +278,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         match repair.block.step {
             Step::Read => match core::task::ready!(self.transfer(repair, Operation::Read, board)) {
                 true => repair.block.advance(Step::Verify),
-                false if self.order.fault.is(Mutation::UnreadableIsSent) => {
+                false if self.queue.fault.is(Mutation::UnreadableIsSent) => {
                     repair.finish_block();
                 }
                 false => {
@@ -311,14 +317,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         board: &mut impl Board,
     ) -> Poll<bool> {
         let (block, at) = repair.current();
-        let Some(entry) = self.order.get_mut(repair.number) else {
+        let Some(entry) = self.queue.get_mut(repair.number) else {
             return Poll::Pending;
         };
         if repair.block.is_submitted {
-            return Poll::Ready(entry.disk == OnDisk::Done);
+            return Poll::Ready(entry.disk == DiskState::Done);
         }
         if board.submit(repair.tag, operation, block, at) {
-            (entry.disk, repair.block.is_submitted) = (OnDisk::Underway, true);
+            (entry.disk, repair.block.is_submitted) = (DiskState::Underway, true);
         }
         Poll::Pending
     }
@@ -341,8 +347,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 Damage::Found
             },
         );
-        if !succeeded && self.standing.may_leave {
-            self.standing.unfit = Some(Unfit::DiskFailed);
+        if !succeeded && self.membership.can_fail_over {
+            self.membership.error = Some(OwnerError::DiskFailed);
         }
         let bit = repair.finish_block();
         repair.found.repaired |= bit;
@@ -355,7 +361,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let unasked = self
                 .streams()
                 .filter(|it| !repair.block.asked.has(it.board));
-            let next = unasked.max_by_key(|it| it.progress == Progress::InStep);
+            let next = unasked.max_by_key(|it| it.progress == Progress::InSync);
             let Some(from) = next.map(|it| it.board) else {
                 return self.give_up_block(repair, board);
             };
@@ -370,10 +376,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let (from, has_come) = fetch.progress();
         let stream = self.streams().find(|it| it.board == from);
         // Its first word tells whether the replica is recent enough.
-        let standing = stream.map(|it| it.word.as_ref().map(|word| word.standing));
+        let standing = stream.map(|it| it.status.as_ref().map(|status| status.standing));
         let is_right = match (standing, has_come) {
-            (Some(None), _) | (Some(Some(Standing::Ready)), Poll::Pending) => return Poll::Pending,
-            (Some(Some(Standing::Ready)), Poll::Ready(true)) => {
+            (Some(None), _) | (Some(Some(FollowerHealth::Ready)), Poll::Pending) => {
+                return Poll::Pending;
+            }
+            (Some(Some(FollowerHealth::Ready)), Poll::Ready(true)) => {
                 core::task::ready!(self.judge(repair, from, board))
             }
             _ => false,
@@ -389,12 +397,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     fn judge(&mut self, repair: &mut Repair, from: BoardId, board: &mut impl Board) -> Poll<bool> {
         let (block, at) = repair.current();
         let is_superseded = self.is_written_after(repair.number, &block);
-        let is_in_sync = self.in_step().has(from);
+        let is_in_sync = self.in_sync().has(from);
         // Such a replica has every write that was flushed before this board started.
         let is_recent = is_in_sync
             || self.was_in_sync_at_start(from)
-            || self.order.fault.is(Mutation::RepairFromAnyCopy);
-        let place = self.place(from);
+            || self.queue.fault.is(Mutation::RepairFromAnyCopy);
+        let place = self.peer_index(from);
         let is_untouched = place.is_some_and(|it| !board.changes().may_differ(it, &block));
         let is_settled = is_settled(board, &block);
         let is_void = is_void(board, &block);
@@ -430,7 +438,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let (block, at) = repair.current();
         let state = repair.block;
         let is_agreed = !state.agreeing.is_empty() && state.dissenting.is_empty();
-        let fault = self.order.fault;
+        let fault = self.queue.fault;
         let may_be_stale = match is_settled(board, &block) {
             true => fault.is(Mutation::LoneCopyTrusted),
             false => !fault.is(Mutation::StaleChecksumFails),
@@ -448,9 +456,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         } else {
             // The comparison settles this checksum, which may describe what an old replica still holds.
             let is_compared = self
-                .order
+                .queue
                 .get_mut(repair.number)
-                .is_some_and(|it| it.part.compares());
+                .is_some_and(|it| it.part.is_comparing());
             if is_compared && !is_settled(board, &block) && !board.set_checksum(block, NO_CHECKSUM)
             {
                 return Poll::Pending;
@@ -466,7 +474,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 }
 
 /// What the checksums say of the blocks at `at`. Sectors that do not begin at a block have none.
-pub(super) fn verify(board: &mut impl Board, run: Run, at: usize) -> Option<Verified> {
+pub(super) fn verify(board: &mut impl Board, run: SectorRange, at: usize) -> Option<Verified> {
     match run.is_aligned() {
         true => board.verify(run, at),
         false => Some(Verified::default()),
@@ -474,17 +482,17 @@ pub(super) fn verify(board: &mut impl Board, run: Run, at: usize) -> Option<Veri
 }
 
 /// Whether a block of `run` that fails its checksum is certainly damaged.
-pub(super) fn is_settled(board: &mut impl Board, run: &Run) -> bool {
+pub(super) fn is_settled(board: &mut impl Board, run: &SectorRange) -> bool {
     board.intents().is_some_and(|it| it.is_settled(run))
         || run.bytes() <= BLOCK && is_void(board, run)
 }
 
-fn is_void(board: &mut impl Board, block: &Run) -> bool {
+fn is_void(board: &mut impl Board, block: &SectorRange) -> bool {
     board.checksum(*block) == Poll::Ready(VOID_CHECKSUM)
 }
 
 /// Renews the checksums of these `blocks` of `run`, one bit each. Returns false if the board cannot take them now.
-pub(super) fn accept(board: &mut impl Board, run: Run, at: usize, blocks: u16) -> bool {
+pub(super) fn accept(board: &mut impl Board, run: SectorRange, at: usize, blocks: u16) -> bool {
     if blocks == run.all_blocks() && run.is_aligned() {
         return board.accept(run, at);
     }

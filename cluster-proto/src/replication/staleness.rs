@@ -7,10 +7,10 @@
 //! a member whose mark is from before the last confirmed round is stale, whichever release applies the log.
 
 use super::fault::Mutation;
-use super::owner::{Owner, Unfit};
+use super::owner::{Owner, OwnerError};
 use super::peer::Stream;
-use super::word::Standing;
-use super::{Board, Mark};
+use super::status::FollowerHealth;
+use super::{Board, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::ids::BoardId;
 use crate::state::types::{Replica, Replicas};
@@ -18,9 +18,9 @@ use crate::state::types::{Replica, Replicas};
 /// Generations in a round: far more than a member's mark can lag behind by changes of the set alone.
 const ROUND: u32 = 256;
 /// While the guest writes, a round is confirmed after this many turns: once a minute.
-const TURNS_PER_ROUND: u32 = 12;
+const BARRIERS_PER_ROUND: u32 = 12;
 
-impl Mark {
+impl ReplicaMetadata {
     /// Whether the cluster state proves that the disk of this member once had a newer mark.
     #[must_use]
     pub fn is_stale(&self, set: &Replicas) -> bool {
@@ -39,29 +39,29 @@ impl Mark {
 pub(super) struct Rounds {
     current: u32,
     /// Turns with writes that have begun in it. Without any, an earlier state of a disk holds the same data.
-    turns: u32,
+    barriers: u32,
 }
 
 impl Rounds {
     /// Takes in the set's generation.
     pub fn follow(&mut self, set: &Replicas) {
         if core::mem::replace(&mut self.current, set.generation / ROUND) != self.current {
-            self.turns = 0;
+            self.barriers = 0;
         }
     }
 
-    pub fn count_turn(&mut self) {
-        self.turns = self.turns.saturating_add(1);
+    pub fn count_barrier(&mut self) {
+        self.barriers = self.barriers.saturating_add(1);
     }
 
     /// The generation to ask for, if one is due, now that the disks of all members have the set's.
     pub fn next_generation(&self, set: &Replicas) -> Option<u32> {
         match set.generation % ROUND {
-            _ if self.turns == 0 => None,
+            _ if self.barriers == 0 => None,
             // A replica that is away may be of another history, and only its higher generation protects it.
             0 if set.members() != set.boards => None,
             // Marks have to move on within the round before it can be confirmed.
-            0 => (self.turns >= TURNS_PER_ROUND).then(|| set.generation.saturating_add(1)),
+            0 => (self.barriers >= BARRIERS_PER_ROUND).then(|| set.generation.saturating_add(1)),
             _ => set.generation.checked_next_multiple_of(ROUND),
         }
     }
@@ -70,17 +70,18 @@ impl Rounds {
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Notes what the disk says before this owner changes it.
     pub(super) fn note_start(&mut self, board: &mut impl Board) {
-        if self.turn_number_at_start.is_none() {
+        if self.barrier_number_at_start.is_none() {
             let intents = board.intents();
-            self.tolerated_turn_number =
-                intents.as_ref().map_or(0, |it| it.tolerated_turn_number());
-            self.turn_number_at_start = Some(intents.map_or(0, |it| it.turn_number()));
+            self.tolerated_barrier_number = intents
+                .as_ref()
+                .map_or(0, |it| it.tolerated_barrier_number());
+            self.barrier_number_at_start = Some(intents.map_or(0, |it| it.barrier_number()));
         }
     }
 
     /// The guest cannot start here, since another replica has more.
     pub(super) fn defer(&mut self, board: &mut impl Board) {
-        self.standing.unfit = Some(Unfit::Older);
+        self.membership.error = Some(OwnerError::Older);
         if let Some(intents) = board.intents() {
             intents.defer();
         }
@@ -88,7 +89,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// Remembers the members' names, which the set forgets when the owner goes on alone.
     pub(super) fn note_member_names(&mut self, set: &Replicas) {
-        if self.standing.is_open {
+        if self.membership.is_open {
             return;
         }
         for peer in self.peers.iter_mut().filter(|it| it.member_name.is_none()) {
@@ -99,20 +100,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Whether the first word of the stream in that place shows a replica that has every write which was flushed
     /// before this owner began.
     pub(super) fn shows_recent_replica(&self, at: usize, stream: &Stream<R>) -> bool {
-        let Some(its) = stream.word.as_ref().map(|word| word.mark) else {
+        let Some(its) = stream.status.as_ref().map(|status| status.mark) else {
             return false;
         };
         let own = self.setup.mark;
         // The board may have the disk of a member that was dropped within the last turn. After a reform no names are
         // known, but such a disk still counts the dropped member in.
         let is_members_disk = match self.peers[at].member_name {
-            _ if self.order.fault.is(Mutation::RepairFromSwappedDisk) => true,
+            _ if self.queue.fault.is(Mutation::RepairFromSwappedDisk) => true,
             Some(name) => its.name == name,
             None => own.members.covers(its.members),
         };
         // A power cut may fall between the two boards' writes of a mark.
-        let is_level = match (stream.extension, self.turn_number_at_start) {
-            (Some(extension), Some(own @ 1..)) => extension.turn_number >= own - 1,
+        let is_level = match (stream.extension, self.barrier_number_at_start) {
+            (Some(extension), Some(own @ 1..)) => extension.barrier_number >= own - 1,
             _ => its.generation >= own.generation.saturating_sub(1),
         };
         own.members.has(stream.board) && its.name != 0 && is_members_disk && is_level
@@ -120,7 +121,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// Whether that board's present incarnation has [shown](Self::shows_recent_replica) such a replica.
     pub(super) fn was_in_sync_at_start(&self, board: BoardId) -> bool {
-        let peer = self.place(board).map(|at| &self.peers[at]);
+        let peer = self.peer_index(board).map(|at| &self.peers[at]);
         peer.is_some_and(|peer| {
             let stream = peer.stream.as_ref();
             stream.is_some_and(|it| peer.recent_in == Some(it.link.to))
@@ -133,21 +134,21 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(stream) = &self.peers[at].stream else {
             return false;
         };
-        let is_usable = stream.word.as_ref().is_some_and(|word| {
-            let is_member = word.mark.name == member.name && !word.mark.is_stale(set);
-            is_member && word.standing == Standing::Ready
+        let is_usable = stream.status.as_ref().is_some_and(|status| {
+            let is_member = status.mark.name == member.name && !status.mark.is_stale(set);
+            is_member && status.standing == FollowerHealth::Ready
         });
         // Then the cluster state itself has gone back in time.
         let knows_more =
-            (stream.word.as_ref()).is_some_and(|it| it.mark.generation > set.generation);
-        knows_more || is_usable && self.has_later_turn_number(stream)
+            (stream.status.as_ref()).is_some_and(|it| it.mark.generation > set.generation);
+        knows_more || is_usable && self.has_later_barrier_number(stream)
     }
 
     /// Whether the replica at the end of a stream has completed a later turn than this one had at the start.
-    pub(super) fn has_later_turn_number(&self, stream: &Stream<R>) -> bool {
+    pub(super) fn has_later_barrier_number(&self, stream: &Stream<R>) -> bool {
         stream
             .extension
-            .is_some_and(|it| it.turn_number > self.tolerated_turn_number)
-            && !self.order.fault.is(Mutation::OwnTurnIgnored)
+            .is_some_and(|it| it.barrier_number > self.tolerated_barrier_number)
+            && !self.queue.fault.is(Mutation::OwnBarrierIgnored)
     }
 }

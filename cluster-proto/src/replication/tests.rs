@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use super::changes::{Changes, Regions};
 use super::comparison::Comparison;
 use super::follower::{Follower, may_follow};
-use super::mend::{Mend, Opinion};
-use super::order::{OnDisk, Order, Run};
-use super::owner::{Known, Other, Owner, Setup};
+use super::owner::{ClusterView, Owner, PeerBoard, Setup};
+use super::queue::{DiskState, RequestQueue, SectorRange};
+use super::read_repair::{Opinion, RepairStart};
 use super::record::Record;
-use super::word::{Extension, Standing, Tail, Word};
-use super::{BLOCK, Board, Mark, Operation, Position, RING, SECTOR, Tag, Verified};
+use super::status::{Extension, FollowerHealth, FollowerStatus, Tail};
+use super::{BLOCK, Board, Operation, Position, RING, ReplicaMetadata, SECTOR, Tag, Verified};
 use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, MAX_REPLY, StreamId, StreamKey, StreamSecret};
 use crate::ids::{BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MigrationId};
@@ -21,7 +21,7 @@ struct Disk {
     memory: Vec<u8>,
     volume: Vec<u8>,
     /// What it was told to do.
-    begun: Vec<(Tag, Operation, Run)>,
+    begun: Vec<(Tag, Operation, SectorRange)>,
     ended: Vec<Tag>,
     changes: Changes<Vec<u64>>,
     is_unreadable: bool,
@@ -57,7 +57,7 @@ impl Board for Disk {
         &mut self.memory[at..at + bytes]
     }
 
-    fn submit(&mut self, tag: Tag, operation: Operation, run: Run, at: usize) -> bool {
+    fn submit(&mut self, tag: Tag, operation: Operation, run: SectorRange, at: usize) -> bool {
         let memory = &mut self.memory[at..at + run.bytes()];
         let volume = &mut self.volume[run.first as usize * SECTOR..][..run.bytes()];
         match operation {
@@ -77,12 +77,12 @@ impl Board for Disk {
         true
     }
 
-    fn write_mark(&mut self, tag: Tag, _: &Mark) -> bool {
+    fn write_mark(&mut self, tag: Tag, _: &ReplicaMetadata) -> bool {
         self.ended.push(tag);
         true
     }
 
-    fn accept(&mut self, run: Run, at: usize) -> bool {
+    fn accept(&mut self, run: SectorRange, at: usize) -> bool {
         let blocks = self.memory[at..at + run.bytes()].chunks(BLOCK);
         if let Some(expected) = &mut self.expected {
             expected.extend((run.first / 8..).zip(blocks.map(<[u8]>::to_vec)));
@@ -90,7 +90,7 @@ impl Board for Disk {
         true
     }
 
-    fn verify(&mut self, run: Run, at: usize) -> Option<Verified> {
+    fn verify(&mut self, run: SectorRange, at: usize) -> Option<Verified> {
         let mut verified = Verified::default();
         for (index, block) in (0..).zip(self.memory[at..at + run.bytes()].chunks(BLOCK)) {
             let expected = self.expected.as_ref();
@@ -104,8 +104,8 @@ impl Board for Disk {
     }
 }
 
-fn run(first: u64, sectors: u32) -> Run {
-    Run {
+fn run(first: u64, sectors: u32) -> SectorRange {
+    SectorRange {
         volume: 0,
         first,
         sectors,
@@ -114,35 +114,35 @@ fn run(first: u64, sectors: u32) -> Run {
 
 #[test]
 fn of_overlapping_writes_the_later_one_waits() {
-    let (mut order, mut disk) = (Order::new(), Disk::new(64));
+    let (mut queue, mut disk) = (RequestQueue::new(), Disk::new(64));
     for run in [run(0, 8), run(7, 2), run(9, 1), run(8, 1)] {
-        assert!(order.push(run, run.bytes(), ()).is_some());
+        assert!(queue.push(run, run.bytes(), ()).is_some());
     }
     let write = |_: &_| Some(Operation::Write);
-    let mut poll = |order: &mut Order<()>| {
-        assert!(order.submit(&mut disk, write, |_| false));
+    let mut poll = |queue: &mut RequestQueue<()>| {
+        assert!(queue.submit(&mut disk, write, |_| false));
         std::mem::take(&mut disk.begun)
     };
-    let begun = poll(&mut order);
+    let begun = poll(&mut queue);
     assert_eq!(
         begun.iter().map(|it| it.2).collect::<Vec<_>>(),
         [run(0, 8), run(9, 1)]
     );
-    order.complete(begun[0].0, true);
-    assert_eq!(poll(&mut order)[0].2, run(7, 2));
-    assert!(poll(&mut order).is_empty(), "the last waits for the second");
+    queue.complete(begun[0].0, true);
+    assert_eq!(poll(&mut queue)[0].2, run(7, 2));
+    assert!(poll(&mut queue).is_empty(), "the last waits for the second");
 }
 
 #[test]
 fn no_bytes_of_the_ring_belong_to_two() {
-    let mut order: Order<()> = Order::new();
+    let mut queue: RequestQueue<()> = RequestQueue::new();
     for (sectors, step) in [128, 1, 0, 3, 64, 128, 128].iter().cycle().zip(0..5_000) {
         let new = run(0, *sectors);
-        while order.push(new, new.bytes(), ()).is_none() {
-            let oldest = order.iter().next().map(|it| it.number);
-            order.release(|it| Some(it.number) == oldest);
+        while queue.push(new, new.bytes(), ()).is_none() {
+            let oldest = queue.iter().next().map(|it| it.number);
+            queue.release(|it| Some(it.number) == oldest);
         }
-        let places: Vec<_> = order
+        let places: Vec<_> = queue
             .iter()
             .map(|it| it.at..it.at + it.run.bytes())
             .collect();
@@ -152,9 +152,9 @@ fn no_bytes_of_the_ring_belong_to_two() {
             |it: &std::ops::Range<usize>| it.start.max(newest.start) < it.end.min(newest.end);
         assert!(!others.iter().any(shares), "step {step}");
     }
-    order.iter_mut().for_each(|it| it.disk = OnDisk::Done);
-    order.release(|it| it.is_settled());
-    assert!(order.used() == 0 && order.has_room(RING));
+    queue.iter_mut().for_each(|it| it.disk = DiskState::Done);
+    queue.release(|it| it.is_settled());
+    assert!(queue.used() == 0 && queue.has_space(RING));
 }
 
 /// The owner's replica.
@@ -182,7 +182,7 @@ impl Pair {
     const SECTORS: u64 = 200;
 
     fn new() -> Self {
-        let mark = Mark {
+        let metadata = ReplicaMetadata {
             name: 5,
             generation: 1,
             members: BoardSet(1),
@@ -191,7 +191,7 @@ impl Pair {
             board: BoardId(0),
             incarnation: Incarnation(1),
             epoch: Epoch(1),
-            mark,
+            mark: metadata,
             position: Position::UNKNOWN,
             name: 6,
             has_failed: false,
@@ -202,7 +202,12 @@ impl Pair {
             id: MigrationId::of_volumes(1, OTHER),
         };
         let sizes = [Self::SECTORS];
-        let mut other = Follower::new(Incarnation(3), &sizes, Mark::NONE, Position::UNKNOWN);
+        let mut other = Follower::new(
+            Incarnation(3),
+            &sizes,
+            ReplicaMetadata::NONE,
+            Position::UNKNOWN,
+        );
         other.begin(OWN.board, vec![Chunk::EMPTY; 64]);
         Self {
             own: Disk::new(Self::SECTORS),
@@ -222,9 +227,9 @@ impl Pair {
             in_sync: in_sync.iter().copied().collect(),
             ..Replicas::NONE
         };
-        let known = Known {
+        let view = ClusterView {
             replicas: &replicas,
-            others: &[Other {
+            others: &[PeerBoard {
                 board: OTHER,
                 incarnation: Incarnation(3),
                 is_in: true,
@@ -245,8 +250,8 @@ impl Pair {
             if let Some((token, opinion)) = *verdict {
                 owner.approve(token, |_, _| opinion);
             }
-            let mut send = |_, _: &StreamKey, body: &Body<'_>| other.take(its, body);
-            owner.turn(now, &known, own, &mut send);
+            let mut send = |_, _: &StreamKey, body: &Body<'_>| other.receive(its, body);
+            owner.poll(now, &view, own, &mut send);
             for tag in std::mem::take(&mut own.ended) {
                 owner.complete(tag, true);
             }
@@ -259,13 +264,13 @@ impl Pair {
             }
             other.send_fetched(&mut |body| {
                 if !std::mem::take(&mut its.loses_slice) {
-                    owner.hear(now, OTHER, body);
+                    owner.on_frame(now, OTHER, body);
                 }
             });
-            if let Some((seen, word)) = other.says() {
-                owner.hear(now, OTHER, &Body::Seen(seen));
-                if let Some(word) = word {
-                    owner.hear(now, OTHER, &Body::Word(&word.to_bytes()));
+            if let Some((ack, status)) = other.take_ack() {
+                owner.on_frame(now, OTHER, &Body::Seen(ack));
+                if let Some(status) = status {
+                    owner.on_frame(now, OTHER, &Body::Word(&status.to_bytes()));
                 }
             }
         }
@@ -274,7 +279,7 @@ impl Pair {
     /// The other replica is brought up to date and let in, within 0.2 s. The set of both.
     fn joins(&mut self) -> Vec<Replica> {
         self.live(0, 1, &[OWN]);
-        let asked = self.owner.question().expect("it is to be let in");
+        let asked = self.owner.proposed_change().expect("it is to be let in");
         let both = asked.in_sync.to_vec();
         self.live(100_000, 2, &both);
         both
@@ -303,7 +308,7 @@ fn a_comparison_finds_what_differs() {
     assert!(pair.own.volume == pair.its.volume);
     assert_eq!(pair.blocks_written(), 3);
     assert_eq!(pair.owner.compare(1, true), None, "it is not let in yet");
-    let asked = pair.owner.question().expect("it is to be let in");
+    let asked = pair.owner.proposed_change().expect("it is to be let in");
     assert_eq!((asked.from, asked.in_sync.len()), (1, 2));
 
     let both = asked.in_sync.clone();
@@ -320,7 +325,7 @@ fn a_comparison_finds_what_differs() {
         })
     };
     // What differs is counted, and counted again, until somebody says which copy is the right one.
-    for (id, lost, mends) in [
+    for (id, lost, repairs) in [
         (1, &[][..], true),
         (2, &[BLOCK, 24 * BLOCK], false),
         (3, &[], true),
@@ -328,14 +333,14 @@ fn a_comparison_finds_what_differs() {
     ] {
         lost.iter().for_each(|at| pair.its.volume[*at] ^= 1);
         let differing = u32::from(pair.own.volume != pair.its.volume) * 2;
-        assert_eq!(pair.owner.compare(id, mends).map(|it| it.done), Some(0));
-        assert_eq!(pair.owner.compare(9, mends).map(|it| it.done), Some(0));
+        assert_eq!(pair.owner.compare(id, repairs).map(|it| it.done), Some(0));
+        assert_eq!(pair.owner.compare(9, repairs).map(|it| it.done), Some(0));
         pair.live(200_000 * id, 2, &both);
-        assert_eq!(pair.owner.compare(id, mends), whole(differing));
-        assert_eq!(pair.owner.compare(9, mends), whole(differing));
+        assert_eq!(pair.owner.compare(id, repairs), whole(differing));
+        assert_eq!(pair.owner.compare(9, repairs), whole(differing));
         assert_eq!(pair.owner.take_compared(), whole(differing));
         assert_eq!(pair.owner.take_compared(), None);
-        assert_eq!(pair.blocks_written(), if mends { differing } else { 0 });
+        assert_eq!(pair.blocks_written(), if repairs { differing } else { 0 });
     }
     assert!(pair.own.volume == pair.its.volume);
     // Its board is lost in the middle.
@@ -352,13 +357,13 @@ fn what_cannot_be_read_is_written_anew_as_the_other_replica_has_it() {
         .iter_mut()
         .zip((1..=255).cycle())
         .for_each(|(byte, value)| *byte = value);
-    assert_eq!(pair.owner.mend(run(3, 5), 1), Mend::Alone);
+    assert_eq!(pair.owner.repair_sectors(run(3, 5), 1), RepairStart::Alone);
     let both = pair.joins();
 
     pair.own.volume[3 * SECTOR..8 * SECTOR].fill(0);
     pair.its.loses_slice = true;
-    assert_eq!(pair.owner.mend(run(3, 5), 1), Mend::Begun);
-    assert_eq!(pair.owner.mend(run(8, 8), 2), Mend::Later);
+    assert_eq!(pair.owner.repair_sectors(run(3, 5), 1), RepairStart::Begun);
+    assert_eq!(pair.owner.repair_sectors(run(8, 8), 2), RepairStart::Later);
     pair.live(200_000, 2, &both);
     assert_eq!(pair.owner.next_done(), None, "a slice is missing");
     pair.live(700_000, 2, &both);
@@ -366,12 +371,12 @@ fn what_cannot_be_read_is_written_anew_as_the_other_replica_has_it() {
     assert!(pair.own.volume == pair.its.volume);
 
     pair.its.is_unreadable = true;
-    assert_eq!(pair.owner.mend(run(8, 8), 2), Mend::Begun);
+    assert_eq!(pair.owner.repair_sectors(run(8, 8), 2), RepairStart::Begun);
     pair.live(800_000, 2, &both);
     assert_eq!(pair.owner.next_done(), Some((2, false)));
-    assert!(pair.own.volume == pair.its.volume && pair.owner.in_step().has(OTHER));
+    assert!(pair.own.volume == pair.its.volume && pair.owner.in_sync().has(OTHER));
 
-    assert_eq!(pair.owner.mend(run(8, 8), 3), Mend::Begun);
+    assert_eq!(pair.owner.repair_sectors(run(8, 8), 3), RepairStart::Begun);
     pair.owner.disconnect(0);
     pair.live(900_000, 3, &[OWN]);
     assert_eq!(pair.owner.next_done(), Some((3, false)));
@@ -389,11 +394,11 @@ fn a_check_repairs_whichever_copy_fails_its_checksum() {
     pair.its.volume[0] = 1;
     pair.own.volume[BLOCK] = 1;
     pair.own.volume[2 * BLOCK] = 1;
-    for (id, mends, found, left) in [
+    for (id, repairs, found, left) in [
         (1, false, [3, 2, 0], [false, false, true]),
         (2, true, [1, 0, 0], [false; 3]),
     ] {
-        pair.owner.compare(id, mends);
+        pair.owner.compare(id, repairs);
         pair.live(200_000 * id, 2, &both);
         let told = pair.owner.take_compared().expect("it has ended");
         assert_eq!([told.differing, told.right, told.wrong], found);
@@ -406,11 +411,11 @@ fn a_check_repairs_whichever_copy_fails_its_checksum() {
 #[test]
 fn a_mark_is_stale_only_if_a_later_round_was_confirmed() {
     let is_stale = |own, generation| {
-        let mark = Mark {
+        let metadata = ReplicaMetadata {
             generation: own,
-            ..Mark::NONE
+            ..ReplicaMetadata::NONE
         };
-        mark.is_stale(&Replicas {
+        metadata.is_stale(&Replicas {
             generation,
             ..Replicas::NONE
         })
@@ -431,7 +436,7 @@ fn what_the_other_replica_has_is_written_only_if_it_is_approved() {
         Some(Opinion::Needless),
         Some(Opinion::Right),
     ]) {
-        assert_eq!(pair.owner.consult(run(8, 8), token), Mend::Begun);
+        assert_eq!(pair.owner.consult(run(8, 8), token), RepairStart::Begun);
         pair.verdict = verdict.map(|it| (token, it));
         pair.live(100_000 * u64::from(token), 2, &both);
         let is_written = verdict == Some(Opinion::Right);
@@ -487,25 +492,29 @@ fn records_and_words_are_read_as_they_were_written() {
             (Ok(record), 77)
         );
     }
-    let mut word = Word::new(Standing::DiskFailed, position, Mark::NONE);
-    (word.flushed, word.compared[2].blocks) = (77, 0x8001);
-    (word.marked, word.tail) = (3, Tail::Next(run(9, 128)));
-    let mut bytes = word.to_bytes();
-    assert_eq!(Word::from_bytes(&bytes), Ok(word.clone()));
+    let mut status =
+        FollowerStatus::new(FollowerHealth::DiskFailed, position, ReplicaMetadata::NONE);
+    (status.flushed, status.compared[2].blocks) = (77, 0x8001);
+    (status.marked, status.tail) = (3, Tail::Next(run(9, 128)));
+    let mut bytes = status.to_bytes();
+    assert_eq!(FollowerStatus::from_bytes(&bytes), Ok(status.clone()));
     let extension = Extension {
-        turn_number: 5,
+        barrier_number: 5,
         saved: 6,
     };
     for extension in [None, Some(extension)] {
         let mut room = [0; MAX_REPLY];
-        let sent = word.to_extended(extension, &mut room);
-        assert_eq!(Word::from_extended(sent), Ok((word.clone(), extension)));
+        let sent = status.to_extended(extension, &mut room);
+        assert_eq!(
+            FollowerStatus::from_extended(sent),
+            Ok((status.clone(), extension))
+        );
         assert_eq!(sent == bytes, extension.is_none());
     }
-    word.tail = Tail::Next(run(9, 129));
-    assert!(Word::from_bytes(&word.to_bytes()).is_err());
+    status.tail = Tail::Next(run(9, 129));
+    assert!(FollowerStatus::from_bytes(&status.to_bytes()).is_err());
     bytes[0] = 200;
-    assert!(Word::from_bytes(&bytes).is_err());
+    assert!(FollowerStatus::from_bytes(&bytes).is_err());
 }
 
 #[test]

@@ -225,11 +225,15 @@ impl<'a> ServiceMessage<'a> {
                 chunk.put(to)?;
                 pieces.put(to)
             }
-            Self::Compare { guest, id, mends } => {
+            Self::Compare {
+                guest,
+                id,
+                mends: repairs,
+            } => {
                 46u8.put(to)?;
                 guest.put(to)?;
                 id.put(to)?;
-                mends.put(to)
+                repairs.put(to)
             }
             Self::Compared { id, state } => {
                 47u8.put(to)?;

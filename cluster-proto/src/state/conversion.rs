@@ -96,7 +96,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::LocalVolume);
         }
         let counts = |it: &Replicas| it.forced && it.first == owner;
-        if !self.in_step(id).has(owner) && !self.replicas(id).is_some_and(counts) {
+        if !self.in_sync(id).has(owner) && !self.replicas(id).is_some_and(counts) {
             return Err(Denied::NoData);
         }
         let extensions = &mut self.outfits[id.at()];

@@ -86,14 +86,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return;
         }
         let goes = guest.wanted == Wanted::Running;
-        let in_step = self.in_step(id);
+        let in_sync = self.in_sync(id);
         let any = self.fault.is(Mutation::HandedToAny);
         let order = guest.moving.clone().filter(|order| {
             let is_there = self.tenure(order.to) == order.tenure;
-            goes && complete == Some(order.id) && is_there && (in_step.has(order.to) || any)
+            goes && complete == Some(order.id) && is_there && (in_sync.has(order.to) || any)
         });
         let reason = match &guest.moving {
-            Some(order) if !in_step.has(order.to) => Reason::OldVolumes,
+            Some(order) if !in_sync.has(order.to) => Reason::OldVolumes,
             _ => reason,
         };
         let Some(place) = self.guests.get_mut(id.at()) else {

@@ -289,7 +289,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if self.tenure(board) != standby.tenure {
             // A board that is dismissed leaves without a fence.
             Some(Reason::DestinationLost)
-        } else if !self.in_step(id).has(board) && !self.fault.is(Mutation::BackupOutOfStep) {
+        } else if !self.in_sync(id).has(board) && !self.fault.is(Mutation::BackupOutOfStep) {
             Some(Reason::OldVolumes)
         } else if !allowed.is_empty() && !allowed.has(board) {
             Some(Reason::Operator)

@@ -184,7 +184,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// The boards on which a guest that runs could go on now, as far as its replicated volumes are concerned: there they are in step.
     #[must_use]
-    pub fn in_step(&self, id: GuestId) -> BoardSet {
+    pub fn in_sync(&self, id: GuestId) -> BoardSet {
         match self.replicas(id) {
             Some(replicas) => {
                 let sound = replicas.in_sync.iter().filter(|it| self.is_intact(it));
@@ -200,11 +200,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let (Some(replicas), Some(guest)) = (self.replicas(id), self.guest(id)) else {
             return BoardSet(0);
         };
-        let in_step = self.in_step(id);
+        let in_sync = self.in_sync(id);
         // Until its own board is in step the guest has changed nothing.
-        let runs = guest.phase == Phase::Running && in_step.has(guest.owner);
+        let runs = guest.phase == Phase::Running && in_sync.has(guest.owner);
         match runs {
-            true => replicas.boards - in_step,
+            true => replicas.boards - in_sync,
             false => BoardSet(0),
         }
     }

@@ -5,7 +5,7 @@ use std::io::{Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use el2_hyp::volume::place::{self, NoPlace};
+use el2_hyp::volume::partition::{self, PartitionError};
 use el2_hyp::volume::table::{COPY_START, Condition, Copies, MIN_DISK_SECTORS, Table, TableError};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_common::report::Failure;
@@ -241,20 +241,22 @@ fn find_place(file: &File, path: &Path, sectors: u64, room: Room) -> Result<Exte
             first.fill(0);
         }
     }
-    let found = match place::find(&first, sectors) {
+    let found = match partition::find(&first, sectors) {
         // As on a disk without partitions.
-        Err(NoPlace::NoPartition) if room == Room::Forced => place::find(&[0; _], sectors),
+        Err(PartitionError::NoPartition) if room == Room::Forced => {
+            partition::find(&[0; _], sectors)
+        }
         found => found,
     };
     found.map_err(|why| {
         let shown = path.display();
         let help = match why {
-            NoPlace::NoPartition => format!(
+            PartitionError::NoPartition => format!(
                 "make one, for example with `echo ',,da' | sfdisk --append {shown}`. \
                  (`hearth volume init --force {shown}` takes all of it, and its partitions are lost)"
             ),
-            NoPlace::Unfit => "make it anew".into(),
-            NoPlace::Small => "take another".into(),
+            PartitionError::Unfit => "make it anew".into(),
+            PartitionError::Small => "take another".into(),
         };
         Failure::Trouble(format!("{shown} cannot be used: {why}; {help}"))
     })

@@ -205,7 +205,7 @@ mod tests {
         );
         let runs = "web is running on alpha: `hearth guest stop web --wait` first";
         assert!(why(&scene, BETA).starts_with(runs));
-        scene.in_step(&[ALPHA]);
+        scene.in_sync(&[ALPHA]);
         scene.fence(ALPHA);
         assert_eq!(why(&scene, BETA), "");
         assert_eq!(

@@ -106,11 +106,11 @@ mod tests {
             nearly,
             "its disk web-root is nearly full: 29 of 32 MiB are written"
         );
-        let [full, mend] = Overlay::of(&FullDisk { failed: 7, ..told }).notes();
+        let [full, repair] = Overlay::of(&FullDisk { failed: 7, ..told }).notes();
         assert_eq!(
             full,
             "its disk web-root is full: 7 writes found no room in 32 MiB"
         );
-        assert!(mend.starts_with("`overlay = 64` under the [[guest.disk]] of web-root"));
+        assert!(repair.starts_with("`overlay = 64` under the [[guest.disk]] of web-root"));
     }
 }

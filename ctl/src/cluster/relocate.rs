@@ -283,7 +283,7 @@ impl Change {
     /// Waits until the new copy has everything.
     fn wait(&self, session: &mut Session, look: &Look) -> Result<(), Failure> {
         let new = look.board_name(self.to);
-        match replicas::wait_in_step(session, self.guest, self.to)? {
+        match replicas::wait_in_sync(session, self.guest, self.to)? {
             true => Ok(()),
             false => Err(Failure::Trouble(format!(
                 "not waited for: {new} goes on, and `hearth status` tells how far it is"
@@ -311,7 +311,7 @@ fn given_up(look: &Look, id: GuestId, known: &Replicas) -> Option<BoardId> {
     let guest = look.ledger.guest(id)?;
     let owner = (guest.phase != Phase::Unowned).then_some(guest.owner);
     let is_out = |board: &BoardId| look.ledger.tenure(*board).0 == 0;
-    let lacks = |board: &BoardId| !look.ledger.in_step(id).has(*board);
+    let lacks = |board: &BoardId| !look.ledger.in_sync(id).has(*board);
     let standby = look
         .ledger
         .protection_state(id)
@@ -422,9 +422,9 @@ mod tests {
         assert!(why(&scene, ALPHA).starts_with("web runs on alpha, and writes there"));
         assert_eq!(given_up(&scene.0, WEB, &known(&scene)), Some(BETA));
         assert!(why(&scene, BETA).starts_with("nobody knows yet"));
-        scene.in_step(&[ALPHA, BETA]);
+        scene.in_sync(&[ALPHA, BETA]);
         assert_eq!(why(&scene, BETA), "");
-        scene.in_step(&[ALPHA]);
+        scene.in_sync(&[ALPHA]);
         let boards = [ALPHA, GAMMA].into_iter().collect();
         let relocate = Operation::Relocate { guest: WEB, boards };
         assert!(would_accept(&scene.0, &relocate).is_ok());

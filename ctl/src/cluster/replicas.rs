@@ -201,7 +201,7 @@ pub fn alone(look: &Look, id: GuestId) -> Option<String> {
         return Some(why);
     }
     let lagging = Some(look.ledger.lagging(id)).filter(|it| !it.is_empty())?;
-    let in_step = names(look, look.ledger.in_step(id), |_| true);
+    let in_sync = names(look, look.ledger.in_sync(id), |_| true);
     let stands = |board| {
         let other = look.board_name(board);
         match (look.ledger.obstacle(id, board), is_in(look, board)) {
@@ -224,13 +224,13 @@ pub fn alone(look: &Look, id: GuestId) -> Option<String> {
         }
     });
     let least = look.ledger.replicas(id)?.rules.min_copies;
-    let waits = (in_step.len() < least.into())
+    let waits = (in_sync.len() < least.into())
         .then(|| format!(". Until then it waits for its disks (min_copies = {least})"));
     let (next, waits) = (next.unwrap_or_default(), waits.unwrap_or_default());
-    let have = if in_step.len() == 1 { "has" } else { "have" };
-    let in_step = listed(&in_step, "and");
+    let have = if in_sync.len() == 1 { "has" } else { "have" };
+    let in_sync = listed(&in_sync, "and");
     Some(format!(
-        "only {in_step} {have} all of its data: {others}{next}{waits}"
+        "only {in_sync} {have} all of its data: {others}{next}{waits}"
     ))
 }
 
@@ -247,7 +247,7 @@ fn hindrance(why: ReplicaObstacle) -> &'static str {
 ///
 /// # Errors
 /// It will not come to that as things are.
-pub fn wait_in_step(session: &mut Session, id: GuestId, board: BoardId) -> Result<bool, Failure> {
+pub fn wait_in_sync(session: &mut Session, id: GuestId, board: BoardId) -> Result<bool, Failure> {
     let (interrupt, name) = (Interrupt::catch()?, session.name(board));
     let bar = Bar::new(format!("{name} is being brought up to date"));
     // Whoever answers may not know of the order yet.
@@ -260,7 +260,7 @@ pub fn wait_in_step(session: &mut Session, id: GuestId, board: BoardId) -> Resul
             .guest(id)
             .filter(|it| it.wanted == Wanted::Running);
         let why = match (known, guest, look.ledger.obstacle(id, board)) {
-            (Some(_), ..) if look.ledger.in_step(id).has(board) => return Ok(true),
+            (Some(_), ..) if look.ledger.in_sync(id).has(board) => return Ok(true),
             (_, None, _) => "the guest was stopped",
             (None, ..) if is_known => "its copy was given up (`hearth events`)",
             (_, _, Some(why)) => hindrance(why),
@@ -407,7 +407,7 @@ mod tests {
         scene.replicate();
         let why = told(&mut scene).0;
         assert!(why.contains("has no copy of the guest's volumes"), "{why}");
-        scene.in_step(&[ALPHA, BETA]);
+        scene.in_sync(&[ALPHA, BETA]);
         let (why, trouble) = told(&mut scene);
         assert!(
             why.contains("its volumes are in step on alpha and beta"),
@@ -417,7 +417,7 @@ mod tests {
         assert!(why.contains(gamma), "{why}");
         assert_eq!(trouble, "");
 
-        scene.in_step(&[ALPHA]);
+        scene.in_sync(&[ALPHA]);
         let catches_up = "only alpha has all of its data: beta is being brought up to date";
         let (why, trouble) = told(&mut scene);
         assert!(why.contains(catches_up), "{why}");
@@ -456,7 +456,7 @@ mod tests {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
         scene.replicate();
-        scene.in_step(&[ALPHA, BETA]);
+        scene.in_sync(&[ALPHA, BETA]);
         let boards = [ALPHA, BETA, GAMMA].into_iter().collect();
         scene.order(Operation::Relocate { guest: WEB, boards });
         let two = "only alpha and beta have all of its data: gamma is being brought up to date";
@@ -473,7 +473,7 @@ mod tests {
     fn after_a_power_cut_either_board_will_do() {
         let mut scene = Scene::new();
         scene.replicate();
-        scene.in_step(&[ALPHA, BETA]);
+        scene.in_sync(&[ALPHA, BETA]);
         scene.fence(BETA);
         scene.fence(ALPHA);
         let why = told(&mut scene).0;

@@ -161,7 +161,7 @@ impl Scene {
     }
 
     /// The owner of `web` has its volumes in step on these boards.
-    pub fn in_step(&mut self, boards: &[BoardId]) {
+    pub fn in_sync(&mut self, boards: &[BoardId]) {
         let from = self.0.ledger.replicas(WEB).expect("a volume").generation;
         let replica = |board: &BoardId| Replica {
             board: *board,

@@ -429,7 +429,7 @@ impl fmt::Display for Explained {
 /// Whether the guest's volumes are to be in step on several boards, and are on one at most.
 fn has_one_copy(look: &Look, id: GuestId) -> bool {
     let is_replicated = look.ledger.replicas(id).is_some();
-    is_replicated && look.ledger.in_step(id).len() <= 1
+    is_replicated && look.ledger.in_sync(id).len() <= 1
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use el2_hyp::volume::slots::{CHOICE_BYTES, Choice};
+use el2_hyp::volume::slots::{BootChoice, CHOICE_BYTES};
 use el2_hyp::volume::table::{DATA_START, Table};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 
@@ -70,7 +70,7 @@ impl Contents<'_> {
             let start = place.first().0 * SECTOR_BYTES;
             start..start + length
         };
-        let choice = Choice::Usual(0).sector();
+        let choice = BootChoice::Usual(0).sector();
         let choice: Entry<'_> = ("autoboot.txt", Box::new(&choice[..CHOICE_BYTES]));
         let start = fat::make(image, layout.start, "START", self.id ^ 1, [choice])?;
         let written = vec![

@@ -1,6 +1,6 @@
 //! Where on a card everything is.
 
-use el2_hyp::volume::place::PARTITION_TYPE;
+use el2_hyp::volume::partition::PARTITION_TYPE;
 use el2_hyp::volume::slots::BOOT_TYPE;
 use el2_hyp::volume::table::{MIN_DISK_SECTORS, UNIT_SECTORS};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};

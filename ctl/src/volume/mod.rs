@@ -10,8 +10,8 @@ mod checksums;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::REPLICAS;
-use cluster_proto::replication::Mark;
-use el2_hyp::volume::marks::{self, Marks, PLACE_BYTES};
+use cluster_proto::replication::ReplicaMetadata;
+use el2_hyp::volume::metadata::{self, MetadataTable, REGION_BYTES};
 use el2_hyp::volume::table::{
     Condition, CreateError, JOURNAL_SECTORS, JOURNAL_START, MAX_VOLUMES, MIN_DISK_SECTORS, Table,
     UNIT_SECTORS, Volume,
@@ -348,7 +348,11 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
                 return backup::write_file(&on.reach, &name, (image, *force, *salvage), &on.boards);
             }
         },
-        Verb::Check { name, mend, reach } => return compare::check(reach, name, *mend),
+        Verb::Check {
+            name,
+            mend: repair,
+            reach,
+        } => return compare::check(reach, name, *repair),
         Verb::RepairTable { disk } => repair_table(is_there(disk)?),
         Verb::Snapshot { name, new, on } => {
             return backup::snapshot(&on.reach, (name, new), &on.boards);
@@ -389,7 +393,7 @@ fn init(path: &Path, size: Option<u64>, room: Room, force: bool) -> Result<Done,
 /// Clears what a board remembers there of its cluster, and of its volumes. Where nothing is, nothing is written, so that a new image stays sparse.
 fn forget_journal(disk: &Disk) -> Result<(), Failure> {
     // The marks lie behind each of the journal's areas.
-    let mut area = vec![0; JOURNAL_SECTORS as usize * SECTOR_BYTES as usize + PLACE_BYTES];
+    let mut area = vec![0; JOURNAL_SECTORS as usize * SECTOR_BYTES as usize + REGION_BYTES];
     for start in JOURNAL_START {
         let offset = start.0 * SECTOR_BYTES;
         disk.read(offset, &mut area)?;
@@ -402,9 +406,9 @@ fn forget_journal(disk: &Disk) -> Result<(), Failure> {
 }
 
 /// What the disk says of its replicated volumes.
-fn read_marks(disk: &Disk) -> Marks {
-    let mut places = [[0; PLACE_BYTES]; 2];
-    for (place, start) in places.iter_mut().zip(marks::START) {
+fn read_marks(disk: &Disk) -> MetadataTable {
+    let mut places = [[0; REGION_BYTES]; 2];
+    for (place, start) in places.iter_mut().zip(metadata::START) {
         for (sector, at) in place.chunks_mut(SECTOR_BYTES as usize).zip(start.0..) {
             // As on a board, a sector that cannot be read holds no mark.
             if disk.read(at * SECTOR_BYTES, sector).is_err() {
@@ -413,13 +417,13 @@ fn read_marks(disk: &Disk) -> Marks {
         }
     }
     let [first, second] = &places;
-    Marks::read([first, second])
+    MetadataTable::read([first, second])
 }
 
 /// Clears what the disk says of a volume's part in replication: from now on its bytes are others than the cluster knows. Volumes of the same replica are of no use without it.
 fn forget_mark(disk: &Disk, table: &Table, name: &Label) -> Result<(), Failure> {
     let marks = read_marks(disk);
-    let replica = |name: &Label| Mark::read(marks.find(name)?).map(|mark| mark.name);
+    let replica = |name: &Label| ReplicaMetadata::read(marks.find(name)?).map(|mark| mark.name);
     let own = replica(name).filter(|replica| *replica != 0);
     let others = table.volumes().iter().map(|it| it.name());
     let others = others.filter(|it| own.is_some() && replica(it) == own);
@@ -566,7 +570,9 @@ fn export(
     let is_stamped = sums
         .as_mut()
         .map_or(Ok(false), |it| it.is_stamped(volume))?;
-    let mark = read_marks(&disk).find(name).and_then(|it| Mark::read(it));
+    let mark = read_marks(&disk)
+        .find(name)
+        .and_then(|it| ReplicaMetadata::read(it));
     let is_replica = mark.is_some_and(|it| it.name != 0 && it.members.iter().count() > 1);
     let sums = sums.filter(|_| is_stamped || is_replica);
     // Any power cut leaves a replica with stale checksums, which cannot be told from damage without another copy.

@@ -803,7 +803,7 @@ fn turn(agent: &mut Board, body: &mut Body, now: &dyn Fn() -> Micros) -> bool {
         busy = true;
         agent.local(now(), event, body);
     }
-    keep_in_step(agent, body, now());
+    keep_in_sync(agent, body, now());
     let (mut weather, state) = (body.weather.lock().unwrap(), agent.node().cluster_state());
     let is_newer = weather
         .state
@@ -816,7 +816,7 @@ fn turn(agent: &mut Board, body: &mut Body, now: &dyn Fn() -> Micros) -> bool {
 }
 
 /// Has the replicated volumes of this board's guests in step on all their boards that are in, as soon as they are.
-fn keep_in_step(agent: &mut Board, body: &mut Body, now: Micros) {
+fn keep_in_sync(agent: &mut Board, body: &mut Body, now: Micros) {
     let apart = body.weather.lock().unwrap().apart;
     for (guest, epoch) in body.copies.clone() {
         let state = agent.node().cluster_state();

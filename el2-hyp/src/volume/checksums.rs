@@ -34,7 +34,7 @@ const HEAD: usize = 16;
 /// Checksums of a page.
 const PER_PAGE: u64 = ((BLOCK_BYTES - HEAD) / size_of::<u32>()) as u64;
 /// Wishes that wait for their pages, at most.
-const MAX_WISHES: usize = 256;
+const MAX_PENDING: usize = 256;
 
 /// A block's bytes.
 pub type Block = [u8; BLOCK_BYTES];
@@ -74,7 +74,7 @@ pub fn area(table: &Table) -> Option<Extent> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wish {
+enum Access {
     Find,
     Set(Option<Sum>),
 }
@@ -102,9 +102,9 @@ pub struct Checksums<'a> {
     memory: &'a mut [Block],
     slots: Vec<Slot>,
     /// By the numbers of their blocks, in their order. The page of the first is not in memory.
-    wishes: VecDeque<(u64, Wish)>,
+    pending: VecDeque<(u64, Access)>,
     /// What the disk does, and with which page.
-    underway: Option<(Operation, u64)>,
+    in_flight: Option<(Operation, u64)>,
     /// Slots from this one on are written if they are dirty.
     written: usize,
     saves: Saves,
@@ -113,9 +113,9 @@ pub struct Checksums<'a> {
 impl<'a> Checksums<'a> {
     /// Those in an [`area`], with memory for some of their pages; none if that is for none, or the heap is full.
     pub fn new(area: Extent, memory: &'a mut [Block]) -> Option<Self> {
-        let (mut slots, mut wishes) = (Vec::new(), VecDeque::new());
+        let (mut slots, mut pending) = (Vec::new(), VecDeque::new());
         slots.try_reserve_exact(memory.len()).ok()?;
-        wishes.try_reserve_exact(MAX_WISHES).ok()?;
+        pending.try_reserve_exact(MAX_PENDING).ok()?;
         let empty = Slot {
             page: None,
             is_dirty: false,
@@ -126,15 +126,15 @@ impl<'a> Checksums<'a> {
             written: slots.len(),
             memory,
             slots,
-            wishes,
-            underway: None,
+            pending,
+            in_flight: None,
             saves: Saves::default(),
         })
     }
 
     /// Whether [`MAX_NOTED`] bytes can be noted now.
     pub fn has_room(&self) -> bool {
-        self.wishes.len() + MAX_NOTED / BLOCK_BYTES < MAX_WISHES
+        self.pending.len() + MAX_NOTED / BLOCK_BYTES < MAX_PENDING
     }
 
     /// The disk has these bytes from a sector on, or is about to. Of a block that they do not fill nothing is known any more.
@@ -143,9 +143,9 @@ impl<'a> Checksums<'a> {
         let mut room = BLOCK_BYTES - (first.0 % BLOCK_SECTORS * SECTOR_BYTES) as usize;
         while !bytes.is_empty() {
             let (its, rest) = bytes.split_at(room.min(bytes.len()));
-            self.wish(
+            self.enqueue(
                 block,
-                Wish::Set((its.len() == BLOCK_BYTES).then(|| Sum::of(its))),
+                Access::Set((its.len() == BLOCK_BYTES).then(|| Sum::of(its))),
             );
             (block, room, bytes) = (block + 1, BLOCK_BYTES, rest);
         }
@@ -153,33 +153,33 @@ impl<'a> Checksums<'a> {
 
     /// The block with that sector has this checksum. Without [room](Self::has_room) it may keep the one that it had.
     pub fn set(&mut self, at: Sector, sum: Sum) {
-        self.wish(at.0 / BLOCK_SECTORS, Wish::Set(Some(sum)));
+        self.enqueue(at.0 / BLOCK_SECTORS, Access::Set(Some(sum)));
     }
 
     /// Like [`set`](Self::set), but the block has no checksum any more.
     pub fn clear(&mut self, at: Sector) {
-        self.wish(at.0 / BLOCK_SECTORS, Wish::Set(None));
+        self.enqueue(at.0 / BLOCK_SECTORS, Access::Set(None));
     }
 
     /// The checksum of the block with that sector, if it has one. Who has to wait asks again when the disk has answered.
     pub fn find(&mut self, at: Sector) -> Poll<Option<Sum>> {
         let block = at.0 / BLOCK_SECTORS;
         let newest = self
-            .wishes
+            .pending
             .iter()
-            .rfind(|it| it.0 == block && it.1 != Wish::Find);
-        if let Some(&(_, Wish::Set(sum))) = newest {
+            .rfind(|it| it.0 == block && it.1 != Access::Find);
+        if let Some(&(_, Access::Set(sum))) = newest {
             return Poll::Ready(sum);
         }
         if let Some((_, sum)) = self.entry(block) {
             return Poll::Ready(NonZero::new(u32::from_le_bytes(*sum)).map(Sum));
         }
         if self
-            .wishes
+            .pending
             .iter()
             .all(|it| it.0 / PER_PAGE != block / PER_PAGE)
         {
-            self.wish(block, Wish::Find);
+            self.enqueue(block, Access::Find);
         }
         Poll::Pending
     }
@@ -217,7 +217,7 @@ impl<'a> Checksums<'a> {
                 return;
             }
             self.saves.done = self.saves.begun;
-            if self.saves.begun == self.saves.wanted || !self.wishes.is_empty() {
+            if self.saves.begun == self.saves.wanted || !self.pending.is_empty() {
                 return;
             }
             (self.saves.begun, self.written) = (self.saves.wanted, 0);
@@ -226,12 +226,12 @@ impl<'a> Checksums<'a> {
 
     /// Whether the disk has written every change.
     pub fn is_clean(&self) -> bool {
-        self.wishes.is_empty() && !self.is_underway() && self.slots.iter().all(|it| !it.is_dirty)
+        self.pending.is_empty() && !self.is_underway() && self.slots.iter().all(|it| !it.is_dirty)
     }
 
     /// Whether the disk has a request.
     pub fn is_underway(&self) -> bool {
-        self.underway.is_some()
+        self.in_flight.is_some()
     }
 
     /// What the disk is to do next with the bytes of `buffer`, and at which sector. They are left alone until it is [done](Self::complete).
@@ -241,7 +241,7 @@ impl<'a> Checksums<'a> {
     pub fn next_request(&mut self, buffer: &mut Block) -> Option<(Operation, Sector)> {
         assert!(!self.is_underway(), "one request at a time");
         self.advance_saves();
-        let wanted = self.wishes.front().map(|it| it.0 / PER_PAGE);
+        let wanted = self.pending.front().map(|it| it.0 / PER_PAGE);
         let at = match wanted {
             Some(page) => self.slot(page),
             None => {
@@ -264,7 +264,7 @@ impl<'a> Checksums<'a> {
             let head = head(page, buffer);
             buffer[..HEAD].copy_from_slice(&head);
         }
-        self.underway = Some((operation, page));
+        self.in_flight = Some((operation, page));
         Some((
             operation,
             Sector(self.area.first().0 + page * BLOCK_SECTORS),
@@ -272,18 +272,18 @@ impl<'a> Checksums<'a> {
     }
 
     /// The disk is done with the request. A page that it cannot read holds no checksums; of one that it cannot write it may keep the old ones.
-    pub fn complete(&mut self, well: bool, buffer: &Block) {
-        let Some((Operation::Read, page)) = self.underway.take() else {
-            self.saves.has_failed |= !well;
+    pub fn complete(&mut self, succeeded: bool, buffer: &Block) {
+        let Some((Operation::Read, page)) = self.in_flight.take() else {
+            self.saves.has_failed |= !succeeded;
             return;
         };
         let at = self.slot(page);
         self.slots[at].page = Some(page);
-        match well && buffer.starts_with(&head(page, buffer)) {
+        match succeeded && buffer.starts_with(&head(page, buffer)) {
             true => self.memory[at] = *buffer,
             false => self.memory[at].fill(0),
         }
-        self.fulfil();
+        self.apply_pending();
     }
 
     fn slot(&self, page: u64) -> usize {
@@ -299,27 +299,27 @@ impl<'a> Checksums<'a> {
         Some((slot, &mut sums[(block % PER_PAGE) as usize]))
     }
 
-    fn wish(&mut self, block: u64, wish: Wish) {
+    fn enqueue(&mut self, block: u64, access: Access) {
         assert!(
             block < self.area.first().0 / BLOCK_SECTORS,
             "a block of a volume"
         );
-        if self.wishes.len() < MAX_WISHES {
-            self.wishes.push_back((block, wish));
-            self.fulfil();
+        if self.pending.len() < MAX_PENDING {
+            self.pending.push_back((block, access));
+            self.apply_pending();
         }
     }
 
     /// Carries wishes out, up to the first whose page is not in memory. So nothing changes in a slot to which another page is being read.
-    fn fulfil(&mut self) {
-        while let Some(&(block, wish)) = self.wishes.front()
+    fn apply_pending(&mut self) {
+        while let Some(&(block, access)) = self.pending.front()
             && let Some((slot, entry)) = self.entry(block)
         {
-            if let Wish::Set(sum) = wish {
+            if let Access::Set(sum) = access {
                 let sum = sum.map_or(0, |it| it.0.get()).to_le_bytes();
                 slot.is_dirty |= core::mem::replace(entry, sum) != sum;
             }
-            self.wishes.pop_front();
+            self.pending.pop_front();
         }
     }
 }

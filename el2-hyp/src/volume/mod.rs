@@ -5,11 +5,11 @@
 //! - *ephemeral*: an [`overlay`] over a read-only image, which lies in memory in [`pieces`]. What the guest writes lies in memory, and is forgotten when
 //!   the guest starts anew.
 //!
-//! What a disk says of volumes that are replicated, it says by [`marks`]. Their blocks have [`checksums`].
+//! What a disk says of volumes that are replicated, it says by [`metadata`]. Their blocks have [`checksums`].
 //!
 //! A volume is copied as it is at one moment by [`snapshot`]. Whoever copies one checks it with [`verify`].
 //!
-//! A disk with partitions has volumes in one of them; [`place`] finds it. [`slots`] are those that a board boots from.
+//! A disk with partitions has volumes in one of them; [`partition`] finds it. [`slots`] are those that a board boots from.
 //!
 //! Nothing here does input or output. Whoever has the disk (the board's kernel, or `hearth volume` with a file) reads the table's two
 //! copies and hands them to [`table::Table::read`]; both use this same code. docs/volumes.md has the format.
@@ -33,10 +33,10 @@
 //! ```
 
 pub mod checksums;
-pub mod marks;
+pub mod metadata;
 pub mod overlay;
+pub mod partition;
 pub mod pieces;
-pub mod place;
 pub mod slots;
 pub mod snapshot;
 pub mod table;

@@ -25,7 +25,7 @@ use frames::{FRAME_BYTES, Frame};
 pub use record::Now;
 
 use super::SECTOR_BYTES;
-use super::pieces::{PIECE_BYTES, Pieces};
+use super::pieces::{ImageBytes, PIECE_BYTES};
 
 /// Bytes of the blocks in which the disk is copied.
 pub const BLOCK_BYTES: u64 = FRAME_BYTES as u64;
@@ -62,7 +62,7 @@ pub enum WriteError<E> {
 
 /// Where a block's bytes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Location {
     /// Where they were in the beginning: in the image, and zeros behind its end.
     Image,
     /// Nowhere: they are zeros.
@@ -74,7 +74,7 @@ enum Place {
 /// Of an entry of the map: the block was changed since somebody last asked for it ([`record`]).
 const CHANGED: u32 = 1 << 31;
 
-impl Place {
+impl Location {
     const IMAGE: u32 = 0;
     const ZEROS: u32 = 1;
     const FIRST_FRAME: u32 = 2;
@@ -100,7 +100,7 @@ impl Place {
 
 /// The disk.
 pub struct Overlay<'a> {
-    image: Pieces<'a>,
+    image: ImageBytes<'a>,
     /// Sectors of the disk.
     sectors: u64,
     memory: OverlayMemory,
@@ -109,7 +109,7 @@ pub struct Overlay<'a> {
     /// From here on frames have not been taken since the last reset.
     untouched: u32,
     /// The first of the frames that were given back; each holds the next one's number plus one, the last zero.
-    given_back: Option<u32>,
+    free_list: Option<u32>,
     /// Frames that hold blocks.
     used: u32,
     /// Where blocks may be that were changed ([`record`]).
@@ -118,13 +118,13 @@ pub struct Overlay<'a> {
 
 /// A stretch of the disk within one block.
 #[derive(Clone, Copy)]
-struct Stretch {
+struct BlockRange {
     block: u32,
     from: usize,
     to: usize,
 }
 
-impl Stretch {
+impl BlockRange {
     fn is_whole(&self) -> bool {
         self.to - self.from == FRAME_BYTES
     }
@@ -132,20 +132,20 @@ impl Stretch {
 
 /// The bytes `offset..offset + length` of a disk, block by block.
 #[inline]
-fn stretches(offset: u64, length: u64) -> impl Iterator<Item = Stretch> {
+fn block_ranges(offset: u64, length: u64) -> impl Iterator<Item = BlockRange> {
     let end = offset + length;
     let mut at = offset;
     core::iter::from_fn(move || {
         (at < end).then(|| {
             let from = at % BLOCK_BYTES;
             let to = (from + end - at).min(BLOCK_BYTES);
-            let stretch = Stretch {
+            let range = BlockRange {
                 block: (at / BLOCK_BYTES) as u32,
                 from: from as usize,
                 to: to as usize,
             };
             at += to - from;
-            stretch
+            range
         })
     })
 }
@@ -156,12 +156,12 @@ fn blocks(sectors: u64) -> Option<u32> {
     let blocks = u32::try_from(bytes.div_ceil(BLOCK_BYTES)).ok()?;
     // The map and all blocks' frames together are still numbers of frames, and those of the map.
     let frames = blocks.checked_add(blocks.div_ceil(ENTRIES_PER_FRAME))?;
-    (blocks > 0 && frames < CHANGED - Place::FIRST_FRAME).then_some(blocks)
+    (blocks > 0 && frames < CHANGED - Location::FIRST_FRAME).then_some(blocks)
 }
 
 /// What of an image lies in a block of the disk, or behind it.
 #[inline]
-fn in_image<'a>(image: &'a Pieces<'_>, block: u32) -> &'a [u8] {
+fn in_image<'a>(image: &'a ImageBytes<'_>, block: u32) -> &'a [u8] {
     // All of a block lies in one piece.
     const { assert!(PIECE_BYTES.is_multiple_of(FRAME_BYTES)) };
     image.rest(block as usize * FRAME_BYTES)
@@ -181,7 +181,7 @@ impl<'a> Overlay<'a> {
     /// # Errors
     /// [`OverlayError`] if there can be no such disk.
     pub fn new(image: &'a [u8], sectors: u64, memory: OverlayMemory) -> Result<Self, OverlayError> {
-        Self::over(Pieces::of(image), sectors, memory)
+        Self::over(ImageBytes::of(image), sectors, memory)
     }
 
     /// The same, over an image that may lie in several pieces.
@@ -189,7 +189,7 @@ impl<'a> Overlay<'a> {
     /// # Errors
     /// [`OverlayError`] if there can be no such disk.
     pub fn over(
-        image: Pieces<'a>,
+        image: ImageBytes<'a>,
         sectors: u64,
         memory: OverlayMemory,
     ) -> Result<Self, OverlayError> {
@@ -208,7 +208,7 @@ impl<'a> Overlay<'a> {
             memory,
             map_frames,
             untouched: 0,
-            given_back: None,
+            free_list: None,
             used: 0,
             changed: record::Summary::of(blocks),
         };
@@ -239,7 +239,7 @@ impl<'a> Overlay<'a> {
             self.memory.frame_mut(frame).fill(0);
         }
         self.untouched = self.map_frames;
-        self.given_back = None;
+        self.free_list = None;
         self.used = 0;
         self.changed.clear();
     }
@@ -258,11 +258,11 @@ impl<'a> Overlay<'a> {
         length: u64,
         mut take: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        for Stretch { block, from, to } in stretches(offset, length) {
-            match self.place(block) {
-                Place::Frame(frame) => take(&self.memory.frame(frame)[from..to])?,
-                Place::Zeros => take(&ZEROS[from..to])?,
-                Place::Image => {
+        for BlockRange { block, from, to } in block_ranges(offset, length) {
+            match self.location(block) {
+                Location::Frame(frame) => take(&self.memory.frame(frame)[from..to])?,
+                Location::Zeros => take(&ZEROS[from..to])?,
+                Location::Image => {
                     let rest = in_image(&self.image, block);
                     let (from_image, end) = (from.min(rest.len()), to.min(rest.len()));
                     let zeros = (to - from) - (end - from_image);
@@ -293,24 +293,24 @@ impl<'a> Overlay<'a> {
         length: u64,
         mut fill: impl FnMut(&mut [u8]) -> Result<(), E>,
     ) -> Result<(), WriteError<E>> {
-        for stretch in stretches(offset, length) {
-            let Stretch { block, from, to } = stretch;
-            if let Place::Frame(frame) = self.place(block) {
+        for range in block_ranges(offset, length) {
+            let BlockRange { block, from, to } = range;
+            if let Location::Frame(frame) = self.location(block) {
                 self.note_change(block);
                 fill(&mut self.memory.frame_mut(frame)[from..to]).map_err(WriteError::Source)?;
                 continue;
             }
-            let frame = self.take_frame().ok_or(WriteError::Full)?;
-            if !stretch.is_whole() {
+            let frame = self.allocate_frame().ok_or(WriteError::Full)?;
+            if !range.is_whole() {
                 self.copy_up(block, frame);
             }
             let filled = fill(&mut self.memory.frame_mut(frame)[from..to]);
             // A frame whose filling failed holds bytes of nobody knows whom: the map never learns of it.
             if let Err(error) = filled {
-                self.give_back(frame);
+                self.free_frame(frame);
                 return Err(WriteError::Source(error));
             }
-            self.set_place(block, Place::Frame(frame));
+            self.set_location(block, Location::Frame(frame));
         }
         Ok(())
     }
@@ -323,13 +323,13 @@ impl<'a> Overlay<'a> {
     /// # Panics
     /// If the range ends past the disk's last block.
     pub fn clear(&mut self, offset: u64, length: u64) -> Result<(), Full> {
-        for stretch in stretches(offset, length) {
-            if stretch.is_whole() {
-                self.drop_block(stretch.block);
+        for range in block_ranges(offset, length) {
+            if range.is_whole() {
+                self.drop_block(range.block);
                 continue;
             }
-            let Stretch { block, from, to } = stretch;
-            if self.place(block) == Place::Zeros {
+            let BlockRange { block, from, to } = range;
+            if self.location(block) == Location::Zeros {
                 continue;
             }
             let start = u64::from(block) * BLOCK_BYTES + from as u64;
@@ -349,23 +349,23 @@ impl<'a> Overlay<'a> {
     /// # Panics
     /// If the range ends past the disk's last block.
     pub fn discard(&mut self, offset: u64, length: u64) {
-        stretches(offset, length)
-            .filter(Stretch::is_whole)
-            .for_each(|stretch| self.drop_block(stretch.block));
+        block_ranges(offset, length)
+            .filter(BlockRange::is_whole)
+            .for_each(|range| self.drop_block(range.block));
     }
 
     fn drop_block(&mut self, block: u32) {
-        if let Place::Frame(frame) = self.place(block) {
-            self.give_back(frame);
+        if let Location::Frame(frame) = self.location(block) {
+            self.free_frame(frame);
         }
-        self.set_place(block, Place::Zeros);
+        self.set_location(block, Location::Zeros);
     }
 
     /// Makes `frame` what the block is now, which is in no frame.
     #[cold]
     fn copy_up(&mut self, block: u32, frame: u32) {
-        let from = match self.place(block) {
-            Place::Image => in_image(&self.image, block),
+        let from = match self.location(block) {
+            Location::Image => in_image(&self.image, block),
             _ => &[],
         };
         let from = &from[..from.len().min(FRAME_BYTES)];
@@ -375,8 +375,8 @@ impl<'a> Overlay<'a> {
     }
 
     #[inline]
-    fn place(&self, block: u32) -> Place {
-        Place::from_entry(self.entry(block))
+    fn location(&self, block: u32) -> Location {
+        Location::from_entry(self.entry(block))
     }
 
     #[inline]
@@ -390,8 +390,8 @@ impl<'a> Overlay<'a> {
     }
 
     #[inline]
-    fn set_place(&mut self, block: u32, place: Place) {
-        self.set_entry(block, place.entry() | CHANGED);
+    fn set_location(&mut self, block: u32, location: Location) {
+        self.set_entry(block, location.entry() | CHANGED);
     }
 
     /// The bytes of a block change in the frame where they are.
@@ -418,11 +418,11 @@ impl<'a> Overlay<'a> {
 
     /// A frame that no block has, with anything in it.
     #[inline]
-    fn take_frame(&mut self) -> Option<u32> {
-        let frame = match self.given_back {
+    fn allocate_frame(&mut self) -> Option<u32> {
+        let frame = match self.free_list {
             Some(frame) => {
                 let (next, _) = self.memory.frame(frame).split_first_chunk::<4>()?;
-                self.given_back = u32::from_le_bytes(*next).checked_sub(1);
+                self.free_list = u32::from_le_bytes(*next).checked_sub(1);
                 frame
             }
             None if self.untouched < self.memory.frames() => {
@@ -435,10 +435,10 @@ impl<'a> Overlay<'a> {
         Some(frame)
     }
 
-    fn give_back(&mut self, frame: u32) {
-        let next = self.given_back.map_or(0, |next| next + 1);
+    fn free_frame(&mut self, frame: u32) {
+        let next = self.free_list.map_or(0, |next| next + 1);
         self.memory.frame_mut(frame)[..4].copy_from_slice(&next.to_le_bytes());
-        self.given_back = Some(frame);
+        self.free_list = Some(frame);
         self.used -= 1;
     }
 }

@@ -44,11 +44,11 @@ fn read<P: Deref<Target = [u8]>>(pieces: &[P], mut from: usize, mut to: &mut [u8
 
 /// An image that is whole. Its clones are the same bytes.
 #[derive(Clone)]
-pub struct Pieces<'a> {
+pub struct ImageBytes<'a> {
     pieces: Arc<[&'a [u8]]>,
 }
 
-impl<'a> Pieces<'a> {
+impl<'a> ImageBytes<'a> {
     /// An image that lies in one piece.
     pub fn of(bytes: &'a [u8]) -> Self {
         let pieces = bytes.chunks(PIECE_BYTES).collect();
@@ -79,11 +79,11 @@ impl<'a> Pieces<'a> {
 }
 
 /// Room for an image that comes bit by bit, in any order.
-pub struct Room<'a> {
+pub struct ImageBuffer<'a> {
     pieces: Vec<&'a mut [u8]>,
 }
 
-impl<'a> Room<'a> {
+impl<'a> ImageBuffer<'a> {
     /// For an image of `length` bytes, in these pieces of [`PIECE_BYTES`].
     ///
     /// # Panics
@@ -121,9 +121,9 @@ impl<'a> Room<'a> {
     }
 
     /// All of it has come.
-    pub fn finish(self) -> Pieces<'a> {
+    pub fn finish(self) -> ImageBytes<'a> {
         let pieces = self.pieces.into_iter().map(|piece| &*piece).collect();
-        Pieces { pieces }
+        ImageBytes { pieces }
     }
 }
 
@@ -144,14 +144,14 @@ mod tests {
             let image = bytes(length);
             let mut blocks = vec![vec![0xee; PIECE_BYTES]; length.div_ceil(PIECE_BYTES)];
             let pieces = blocks.iter_mut().rev().map(|block| &mut block[..]);
-            let mut room = Room::new(pieces.collect(), length);
+            let mut buffer = ImageBuffer::new(pieces.collect(), length);
             // Parts that end in one block and go on in the next.
             for (at, part) in image.chunks(1280).enumerate().rev() {
-                assert!(room.write(at * 1280, part));
+                assert!(buffer.write(at * 1280, part));
                 let mut back = vec![0; part.len()];
-                assert!(room.read(at * 1280, &mut back) && back == part);
+                assert!(buffer.read(at * 1280, &mut back) && back == part);
             }
-            let whole = room.finish();
+            let whole = buffer.finish();
             assert_eq!(whole.len(), length);
             let mut back = vec![0; length];
             assert!(whole.read(0, &mut back) && back == image);
@@ -162,22 +162,24 @@ mod tests {
     #[test]
     fn nothing_is_written_or_read_behind_the_end() {
         let mut block = vec![0xee; PIECE_BYTES];
-        let mut room = Room::new(vec![&mut block[..]], 10);
-        assert!(!room.write(8, b"abc") && !room.write(usize::MAX, b"a") && room.write(10, b""));
-        assert!(!room.read(8, &mut [0; 3]));
-        assert_eq!(room.finish().rest(7), [0xee, b'a', b'b']);
+        let mut buffer = ImageBuffer::new(vec![&mut block[..]], 10);
+        assert!(
+            !buffer.write(8, b"abc") && !buffer.write(usize::MAX, b"a") && buffer.write(10, b"")
+        );
+        assert!(!buffer.read(8, &mut [0; 3]));
+        assert_eq!(buffer.finish().rest(7), [0xee, b'a', b'b']);
         assert_eq!(block[10], 0xee, "it is another's");
     }
 
     #[test]
     fn one_piece_is_read_as_several() {
         let image = bytes(PIECE_BYTES + 5);
-        let pieces = Pieces::of(&image);
+        let pieces = ImageBytes::of(&image);
         assert_eq!(pieces.len(), image.len());
         assert_eq!(pieces.rest(PIECE_BYTES - 2).len(), 2);
         assert_eq!(pieces.rest(PIECE_BYTES + 1), &image[PIECE_BYTES + 1..]);
         assert!(pieces.rest(image.len()).is_empty() && pieces.rest(usize::MAX).is_empty());
-        assert!(Pieces::of(&[]).is_empty());
-        assert_eq!(Pieces::of(&[]).len(), 0);
+        assert!(ImageBytes::of(&[]).is_empty());
+        assert_eq!(ImageBytes::of(&[]).len(), 0);
     }
 }

@@ -1,12 +1,12 @@
 //! The partitions that a board boots from: one that it uses, one that is free for the next image, and the sector by which its loader chooses.
 //!
 //! `hearth flash` makes such a card for a Raspberry Pi. Its first partition has a file for the loader alone, `autoboot.txt`, whose text is
-//! one of those that a [`Choice`] has. A board that is upgraded over the network writes to the partition that it did not boot from, and to
+//! one of those that a [`BootChoice`] has. A board that is upgraded over the network writes to the partition that it did not boot from, and to
 //! that one sector, and nowhere else.
 //!
 //! Source: the Raspberry Pi's documentation, `autoboot.txt`; the FAT specification (Microsoft, 2000) for where a file system's first file lies.
 
-use super::place::{self, FirstSector, entries, extent, kind};
+use super::partition::{self, FirstSector, entries, extent, kind};
 use super::{Extent, Sector};
 
 /// A file system that loaders read: FAT32, found by sector numbers.
@@ -18,7 +18,7 @@ pub const CHOICE_BYTES: usize = 128;
 
 /// What a loader is told to boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
+pub enum BootChoice {
     /// This partition of [`SLOTS`], by its place there. Every loader understands it.
     Usual(usize),
     /// That one, and the other after a restart with the wish to try it. Loaders before October 2022 do not know the section in which the other stands, and would
@@ -26,7 +26,7 @@ pub enum Choice {
     Trial(usize),
 }
 
-impl Choice {
+impl BootChoice {
     const ALL: [Self; 4] = [
         Self::Usual(0),
         Self::Usual(1),
@@ -70,18 +70,18 @@ impl Choice {
 
 /// Where they are on a card.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Slots {
+pub struct BootSlots {
     /// Those of [`SLOTS`].
     pub boot: [Extent; 2],
     /// The partition with the choice.
     pub start: Extent,
 }
 
-impl Slots {
+impl BootSlots {
     /// The partitions of a disk of `sectors` that begins like this; none if it is no such card.
     #[must_use]
     pub fn find(first: &FirstSector, sectors: u64) -> Option<Self> {
-        if !place::has_partitions(first) {
+        if !partition::has_partitions(first) {
             return None;
         }
         let mut found = entries(first).map(|entry| {
@@ -91,7 +91,7 @@ impl Slots {
         let mut next = || found.next().flatten();
         let all = [next()?, next()?, next()?];
         // Writing to one never reaches another, nor the volumes.
-        let volumes = place::find(first, sectors).ok();
+        let volumes = partition::find(first, sectors).ok();
         let others = |n: usize| all[n + 1..].iter().chain(&volumes);
         let apart = (0..all.len()).all(|n| others(n).all(|other| !all[n].overlaps(other)));
         let [start, one, other] = all;
@@ -101,7 +101,7 @@ impl Slots {
         })
     }
 
-    /// The sector of the choice, in a partition that begins like this: the first file's in its file system. It is the one if [`Choice::read`] says so.
+    /// The sector of the choice, in a partition that begins like this: the first file's in its file system. It is the one if [`BootChoice::read`] says so.
     #[must_use]
     pub fn choice(&self, begins: &FirstSector) -> Option<Sector> {
         let short = |at: usize| u64::from(u16::from_le_bytes([begins[at], begins[at + 1]]));
@@ -119,15 +119,15 @@ mod tests {
 
     #[test]
     fn a_choice_is_one_sector_and_read_as_it_was_written() {
-        for choice in Choice::ALL {
+        for choice in BootChoice::ALL {
             let sector = choice.sector();
-            assert_eq!(Choice::read(&sector), Some(choice));
+            assert_eq!(BootChoice::read(&sector), Some(choice));
             assert!(sector[CHOICE_BYTES..].iter().all(|byte| *byte == 0));
             let mut other = sector;
             other[CHOICE_BYTES - 1] = b'#';
-            assert_eq!(Choice::read(&other), None);
+            assert_eq!(BootChoice::read(&other), None);
         }
-        assert_eq!(Choice::read(&[0; 512]), None);
+        assert_eq!(BootChoice::read(&[0; 512]), None);
     }
 
     /// A first sector with partitions: type, first sector, sectors.
@@ -151,12 +151,12 @@ mod tests {
             (0x0c, 300, 50),
             (0xda, 400, 9),
         ];
-        let found = Slots::find(&record(&good), 1000).unwrap();
+        let found = BootSlots::find(&record(&good), 1000).unwrap();
         assert_eq!(found.boot[1], Extent::new(Sector(300), 50).unwrap());
-        assert_eq!(Slots::find(&record(&good[..2]), 1000), None);
-        assert_eq!(Slots::find(&record(&good), 349), None);
+        assert_eq!(BootSlots::find(&record(&good[..2]), 1000), None);
+        assert_eq!(BootSlots::find(&record(&good), 349), None);
         let into_volumes = [good[0], good[1], good[2], (0xda, 349, 5000)];
-        assert_eq!(Slots::find(&record(&into_volumes), 10_000), None);
+        assert_eq!(BootSlots::find(&record(&into_volumes), 10_000), None);
         for wrong in [
             (0x0c, 249, 50),
             (0x83, 300, 50),
@@ -164,13 +164,13 @@ mod tests {
             (0x0c, 300, 0),
         ] {
             let card = [good[0], good[1], wrong];
-            assert_eq!(Slots::find(&record(&card), 1000), None, "{wrong:?}");
+            assert_eq!(BootSlots::find(&record(&card), 1000), None, "{wrong:?}");
         }
     }
 
     #[test]
     fn the_choice_lies_in_its_partition() {
-        let slots = Slots::find(
+        let slots = BootSlots::find(
             &record(&[(0x0c, 100, 100), (0x0c, 200, 50), (0x0c, 300, 50)]),
             1000,
         );

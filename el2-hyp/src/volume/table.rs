@@ -44,11 +44,11 @@ pub const JOURNAL_SECTORS: u64 = 992;
 
 const _: () = assert!(
     COPY_START[0].0 + COPY_SECTORS <= JOURNAL_START[0].0
-        && JOURNAL_START[0].0 + JOURNAL_SECTORS <= super::marks::START[0].0
-        && super::marks::START[0].0 + super::marks::SECTORS as u64 <= COPY_START[1].0
+        && JOURNAL_START[0].0 + JOURNAL_SECTORS <= super::metadata::START[0].0
+        && super::metadata::START[0].0 + super::metadata::SECTORS as u64 <= COPY_START[1].0
         && COPY_START[1].0 + COPY_SECTORS <= JOURNAL_START[1].0
-        && JOURNAL_START[1].0 + JOURNAL_SECTORS <= super::marks::START[1].0
-        && super::marks::START[1].0 + super::marks::SECTORS as u64 <= DATA_START.0
+        && JOURNAL_START[1].0 + JOURNAL_SECTORS <= super::metadata::START[1].0
+        && super::metadata::START[1].0 + super::metadata::SECTORS as u64 <= DATA_START.0
         && DATA_START.0.is_multiple_of(UNIT_SECTORS)
         && UNIT_SECTORS.is_multiple_of(BLOCK_SECTORS)
 );

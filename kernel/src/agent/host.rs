@@ -198,7 +198,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
                 false => Reason::OldVolumes,
             });
         }
-        if !replication::may_count(state, guest) {
+        if !replication::may_be_current(state, guest) {
             warn!("guest {guest} is not started here: another board's copy of its volumes counts");
             return Err(Reason::OldVolumes);
         }
@@ -367,11 +367,11 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn renewals(&self) -> Resyncs {
-        replication::renewals()
+        replication::resyncs()
     }
 
-    fn compare_volumes(&mut self, guest: GuestId, id: u64, mends: bool) -> Option<Comparison> {
-        replication::compare(guest, id, mends)
+    fn compare_volumes(&mut self, guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {
+        replication::compare(guest, id, repairs)
     }
 
     fn unstarted(&self, guest: GuestId) -> StartError {

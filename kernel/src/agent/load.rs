@@ -96,7 +96,7 @@ impl<H: Host> AgentHost<'_, H> {
         let now = timer::now();
         let all = microseconds(now - crate::started_at()) * smp::running() as u64;
         let wire = Traffic::default().add(self.network.counted(PortId::UPLINK));
-        let disk = disk::disk().map(|disk| disk.counted()).unwrap_or_default();
+        let disk = disk::disk().map(|disk| disk.stats()).unwrap_or_default();
         Counts {
             used_us: all.saturating_sub(idle(now)),
             waited_us: 0,

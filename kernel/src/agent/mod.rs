@@ -256,7 +256,7 @@ pub fn is_due() -> bool {
     }
     let datagram = || net::network().is_some_and(net::Network::has_datagram);
     guests::has_news()
-        || journal::has_news()
+        || journal::has_progress()
         || events::has_events()
         || pending::has_pending()
         || next_event() <= timer::now()
@@ -311,7 +311,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     }
     let late = now().since(agent.deadline());
     LATEST.fetch_max(late.0, Ordering::Relaxed);
-    if agent.deadline() <= now() || journal::has_news() {
+    if agent.deadline() <= now() || journal::has_progress() {
         agent.tick(now(), &mut hands);
         hands.state.machine = machine_for(agent.node().common_version());
     }

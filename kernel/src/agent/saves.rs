@@ -17,7 +17,7 @@ use crate::info;
 use crate::migration::stream::Route;
 use crate::migration::tasks::{self, StreamTask};
 use crate::migration::{Departure, SAVE_LIMITS, Target, inbox};
-use crate::volumes::moment;
+use crate::volumes::snapshot;
 
 /// A tool that was told to wait asks again within this.
 const ASKS_AGAIN: Span = Span::millis(2_000);
@@ -57,7 +57,7 @@ impl<H: Host> AgentHost<'_, H> {
         if ordered || inbox::count().0 >= inbox::MAX_DEPARTURES {
             return Err(SaveRefusal::Busy);
         }
-        if !slot.guest.has_all_in_record() && !moment::awaits(name.id) {
+        if !slot.guest.has_all_in_record() && !snapshot::awaits(name.id) {
             return Err(SaveRefusal::Pinned);
         }
         if let Some(copy) = &mut self.state.copies[place]

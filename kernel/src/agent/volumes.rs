@@ -13,19 +13,19 @@ impl<H: Host> AgentHost<'_, H> {
     pub(super) fn keep_volumes(&mut self, agent: &mut BoardAgent) {
         if let Some(secret) = &self.state.secret {
             let node = agent.node();
-            let own = replication::Own {
+            let own = replication::LocalBoard {
                 board: node.board(),
                 incarnation: node.incarnation(),
                 era: node.era(),
                 secret,
-                place_of: &|guest| self.state.slot_of_any_epoch(guest),
+                slot_of: &|guest| self.state.slot_of_any_epoch(guest),
             };
-            replication::follow(node.cluster_state(), &own, &|board| agent.find(board));
+            replication::reconcile(node.cluster_state(), &own, &|board| agent.find(board));
         }
-        for (guest, epoch, change) in replication::questions() {
+        for (guest, epoch, change) in replication::proposals() {
             agent.request_in_sync_set(now(), (guest, epoch), change, self);
         }
-        while let Some(place) = replication::next_unfit() {
+        while let Some(place) = replication::next_failed_guest() {
             if let Some(copy) = &mut self.state.copies[place] {
                 copy.reason = Reason::OldVolumes;
             }

@@ -3,14 +3,14 @@
 use cluster_proto::service::damage::Subject;
 use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::arch::timer;
-use el2_hyp::volume::marks::{self, Marks, PLACE_BYTES};
-use el2_hyp::volume::place::FirstSector;
+use el2_hyp::volume::metadata::{self, MetadataTable, REGION_BYTES};
+use el2_hyp::volume::partition::FirstSector;
 use el2_hyp::volume::table::{COPY_BYTES, Condition, Copies, Table, TableError};
-use el2_hyp::volume::{SECTOR_BYTES, Sector, place};
+use el2_hyp::volume::{SECTOR_BYTES, Sector, partition};
 use platform::disk::any::AnyDisk;
 use platform::disk::{Disk, Flush, Operation, Segment};
 
-use super::{Buffer, JOURNAL};
+use super::{DmaBuffer, JOURNAL};
 use crate::{damage, memory, power, smp, warn};
 
 /// How long the disk may take for one answer, milliseconds. The SD driver gives a bad sector three tries of up to 5 s.
@@ -103,7 +103,7 @@ pub fn read_table(device: &mut AnyDisk) -> Result<(Sector, Option<Table>), &'sta
     let mut first = [0; SECTOR_BYTES as usize];
     // Without partitions this sector is part of the first copy, and the second may serve.
     let mut is_readable = frames.read_or_zeros(device, Sector(0), &mut first)?;
-    let place = place::find(&first, sectors).map_err(|why| why.text())?;
+    let place = partition::find(&first, sectors).map_err(|why| why.text())?;
     let mut copies = Copies::default();
     for (start, bytes) in copies.each_mut() {
         is_readable &= frames.read_or_zeros(device, Sector(place.first().0 + start.0), bytes)?;
@@ -145,11 +145,11 @@ fn write_pair(
     let mut next = table.clone();
     for copy in next.commit_pair() {
         let at = Sector(start.0 + copy.start.0);
-        let mut buffer = Buffer::new(COPY_BYTES as u32).ok_or("no memory to write it")?;
+        let mut buffer = DmaBuffer::new(COPY_BYTES as u32).ok_or("no memory to write it")?;
         buffer.bytes(COPY_BYTES).copy_from_slice(&*copy.bytes);
         // A disk that does not answer keeps the buffer.
-        let is_written = transfer_now(device, Operation::Write, at, buffer.piece(0, COPY_BYTES))?;
-        buffer.give_back();
+        let is_written = transfer_now(device, Operation::Write, at, buffer.segment(0, COPY_BYTES))?;
+        buffer.free();
         let flush = device.flush(JOURNAL).map_err(|_| "it cannot be flushed")?;
         let is_flushed = matches!(flush, Flush::Needless) || wait(device)?;
         frames.read_or_zeros(device, at, &mut read_back)?;
@@ -162,10 +162,10 @@ fn write_pair(
 }
 
 /// Reads what it says of its replicated volumes, while nobody else uses the disk.
-pub fn read_marks(device: &mut AnyDisk, start: Sector) -> Result<Marks, &'static str> {
-    let mut frames = Frames::new(PLACE_BYTES)?;
-    let mut places = [const { [0; PLACE_BYTES] }; 2];
-    for (place, first) in places.iter_mut().zip(marks::START) {
+pub fn read_marks(device: &mut AnyDisk, start: Sector) -> Result<MetadataTable, &'static str> {
+    let mut frames = Frames::new(REGION_BYTES)?;
+    let mut places = [const { [0; REGION_BYTES] }; 2];
+    for (place, first) in places.iter_mut().zip(metadata::START) {
         let first = start.0 + first.0;
         if frames.read_or_zeros(device, Sector(first), place)? {
             continue;
@@ -175,7 +175,7 @@ pub fn read_marks(device: &mut AnyDisk, start: Sector) -> Result<Marks, &'static
             frames.read_or_zeros(device, Sector(at), sector)?;
         }
     }
-    Ok(Marks::read([&places[0], &places[1]]))
+    Ok(MetadataTable::read([&places[0], &places[1]]))
 }
 
 /// Reads and waits. A disk that does not answer keeps its memory for ever.

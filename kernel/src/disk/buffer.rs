@@ -6,13 +6,13 @@ use platform::disk::Segment;
 use crate::memory;
 
 /// Memory for what is read from the disk beside guests' requests, or written to it.
-pub struct Buffer {
+pub struct DmaBuffer {
     at: Pa,
     bytes: u32,
 }
 
-impl Buffer {
-    /// Of so many bytes, a power of two of pages. It is kept until it is [given back](Self::give_back).
+impl DmaBuffer {
+    /// Of so many bytes, a power of two of pages. It is kept until it is [given back](Self::free).
     pub fn new(bytes: u32) -> Option<Self> {
         let at = memory::allocate((u64::from(bytes) / PAGE_SIZE) as usize)?;
         Some(Self { at, bytes })
@@ -34,13 +34,13 @@ impl Buffer {
 
     /// The same, to be read: the disk may read them meanwhile.
     pub fn read(&self, at: usize, length: usize) -> &[u8] {
-        let start = self.piece(at, length).address;
+        let start = self.segment(at, length).address;
         // SAFETY: the frames are this buffer's. Whoever has had the disk write there waits for that.
         unsafe { core::slice::from_raw_parts(start as *const u8, length) }
     }
 
     /// The same, for the disk.
-    pub fn piece(&self, at: usize, length: usize) -> Segment {
+    pub fn segment(&self, at: usize, length: usize) -> Segment {
         assert!(at + length <= self.bytes as usize);
         Segment {
             address: self.at.0 + at as u64,
@@ -55,7 +55,7 @@ impl Buffer {
     }
 
     /// Gives the memory back, with which the disk is done.
-    pub fn give_back(self) {
+    pub fn free(self) {
         memory::free(self.at, (u64::from(self.bytes) / PAGE_SIZE) as usize);
     }
 }

@@ -1,22 +1,24 @@
 //! The disk as a guest's device has it: a local volume's requests go straight there, a replicated one's to its set.
 
-use el2_hyp::device::virtio::block::disk::{self as requests, Flushed, MAX_PIECES, Piece, Refused};
+use el2_hyp::device::virtio::block::disk::{
+    self as requests, DmaSegment, Flushed, MAX_DMA_SEGMENTS, Refused,
+};
 use el2_hyp::volume::Sector;
 use platform::disk::{Disk, Flush, NotTaken, Operation, Segment, Tag};
 
 use super::{disk, room, segment};
-use crate::volumes::moment;
+use crate::volumes::snapshot;
 
 /// The disk for the requests of one device. They begin when this is dropped.
-pub struct Requests {
+pub struct GuestDisk {
     guest: usize,
     slot: usize,
     submitted: bool,
     /// Its volume is replicated.
-    replicated: Option<crate::replication::Device>,
+    replicated: Option<crate::replication::ReplicatedDevice>,
 }
 
-impl Requests {
+impl GuestDisk {
     /// For the device in a slot of a guest.
     pub fn new(guest: usize, slot: usize) -> Self {
         Self {
@@ -32,11 +34,11 @@ impl Requests {
     }
 }
 
-impl requests::BoardDisk for Requests {
+impl requests::BoardDisk for GuestDisk {
     #[inline]
     fn room(&mut self) -> usize {
         if let Some(device) = self.replicated {
-            return device.room();
+            return device.free_slots();
         }
         disk().map_or(0, |disk| room(&disk.device.lock()))
     }
@@ -46,12 +48,12 @@ impl requests::BoardDisk for Requests {
         tag: requests::Tag,
         operation: requests::Operation,
         first: Sector,
-        pieces: &[Piece],
+        pieces: &[DmaSegment],
     ) -> Result<(), Refused> {
         if let Some(device) = self.replicated {
             return device.submit(tag, operation, first, pieces);
         }
-        let mut data: heapless::Vec<Segment, MAX_PIECES> = heapless::Vec::new();
+        let mut data: heapless::Vec<Segment, MAX_DMA_SEGMENTS> = heapless::Vec::new();
         for piece in pieces {
             data.push(segment(piece)).map_err(|_| Refused)?;
         }
@@ -61,10 +63,10 @@ impl requests::BoardDisk for Requests {
         };
         let disk = disk().ok_or(Refused)?;
         disk.count(operation, &data);
-        if operation == Operation::Write && moment::hold(self.tag(tag), first, &data) {
+        if operation == Operation::Write && snapshot::hold(self.tag(tag), first, &data) {
             return Ok(());
         }
-        let first = platform::disk::Sector(disk.at(first).0);
+        let first = platform::disk::Sector(disk.absolute(first).0);
         let mut device = disk.device.lock();
         // SAFETY: the pieces are a guest's memory, to which EL2 has no references, and which is not used otherwise until the request has
         // completed: `guests` waits for that before it starts a guest anew.
@@ -97,7 +99,7 @@ fn refused(_: NotTaken) -> Refused {
     Refused
 }
 
-impl Drop for Requests {
+impl Drop for GuestDisk {
     #[inline]
     fn drop(&mut self) {
         if self.submitted

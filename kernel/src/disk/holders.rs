@@ -10,11 +10,11 @@ pub enum Holder {
     /// The guest of that place, whose requests go straight to the disk.
     Guest(usize),
     /// The set of replicas with that number.
-    Set(usize),
+    Group(usize),
     /// The order that is carried out.
-    Order,
+    Job,
     /// Nobody, until a restart shows which table the disk has: it failed while one was written.
-    Doubt,
+    Quarantine,
 }
 
 /// A guest that writes straight to the disk keeps no checksums, so those of its volume have to go.
@@ -50,18 +50,18 @@ impl Holders {
     pub fn replicas(&self) -> usize {
         self.0
             .iter()
-            .filter(|it| matches!(it.1, Holder::Set(_)))
+            .filter(|it| matches!(it.1, Holder::Group(_)))
             .count()
     }
 
     /// Whether `holder` waits for one.
-    pub fn keeps_waiting(&self, holder: Holder) -> bool {
+    pub fn is_waiting(&self, holder: Holder) -> bool {
         let waits = |it: &(Label, Holder)| it.1 == holder && self.of(&it.0) != Some(holder);
         self.0.iter().any(waits)
     }
 
     /// All that one has is another's from now on.
-    pub fn pass(&mut self, from: Holder, to: Holder) {
+    pub fn transfer(&mut self, from: Holder, to: Holder) {
         let its = self.0.iter_mut().filter(|it| it.1 == from);
         for (name, holder) in its {
             note_holder(name, to);
@@ -70,7 +70,7 @@ impl Holders {
     }
 
     /// `holder` has none any more.
-    pub fn give_back(&mut self, holder: Holder) {
+    pub fn release(&mut self, holder: Holder) {
         self.0.retain(|it| it.1 != holder);
     }
 }

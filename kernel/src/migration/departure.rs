@@ -29,7 +29,7 @@ use super::{events, progress, report, room};
 use crate::clock::now;
 use crate::guests::{self, Slot};
 use crate::net;
-use crate::volumes::moment;
+use crate::volumes::snapshot;
 use crate::{info, warn};
 
 /// How often the other board is asked how it stands, when all has come and it has not said.
@@ -249,7 +249,7 @@ impl Departure {
             return;
         }
         let report = *self.sender.report();
-        moment::begin(self.name().id);
+        snapshot::begin(self.name().id);
         self.sender.give_up(self.slot());
         let still = microseconds(timer::now() - report.frozen_at);
         let told = SaveSummary {

@@ -175,7 +175,7 @@ pub(super) fn clear(host: &impl Host, slot: &Slot, checkpoint: u64, said: u64) {
     }
     slot.guest.resume_consoles(host);
     if !slot.guest.has_all_in_record() {
-        replication::go_on();
+        replication::request_poll();
     }
 }
 

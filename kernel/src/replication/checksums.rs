@@ -5,7 +5,7 @@
 use core::task::Poll;
 
 use cluster_proto::ids::{Micros, Span};
-use cluster_proto::replication::{BLOCK, PIECE};
+use cluster_proto::replication::{BLOCK, SEGMENT};
 use cluster_proto::service::alerts::Kind;
 use el2_hyp::device::virtio::block::disk::Operation;
 use el2_hyp::lock::Mutex;
@@ -13,81 +13,81 @@ use el2_hyp::volume::Sector;
 use el2_hyp::volume::checksums::{BLOCK_BYTES, Block, Checksums, MAX_NOTED, Sum, area};
 use el2_hyp::volume::table::{BLOCK_SECTORS, Table};
 
-use crate::disk::{BoardDisk, Buffer, CHECKSUMS, disk};
+use crate::disk::{BoardDisk, CHECKSUMS, DmaBuffer, disk};
 use crate::{console, info, memory};
 
 /// How often those that have changed are written.
-const WRITE_EVERY: Span = Span::millis(5_000);
+const WRITE_BACK_INTERVAL: Span = Span::millis(5_000);
 /// Their memory is at most one of so many parts of the board's,
 const BOARD_SHARE: usize = 256;
 /// and so many pages: those of 16 GiB.
 const MAX_PAGES: usize = 4096;
-const _: () = assert!(BLOCK == BLOCK_BYTES && PIECE <= MAX_NOTED);
+const _: () = assert!(BLOCK == BLOCK_BYTES && SEGMENT <= MAX_NOTED);
 
-struct Kept {
+struct Cache {
     sums: Checksums<'static>,
     /// What the disk reads or writes.
-    buffer: Buffer,
+    buffer: DmaBuffer,
     written_at: Micros,
 }
 
 struct State {
-    kept: Option<Kept>,
+    cache: Option<Cache>,
     /// The disk has no room for them, or is about to have none. That lasts until the board restarts: it may not know which table the disk has.
-    has_ended: bool,
+    is_disabled: bool,
 }
 
 static STATE: Mutex<State> = Mutex::new(State {
-    kept: None,
-    has_ended: false,
+    cache: None,
+    is_disabled: false,
 });
 
-impl Kept {
+impl Cache {
     fn new(table: &Table) -> Option<Self> {
         let area = area(table)?;
         let all = (area.sectors() / BLOCK_SECTORS).next_power_of_two();
         let share = 1 << (memory::frames().1 / BOARD_SHARE).checked_ilog2()?;
         let pages = all.min(MAX_PAGES.min(share) as u64) as usize;
-        let memory = Buffer::new((pages * BLOCK) as u32)?.leak();
+        let memory = DmaBuffer::new((pages * BLOCK) as u32)?.leak();
         Some(Self {
             sums: Checksums::new(area, memory.as_chunks_mut().0)?,
-            buffer: Buffer::new(BLOCK as u32)?,
+            buffer: DmaBuffer::new(BLOCK as u32)?,
             written_at: Micros(0),
         })
     }
 }
 
-fn block(buffer: &mut Buffer) -> &mut Block {
+fn block(buffer: &mut DmaBuffer) -> &mut Block {
     buffer.bytes(BLOCK).try_into().expect("a block")
 }
 
 /// The board has a replica: checksums are kept from now on, if they can be.
-pub fn begin(disk: &BoardDisk) {
+pub fn enable(disk: &BoardDisk) {
     let state = &mut *STATE.lock();
-    if state.kept.is_none() && !state.has_ended {
-        state.kept = disk.table().as_ref().and_then(Kept::new);
-        state.has_ended = state.kept.is_none();
+    if state.cache.is_none() && !state.is_disabled {
+        state.cache = disk.table().as_ref().and_then(Cache::new);
+        state.is_disabled = state.cache.is_none();
     }
-    if state.has_ended {
-        tell_end();
+    if state.is_disabled {
+        report_disabled();
     }
 }
 
 /// The disk is to have this table. Whether its volumes may be written already: the last checksums may be on their way to one.
-pub fn make_room(table: &Table) -> bool {
+pub fn yield_area_to(table: &Table) -> bool {
     if area(table).is_some() {
         return true;
     }
     let state = &mut *STATE.lock();
-    if state.kept.is_some() && !state.has_ended {
-        tell_end();
-        super::go_on();
+    if state.cache.is_some() && !state.is_disabled {
+        report_disabled();
+        super::request_poll();
     }
-    state.has_ended = true;
-    state.kept.as_ref().is_none_or(|it| !it.sums.is_underway())
+    state.is_disabled = true;
+    state.cache.as_ref().is_none_or(|it| !it.sums.is_underway())
 }
 
-fn tell_end() {
+fn report_disabled() {
     let message = "disk: replicated volumes have no checksums: they need its last thousandth free, and memory";
     info!("{message}");
     console::remote::keep(Kind::NoChecksums, format_args!("{message}"));
@@ -96,12 +96,12 @@ fn tell_end() {
 /// Does something with them, if there are any.
 fn with<T>(body: impl FnOnce(&mut Checksums<'static>) -> T) -> Option<T> {
     let state = &mut *STATE.lock();
-    let kept = state.kept.as_mut().filter(|_| !state.has_ended);
-    kept.map(|it| body(&mut it.sums))
+    let cache = state.cache.as_mut().filter(|_| !state.is_disabled);
+    cache.map(|it| body(&mut it.sums))
 }
 
 /// Whether the board keeps checksums.
-pub fn are_kept() -> bool {
+pub fn are_enabled() -> bool {
     with(|_| ()).is_some()
 }
 
@@ -116,12 +116,12 @@ pub fn poll_save(number: u64) -> Poll<bool> {
 }
 
 /// Whether a piece can be [noted](note) now.
-pub fn has_room() -> bool {
+pub fn can_update() -> bool {
     with(|sums| sums.has_room()).unwrap_or(true)
 }
 
 /// The disk has these bytes from a sector of the volumes' place on, or is about to.
-pub fn note(first: Sector, bytes: &[u8]) {
+pub fn update(first: Sector, bytes: &[u8]) {
     with(|sums| sums.note(first, bytes));
 }
 
@@ -152,15 +152,15 @@ pub fn find(at: Sector) -> Poll<Option<Sum>> {
 /// Gives the disk their next request, if there is one.
 pub fn poll(now: Micros) {
     let state = &mut *STATE.lock();
-    let kept = state.kept.as_mut().filter(|_| !state.has_ended);
-    let Some((kept, disk)) = kept.filter(|it| !it.sums.is_underway()).zip(disk()) else {
+    let cache = state.cache.as_mut().filter(|_| !state.is_disabled);
+    let Some((cache, disk)) = cache.filter(|it| !it.sums.is_underway()).zip(disk()) else {
         return;
     };
-    if now.since(kept.written_at) >= WRITE_EVERY {
-        kept.written_at = now;
-        kept.sums.write_back();
+    if now.since(cache.written_at) >= WRITE_BACK_INTERVAL {
+        cache.written_at = now;
+        cache.sums.write_back();
     }
-    let Some((operation, first)) = kept.sums.next_request(block(&mut kept.buffer)) else {
+    let Some((operation, first)) = cache.sums.next_request(block(&mut cache.buffer)) else {
         return;
     };
     let operation = match operation {
@@ -172,26 +172,26 @@ pub fn poll(now: Micros) {
         .transfer(
             CHECKSUMS,
             operation,
-            disk.at(first),
-            &mut kept.buffer,
+            disk.absolute(first),
+            &mut cache.buffer,
             BLOCK,
         )
         .is_err()
     {
-        kept.sums.complete(false, block(&mut kept.buffer));
-        super::go_on();
+        cache.sums.complete(false, block(&mut cache.buffer));
+        super::request_poll();
     }
 }
 
 /// The disk is done with it.
-pub fn completed(well: bool) {
-    if let Some(kept) = &mut STATE.lock().kept {
-        kept.sums.complete(well, block(&mut kept.buffer));
+pub fn completed(succeeded: bool) {
+    if let Some(cache) = &mut STATE.lock().cache {
+        cache.sums.complete(succeeded, block(&mut cache.buffer));
     }
-    super::go_on();
+    super::request_poll();
 }
 
 /// The disk does nothing any more.
 pub fn lose_disk() {
-    STATE.lock().has_ended = true;
+    STATE.lock().is_disabled = true;
 }

@@ -8,25 +8,25 @@ use core::ops::Range;
 
 use cluster_proto::bulk::Chunk;
 use cluster_proto::manifest::MAX_DISKS;
-use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::Owner;
-use cluster_proto::replication::{Board, PIECE, SECTOR};
+use cluster_proto::replication::queue::SectorRange;
+use cluster_proto::replication::{Board, SECTOR, SEGMENT};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
-use el2_hyp::device::virtio::block::disk::{MAX_PIECES, Operation, Piece, Refused, Tag};
+use el2_hyp::device::virtio::block::disk::{DmaSegment, MAX_DMA_SEGMENTS, Operation, Refused, Tag};
 use el2_hyp::gate::Cleared;
 use el2_hyp::volume::Sector;
 
-use super::Device;
+use super::ReplicatedDevice;
 use crate::guests;
 use crate::protection::traffic;
-use reading::Reading;
+use reading::ReadState;
 
 /// Requests of one guest at once, at most.
 const MAX_REQUESTS: usize = MAX_DISKS * IN_FLIGHT;
 const _: () = assert!(MAX_REQUESTS <= u64::BITS as usize);
 
 /// Slots and tags of requests that have ended, and whether that was well.
-pub type Answers = heapless::Vec<(usize, Tag, bool), MAX_REQUESTS>;
+pub type Completions = heapless::Vec<(usize, Tag, bool), MAX_REQUESTS>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -36,49 +36,49 @@ enum Kind {
 }
 
 /// Where the bytes of a request are. On the heap, since a request would take long to move with them.
-type Pieces = Box<heapless::Vec<Piece, MAX_PIECES>>;
+type Segments = Box<heapless::Vec<DmaSegment, MAX_DMA_SEGMENTS>>;
 
 struct Request {
-    device: Device,
+    device: ReplicatedDevice,
     tag: Tag,
     kind: Kind,
-    run: Run,
+    run: SectorRange,
     /// Where on the disk it begins.
-    at: Sector,
-    pieces: Pieces,
+    disk_sector: Sector,
+    segments: Segments,
     /// Sectors that were taken over.
-    taken: u32,
+    sectors_submitted: u32,
     /// Parts that have not been answered. Of a read that is one, while the disk has it.
-    parts: u32,
+    parts_in_flight: u32,
     has_failed: bool,
     /// The checkpoint for which a write waits. That has it as in flight, so the volumes are never ahead of the memory from which the guest may go on.
     checkpoint: u64,
-    reading: Reading,
+    reading: ReadState,
 }
 
 /// The requests, the oldest first.
 pub struct Requests {
     /// Room for each. It is made where it stays, and nothing is allocated later.
-    places: Box<[Option<Request>]>,
+    slots: Box<[Option<Request>]>,
     /// The places of those that are there, in their order.
     order: heapless::Vec<u8, MAX_REQUESTS>,
     /// For each place that is free.
-    spare: Vec<Pieces>,
+    spare: Vec<Segments>,
 }
 
 impl Requests {
     /// For so many devices.
     pub fn new(devices: usize) -> Self {
-        let places = devices.min(MAX_DISKS) * IN_FLIGHT;
+        let slots = devices.min(MAX_DISKS) * IN_FLIGHT;
         Self {
-            places: (0..places).map(|_| None).collect(),
+            slots: (0..slots).map(|_| None).collect(),
             order: heapless::Vec::new(),
-            spare: (0..places).map(|_| Box::default()).collect(),
+            spare: (0..slots).map(|_| Box::default()).collect(),
         }
     }
 
-    pub fn room(&self) -> usize {
-        self.places.len() - self.order.len()
+    pub fn free_slots(&self) -> usize {
+        self.slots.len() - self.order.len()
     }
 
     pub fn len(&self) -> usize {
@@ -89,43 +89,43 @@ impl Requests {
         self.order.is_empty()
     }
 
-    fn put(
+    fn push(
         &mut self,
-        (device, tag, kind): (Device, Tag, Kind),
-        (run, at, pieces): (Run, Sector, &[Piece]),
+        (device, tag, kind): (ReplicatedDevice, Tag, Kind),
+        (run, at, segments): (SectorRange, Sector, &[DmaSegment]),
         checkpoint: u64,
     ) -> Result<(), Refused> {
-        let place = self.places.iter().position(Option::is_none);
-        let place = place
-            .filter(|_| pieces.len() <= MAX_PIECES)
+        let slot = self.slots.iter().position(Option::is_none);
+        let slot = slot
+            .filter(|_| segments.len() <= MAX_DMA_SEGMENTS)
             .ok_or(Refused)?;
         let mut own = self.spare.pop().ok_or(Refused)?;
         own.clear();
-        own.extend(pieces.iter().copied());
-        self.places[place] = Some(Request {
+        own.extend(segments.iter().copied());
+        self.slots[slot] = Some(Request {
             device,
             tag,
             kind,
             run,
-            at,
-            pieces: own,
-            taken: 0,
-            parts: 0,
+            disk_sector: at,
+            segments: own,
+            sectors_submitted: 0,
+            parts_in_flight: 0,
             has_failed: false,
             checkpoint,
-            reading: Reading::First,
+            reading: ReadState::AwaitingDisk,
         });
         // There are as many places as that holds, and less than 256.
-        self.order.push(place as u8).map_err(|_| Refused)
+        self.order.push(slot as u8).map_err(|_| Refused)
     }
 
     /// Takes a transfer.
     pub fn transfer(
         &mut self,
-        device: Device,
+        device: ReplicatedDevice,
         (tag, operation, at): (Tag, Operation, Sector),
-        run: Run,
-        pieces: &[Piece],
+        run: SectorRange,
+        segments: &[DmaSegment],
     ) -> Result<(), Refused> {
         let checkpoint = guests::gate(device.guest).awaited();
         if checkpoint != 0 && operation == Operation::Write {
@@ -135,160 +135,172 @@ impl Requests {
             Operation::Read => Kind::Read,
             Operation::Write => Kind::Write,
         };
-        self.put((device, tag, kind), (run, at, pieces), checkpoint)
+        self.push((device, tag, kind), (run, at, segments), checkpoint)
     }
 
     /// Takes a wish to flush.
-    pub fn flush(&mut self, device: Device, tag: Tag) -> Result<(), Refused> {
-        self.put((device, tag, Kind::Flush), (Run::NONE, Sector(0), &[]), 0)
+    pub fn flush(&mut self, device: ReplicatedDevice, tag: Tag) -> Result<(), Refused> {
+        self.push(
+            (device, tag, Kind::Flush),
+            (SectorRange::NONE, Sector(0), &[]),
+            0,
+        )
     }
 
     /// Gives the owner what it takes now. Writes and flushes keep their order, but that a flush, which is for writes that were answered, waits for no checkpoint. Reads go to the disk when nobody writes there, and writes wait for reads: what the guest finds is what
     /// other replicas have, too.
     pub fn poll<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
         &mut self,
-        (set, owner): (usize, &mut Owner<R>),
+        (group, owner): (usize, &mut Owner<R>),
         board: &mut impl Board,
-        answers: &mut Answers,
+        completions: &mut Completions,
     ) {
-        let mut is_held = false;
+        let mut is_blocked = false;
         // Places of reads that have ended, and of those that have failed.
         let (mut ended, mut failed) = (0_u64, 0_u64);
         for at in 0..self.order.len() {
-            let place = self.order[at];
-            let is_read = self.is_read(place);
-            let Some(request) = &mut self.places[usize::from(place)] else {
+            let slot = self.order[at];
+            let is_read = self.write_overlaps_read(slot);
+            let Some(request) = &mut self.slots[usize::from(slot)] else {
                 continue;
             };
             match request.kind {
-                Kind::Read if request.parts > 0 => {
-                    let well = request.go_on_reading(u32::from(place), owner);
-                    ended |= u64::from(well.is_some()) << place;
-                    failed |= u64::from(well == Some(false)) << place;
+                Kind::Read if request.parts_in_flight > 0 => {
+                    let succeeded = request.poll_read(u32::from(slot), owner);
+                    ended |= u64::from(succeeded.is_some()) << slot;
+                    failed |= u64::from(succeeded == Some(false)) << slot;
                 }
                 Kind::Read => {
-                    let may = owner.has_room() && !owner.is_written(&request.run);
-                    request.parts = u32::from(may && request.read(set, place));
+                    let may = owner.can_accept() && !owner.overlaps_pending_write(&request.run);
+                    request.parts_in_flight = u32::from(may && request.read(group, slot));
                 }
-                Kind::Write if request.taken >= request.run.sectors => {}
+                Kind::Write if request.sectors_submitted >= request.run.sectors => {}
                 Kind::Write => {
                     let gate = guests::gate(request.device.guest);
                     let Some(cleared) = gate.clear_before(request.checkpoint) else {
                         continue;
                     };
-                    is_held |= is_read;
-                    while !is_held && request.taken < request.run.sectors {
-                        is_held = !owner.has_room();
-                        if !is_held {
-                            request.write(u32::from(place), owner, board, &cleared);
+                    is_blocked |= is_read;
+                    while !is_blocked && request.sectors_submitted < request.run.sectors {
+                        is_blocked = !owner.can_accept();
+                        if !is_blocked {
+                            request.write(u32::from(slot), owner, board, &cleared);
                         }
                     }
                 }
-                Kind::Flush if request.taken == 0 && !is_held => {
-                    is_held = !owner.has_room();
-                    if !is_held {
-                        owner.flush(u32::from(place));
-                        (request.taken, request.parts) = (1, 1);
+                Kind::Flush if request.sectors_submitted == 0 && !is_blocked => {
+                    is_blocked = !owner.can_accept();
+                    if !is_blocked {
+                        owner.flush(u32::from(slot));
+                        (request.sectors_submitted, request.parts_in_flight) = (1, 1);
                     }
                 }
                 Kind::Flush => {}
             }
         }
         while ended != 0 {
-            let place = ended.trailing_zeros();
+            let slot = ended.trailing_zeros();
             ended &= ended - 1;
-            self.end_read(place, failed >> place & 1 == 0, answers);
-            if is_held {
+            self.finish_read(slot, failed >> slot & 1 == 0, completions);
+            if is_blocked {
                 // A write may have waited for it.
-                super::go_on();
+                super::request_poll();
             }
         }
-        while let Some((token, well)) = owner.next_done() {
-            self.answer(token, well, answers);
+        while let Some((token, succeeded)) = owner.next_done() {
+            self.complete_part(token, succeeded, completions);
         }
-        owner.finish_reads(board, |place, outcome| {
-            if let Some(Some(request)) = self.places.get_mut(place as usize) {
+        owner.finish_reads(board, |slot, outcome| {
+            if let Some(Some(request)) = self.slots.get_mut(slot as usize) {
                 request.take_block(outcome);
             }
         });
     }
 
     /// Whether the request of a place has yet to write what the disk reads.
-    fn is_read(&self, place: u8) -> bool {
-        let get = |place: &u8| self.places[usize::from(*place)].as_ref();
-        let waits = |it: &&Request| it.kind == Kind::Write && it.taken < it.run.sectors;
-        let reads = |it: &&Request| it.kind == Kind::Read && it.parts > 0;
-        get(&place).filter(waits).is_some_and(|write| {
+    fn write_overlaps_read(&self, slot: u8) -> bool {
+        let get = |slot: &u8| self.slots[usize::from(*slot)].as_ref();
+        let waits = |it: &&Request| it.kind == Kind::Write && it.sectors_submitted < it.run.sectors;
+        let reads = |it: &&Request| it.kind == Kind::Read && it.parts_in_flight > 0;
+        get(&slot).filter(waits).is_some_and(|write| {
             let mut reads = self.order.iter().filter_map(get).filter(reads);
             reads.any(|it| it.run.overlaps(&write.run))
         })
     }
 
     /// The disk has read what the request of a place wants.
-    pub fn has_read(&mut self, place: u32, well: bool, answers: &mut Answers) {
-        match self.places.get_mut(place as usize) {
+    pub fn complete_disk_read(
+        &mut self,
+        slot: u32,
+        succeeded: bool,
+        completions: &mut Completions,
+    ) {
+        match self.slots.get_mut(slot as usize) {
             // Of a guest that is gone nobody wants it any more.
-            Some(Some(request)) if !request.has_failed => request.has_read(well),
-            _ => self.end_read(place, well, answers),
+            Some(Some(request)) if !request.has_failed => request.complete_disk_read(succeeded),
+            _ => self.finish_read(slot, succeeded, completions),
         }
     }
 
-    fn end_read(&mut self, place: u32, well: bool, answers: &mut Answers) {
-        if let Some(Some(request)) = self.places.get_mut(place as usize) {
-            request.taken = request.run.sectors;
+    fn finish_read(&mut self, slot: u32, succeeded: bool, completions: &mut Completions) {
+        if let Some(Some(request)) = self.slots.get_mut(slot as usize) {
+            request.sectors_submitted = request.run.sectors;
         }
-        self.answer(place, well, answers);
+        self.complete_part(slot, succeeded, completions);
     }
 
     /// The owner is gone, and does not answer what reads have asked it. They ask the next one.
     pub fn lose_owner(&mut self) {
-        self.places.iter_mut().flatten().for_each(Request::ask_anew);
+        self.slots
+            .iter_mut()
+            .flatten()
+            .for_each(Request::forget_owner_request);
     }
 
     /// Nobody waits for an answer any more, and nothing is under way.
     pub fn clear(&mut self) {
-        let requests = self.places.iter_mut().filter_map(Option::take);
-        self.spare.extend(requests.map(|it| it.pieces));
+        let requests = self.slots.iter_mut().filter_map(Option::take);
+        self.spare.extend(requests.map(|it| it.segments));
         self.order.clear();
     }
 
     /// A part of a request has ended.
-    fn answer(&mut self, token: u32, well: bool, answers: &mut Answers) {
-        let place = self.places.get_mut(token as usize);
-        let Some(request) = place.and_then(Option::as_mut) else {
+    fn complete_part(&mut self, token: u32, succeeded: bool, completions: &mut Completions) {
+        let slot = self.slots.get_mut(token as usize);
+        let Some(request) = slot.and_then(Option::as_mut) else {
             return;
         };
-        request.parts = request.parts.saturating_sub(1);
-        request.has_failed |= !well;
-        if request.parts == 0 && request.taken >= request.run.sectors {
+        request.parts_in_flight = request.parts_in_flight.saturating_sub(1);
+        request.has_failed |= !succeeded;
+        if request.parts_in_flight == 0 && request.sectors_submitted >= request.run.sectors {
             let at = self.order.iter().position(|it| u32::from(*it) == token);
-            self.end(at.unwrap_or(0), answers);
+            self.finish(at.unwrap_or(0), completions);
         }
     }
 
-    fn end(&mut self, at: usize, answers: &mut Answers) {
-        let place = usize::from(self.order.remove(at));
-        if let Some(request) = self.places[place].take() {
+    fn finish(&mut self, at: usize, completions: &mut Completions) {
+        let slot = usize::from(self.order.remove(at));
+        if let Some(request) = self.slots[slot].take() {
             let answer = (request.device.slot, request.tag, !request.has_failed);
             // There are no more answers than requests.
-            let _ = answers.push(answer);
-            self.spare.push(request.pieces);
+            let _ = completions.push(answer);
+            self.spare.push(request.segments);
         }
     }
 
     /// The guest is gone: what nobody has taken over fails. Without an owner that is all but what the disk reads.
-    pub fn fail_rest(&mut self, has_owner: bool, answers: &mut Answers) {
+    pub fn fail_pending(&mut self, has_owner: bool, completions: &mut Completions) {
         let mut at = 0;
-        while let Some(&place) = self.order.get(at) {
-            let request = self.places[usize::from(place)].as_mut();
+        while let Some(&slot) = self.order.get(at) {
+            let request = self.slots[usize::from(slot)].as_mut();
             match request {
                 Some(request) if request.is_in_flight(has_owner) => {
-                    (request.taken, request.has_failed) = (u32::MAX, true);
+                    (request.sectors_submitted, request.has_failed) = (u32::MAX, true);
                     at += 1;
                 }
                 Some(request) => {
                     request.has_failed = true;
-                    self.end(at, answers);
+                    self.finish(at, completions);
                 }
                 None => at += 1,
             }
@@ -299,8 +311,8 @@ impl Requests {
 impl Request {
     /// Whether an answer is to come: of the disk, or of an owner if there is one.
     fn is_in_flight(&self, has_owner: bool) -> bool {
-        let is_read = self.reading == Reading::First;
-        self.parts > 0
+        let is_read = self.reading == ReadState::AwaitingDisk;
+        self.parts_in_flight > 0
             && if self.kind == Kind::Read {
                 is_read
             } else {
@@ -316,35 +328,35 @@ impl Request {
         board: &mut impl Board,
         _: &Cleared,
     ) {
-        let sectors = (self.run.sectors - self.taken).min((PIECE / SECTOR) as u32);
-        let run = Run {
+        let sectors = (self.run.sectors - self.sectors_submitted).min((SEGMENT / SECTOR) as u32);
+        let run = SectorRange {
             volume: self.run.volume,
-            first: self.run.first + u64::from(self.taken),
+            first: self.run.first + u64::from(self.sectors_submitted),
             sectors,
         };
-        let from = self.taken as usize * SECTOR;
-        owner.write(board, run, token, |to| copy_out(&self.pieces, from, to));
-        self.taken += sectors;
-        self.parts += 1;
+        let from = self.sectors_submitted as usize * SECTOR;
+        owner.write(board, run, token, |to| copy_out(&self.segments, from, to));
+        self.sectors_submitted += sectors;
+        self.parts_in_flight += 1;
     }
 }
 
 /// Calls `body` with the address of each part of the pieces that lies within so many bytes from byte `from` on, and with which of these bytes it is.
-fn each_part(
-    pieces: &[Piece],
+fn for_each_fragment(
+    segments: &[DmaSegment],
     mut from: usize,
     length: usize,
     mut body: impl FnMut(*mut u8, Range<usize>),
 ) {
     let mut done = 0;
-    for piece in pieces {
-        let bytes = piece.bytes as usize;
+    for segment in segments {
+        let bytes = segment.bytes as usize;
         if from >= bytes {
             from -= bytes;
             continue;
         }
         let end = length.min(done + bytes - from);
-        body((piece.address.0 as usize + from) as *mut u8, done..end);
+        body((segment.address.0 as usize + from) as *mut u8, done..end);
         (done, from) = (end, 0);
         if done == length {
             return;
@@ -353,8 +365,8 @@ fn each_part(
 }
 
 /// Copies what the pieces of a request have from byte `from` on.
-fn copy_out(pieces: &[Piece], from: usize, to: &mut [u8]) {
-    each_part(pieces, from, to.len(), |source, part| {
+fn copy_out(segments: &[DmaSegment], from: usize, to: &mut [u8]) {
+    for_each_fragment(segments, from, to.len(), |source, part| {
         let part = &mut to[part];
         // SAFETY: the pieces are memory of a guest whose request is in flight, so it stays the guest's, and no reference to it exists. What the guest writes there meanwhile garbles
         // its own data.
@@ -363,8 +375,8 @@ fn copy_out(pieces: &[Piece], from: usize, to: &mut [u8]) {
 }
 
 /// Copies to the pieces of a read from byte `from` on.
-fn copy_in(pieces: &[Piece], from: usize, bytes: &[u8]) {
-    each_part(pieces, from, bytes.len(), |target, part| {
+fn copy_in(segments: &[DmaSegment], from: usize, bytes: &[u8]) {
+    for_each_fragment(segments, from, bytes.len(), |target, part| {
         let part = &bytes[part];
         // SAFETY: as above. They count as written when the request ends, as if the disk had done this.
         unsafe { core::ptr::copy_nonoverlapping(part.as_ptr(), target, part.len()) };

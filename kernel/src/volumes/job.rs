@@ -16,16 +16,16 @@ use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
 use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeState, VolumeTask};
 use el2_hyp::arch::timer;
 use el2_hyp::volume::checksums::BLOCK_BYTES;
-use el2_hyp::volume::marks::WORDS;
+use el2_hyp::volume::metadata::PAYLOAD_BYTES;
 use el2_hyp::volume::verify::{self, CHUNK_BLOCKS, ChunkSums};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, NotTaken, Operation};
 
-use super::moment;
 use super::plan::Plan;
+use super::snapshot;
 use super::sums::BoardSums;
 use super::verifier::Verifier;
-use crate::disk::{BoardDisk, Buffer, Holder, VOLUMES, disk};
+use crate::disk::{BoardDisk, DmaBuffer, Holder, VOLUMES, disk};
 use crate::replication::checksums;
 
 /// How long a tool may be silent for which an order waits, seconds.
@@ -55,27 +55,27 @@ enum Step {
     /// which is saved, too.
     SaveStamp(u64),
     /// So that no power cut brings back what was there.
-    MakeContentsSafe,
+    FlushContents,
     /// What the disk says of an earlier volume of that name is no longer so.
-    ForgetMark,
+    ClearMetadata,
     /// The first or the second copy of the next table is written,
-    Write(usize),
+    WriteTable(usize),
     /// and flushed. The change is used only when both are.
-    MakeSafe(usize),
+    FlushTable(usize),
 }
 
 /// What comes from the tool, or goes there.
-struct Passage {
+struct Transfer {
     gathered: ChunkProgress,
     /// The chunk that is gathered, while the one before is written; or the one that was found.
-    buffer: Buffer,
+    buffer: DmaBuffer,
     /// From which chunk on one was looked for.
     from: u32,
     /// Nothing more comes, or is wanted.
     has_ended: bool,
 }
 
-impl Passage {
+impl Transfer {
     /// None if there is no memory for it.
     fn new(task: VolumeTask) -> Option<Self> {
         Some(Self {
@@ -84,7 +84,7 @@ impl Passage {
                 has_room: task == VolumeTask::Fill,
                 ..ChunkProgress::NONE
             },
-            buffer: Buffer::new(CHUNK as u32)?,
+            buffer: DmaBuffer::new(CHUNK as u32)?,
             from: u32::MAX,
             has_ended: false,
         })
@@ -98,10 +98,10 @@ pub struct Job {
     /// What comes of it.
     pub plan: Plan,
     step: Step,
-    buffer: Buffer,
-    passage: Option<Passage>,
+    buffer: DmaBuffer,
+    tool_transfer: Option<Transfer>,
     /// When the tool last spoke, by the counter.
-    heard: u64,
+    last_heard_at: u64,
     /// Sectors that were copied.
     copied: u64,
     /// What the disk reads.
@@ -110,17 +110,17 @@ pub struct Job {
     is_part_read: bool,
     verifier: Verifier,
     /// The disk has a request.
-    pub waits: bool,
+    pub is_in_flight: bool,
 }
 
 /// What became of a request.
 pub enum Submitted {
     /// The disk has it.
-    Underway,
+    InFlight,
     /// There is nothing to do yet, or the disk has no room.
     Later,
     /// The step is done without it.
-    Needless,
+    Skipped,
     /// The disk does not take it.
     Failed,
     /// What was read is damaged.
@@ -129,7 +129,7 @@ pub enum Submitted {
 
 /// How a job ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum Outcome {
     /// It is carried out.
     Done,
     /// It is not, for that reason.
@@ -147,12 +147,12 @@ impl Job {
         let disk = disk().ok_or(VolumeError::NoDisk)?;
         let plan = Plan::new(order, disk)?;
         let is_passed = order.task == VolumeTask::Fill || order.task.is_read();
-        let passage = match is_passed {
-            true => Some(Passage::new(order.task).ok_or(VolumeError::Busy)?),
+        let transfer = match is_passed {
+            true => Some(Transfer::new(order.task).ok_or(VolumeError::Busy)?),
             false => None,
         };
-        let Some(mut buffer) = Buffer::new(CHUNK as u32) else {
-            passage.into_iter().for_each(|it| it.buffer.give_back());
+        let Some(mut buffer) = DmaBuffer::new(CHUNK as u32) else {
+            transfer.into_iter().for_each(|it| it.buffer.free());
             return Err(VolumeError::Busy);
         };
         buffer.bytes(CHUNK).fill(0);
@@ -165,24 +165,24 @@ impl Job {
             order: order.clone(),
             step: match order.task {
                 _ if !plan.sources.is_empty() => Step::Copy,
-                VolumeTask::Remove => Step::Write(0),
-                VolumeTask::Exchange => Step::ForgetMark,
+                VolumeTask::Remove => Step::WriteTable(0),
+                VolumeTask::Exchange => Step::ClearMetadata,
                 VolumeTask::Read | VolumeTask::Salvage => Step::Seek(None),
                 _ => Step::Clear(plan.kept),
             },
             plan,
             buffer,
-            passage,
-            heard: timer::now(),
+            tool_transfer: transfer,
+            last_heard_at: timer::now(),
             copied: 0,
             part: None,
             is_part_read: false,
             verifier,
-            waits: false,
+            is_in_flight: false,
         };
         let (sources, is_saved) = (&job.plan.sources, order.task == VolumeTask::CopyWhenSaved);
         let keep = || {
-            moment::keep(
+            snapshot::prepare(
                 sources,
                 CHUNK_SECTORS,
                 is_saved.then_some(MigrationId(order.id)),
@@ -203,11 +203,11 @@ impl Job {
 
     /// Gives back its volumes, and its memory, with which the disk is done.
     pub fn end(self, disk: &BoardDisk) {
-        moment::end();
-        disk.holders().give_back(Holder::Order);
-        self.buffer.give_back();
-        if let Some(passage) = self.passage {
-            passage.buffer.give_back();
+        snapshot::end();
+        disk.holders().release(Holder::Job);
+        self.buffer.free();
+        if let Some(transfer) = self.tool_transfer {
+            transfer.buffer.free();
         }
     }
 
@@ -217,8 +217,8 @@ impl Job {
     }
 
     /// Whether it waits for a guest to be saved.
-    fn awaits_moment(&self) -> bool {
-        moment::awaits(MigrationId(self.order.id))
+    fn awaits_save(&self) -> bool {
+        snapshot::awaits(MigrationId(self.order.id))
     }
 
     /// How far it is.
@@ -230,67 +230,68 @@ impl Job {
         };
         // Less than a thousand.
         let part = |sectors: u64| Some((sectors * 990 / self.plan.extent?.sectors()) as u16);
-        let passage = self.passage.as_ref();
-        let passage = passage.filter(|_| matches!(self.step, Step::Fill | Step::Seek(_)));
+        let transfer = self.tool_transfer.as_ref();
+        let transfer = transfer.filter(|_| matches!(self.step, Step::Fill | Step::Seek(_)));
         VolumeState {
             done: passed.and_then(part).unwrap_or(990),
             trouble: VolumeError::None,
-            gathered: passage.map(|it| it.gathered),
+            gathered: transfer.map(|it| it.gathered),
         }
     }
 
     /// Whether the disk may have another table, or not, if it fails now.
     pub fn writes_table(&self) -> bool {
-        matches!(self.step, Step::Write(_) | Step::MakeSafe(_))
+        matches!(self.step, Step::WriteTable(_) | Step::FlushTable(_))
     }
 
     /// The tool has spoken.
-    pub fn hear(&mut self) {
-        self.heard = timer::now();
+    pub fn touch(&mut self) {
+        self.last_heard_at = timer::now();
     }
 
     /// Whether it waits for a tool that is gone.
-    pub fn is_left(&self) -> bool {
+    pub fn is_abandoned(&self) -> bool {
         let timeout = timer::frequency() * TIMEOUT_S;
-        let is_silent = self.heard == 0 || timer::now().saturating_sub(self.heard) > timeout;
+        let is_silent =
+            self.last_heard_at == 0 || timer::now().saturating_sub(self.last_heard_at) > timeout;
         let needs_tool = matches!(self.step, Step::Fill | Step::Seek(_))
             || self.order.task == VolumeTask::CopyWhenSaved && !self.writes_table();
-        is_silent && needs_tool && !self.waits
+        is_silent && needs_tool && !self.is_in_flight
     }
 
     /// Takes a piece of a chunk, or the word that none follows.
-    pub fn take(&mut self, (chunk, piece): (u32, u8), bytes: &[u8]) {
-        self.hear();
+    pub fn receive_fragment(&mut self, (chunk, piece): (u32, u8), bytes: &[u8]) {
+        self.touch();
         if bytes.is_empty() && chunk == u32::MAX {
             // It was called off: as if the tool had long been silent.
-            self.heard = 0;
+            self.last_heard_at = 0;
             return;
         }
         let is_passing = matches!(self.step, Step::Fill | Step::Seek(_));
-        let Some(passage) = self.passage.as_mut().filter(|_| is_passing) else {
+        let Some(transfer) = self.tool_transfer.as_mut().filter(|_| is_passing) else {
             return;
         };
-        passage.has_ended |= bytes.is_empty();
+        transfer.has_ended |= bytes.is_empty();
         let is_within = |extent: Extent| u64::from(chunk) < extent.sectors() / CHUNK_SECTORS;
         if bytes.len() == CHUNK_PIECE
             && self.step == Step::Fill
-            && !passage.has_ended
+            && !transfer.has_ended
             && self.plan.extent.is_some_and(is_within)
-            && let Some(at) = passage.gathered.take(chunk, piece)
+            && let Some(at) = transfer.gathered.take(chunk, piece)
         {
-            passage.buffer.part(at, CHUNK_PIECE).copy_from_slice(bytes);
+            transfer.buffer.part(at, CHUNK_PIECE).copy_from_slice(bytes);
         }
     }
 
     /// Looks for the first chunk from that one on that holds anything.
     pub fn seek(&mut self, chunk: u32) {
-        self.hear();
-        let (Step::Seek(None), Some(passage)) = (self.step, &mut self.passage) else {
+        self.touch();
+        let (Step::Seek(None), Some(transfer)) = (self.step, &mut self.tool_transfer) else {
             return;
         };
-        if !(passage.from..=passage.gathered.chunk).contains(&chunk) {
-            passage.from = chunk;
-            passage.gathered.has_room = false;
+        if !(transfer.from..=transfer.gathered.chunk).contains(&chunk) {
+            transfer.from = chunk;
+            transfer.gathered.has_room = false;
             self.step = Step::Seek(Some(chunk));
         }
     }
@@ -298,17 +299,17 @@ impl Job {
     /// Reads a piece of the chunk that was found.
     pub fn read(&mut self, piece: u8, to: &mut [u8; CHUNK_PIECE]) {
         let at = usize::from(piece) * CHUNK_PIECE;
-        if let (Step::Seek(None), Some(passage)) = (self.step, &mut self.passage)
+        if let (Step::Seek(None), Some(transfer)) = (self.step, &mut self.tool_transfer)
             && at < CHUNK
         {
-            to.copy_from_slice(passage.buffer.part(at, CHUNK_PIECE));
+            to.copy_from_slice(transfer.buffer.part(at, CHUNK_PIECE));
         }
     }
 
     /// Gives the disk the next request.
     pub fn submit(&mut self, disk: &BoardDisk) -> Submitted {
-        let has_room = !self.changes_table() || checksums::make_room(&self.plan.table);
-        if !has_room || disk.holders().keeps_waiting(Holder::Order) || self.awaits_moment() {
+        let has_room = !self.changes_table() || checksums::yield_area_to(&self.plan.table);
+        if !has_room || disk.holders().is_waiting(Holder::Job) || self.awaits_save() {
             return Submitted::Later;
         }
         if let Some(part) = self.part.filter(|_| self.is_part_read) {
@@ -317,11 +318,11 @@ impl Job {
         let taken = match self.step {
             Step::Clear(next) => {
                 let Some(extent) = self.plan.extent.filter(|it| next < it.sectors()) else {
-                    return Submitted::Needless;
+                    return Submitted::Skipped;
                 };
                 let Some(chunk) = extent.part(next, (extent.sectors() - next).min(CHUNK_SECTORS))
                 else {
-                    return Submitted::Needless;
+                    return Submitted::Skipped;
                 };
                 return self.store(disk, chunk, ChunkSums::NONE);
             }
@@ -332,29 +333,30 @@ impl Job {
             Step::SaveSums(save) | Step::SaveStamp(save) => {
                 return match checksums::poll_save(save) {
                     Poll::Pending => Submitted::Later,
-                    Poll::Ready(_) => Submitted::Needless,
+                    Poll::Ready(_) => Submitted::Skipped,
                 };
             }
-            Step::Seek(chunk) => return self.look(disk, chunk),
-            Step::ForgetMark => {
-                if disk.marks().find(&self.plan.name).is_none() {
-                    return Submitted::Needless;
+            Step::Seek(chunk) => return self.read_candidate(disk, chunk),
+            Step::ClearMetadata => {
+                if disk.metadata().find(&self.plan.name).is_none() {
+                    return Submitted::Skipped;
                 }
-                let Some((at, bytes)) = disk.mark(&self.plan.name, &[0; WORDS]) else {
-                    return Submitted::Needless;
+                let Some((at, bytes)) = disk.update_metadata(&self.plan.name, &[0; PAYLOAD_BYTES])
+                else {
+                    return Submitted::Skipped;
                 };
                 self.buffer.bytes(bytes.len()).copy_from_slice(&bytes);
                 self.write(disk, at, bytes.len())
             }
-            Step::Write(number) => {
+            Step::WriteTable(number) => {
                 let copy = &self.plan.table.clone().commit_pair()[number];
                 let length = copy.bytes.len();
                 self.buffer.bytes(length).copy_from_slice(&*copy.bytes);
                 self.write(disk, copy.start, length)
             }
-            Step::MakeContentsSafe | Step::MakeSafe(_) => match disk.flush_for(VOLUMES) {
+            Step::FlushContents | Step::FlushTable(_) => match disk.flush_for(VOLUMES) {
                 Ok(Flush::Underway) => Ok(()),
-                Ok(Flush::Needless) => return Submitted::Needless,
+                Ok(Flush::Needless) => return Submitted::Skipped,
                 Err(why) => Err(why),
             },
         };
@@ -383,29 +385,29 @@ impl Job {
         let is_due = self.is_snapshot() || self.verifier.has_stamped_source();
         match table.find(&self.plan.name).filter(|_| is_due) {
             Some(it) if verify::stamp(&mut BoardSums, table, it).is_pending() => Submitted::Later,
-            _ => Submitted::Needless,
+            _ => Submitted::Skipped,
         }
     }
 
     /// Has the chunk written that has come.
     fn fill(&mut self, disk: &BoardDisk) -> Submitted {
-        let (Some(extent), Some(passage)) = (self.plan.extent, &mut self.passage) else {
-            return Submitted::Needless;
+        let (Some(extent), Some(transfer)) = (self.plan.extent, &mut self.tool_transfer) else {
+            return Submitted::Skipped;
         };
-        if !passage.gathered.is_whole() {
-            return match passage.has_ended {
-                true => Submitted::Needless,
+        if !transfer.gathered.is_whole() {
+            return match transfer.has_ended {
+                true => Submitted::Skipped,
                 false => Submitted::Later,
             };
         }
-        let at = Sector(extent.first().0 + u64::from(passage.gathered.chunk) * CHUNK_SECTORS);
-        let place = disk.at(at);
-        let buffer = &mut passage.buffer;
+        let at = Sector(extent.first().0 + u64::from(transfer.gathered.chunk) * CHUNK_SECTORS);
+        let place = disk.absolute(at);
+        let buffer = &mut transfer.buffer;
         let taken = disk.transfer(VOLUMES, Operation::Write, place, buffer, CHUNK);
         if taken.is_ok() {
             // What comes meanwhile has the other one.
             core::mem::swap(&mut self.buffer, buffer);
-            passage.gathered.has_room = true;
+            transfer.gathered.has_room = true;
         }
         Submitted::of(taken)
     }
@@ -416,12 +418,12 @@ impl Job {
         operation: Operation,
         part: Extent,
     ) -> Result<(), NotTaken> {
-        let (at, bytes) = (disk.at(part.first()), part.sectors() * SECTOR_BYTES);
+        let (at, bytes) = (disk.absolute(part.first()), part.sectors() * SECTOR_BYTES);
         disk.transfer(VOLUMES, operation, at, &mut self.buffer, bytes as usize)
     }
 
     fn write(&mut self, disk: &BoardDisk, at: Sector, bytes: usize) -> Result<(), NotTaken> {
-        let at = disk.at(at);
+        let at = disk.absolute(at);
         disk.transfer(VOLUMES, Operation::Write, at, &mut self.buffer, bytes)
     }
 
@@ -435,7 +437,7 @@ impl Job {
         self.step = match self.step {
             Step::Clear(next) => {
                 let next = next + CHUNK_SECTORS;
-                match (self.plan.extent, &self.passage) {
+                match (self.plan.extent, &self.tool_transfer) {
                     (Some(extent), _) if next < extent.sectors() => Step::Clear(next),
                     (_, Some(_)) => Step::Fill,
                     (_, None) => Step::SaveSums(checksums::request_save()),
@@ -445,10 +447,10 @@ impl Job {
             Step::Stamp => Step::SaveStamp(checksums::request_save()),
             Step::SaveSums(_) | Step::SaveStamp(_) => match self.order.task {
                 // It is the replica that it was.
-                VolumeTask::Grow => Step::MakeContentsSafe,
-                _ => Step::ForgetMark,
+                VolumeTask::Grow => Step::FlushContents,
+                _ => Step::ClearMetadata,
             },
-            Step::Fill => match &self.passage {
+            Step::Fill => match &self.tool_transfer {
                 Some(it) if !it.has_ended || it.gathered.is_whole() => Step::Fill,
                 _ => Step::SaveSums(checksums::request_save()),
             },
@@ -456,11 +458,11 @@ impl Job {
             Step::Store(_) => Step::Copy,
             Step::Seek(Some(chunk)) => Step::Seek(self.found(chunk)),
             Step::Seek(None) => return true,
-            Step::ForgetMark => Step::MakeContentsSafe,
-            Step::MakeContentsSafe => Step::Write(0),
-            Step::Write(number) => Step::MakeSafe(number),
-            Step::MakeSafe(0) => Step::Write(1),
-            Step::MakeSafe(_) => {
+            Step::ClearMetadata => Step::FlushContents,
+            Step::FlushContents => Step::WriteTable(0),
+            Step::WriteTable(number) => Step::FlushTable(number),
+            Step::FlushTable(0) => Step::WriteTable(1),
+            Step::FlushTable(_) => {
                 self.plan.table.commit_pair();
                 return true;
             }
@@ -472,7 +474,7 @@ impl Job {
 impl Submitted {
     fn of(taken: Result<(), NotTaken>) -> Self {
         match taken {
-            Ok(()) => Self::Underway,
+            Ok(()) => Self::InFlight,
             Err(NotTaken::Full) => Self::Later,
             Err(_) => Self::Failed,
         }

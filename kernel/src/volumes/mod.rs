@@ -1,20 +1,20 @@
 //! Volumes that are made, grown and removed while guests run: by an operator's order, or to [`provide`] a replica.
 //!
-//! Core 0 does all of it, one request of the disk at a time, and nobody waits. [`plan`] works an order out, [`job`] has its steps, and [`moment`] what keeps a copy of one moment.
+//! Core 0 does all of it, one request of the disk at a time, and nobody waits. [`plan`] works an order out, [`job`] has its steps, and [`snapshot`] what keeps a copy of one moment.
 //! [`verifier`] checks what a job reads, and [`sums`] keeps the checksums of volumes that are not replicated.
 //!
 //! **Locks.** The agent's, this one, the disk's.
 
 mod job;
-pub mod moment;
 mod plan;
-mod provide;
+mod provision;
+pub mod snapshot;
 pub mod sums;
 mod verifier;
 
 use core::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_proto::replication::Mark;
+use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::volumes::{
     DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeError, VolumeRequest, VolumeState, VolumeTask,
@@ -26,21 +26,21 @@ use heapless::{Deque, Vec};
 
 use crate::disk::{Holder, disk};
 use crate::{damage, info, replication, warn};
-use job::{End, Job, Submitted};
-pub use provide::{provide, readiness};
+use job::{Job, Outcome, Submitted};
+pub use provision::{provide, readiness};
 
 /// Orders whose end is remembered.
-const ORDERS: usize = 8;
+const REMEMBERED_RESULTS: usize = 8;
 
-struct Maker {
+struct JobRunner {
     job: Option<Job>,
     /// The last orders, and how they ended: tools ask again.
-    ended: Deque<(u64, VolumeState), ORDERS>,
+    results: Deque<(u64, VolumeState), REMEMBERED_RESULTS>,
 }
 
-static MAKER: Mutex<Maker> = Mutex::new(Maker {
+static RUNNER: Mutex<JobRunner> = Mutex::new(JobRunner {
     job: None,
-    ended: Deque::new(),
+    results: Deque::new(),
 });
 
 /// Whether there may be something to go on with. Only core 0 has to do with that.
@@ -56,13 +56,13 @@ pub fn list(from: u8) -> Option<DiskVolumes> {
     let disk = disk()?;
     let table = disk.table()?;
     let all = table.volumes();
-    let told = all.iter().skip(from.into()).take(VOLUMES_AT_ONCE);
-    let made = MAKER.lock().being_made();
+    let listed = all.iter().skip(from.into()).take(VOLUMES_AT_ONCE);
+    let made = RUNNER.lock().being_made();
     let replica = |name: &Label| {
-        let says = *disk.marks().find(name)?;
-        Mark::read(&says).map(|mark| mark.name)
+        let payload = *disk.metadata().find(name)?;
+        ReplicaMetadata::read(&payload).map(|mark| mark.name)
     };
-    let volumes = told.map(|volume| DiskVolume {
+    let volumes = listed.map(|volume| DiskVolume {
         // Both have as many letters.
         name: volume.name().as_str().try_into().unwrap_or_default(),
         mib: mib(volume.extent().sectors()),
@@ -91,49 +91,49 @@ pub fn list(from: u8) -> Option<DiskVolumes> {
 
 /// Takes an order, or says how far it is.
 pub fn change(order: &VolumeRequest) -> VolumeState {
-    let maker = &mut *MAKER.lock();
-    let is_known = maker.ended.iter().any(|it| it.0 == order.id);
-    match &mut maker.job {
+    let runner = &mut *RUNNER.lock();
+    let is_known = runner.results.iter().any(|it| it.0 == order.id);
+    match &mut runner.job {
         _ if is_known => {}
-        Some(job) if job.order.id == order.id => job.hear(),
+        Some(job) if job.order.id == order.id => job.touch(),
         // A tool that was refused does not wait: a service message of it that comes late must not begin anything.
-        Some(_) => maker.note(order.id, VolumeState::refused(VolumeError::Busy)),
+        Some(_) => runner.remember(order.id, VolumeState::refused(VolumeError::Busy)),
         None => match Job::new(order) {
             Ok(job) => {
-                maker.job = Some(job);
+                runner.job = Some(job);
                 IS_BUSY.store(true, Ordering::Relaxed);
-                maker.poll();
+                runner.poll();
             }
-            Err(trouble) => maker.note(order.id, VolumeState::refused(trouble)),
+            Err(error) => runner.remember(order.id, VolumeState::refused(error)),
         },
     }
-    maker.state(order.id)
+    runner.state(order.id)
 }
 
 /// Takes a piece of what a volume is to hold; how far its order is.
 pub fn fill(id: u64, place: (u32, u8), bytes: &[u8]) -> VolumeState {
-    let maker = &mut *MAKER.lock();
-    if let Some(job) = maker.job.as_mut().filter(|job| job.order.id == id) {
-        job.take(place, bytes);
-        maker.poll();
+    let runner = &mut *RUNNER.lock();
+    if let Some(job) = runner.job.as_mut().filter(|job| job.order.id == id) {
+        job.receive_fragment(place, bytes);
+        runner.poll();
     }
-    maker.state(id)
+    runner.state(id)
 }
 
 /// Looks for a chunk of a volume that is read; how far its order is.
 pub fn seek(id: u64, chunk: u32) -> VolumeState {
-    let maker = &mut *MAKER.lock();
-    if let Some(job) = maker.job.as_mut().filter(|job| job.order.id == id) {
+    let runner = &mut *RUNNER.lock();
+    if let Some(job) = runner.job.as_mut().filter(|job| job.order.id == id) {
         job.seek(chunk);
-        maker.poll();
+        runner.poll();
     }
-    maker.state(id)
+    runner.state(id)
 }
 
 /// Reads a piece of the chunk that was found.
 pub fn read(id: u64, piece: u8, to: &mut [u8; CHUNK_PIECE]) {
-    let maker = &mut *MAKER.lock();
-    if let Some(job) = maker.job.as_mut().filter(|job| job.order.id == id) {
+    let runner = &mut *RUNNER.lock();
+    if let Some(job) = runner.job.as_mut().filter(|job| job.order.id == id) {
         job.read(piece, to);
     }
 }
@@ -144,40 +144,43 @@ pub fn poll() {
         return;
     }
     if let Some(disk) = disk() {
-        moment::poll(disk);
+        snapshot::poll(disk);
     }
-    let maker = &mut *MAKER.lock();
-    let is_left = maker.job.as_ref().is_some_and(Job::is_left);
-    maker.end_if(is_left, End::Refused(VolumeError::Silent));
-    maker.poll();
-    let has_job = maker.job.is_some();
+    let runner = &mut *RUNNER.lock();
+    let is_abandoned = runner.job.as_ref().is_some_and(Job::is_abandoned);
+    runner.end_if(is_abandoned, Outcome::Refused(VolumeError::Silent));
+    runner.poll();
+    let has_job = runner.job.is_some();
     let has_sums = disk().is_some_and(|disk| sums::poll(disk, has_job));
-    IS_BUSY.store(has_job || has_sums || moment::is_kept(), Ordering::Relaxed);
+    IS_BUSY.store(
+        has_job || has_sums || snapshot::is_active(),
+        Ordering::Relaxed,
+    );
 }
 
 /// The disk has done what this asked for, or has failed.
-pub fn completed(well: bool) {
+pub fn completed(succeeded: bool) {
     if let Some(disk) = disk() {
-        moment::poll(disk);
+        snapshot::poll(disk);
     }
-    let maker = &mut *MAKER.lock();
-    if let Some(job) = &mut maker.job {
-        job.waits = false;
-        if well {
-            let (has_ended, is_left) = (job.advance(), job.is_left());
-            maker.end_if(has_ended, End::Done);
-            maker.end_if(is_left, End::Refused(VolumeError::Silent));
+    let runner = &mut *RUNNER.lock();
+    if let Some(job) = &mut runner.job {
+        job.is_in_flight = false;
+        if succeeded {
+            let (has_ended, is_abandoned) = (job.advance(), job.is_abandoned());
+            runner.end_if(has_ended, Outcome::Done);
+            runner.end_if(is_abandoned, Outcome::Refused(VolumeError::Silent));
         } else if let Some(end) = job.fail() {
-            maker.end_if(true, end);
+            runner.end_if(true, end);
         }
     }
-    maker.poll();
+    runner.poll();
 }
 
-impl Maker {
+impl JobRunner {
     /// How far an order is.
     fn state(&self, id: u64) -> VolumeState {
-        let ended = self.ended.iter().find(|it| it.0 == id);
+        let ended = self.results.iter().find(|it| it.0 == id);
         let own = self.job.as_ref().filter(|job| job.order.id == id);
         let underway = || own.map(Job::state);
         let state = ended.map(|it| it.1).or_else(underway);
@@ -185,12 +188,12 @@ impl Maker {
     }
 
     /// Remembers how an order has ended.
-    fn note(&mut self, id: u64, state: VolumeState) {
-        if self.ended.is_full() {
-            self.ended.pop_front();
+    fn remember(&mut self, id: u64, state: VolumeState) {
+        if self.results.is_full() {
+            self.results.pop_front();
         }
         // There is room now.
-        let _ = self.ended.push_back((id, state));
+        let _ = self.results.push_back((id, state));
     }
 
     /// The volume that is being made.
@@ -211,45 +214,45 @@ impl Maker {
 
     fn poll(&mut self) {
         while let Some(job) = &mut self.job
-            && !job.waits
+            && !job.is_in_flight
             && let Some(disk) = disk()
         {
             match job.submit(disk) {
-                Submitted::Underway => job.waits = true,
+                Submitted::InFlight => job.is_in_flight = true,
                 // It is tried again with the next heartbeat, or with what comes.
                 Submitted::Later => return,
-                Submitted::Needless => {
+                Submitted::Skipped => {
                     let has_ended = job.advance();
-                    self.end_if(has_ended, End::Done);
+                    self.end_if(has_ended, Outcome::Done);
                 }
-                Submitted::Damaged => self.end_if(true, End::Damaged),
-                Submitted::Failed => self.end_if(true, End::Refused(VolumeError::Disk)),
+                Submitted::Damaged => self.end_if(true, Outcome::Damaged),
+                Submitted::Failed => self.end_if(true, Outcome::Refused(VolumeError::Disk)),
             }
         }
     }
 
-    fn end_if(&mut self, has_ended: bool, end: End) {
+    fn end_if(&mut self, has_ended: bool, end: Outcome) {
         let Some((job, disk)) = self.job.take_if(|_| has_ended).zip(disk()) else {
             return;
         };
         let name = &job.plan.name;
-        let trouble = match end {
-            End::Done => VolumeError::None,
-            End::Refused(trouble) => trouble,
-            End::Damaged => VolumeError::Disk,
+        let error = match end {
+            Outcome::Done => VolumeError::None,
+            Outcome::Refused(error) => error,
+            Outcome::Damaged => VolumeError::Disk,
         };
-        let done = match trouble {
+        let done = match error {
             VolumeError::None => VolumeState::DONE,
             _ => 0,
         };
         let state = VolumeState {
             done,
-            ..VolumeState::refused(trouble)
+            ..VolumeState::refused(error)
         };
-        self.note(job.order.id, state);
+        self.remember(job.order.id, state);
         let is_unsure = done == 0 && job.writes_table();
-        match (trouble, job.order.task) {
-            _ if end == End::Damaged => {
+        match (error, job.order.task) {
+            _ if end == Outcome::Damaged => {
                 warn!("disk: the job for volume {name} met a damaged block, and is given up");
             }
             _ if !job.changes_table() => {}
@@ -280,15 +283,15 @@ impl Maker {
             _ => warn!("disk: it has failed, and its volumes are as they were"),
         }
         if is_unsure {
-            disk.holders().pass(Holder::Order, Holder::Doubt);
+            disk.holders().transfer(Holder::Job, Holder::Quarantine);
         }
-        match trouble {
+        match error {
             _ if !job.changes_table() => {}
             VolumeError::None => disk.set_table(job.plan.table.clone()),
-            VolumeError::Disk if end != End::Damaged => disk.note_failure(),
+            VolumeError::Disk if end != Outcome::Damaged => disk.note_failure(),
             _ => {}
         }
         job.end(disk);
-        replication::look_again();
+        replication::request_reconcile();
     }
 }

@@ -32,7 +32,7 @@ impl Plan {
     /// Why it cannot be carried out.
     pub fn new(order: &VolumeRequest, disk: &BoardDisk) -> Result<Self, VolumeError> {
         // The disk may have a table in which sectors are taken that this one calls free.
-        if !order.task.is_read() && disk.holders().has(Holder::Doubt) {
+        if !order.task.is_read() && disk.holders().has(Holder::Quarantine) {
             return Err(VolumeError::Disk);
         }
         let table = disk.table().filter(|_| !disk.is_read_only());
@@ -63,14 +63,14 @@ impl Plan {
             (VolumeTask::Exchange, _) => return Err(VolumeError::Unknown),
             (VolumeTask::Grow, _) => {
                 let before = known(table, name)?;
-                plan.extent = table.grow(name, sectors).map_err(trouble)?;
+                plan.extent = table.grow(name, sectors).map_err(volume_error)?;
                 plan.kept = before.sectors();
                 let moves = plan.extent.is_some_and(|it| it.first() != before.first());
                 plan.sources.extend(moves.then_some(before));
             }
             (VolumeTask::Make | VolumeTask::Fill, _) => {
                 let made = table.create(name.clone(), sectors, false);
-                plan.extent = Some(made.map_err(trouble)?.extent());
+                plan.extent = Some(made.map_err(volume_error)?.extent());
             }
             (VolumeTask::Copy | VolumeTask::CopyWhenSaved, others) => {
                 for other in others {
@@ -82,7 +82,7 @@ impl Plan {
                     plan.kept += source.sectors();
                 }
                 let made = table.create(name.clone(), plan.kept, false);
-                plan.extent = Some(made.map_err(trouble)?.extent());
+                plan.extent = Some(made.map_err(volume_error)?.extent());
             }
         }
         Ok(plan)
@@ -98,17 +98,17 @@ impl Plan {
             match (holder, task) {
                 (None, _) => {}
                 (Some(_), _) if task.is_read() => continue,
-                (Some(Holder::Set(set)), VolumeTask::Grow | VolumeTask::Exchange)
+                (Some(Holder::Group(set)), VolumeTask::Grow | VolumeTask::Exchange)
                     if replication::release(set) => {}
                 (Some(_), _) => return Err(VolumeError::Taken),
             }
-            disk.holders().add(name.clone(), Holder::Order);
+            disk.holders().add(name.clone(), Holder::Job);
         }
         Ok(())
     }
 
     /// Where a part of a source belongs.
-    pub fn place_of(&self, part: Extent) -> Option<Extent> {
+    pub fn destination_of(&self, part: Extent) -> Option<Extent> {
         let at = self.sources.iter().position(|it| it.overlaps(&part))?;
         let before: u64 = self.sources[..at].iter().map(Extent::sectors).sum();
         let from = before + part.first().0 - self.sources[at].first().0;
@@ -116,7 +116,7 @@ impl Plan {
     }
 }
 
-fn trouble(why: CreateError) -> VolumeError {
+fn volume_error(why: CreateError) -> VolumeError {
     match why {
         CreateError::NameTaken => VolumeError::Exists,
         CreateError::TableFull | CreateError::Empty | CreateError::NoRoom(_) => VolumeError::NoRoom,

@@ -62,7 +62,7 @@ impl BoardSums {
     /// Has the board keep checksums from now on, if its disk has room for them.
     pub fn begin(disk: &BoardDisk) {
         if disk.table().as_ref().and_then(area).is_some() {
-            checksums::begin(disk);
+            checksums::enable(disk);
         }
     }
 }
@@ -73,7 +73,7 @@ impl SumStore for BoardSums {
     }
 
     fn can_put(&self) -> bool {
-        checksums::has_room()
+        checksums::can_update()
     }
 
     fn put(&mut self, at: Sector, sum: Option<Sum>) {
@@ -125,7 +125,7 @@ pub fn poll(disk: &BoardDisk, has_job: bool) -> bool {
     background.write_back.take_if(|it| it.poll().is_ready());
     let is_busy = !erasers.is_empty() || background.write_back.is_some();
     if is_busy || has_job {
-        replication::go_on();
+        replication::request_poll();
     }
     is_busy
 }

@@ -4,9 +4,9 @@ use alloc::vec::Vec;
 use core::task::{Poll, ready};
 
 use cluster_proto::ids::{Micros, Span};
-use cluster_proto::replication::Mark;
+use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
-use cluster_proto::replication::order::Run;
+use cluster_proto::replication::queue::SectorRange;
 use el2_hyp::volume::Extent;
 use el2_hyp::volume::table::{BLOCK_SECTORS, Volume};
 use el2_hyp::volume::verify::{self, ChunkSums};
@@ -49,7 +49,7 @@ impl Source {
     /// What it means that a block of this chunk fails its checksum.
     fn mismatch(&self, disk: &BoardDisk, chunk: Extent) -> Mismatch {
         let holder = disk.holders().of(self.volume.name());
-        if let Some(Holder::Set(_)) = holder {
+        if let Some(Holder::Group(_)) = holder {
             return match replication::mismatch_at(chunk.first()) {
                 // The tool can read the other copy, even though no guest runs.
                 Mismatch::Tolerated if self.has_peer => Mismatch::Undecided,
@@ -58,7 +58,7 @@ impl Source {
         }
         let extent = self.volume.extent();
         let intents = WriteIntents::new(&[(extent.first().0, extent.sectors())], [self.intents]);
-        let run = Run {
+        let run = SectorRange {
             volume: 0,
             first: chunk.first().0 - extent.first().0,
             // A chunk has 128.
@@ -90,16 +90,17 @@ impl Verifier {
             .filter(|it| extents.contains(&it.extent()))
             .map(|volume| {
                 let holder = disk.holders().of(volume.name());
-                let says = disk.marks().find(volume.name()).copied();
-                let mark = says
-                    .and_then(|it| Mark::read(&it))
+                let payload = disk.metadata().find(volume.name()).copied();
+                let mark = payload
+                    .and_then(|it| ReplicaMetadata::read(&it))
                     .filter(|it| it.name != 0);
                 let has_peer = mark.is_some_and(|it| it.members.iter().count() > 1);
-                let intents = says.and_then(|it| IntentRecord::read(&it[Mark::BYTES..]));
+                let intents =
+                    payload.and_then(|it| IntentRecord::read(&it[ReplicaMetadata::BYTES..]));
                 Source {
                     volume: volume.clone(),
                     is_replica: match holder {
-                        Some(Holder::Set(_)) => mark.is_some(),
+                        Some(Holder::Group(_)) => mark.is_some(),
                         // Its guest is gone. An older release, which wrote no intents, may have used it as a local one.
                         None => has_peer && intents.is_some(),
                         Some(_) => false,

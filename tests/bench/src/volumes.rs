@@ -45,11 +45,11 @@ pub fn all() -> Measured {
     let options = ["--smp", "1", "--memory", "1024", "--folder", "lab"];
     cluster.good(&[&["up"], &options[..], &counts, &["--disk", &disks]].concat());
     cluster.settles("db");
-    let in_step = cluster.until(BEGINS, || {
+    let in_sync = cluster.until(BEGINS, || {
         let why = cluster.good(&["why", "db", "--json"]);
         why.matches("\"standing\":\"current\"").count() == 2 && written(&cluster) > WRITES
     });
-    assert!(in_step, "the guest writes to both boards");
+    assert!(in_sync, "the guest writes to both boards");
 
     let before = look(&cluster);
     let enough = cluster.until(BEGINS, || written(&cluster) > before[0] + WRITES);

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use el2_hyp::addr::{BLOCK_2M, Ipa, PAGE_SIZE, Pa};
 use el2_hyp::device::virtio::Served;
 use el2_hyp::device::virtio::block::disk::{
-    BoardDisk, Flushed, Limits, Operation, Piece, Refused, Tag,
+    BoardDisk, DmaSegment, Flushed, Limits, Operation, Refused, Tag,
 };
 use el2_hyp::device::virtio::block::{Block, IN_FLIGHT, Serial, Written};
 use el2_hyp::device::virtio::signals::Signals;
@@ -56,7 +56,7 @@ struct Pending {
     tag: Tag,
     operation: Option<Operation>,
     first: u64,
-    pieces: Vec<Piece>,
+    pieces: Vec<DmaSegment>,
 }
 
 struct Disk {
@@ -78,7 +78,7 @@ impl BoardDisk for Disk {
         tag: Tag,
         operation: Operation,
         first: Sector,
-        pieces: &[Piece],
+        pieces: &[DmaSegment],
     ) -> Result<(), Refused> {
         assert!(!pieces.is_empty() && pieces.len() <= self.pieces);
         let mut bytes = 0;
@@ -113,7 +113,7 @@ impl Disk {
         tag: Tag,
         operation: Option<Operation>,
         first: u64,
-        pieces: Vec<Piece>,
+        pieces: Vec<DmaSegment>,
     ) -> Result<(), Refused> {
         assert!(
             self.pending.iter().all(|pending| pending.tag != tag),

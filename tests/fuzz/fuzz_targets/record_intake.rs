@@ -254,8 +254,8 @@ fuzz_target!(|input: &[u8]| {
                 }
                 DeviceKindState::Block(parts) => {
                     // A replicated disk that takes no buffer is read as taking one.
-                    let is_mended = payload[SEGMENTS - 1..=SEGMENTS] == [0xff, 0];
-                    if is_mended || !adopt(*parts, to) {
+                    let is_repaired = payload[SEGMENTS - 1..=SEGMENTS] == [0xff, 0];
+                    if is_repaired || !adopt(*parts, to) {
                         to.bytes(&payload[3..]);
                     }
                 }

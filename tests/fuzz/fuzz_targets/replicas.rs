@@ -9,11 +9,11 @@ use cluster_proto::ids::{
 };
 use cluster_proto::replication::changes::{Changes, Regions};
 use cluster_proto::replication::follower::Follower;
-use cluster_proto::replication::order::Run;
-use cluster_proto::replication::owner::{Known, Other, Owner, Setup};
+use cluster_proto::replication::owner::{ClusterView, Owner, PeerBoard, Setup};
+use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::record::Record;
-use cluster_proto::replication::word::{Extension, Standing, Tail, Word};
-use cluster_proto::replication::{Board, Mark, Operation, Position, RING, Tag};
+use cluster_proto::replication::status::{Extension, FollowerHealth, FollowerStatus, Tail};
+use cluster_proto::replication::{Board, Operation, Position, RING, ReplicaMetadata, Tag};
 use cluster_proto::state::types::{Replica, Replicas};
 use libfuzzer_sys::arbitrary::{self, Arbitrary, Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
@@ -63,7 +63,7 @@ impl Board for Disk {
         &mut self.memory[at..at + bytes]
     }
 
-    fn submit(&mut self, tag: Tag, _: Operation, run: Run, at: usize) -> bool {
+    fn submit(&mut self, tag: Tag, _: Operation, run: SectorRange, at: usize) -> bool {
         let end = run.first + u64::from(run.sectors);
         assert!(end <= SIZES[usize::from(run.volume)] && at + run.bytes() <= RING);
         self.begin(tag)
@@ -73,7 +73,7 @@ impl Board for Disk {
         self.begin(tag)
     }
 
-    fn write_mark(&mut self, tag: Tag, _: &Mark) -> bool {
+    fn write_mark(&mut self, tag: Tag, _: &ReplicaMetadata) -> bool {
         self.begin(tag)
     }
 }
@@ -127,7 +127,7 @@ enum Step<'a> {
 
 fn follow(steps: &[Step], key: &StreamKey) {
     let (mut disk, mut next) = (Disk::new(), 0);
-    let mut follower = Follower::new(LIFE, &SIZES, Mark::NONE, Position::UNKNOWN);
+    let mut follower = Follower::new(LIFE, &SIZES, ReplicaMetadata::NONE, Position::UNKNOWN);
     let ring = || vec![Chunk::EMPTY; CHUNKS];
     follower.begin(BoardId(0), ring());
     let hello = Record::Hello {
@@ -164,12 +164,12 @@ fn follow(steps: &[Step], key: &StreamKey) {
             _ => {}
         }
         for bytes in chunks.drain(..) {
-            if follower.has_room() {
+            if follower.can_accept() {
                 let body = Body::Chunk {
                     number: next,
                     bytes: &bytes,
                 };
-                follower.take(&mut disk, &body);
+                follower.receive(&mut disk, &body);
                 next += 1;
             }
         }
@@ -189,7 +189,7 @@ fn own(steps: &[Step], key: &StreamKey) {
         board: BoardId(0),
         incarnation: LIFE,
         epoch: Epoch(2),
-        mark: Mark {
+        mark: ReplicaMetadata {
             name: 1,
             generation: 1,
             members: BoardSet(1),
@@ -217,7 +217,7 @@ fn own(steps: &[Step], key: &StreamKey) {
         match step {
             Step::Word(second, bytes) => {
                 let bytes = &bytes[..bytes.len().min(MAX_REPLY)];
-                owner.hear(now, from(second), &Body::Word(bytes));
+                owner.on_frame(now, from(second), &Body::Word(bytes));
             }
             Step::Says {
                 second,
@@ -227,14 +227,14 @@ fn own(steps: &[Step], key: &StreamKey) {
                 tail,
                 compared,
             } => {
-                let mark = Mark {
+                let mark = ReplicaMetadata {
                     name: u32::from(name % 4),
                     ..setup.mark
                 };
-                let mut word = Word::new(Standing::Ready, owner.stands(), mark);
+                let mut word = FollowerStatus::new(FollowerHealth::Ready, owner.position(), mark);
                 (word.flushed, word.marked) = ((*flushed).into(), (*marked).into());
                 word.tail = tail.map_or(Tail::Empty, |(first, sectors)| {
-                    Tail::Next(Run {
+                    Tail::Next(SectorRange {
                         volume: 0,
                         first: first.into(),
                         sectors: sectors.into(),
@@ -243,11 +243,11 @@ fn own(steps: &[Step], key: &StreamKey) {
                 (word.compared[0].number, word.compared[0].blocks) =
                     (compared.0.into(), compared.1);
                 let extension = (name & 4 != 0).then_some(Extension {
-                    turn_number: u32::from(name >> 3),
+                    barrier_number: u32::from(name >> 3),
                     saved: word.flushed,
                 });
                 let room = &mut [0; MAX_REPLY];
-                owner.hear(
+                owner.on_frame(
                     now,
                     from(second),
                     &Body::Word(word.to_extended(extension, room)),
@@ -257,7 +257,7 @@ fn own(steps: &[Step], key: &StreamKey) {
                 second,
                 next,
                 beyond,
-            } => owner.hear(
+            } => owner.on_frame(
                 now,
                 from(second),
                 &Body::Seen(Ack {
@@ -271,19 +271,19 @@ fn own(steps: &[Step], key: &StreamKey) {
                     owner.complete(tag, *well);
                 }
             }
-            Step::Write { first, sectors } if owner.has_room() => {
+            Step::Write { first, sectors } if owner.can_accept() => {
                 token += 1;
-                let run = Run {
+                let run = SectorRange {
                     volume: 0,
                     first: u64::from(*first),
                     sectors: u32::from(sectors % 40) + 1,
                 };
                 owner.write(&mut disk, run, token, |bytes| bytes.fill(1));
             }
-            Step::Flush if token % 3 == 1 && owner.has_room() => {
+            Step::Flush if token % 3 == 1 && owner.can_accept() => {
                 token += 1;
                 owner.read_verified(
-                    Run {
+                    SectorRange {
                         volume: 0,
                         first: 8,
                         sectors: 8,
@@ -293,8 +293,8 @@ fn own(steps: &[Step], key: &StreamKey) {
             }
             Step::Flush if token % 2 == 1 => {
                 token += 1;
-                owner.mend(
-                    Run {
+                owner.repair_sectors(
+                    SectorRange {
                         volume: 0,
                         first: 0,
                         sectors: 1 + token % 8,
@@ -302,7 +302,7 @@ fn own(steps: &[Step], key: &StreamKey) {
                     token,
                 );
             }
-            Step::Flush if owner.has_room() => {
+            Step::Flush if owner.can_accept() => {
                 token += 1;
                 owner.flush(token);
             }
@@ -321,7 +321,7 @@ fn own(steps: &[Step], key: &StreamKey) {
             }
             _ => {}
         }
-        let other = |board| Other {
+        let other = |board| PeerBoard {
             board,
             incarnation: LIFE,
             is_in: are_in.has(board),
@@ -333,11 +333,11 @@ fn own(steps: &[Step], key: &StreamKey) {
                 owner.connect(board, (key.clone(), ring), now, member(board.0).name);
             }
         }
-        let known = Known {
+        let known = ClusterView {
             replicas: &set,
             others: &others,
         };
-        owner.turn(now, &known, &mut disk, &mut |_, _, _| {});
+        owner.poll(now, &known, &mut disk, &mut |_, _, _| {});
         while owner.next_done().is_some() {}
         owner.finish_reads(&mut disk, |_, _| {});
     }

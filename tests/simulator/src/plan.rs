@@ -39,7 +39,7 @@ pub enum Act {
     /// A board is cut off, both ways.
     Isolate(usize),
     /// No link is cut any more.
-    Mend,
+    Repair,
     /// The network changes.
     Turn(Weather),
     /// Starts fail so often, per million.
@@ -167,7 +167,7 @@ fn act(dice: &mut Dice, boards: usize) -> Act {
         15 => Act::Pause(board, dice.between(1_000_000, 4_000_000)),
         16..=18 => Act::Cut(board, dice.pick(boards), true),
         19 => Act::Isolate(board),
-        20..=22 => Act::Mend,
+        20..=22 => Act::Repair,
         23 | 24 => Act::Turn(weather(dice)),
         25 => Act::StartFails([0, 300_000][dice.pick(2)]),
         26 | 27 => Act::Replay(dice.between(1, 40) as usize),
@@ -198,7 +198,7 @@ pub fn plan(dice: &mut Dice, cast: &Cast, span: u64) -> Plan {
     if dice.chance(20_000) {
         let pause = dice.between(60_000_000, 180_000_000);
         plan.push((at, Act::Pause(dice.pick(boards), pause)));
-        plan.push((at + pause + 500_000, Act::Mend));
+        plan.push((at + pause + 500_000, Act::Repair));
         return plan;
     }
     while at < span {
@@ -390,7 +390,7 @@ pub fn perform(world: &mut World, act: &Act) -> Result<(), Violation> {
                 None => world.no_multicast = [[true; BOARDS]; BOARDS],
             }
         }
-        Act::Mend => world.cut = [[false; BOARDS]; BOARDS],
+        Act::Repair => world.cut = [[false; BOARDS]; BOARDS],
         Act::Turn(weather) => world.weather = *weather,
         Act::StartFails(ppm) => world.start_fails = *ppm,
         Act::MoveFails(ppm) => world.move_fails = *ppm,

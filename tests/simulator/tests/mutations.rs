@@ -79,7 +79,7 @@ fn an_amnesiac_that_counts_is_seen() {
             (4_500_000, Act::Cut(1, 2, false)),
             (4_500_000, Act::Cut(2, 1, false)),
             (4_600_000, Act::Boot(2)),
-            (8_000_000, Act::Mend),
+            (8_000_000, Act::Repair),
         ]
     });
 }
@@ -128,7 +128,7 @@ fn missing_quiet_time_is_seen() {
             (3_000_000, Act::Cut(1, 0, true)),
             (crash, Act::Crash(2)),
             (crash + 20_000 + seed * 7_001 % 160_000, Act::Boot(2)),
-            (5_000_000, Act::Mend),
+            (5_000_000, Act::Repair),
         ]
     });
 }
@@ -156,7 +156,7 @@ fn a_damaged_record_that_is_forgiven_is_seen() {
             (4_100_000, Act::Cut(1, 2, false)),
             (4_100_000, Act::Cut(2, 1, false)),
             (4_200_000, Act::Boot(2)),
-            (8_000_000, Act::Mend),
+            (8_000_000, Act::Repair),
         ]
     });
 }

@@ -31,7 +31,7 @@ fn a_board_that_is_cut_off_is_not_reformed_around_while_the_others_live() {
         vec![
             (at, Act::Isolate(2)),
             (at + 700_000, Act::Reform(2)),
-            (at + 2_500_000, Act::Mend),
+            (at + 2_500_000, Act::Repair),
         ]
     });
     assert_eq!(seen(&stats, "reform_refused"), 60);
@@ -76,7 +76,7 @@ fn a_board_that_sleeps_is_not_passed_over() {
             (at + 320_000, Act::Isolate(1)),
             (at + 1_300_000, Act::Reform(0)),
             (at + 1_300_000, Act::Reform(2)),
-            (at + 3_000_000, Act::Mend),
+            (at + 3_000_000, Act::Repair),
         ]
     });
     assert_eq!(seen(&stats, "reformed"), 0);
@@ -101,7 +101,7 @@ fn a_voter_that_only_the_log_names_is_not_passed_over() {
             (6_000_000 + seed * 150, Act::Isolate(2)),
             (9_000_000, Act::Crash(1)),
             (10_000_000, Act::Reform(2)),
-            (13_000_000, Act::Mend),
+            (13_000_000, Act::Repair),
         ]
     });
     let refused = seen(&stats, "reform_refused");

@@ -241,7 +241,7 @@ impl Cluster {
     /// # Panics
     /// If that takes too long.
     #[track_caller]
-    pub fn is_in_step(&self) {
+    pub fn is_in_sync(&self) {
         let is_whole = self.until(WHOLE, || {
             let why = self.good(&["why", GUEST, "--json"]);
             let standings = json::values(&why, "standing");

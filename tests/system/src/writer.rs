@@ -44,7 +44,7 @@ impl Writer {
     /// If that does not come.
     #[track_caller]
     pub fn settles(&self) {
-        self.cluster.is_in_step();
+        self.cluster.is_in_sync();
         self.writes();
     }
 

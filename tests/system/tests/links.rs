@@ -41,7 +41,7 @@ fn either_of_two_networks_can_be_lost() {
     let name = "links";
     let guest = Writer::guest();
     let cluster = Cluster::packed_with_replicas(name, Package::linked, guest, 640, 32);
-    cluster.is_in_step();
+    cluster.is_in_sync();
     let owner = cluster.owner(GUEST);
     writes_on(&cluster, owner);
     let seen = || {
@@ -71,7 +71,7 @@ fn either_of_two_networks_can_be_lost() {
     assert_ne!(now, owner);
     writes_on(&cluster, now);
     cluster.good(&["lab", "heal"]);
-    cluster.is_in_step();
+    cluster.is_in_sync();
 
     // A cable of the board that has the guest. It leaves by the other one.
     for (cable, told) in [("", "link alone"), (".link", "network alone")] {
@@ -84,7 +84,7 @@ fn either_of_two_networks_can_be_lost() {
         let now = cluster.owner(GUEST);
         assert_ne!(now, owner);
         cluster.good(&["lab", "heal"]);
-        cluster.is_in_step();
+        cluster.is_in_sync();
         writes_on(&cluster, now);
     }
 

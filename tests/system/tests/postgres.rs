@@ -275,7 +275,7 @@ impl Scene {
         if has_moved {
             restart(&self.cluster);
         }
-        self.cluster.is_in_step();
+        self.cluster.is_in_sync();
     }
 
     /// Ends the cluster: indexes, file system and both copies are as they should be. How many indexes there are.
@@ -330,7 +330,7 @@ fn what_postgresql_has_committed_outlives_its_boards() {
     let both = kills / BOTH_EVERY;
     let power_cuts = both.div_ceil(2) as u64;
     let mut scene = Scene::new(name);
-    scene.cluster.is_in_step();
+    scene.cluster.is_in_sync();
     for _ in 0..kills {
         scene.outlives(Loss::Owner);
     }

@@ -100,7 +100,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
         cluster.tells(" have all of its data");
         writer.writes();
         cluster.good(&["lab", "restart", owner]);
-        cluster.is_in_step();
+        cluster.is_in_sync();
         assert_eq!(whole(&compared()), whole(&before), "{:?}", compared());
     }
     let description = cluster.folder().join("cluster.toml");
@@ -311,7 +311,7 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
         cluster.good(&["lab", "type", owner, &format!(r"\x1dn{line}\n")]);
         cluster.said(owner, answer);
     };
-    cluster.is_in_step();
+    cluster.is_in_sync();
     let [owner, other] = first_two(&cluster);
     cluster.said(owner, "hearth-guest: vdb has");
     // After two more rounds the block is known to be on both disks, so nobody reads it when the other board is back.
@@ -326,7 +326,7 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     cluster.good(&["lab", "kill", other]);
     cluster.tells("has all of its data");
     cluster.good(&["lab", "restart", other]);
-    cluster.is_in_step();
+    cluster.is_in_sync();
     cluster.good(&["migrate", GUEST, "--follow"]);
     types(
         &format!("dd if=/dev/vdb skip={SECTOR} count=1 | head -n 1"),
@@ -381,7 +381,7 @@ fn a_block_that_two_disks_have_lost_comes_from_the_third() {
         .quick()
         .volume_on("data", 3);
     let cluster = Cluster::with_volume("replicas_third", guest, MEMORY, 4, None);
-    cluster.is_in_step();
+    cluster.is_in_sync();
     let owner = cluster.owner(GUEST);
     cluster.said(owner, "hearth-guest: vdb has");
     let others: Vec<_> = BOARDS.into_iter().filter(|it| *it != owner).collect();
@@ -444,7 +444,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
             .iter()
             .for_each(|it| drop(cluster.good(&["lab", verb, it])))
     };
-    cluster.is_in_step();
+    cluster.is_in_sync();
     cluster.said(cluster.owner(GUEST), "hearth-guest: vdb has");
     writes("old");
 
@@ -459,7 +459,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
         cluster.damages(owner, BLOCK);
         all("restart");
     });
-    cluster.is_in_step();
+    cluster.is_in_sync();
     reads("repaired", "old");
     assert!(cluster.good(&["events"]).contains("repaired"));
     writes("new");
@@ -469,7 +469,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
         fs::copy(&standby, &card).expect("it is put back");
         all("restart");
     });
-    cluster.is_in_step();
+    cluster.is_in_sync();
     reads("kept", "new");
     let checked = cluster.good(&["volume", "check", "data"]);
     assert!(
@@ -483,7 +483,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
     cluster.damages(owner, BLOCK);
     reads("alone", "");
     cluster.good(&["lab", "restart", other]);
-    cluster.is_in_step();
+    cluster.is_in_sync();
     cluster.run(&["volume", "check", "data"]);
     reads("checked", "new");
 }

@@ -241,11 +241,11 @@ fn a_save_that_is_called_off_leaves_the_guest_running_and_no_file() {
 }
 
 /// Changes a byte of the file, and makes the sum of its first section right again if `mends` it.
-fn change(cluster: &Cluster, at: usize, mends: bool) {
+fn change(cluster: &Cluster, at: usize, repairs: bool) {
     let path = file(cluster);
     let mut bytes = fs::read(&path).expect("a saved guest");
     bytes[at] ^= 0x10;
-    if mends {
+    if repairs {
         let length = bytes[8..].first_chunk().map(|it| u32::from_le_bytes(*it));
         let end = HEAD_BYTES + length.expect("a head") as usize;
         let sum = checksum([&bytes[..HEAD_BYTES - 4], &bytes[HEAD_BYTES..end]]);

@@ -31,7 +31,7 @@ fn database(volume: &str) -> Guest {
 }
 
 /// Whether a board has a copy of the guest's volumes that is in step.
-fn is_in_step(cluster: &Cluster, board: &str) -> bool {
+fn is_in_sync(cluster: &Cluster, board: &str) -> bool {
     let why = cluster.good(&["why", "db", "--json"]);
     why.contains(&format!("\"board\":\"{board}\",\"standing\":\"current\""))
 }
@@ -118,7 +118,7 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     assert_eq!(check(), Some(0), "both copies are the same");
     let other = BOARDS
         .iter()
-        .find(|it| is_in_step(&cluster, it) && **it != owner);
+        .find(|it| is_in_sync(&cluster, it) && **it != owner);
     cluster.damages(other.expect("there are two copies"), DATA / 4096 - 1);
     assert_eq!(check(), Some(1), "a block differs");
     assert_eq!(
@@ -170,7 +170,7 @@ fn no_backup_copies_a_damaged_block_without_a_word() {
         .quick()
         .volume_on_two("data");
     let cluster = Cluster::with_volume("volumes_damage", guest, 640, 4, None);
-    cluster.is_in_step();
+    cluster.is_in_sync();
     let owner = cluster.owner("db");
     let fails = |words: &str, code, with: &str| {
         let output = cluster.run(&words.split(' ').collect::<Vec<_>>());
@@ -212,7 +212,7 @@ fn no_backup_copies_a_damaged_block_without_a_word() {
             .count()
     };
     assert!(cluster.until(WHOLE, || boots() > 1));
-    cluster.is_in_step();
+    cluster.is_in_sync();
     let resynced = || cluster.run(&["volume", "check", "data"]).status.code() != Some(3);
     assert!(cluster.until(WHOLE, resynced));
     cluster.damages(BOARDS[0], 120);

@@ -356,8 +356,8 @@ impl Switch {
         if let Some(bit) = passage.flip {
             copy[bit / 8] ^= 1 << (bit % 8);
         }
-        if passage.mended {
-            tamper::mend(&mut copy);
+        if passage.repaired {
+            tamper::repair(&mut copy);
         }
         let pipe = self.pipe_mut(port, direction);
         pipe.hold(frame.len());

@@ -75,7 +75,7 @@ pub struct Passage {
     /// Which of its bits is flipped.
     pub flip: Option<usize>,
     /// Whether its datagram's checksum is made right again.
-    pub mended: bool,
+    pub repaired: bool,
 }
 
 /// One direction of a link.
@@ -207,7 +207,7 @@ impl Pipe {
             due,
             again,
             flip,
-            mended: datagram.is_some(),
+            repaired: datagram.is_some(),
         })
     }
 

@@ -25,7 +25,7 @@ pub fn datagram(frame: &[u8]) -> Option<Range<usize>> {
 }
 
 /// Makes the checksum of a frame's datagram right; the frame has a [`datagram`].
-pub fn mend(frame: &mut [u8]) {
+pub fn repair(frame: &mut [u8]) {
     let mut ethernet = EthernetFrame::new_unchecked(frame);
     let mut packet = Ipv4Packet::new_unchecked(ethernet.payload_mut());
     let (from, to) = (packet.src_addr().into(), packet.dst_addr().into());

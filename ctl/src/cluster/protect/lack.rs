@@ -220,7 +220,7 @@ mod tests {
     fn a_replica_is_waited_for_while_its_board_is_in() {
         let mut scene = protected();
         scene.replicate();
-        scene.in_step(&[ALPHA]);
+        scene.in_sync(&[ALPHA]);
         assert!(notes(&scene.0, WEB)[0].starts_with("beta can be the backup when"));
         assert!(!lasts(&scene.0, WEB));
         scene.fence(BETA);

@@ -98,7 +98,7 @@ impl fmt::Display for Compared {
 ///
 /// # Errors
 /// There are no two copies in step; or, as what was found, they differed.
-pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure> {
+pub fn check(reach: &Reach, name: &Label, repair: bool) -> Result<Answer, Failure> {
     reach.order(|session| {
         let look = session.look()?;
         let has_it = |id: GuestId| {
@@ -122,7 +122,7 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
         let sizes = disk.iter().flat_map(|it| &it.volumes);
         let sizes = sizes.filter(|it| volumes.contains(&it.name));
         let bytes = sizes.map(|it| it.bytes).sum();
-        let others = look.ledger.in_step(id).without(guest.owner).iter();
+        let others = look.ledger.in_sync(id).without(guest.owner).iter();
         let left_out = look.ledger.lagging(id).iter().map(|it| look.board_name(it));
         tell(left_out.map(|it| format!("the copy on {it} is not in step, and is not compared")));
         let mut compared = Compared {
@@ -135,10 +135,10 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
             differing_blocks: 0,
             right_blocks: 0,
             wrong_blocks: 0,
-            mended: mend,
+            mended: repair,
             unreadable_pieces: 0,
         };
-        let question = (id, order_number()?, mend);
+        let question = (id, order_number()?, repair);
         let found = wait(session, guest.owner, question, &compared)?;
         compared.differing_blocks = found.differing;
         (compared.right_blocks, compared.wrong_blocks) = (found.right, found.wrong);
@@ -155,12 +155,16 @@ pub fn check(reach: &Reach, name: &Label, mend: bool) -> Result<Answer, Failure>
 fn wait(
     session: &mut Session,
     board: BoardId,
-    (guest, id, mends): (GuestId, u64, bool),
+    (guest, id, repairs): (GuestId, u64, bool),
     what: &Compared,
 ) -> Result<Comparison, Failure> {
     let interrupt = Interrupt::catch()?;
     let bar = Bar::new(format!("{} is compared", what.volumes.join(", ")));
-    let question = ServiceMessage::Compare { guest, id, mends };
+    let question = ServiceMessage::Compare {
+        guest,
+        id,
+        mends: repairs,
+    };
     let mut heard = Instant::now();
     loop {
         let told = session.told(board, &question, |message| match message {

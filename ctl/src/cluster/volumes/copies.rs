@@ -15,7 +15,7 @@ use super::super::agreed::confirmed;
 use super::super::orders::{Done, accepted, order, would_accept};
 use super::super::reach::Reach;
 use super::super::relocate::{self, REMOVAL};
-use super::super::replicas::wait_in_step;
+use super::super::replicas::wait_in_sync;
 use super::super::session::{Look, Session};
 use super::super::words::listed;
 use super::backup::guests;
@@ -251,7 +251,7 @@ fn replicate(
     // Without an answer nobody knows whether they are in use.
     let outcome = session.order(Operation::Replicate { guest, to })?;
     accepted(outcome).inspect_err(|_| clear_up(session, look, &names, to))?;
-    let failure = match wait_in_step(session, guest, to) {
+    let failure = match wait_in_sync(session, guest, to) {
         Ok(true) => return Ok(to),
         Ok(false) => called_off(),
         Err(failure) => failure,

@@ -68,9 +68,9 @@ mod tests {
         let mut scene = Scene::new();
         scene.replicate();
         assert!(with_all_data(&scene.0, WEB).is_empty());
-        scene.in_step(&[ALPHA]);
+        scene.in_sync(&[ALPHA]);
         assert_eq!(with_all_data(&scene.0, WEB), BoardSet::of(ALPHA));
-        scene.in_step(&[ALPHA, BETA]);
+        scene.in_sync(&[ALPHA, BETA]);
         scene.fence(ALPHA);
         assert_eq!(with_all_data(&scene.0, WEB), BoardSet::of(BETA));
     }

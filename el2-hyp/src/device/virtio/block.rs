@@ -44,7 +44,7 @@ use ephemeral::Ephemeral;
 pub use ephemeral::STEP_BYTES;
 pub use local::IN_FLIGHT;
 use local::Local;
-use request::{Asked, Status};
+use request::{Command, Status};
 
 use super::queue::{Queue, QueueError};
 use super::signals::Signals;
@@ -104,19 +104,19 @@ impl Counters {
     }
 
     #[inline]
-    fn count(&mut self, asked: &Asked, status: Status) {
-        match (status, asked) {
+    fn count(&mut self, command: &Command, status: Status) {
+        match (status, command) {
             (Status::Failed, _) => self.failed += 1,
             (Status::Unsupported, _) => self.unsupported += 1,
-            (Status::Ok, Asked::Read(range)) => {
+            (Status::Ok, Command::Read(range)) => {
                 self.reads += 1;
                 self.sectors_read += range.sectors;
             }
-            (Status::Ok, Asked::Write(range)) => {
+            (Status::Ok, Command::Write(range)) => {
                 self.writes += 1;
                 self.sectors_written += range.sectors;
             }
-            (Status::Ok, Asked::Flush) => self.flushes += 1,
+            (Status::Ok, Command::Flush) => self.flushes += 1,
             (Status::Ok, _) => {}
         }
     }
@@ -150,7 +150,7 @@ pub struct Block<'a> {
     /// The status before a reset that is not over.
     draining: Option<u64>,
     /// While it is paused: the requests that have come back, and those of them that failed, a bit for each tag.
-    kept: Option<(u32, u32)>,
+    deferred: Option<(u32, u32)>,
     fault: Option<QueueError>,
     counters: Counters,
 }
@@ -177,7 +177,7 @@ impl<'a> Block<'a> {
             backend,
             shape,
             draining: None,
-            kept: None,
+            deferred: None,
             fault: None,
             counters: Counters::default(),
         }
@@ -323,7 +323,7 @@ impl<'a> Block<'a> {
 
     /// The driver broke a rule, and the queue has stopped itself.
     #[cold]
-    fn break_down(&mut self, error: QueueError, signals: &Signals) {
+    fn fail_queue(&mut self, error: QueueError, signals: &Signals) {
         self.fault = Some(error);
         self.stop();
         signals.fail();
@@ -340,7 +340,7 @@ impl<'a> Block<'a> {
     ) -> Served {
         let served = self.serve_queue(memory, disk, budget);
         if let Err(error) = served {
-            self.break_down(error, signals);
+            self.fail_queue(error, signals);
         }
         self.finish(memory, signals);
         served.unwrap_or(Served::Rest)
@@ -363,7 +363,7 @@ impl<'a> Block<'a> {
             loop {
                 let begun = match &self.backend {
                     Backend::Ephemeral(it) => it.is_busy(),
-                    Backend::Local(it) => !it.again.is_empty(),
+                    Backend::Local(it) => !it.resubmit.is_empty(),
                 };
                 if !begun && !queue.has_available(memory)? {
                     break;
@@ -375,7 +375,7 @@ impl<'a> Block<'a> {
                 match &mut self.backend {
                     Backend::Ephemeral(it) => it.step(queue, memory, shape, counters)?,
                     Backend::Local(it) => {
-                        if !it.take(queue, memory, shape, counters, disk)? {
+                        if !it.start_next(queue, memory, shape, counters, disk)? {
                             return Ok(Served::Full);
                         }
                     }
@@ -391,7 +391,7 @@ impl<'a> Block<'a> {
     pub fn has_room(&self, disk: &mut impl BoardDisk) -> bool {
         match &self.backend {
             Backend::Ephemeral(_) => true,
-            Backend::Local(local) => local.has_room(disk),
+            Backend::Local(local) => local.can_accept(disk),
         }
     }
 
@@ -406,7 +406,7 @@ impl<'a> Block<'a> {
         let Backend::Local(local) = &mut self.backend else {
             return;
         };
-        if let Some((done, failed)) = &mut self.kept {
+        if let Some((done, failed)) = &mut self.deferred {
             let bit = 1_u32.checked_shl(tag.0).unwrap_or(0);
             *done |= bit;
             *failed |= if ok { 0 } else { bit };
@@ -414,7 +414,7 @@ impl<'a> Block<'a> {
         }
         let (queue, counters) = (&mut self.queue, &mut self.counters);
         if let Err(error) = local.complete(queue, memory, counters, (tag, ok), disk) {
-            self.break_down(error, signals);
+            self.fail_queue(error, signals);
         }
         if self.draining.is_some() && self.in_flight() == 0 {
             self.draining = None;
@@ -423,12 +423,12 @@ impl<'a> Block<'a> {
 
     /// What [completes](Self::complete) from now on stays in flight: the guest's memory and this device are written one after the other.
     pub fn pause(&mut self) {
-        self.kept.get_or_insert_default();
+        self.deferred.get_or_insert_default();
     }
 
     /// Ends that. The caller [completes](Self::complete) what has come back meanwhile.
     pub fn unpause(&mut self) -> impl Iterator<Item = (Tag, bool)> + use<> {
-        let (done, failed) = self.kept.take().unwrap_or_default();
+        let (done, failed) = self.deferred.take().unwrap_or_default();
         let tags = (0..IN_FLIGHT as u32).filter(move |tag| done >> tag & 1 != 0);
         tags.map(move |tag| (Tag(tag), failed >> tag & 1 == 0))
     }
@@ -448,7 +448,7 @@ impl<'a> Block<'a> {
         match self.queue.should_interrupt(memory) {
             Ok(true) => signals.used(),
             Ok(false) => {}
-            Err(error) => self.break_down(error, signals),
+            Err(error) => self.fail_queue(error, signals),
         }
     }
 }

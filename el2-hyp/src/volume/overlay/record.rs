@@ -7,7 +7,7 @@
 use core::ops::Range;
 
 use super::frames::Frame;
-use super::{BLOCK_BYTES, CHANGED, Full, Overlay, Place, WriteError, blocks};
+use super::{BLOCK_BYTES, CHANGED, Full, Location, Overlay, WriteError, blocks};
 
 /// What a block is now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +126,7 @@ impl Overlay<'_> {
             let (part, is_noted) = self.changed.part(block);
             if !is_noted {
                 range.start = part.end;
-            } else if self.entry(block) & CHANGED != 0 && self.place(block) == Place::Zeros {
+            } else if self.entry(block) & CHANGED != 0 && self.location(block) == Location::Zeros {
                 return Some(block);
             }
         }
@@ -138,10 +138,10 @@ impl Overlay<'_> {
     /// # Panics
     /// If the disk has no such block.
     pub fn now(&self, block: u32) -> Now<'_> {
-        match self.place(block) {
-            Place::Image => Now::Image,
-            Place::Zeros => Now::Zeros,
-            Place::Frame(frame) => Now::Bytes(self.memory.frame(frame)),
+        match self.location(block) {
+            Location::Image => Now::Image,
+            Location::Zeros => Now::Zeros,
+            Location::Frame(frame) => Now::Bytes(self.memory.frame(frame)),
         }
     }
 
@@ -152,7 +152,7 @@ impl Overlay<'_> {
     pub fn change_all(&mut self, range: Range<u32>) {
         for block in range {
             let entry = self.entry(block);
-            if Place::from_entry(entry) != Place::Image {
+            if Location::from_entry(entry) != Location::Image {
                 self.set_entry(block, entry | CHANGED);
             }
         }

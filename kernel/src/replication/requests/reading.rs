@@ -5,24 +5,24 @@
 use core::task::Poll;
 
 use cluster_proto::bulk::Chunk;
-use cluster_proto::replication::order::Run;
 use cluster_proto::replication::owner::Owner;
+use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::repair::ReadOutcome;
 use cluster_proto::replication::{BLOCK, BLOCKS, SECTOR};
 use el2_hyp::volume::Sector;
 use el2_hyp::volume::checksums::Sum;
 
 use super::{Request, copy_in, copy_out};
-use crate::disk::{self, Purpose};
-use crate::replication::{checksums, go_on};
+use crate::disk::{self, ReplicaIo};
+use crate::replication::{checksums, request_poll};
 
 const BLOCK_SECTORS: u32 = (BLOCK / SECTOR) as u32;
 
 /// How far a read is. Writes to its sectors wait until it has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Reading {
+pub enum ReadState {
     /// The disk has it, or is to.
-    First,
+    AwaitingDisk,
     /// The disk has answered, and the guest's memory is right up to the cursor.
     Verifying(Cursor),
     /// The owner reads the block at the cursor.
@@ -42,57 +42,57 @@ pub struct Cursor {
 
 impl Request {
     /// Has the disk read to the guest's memory; whether it takes that now. It answers by the request's place.
-    pub(super) fn read(&self, set: usize, place: u8) -> bool {
+    pub(super) fn read(&self, group: usize, slot: u8) -> bool {
         // They are here by the time that the sectors are.
-        let _ = checksums::find(self.at);
-        let tag = disk::replica_tag(set, Purpose::Read, place.into());
-        disk::disk().is_some_and(|disk| disk.read_for_guest(tag, self.at, &self.pieces))
+        let _ = checksums::find(self.disk_sector);
+        let tag = disk::replica_tag(group, ReplicaIo::GuestRead, slot.into());
+        disk::disk().is_some_and(|disk| disk.read_for_guest(tag, self.disk_sector, &self.segments))
     }
 
     /// The disk has answered.
-    pub(super) fn has_read(&mut self, well: bool) {
-        self.reading = Reading::Verifying(Cursor {
+    pub(super) fn complete_disk_read(&mut self, succeeded: bool) {
+        self.reading = ReadState::Verifying(Cursor {
             at: 0,
-            has_failed: !well,
+            has_failed: !succeeded,
         });
     }
 
     /// Takes the owner's answer for the block at the cursor.
     pub(super) fn take_block(&mut self, outcome: ReadOutcome<'_>) {
-        let Reading::AwaitingOwner(mut cursor) = self.reading else {
+        let ReadState::AwaitingOwner(mut cursor) = self.reading else {
             return;
         };
         self.reading = match outcome {
             ReadOutcome::Verified(block) => {
                 let (skipped, sectors) = self.part_of_block(cursor.at);
                 let part = &block[skipped as usize * SECTOR..][..sectors as usize * SECTOR];
-                copy_in(&self.pieces, cursor.at as usize * SECTOR, part);
+                copy_in(&self.segments, cursor.at as usize * SECTOR, part);
                 cursor.at += sectors;
-                Reading::Verifying(cursor)
+                ReadState::Verifying(cursor)
             }
-            ReadOutcome::Retry => Reading::Verifying(cursor),
-            ReadOutcome::Lost => Reading::Lost,
+            ReadOutcome::Retry => ReadState::Verifying(cursor),
+            ReadOutcome::Lost => ReadState::Lost,
         };
-        go_on();
+        request_poll();
     }
 
     /// What the owner was asked is not answered.
-    pub(super) fn ask_anew(&mut self) {
-        if let Reading::AwaitingOwner(cursor) = self.reading {
-            self.reading = Reading::Verifying(cursor);
+    pub(super) fn forget_owner_request(&mut self) {
+        if let ReadState::AwaitingOwner(cursor) = self.reading {
+            self.reading = ReadState::Verifying(cursor);
         }
     }
 
     /// Goes on with a read that the disk has answered; whether it went well, when it has ended. The owner answers by `token`.
-    pub(super) fn go_on_reading<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
+    pub(super) fn poll_read<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
         &mut self,
         token: u32,
         owner: &mut Owner<R>,
     ) -> Option<bool> {
         match self.reading {
-            Reading::Verifying(cursor) => self.verify(cursor, token, owner).then_some(true),
-            Reading::Lost => Some(false),
-            Reading::First | Reading::AwaitingOwner(_) => None,
+            ReadState::Verifying(cursor) => self.verify(cursor, token, owner).then_some(true),
+            ReadState::Lost => Some(false),
+            ReadState::AwaitingDisk | ReadState::AwaitingOwner(_) => None,
         }
     }
 
@@ -118,36 +118,37 @@ impl Request {
                 return true;
             }
             let (skipped, sectors) = self.part_of_block(cursor.at);
-            let is_right = match checksums::find(Sector(self.at.0 + u64::from(cursor.at))) {
+            let is_right = match checksums::find(Sector(self.disk_sector.0 + u64::from(cursor.at)))
+            {
                 Poll::Pending => return false,
                 _ if cursor.has_failed => false,
                 Poll::Ready(None) => true,
                 Poll::Ready(Some(_)) if sectors < BLOCK_SECTORS => false,
                 Poll::Ready(Some(sum)) => {
-                    copy_out(&self.pieces, cursor.at as usize * SECTOR, &mut bytes);
+                    copy_out(&self.segments, cursor.at as usize * SECTOR, &mut bytes);
                     Sum::of(&bytes) == sum
                 }
             };
             if !is_right {
-                if owner.has_room() {
-                    let block = Run {
+                if owner.can_accept() {
+                    let block = SectorRange {
                         first: self.run.first + u64::from(cursor.at) - u64::from(skipped),
                         sectors: BLOCK_SECTORS,
                         ..self.run
                     };
                     owner.read_verified(block, token);
-                    self.reading = Reading::AwaitingOwner(cursor);
-                    go_on();
+                    self.reading = ReadState::AwaitingOwner(cursor);
+                    request_poll();
                 }
                 return false;
             }
             cursor.at += sectors;
-            self.reading = Reading::Verifying(cursor);
+            self.reading = ReadState::Verifying(cursor);
         }
         let is_done = cursor.at >= self.run.sectors;
         if !is_done {
             // Others wait meanwhile.
-            go_on();
+            request_poll();
         }
         is_done
     }

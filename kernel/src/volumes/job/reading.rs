@@ -7,39 +7,39 @@ use cluster_proto::service::volumes::{VolumeError, VolumeTask};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use platform::disk::Operation;
 
-use super::{CHUNK_SECTORS, End, Job, Step, Submitted};
+use super::{CHUNK_SECTORS, Job, Outcome, Step, Submitted};
 use crate::disk::{BoardDisk, disk};
 use crate::replication;
-use crate::volumes::moment;
+use crate::volumes::snapshot;
 use crate::volumes::verifier::Verdict;
 
 impl Job {
     /// Has the next piece read of what is copied.
     pub(super) fn copy(&mut self, disk: &BoardDisk) -> Submitted {
-        self.part = moment::next();
+        self.part = snapshot::next();
         self.read_part(disk)
     }
 
     /// The piece is here, if there was one: where it belongs.
     pub(super) fn copied(&mut self) -> Step {
-        let place = self.part.and_then(|part| self.plan.place_of(part));
+        let place = self.part.and_then(|part| self.plan.destination_of(part));
         let (Some(place), Some(part), Some(disk)) = (place, self.part, disk()) else {
-            moment::end();
+            snapshot::end();
             self.buffer.bytes(CHUNK).fill(0);
             return Step::Clear(self.plan.kept);
         };
-        self.copied = moment::read(part, disk);
+        self.copied = snapshot::mark_copied(part, disk);
         // Whoever waited for that can write.
-        replication::go_on();
+        replication::request_poll();
         Step::Store(place)
     }
 
     /// Has the chunk read that may be what the tool looks for.
-    pub(super) fn look(&mut self, disk: &BoardDisk, chunk: Option<u32>) -> Submitted {
+    pub(super) fn read_candidate(&mut self, disk: &BoardDisk, chunk: Option<u32>) -> Submitted {
         let Some(chunk) = chunk else {
-            let has_ended = self.passage.as_ref().is_none_or(|it| it.has_ended);
+            let has_ended = self.tool_transfer.as_ref().is_none_or(|it| it.has_ended);
             return match has_ended {
-                true => Submitted::Needless,
+                true => Submitted::Skipped,
                 false => Submitted::Later,
             };
         };
@@ -52,7 +52,7 @@ impl Job {
 
     /// The chunk that may be what the tool looks for is here, or there is none.
     pub(super) fn found(&mut self, chunk: u32) -> Option<u32> {
-        let passage = self.passage.as_mut()?;
+        let transfer = self.tool_transfer.as_mut()?;
         let mut found = ChunkProgress::NONE;
         if self.part.is_some() {
             let pieces = self.buffer.bytes(CHUNK).chunks_exact(CHUNK_PIECE);
@@ -68,16 +68,16 @@ impl Job {
                 missing,
                 has_room: true,
             };
-            core::mem::swap(&mut self.buffer, &mut passage.buffer);
+            core::mem::swap(&mut self.buffer, &mut transfer.buffer);
         }
-        passage.gathered = found;
+        transfer.gathered = found;
         None
     }
 
     /// Has the part read that is next, if there is one.
     fn read_part(&mut self, disk: &BoardDisk) -> Submitted {
         let Some(part) = self.part else {
-            return Submitted::Needless;
+            return Submitted::Skipped;
         };
         self.is_part_read = false;
         self.verifier.begin_chunk();
@@ -98,16 +98,16 @@ impl Job {
                 if is_snapshot {
                     self.verifier.sums.complete(bytes);
                 }
-                Submitted::Needless
+                Submitted::Skipped
             }
         }
     }
 
     /// The disk has failed the request. Returns `None` if the job goes on.
-    pub fn fail(&mut self) -> Option<End> {
+    pub fn fail(&mut self) -> Option<Outcome> {
         let is_reading = matches!(self.step, Step::Copy | Step::Seek(Some(_)));
         let Some(part) = self.part.filter(|_| is_reading) else {
-            return Some(End::Refused(VolumeError::Disk));
+            return Some(Outcome::Refused(VolumeError::Disk));
         };
         self.verifier.report(part, u16::MAX);
         match self.step {
@@ -116,8 +116,8 @@ impl Job {
                 None
             }
             // The cluster grows replicas by itself, and would try for ever on a disk that is still in use.
-            _ if self.order.task == VolumeTask::Grow => Some(End::Refused(VolumeError::Disk)),
-            _ => Some(End::Damaged),
+            _ if self.order.task == VolumeTask::Grow => Some(Outcome::Refused(VolumeError::Disk)),
+            _ => Some(Outcome::Damaged),
         }
     }
 }

@@ -119,7 +119,7 @@ impl<H: Host> SdCard<H> {
                     } else if self.controller.host().now() < self.look_at {
                         return Ok(None);
                     } else {
-                        return self.mend(TIMED_OUT);
+                        return self.repair(TIMED_OUT);
                     }
                 }
                 // A transfer that is done counts, even if the controller has given up waiting for it (section 2.2.18).
@@ -139,23 +139,23 @@ impl<H: Host> SdCard<H> {
                     let now = self.controller.host().now();
                     // Reading the status clears its errors, so each answer counts, also that of a busy card.
                     if sectors > 0 && self.has_errors(status, sectors) {
-                        return self.mend(0);
+                        return self.repair(0);
                     } else if !ready && now - since < BUSY_US {
                         self.step = Step::Rest { sectors, since };
                         self.look_at = now + ASK_AGAIN_US;
                         return Ok(None);
                     } else if !ready {
-                        return self.mend(TIMED_OUT);
+                        return self.repair(TIMED_OUT);
                     } else if let Some(ended) = self.advance(sectors) {
                         return Ok(Some(ended));
                     }
                 }
                 Step::Data { .. } | Step::Busy { .. } if events & ERRORS != 0 => {
-                    return self.mend(events);
+                    return self.repair(events);
                 }
                 _ if self.controller.host().now() < self.look_at => return Ok(None),
                 Step::Rest { sectors, since } => self.ask(sectors, since),
-                _ => return self.mend(TIMED_OUT),
+                _ => return self.repair(TIMED_OUT),
             }
         }
         Ok(None)
@@ -201,7 +201,7 @@ impl<H: Host> SdCard<H> {
         // The card's answers to the command itself, and to the CMD12 with which the controller ended the transfer.
         let [started, stopped] = [0, 12].map(|at| self.controller.read(offset::RESPONSE + at));
         if started & CARD_ERRORS != 0 || self.has_errors(stopped, sectors) {
-            return self.mend(0);
+            return self.repair(0);
         }
         match (request.operation, &self.dma) {
             (Operation::Read, Some(dma)) => {
@@ -246,7 +246,7 @@ impl<H: Host> SdCard<H> {
     }
 
     /// A command has failed: stops it, and sees whether the card is still there.
-    fn mend(&mut self, events: u32) -> Result<Option<Ended>, Fault> {
+    fn repair(&mut self, events: u32) -> Result<Option<Ended>, Fault> {
         let reset = self.controller.reset_lines().is_ok();
         // A card that has stopped already does not answer this.
         let _ = self.controller.command(12, 0, Answer::Busy);

@@ -96,9 +96,9 @@ impl Load {
     fn count(&self, pair: &Pair) -> Cost {
         let run = |n: u32| pair.cost(&self.order.replace('N', &n.to_string()), n);
         let [few, many] = self.runs;
-        let before = pair.in_step();
+        let before = pair.in_sync();
         let [_, short, long] = [few, few, many].map(run);
-        let has_stayed = before.is_some() && pair.in_step() == before;
+        let has_stayed = before.is_some() && pair.in_sync() == before;
         assert!(has_stayed, "the disks were not in step all the time");
         each(short, long, many - few)
     }

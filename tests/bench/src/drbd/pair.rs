@@ -20,7 +20,7 @@ const MEMORY_MIB: u32 = 256;
 const DISK_MIB: u64 = 160;
 const VOLUME_MIB: u64 = 136;
 /// What `/proc/drbd` says on the board that writes while both disks are in step, by protocol C.
-const DRBD_IN_STEP: &str = "cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C ";
+const DRBD_IN_SYNC: &str = "cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C ";
 
 /// What keeps the disks in step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,8 +69,8 @@ impl Pair {
         pair.cluster
             .good(&["lab", "up", "lab.toml", "--folder=lab"]);
         pair.cluster.said(PAIR[0], "takes orders");
-        let in_step = pair.cluster.until(LIMIT, || pair.in_step().is_some());
-        assert!(in_step, "{keeper:?} has both disks in step");
+        let in_sync = pair.cluster.until(LIMIT, || pair.in_sync().is_some());
+        assert!(in_sync, "{keeper:?} has both disks in step");
         pair
     }
 
@@ -120,7 +120,7 @@ impl Pair {
     }
 
     /// If the first board writes and the second has all of that: a number that changes whenever this has not been so.
-    pub fn in_step(&self) -> Option<u64> {
+    pub fn in_sync(&self) -> Option<u64> {
         match self.keeper {
             Keeper::Hearth => {
                 let why = self.cluster.good(&["why", GUEST, "--json"]);
@@ -132,7 +132,7 @@ impl Pair {
             Keeper::Drbd => {
                 let said = self.order("drbd");
                 let lost = self.cluster.numbers(PAIR[0], "connections lost: ").pop();
-                lost.filter(|_| said.contains(DRBD_IN_STEP))
+                lost.filter(|_| said.contains(DRBD_IN_SYNC))
             }
         }
     }

@@ -16,7 +16,7 @@ use core::hint::black_box;
 use el2_hyp::addr::{BLOCK_2M, Ipa, Pa};
 use el2_hyp::device::virtio::Served;
 use el2_hyp::device::virtio::block::disk::{
-    BoardDisk, Flushed, Limits, Operation, Piece, Refused, Tag,
+    BoardDisk, DmaSegment, Flushed, Limits, Operation, Refused, Tag,
 };
 use el2_hyp::device::virtio::block::{Block, Serial};
 use el2_hyp::device::virtio::signals::Signals;
@@ -65,7 +65,7 @@ impl BoardDisk for Disk {
         tag: Tag,
         _: Operation,
         _: Sector,
-        pieces: &[Piece],
+        pieces: &[DmaSegment],
     ) -> Result<(), Refused> {
         black_box(pieces);
         self.0.push(tag);

@@ -183,7 +183,7 @@ fn leave_size_to_load(dice: &mut Dice, plan: &mut Plan, end: u64) {
         }
     }
     for at in (0..end).step_by(REPAIR_PERIOD) {
-        plan.extend([(at, Act::Mend), (at, Act::BootAll)]);
+        plan.extend([(at, Act::Repair), (at, Act::BootAll)]);
     }
     for (at, demand) in [(0, dice.between(700, 3_000)), (end / 3, dice.below(1_200))] {
         plan.push((

@@ -5,10 +5,10 @@ use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamId, StreamKey, StreamSec
 use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation, Micros, MigrationId};
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::follower::{Follower, may_follow};
-use cluster_proto::replication::order::Run;
-use cluster_proto::replication::owner::{Known, Other, Owner, Setup, Unfit};
+use cluster_proto::replication::owner::{ClusterView, Owner, OwnerError, PeerBoard, Setup};
+use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::repair::ReadOutcome;
-use cluster_proto::replication::{Position, SECTOR, Swept};
+use cluster_proto::replication::{Position, ResyncStats, SECTOR};
 use cluster_proto::state::types::{Guest, Phase, SetChange};
 
 use super::checksums::BLOCK_SECTORS;
@@ -33,9 +33,9 @@ pub struct Running {
     /// The guest uses them.
     pub has_started: bool,
     /// Sectors that are written anew as another board has them, as if they could not be read.
-    pub mended: Option<Run>,
+    pub mended: Option<SectorRange>,
     /// A sector that the guest reads through the owner, since its block is suspect.
-    pub reading: Option<Run>,
+    pub reading: Option<SectorRange>,
 }
 
 /// The key of a stream that is followed, and whose that is.
@@ -80,15 +80,15 @@ pub struct Turn {
     /// The guest's copy of that epoch has ended.
     pub ended: Option<Epoch>,
     /// The guest cannot go on here.
-    pub unfit: Option<(Epoch, Unfit)>,
+    pub unfit: Option<(Epoch, OwnerError)>,
     /// How many blocks differed of copies in step.
     pub differing: u32,
     /// What it took to bring replicas up to date.
-    pub swept: Vec<Swept>,
+    pub swept: Vec<ResyncStats>,
     /// What the guest asked for and has got, and whether it went well.
     pub done: Vec<(u32, bool)>,
     /// A sector that the guest has read through the owner, and the number in it. None: it got an error.
-    pub read: Option<(Run, Option<u64>)>,
+    pub read: Option<(SectorRange, Option<u64>)>,
 }
 
 impl Board {
@@ -151,7 +151,7 @@ impl Board {
         let (Some(owner), Some((follower, stream))) = (owner, &mut self.follower) else {
             return Vec::new();
         };
-        if name.epoch != state.epoch(GUEST) || !follower.has_room() {
+        if name.epoch != state.epoch(GUEST) || !follower.can_accept() {
             return Vec::new();
         }
         if chunk == Some(0) && may_follow(self.id, name, stream.as_ref().map(|it| it.0.name())) {
@@ -162,7 +162,7 @@ impl Board {
             }
         }
         if let Some(body) = stream.as_ref().and_then(|it| it.0.read(bytes)) {
-            follower.take(&mut self.disk, &body);
+            follower.receive(&mut self.disk, &body);
             return self.answer();
         }
         Vec::new()
@@ -213,7 +213,7 @@ impl Board {
         let Some(owner) = &mut self.owner else {
             return;
         };
-        let others = &Other::all(state, replicas, self.id);
+        let others = &PeerBoard::all(state, replicas, self.id);
         for other in others {
             if owner.it.wants_link(other.board) {
                 owner.streams += 1;
@@ -229,18 +229,18 @@ impl Board {
                 (owner.it).connect(other.board, stream, now, dice.roll() as u32 | 1);
             }
         }
-        let known = Known { replicas, others };
+        let known = ClusterView { replicas, others };
         let mut send =
             |to, key: &StreamKey, body: &Body<'_>| turn.frames.push((to, frame(key, body)));
-        self.due = owner.it.turn(now, &known, &mut self.disk, &mut send);
+        self.due = owner.it.poll(now, &known, &mut self.disk, &mut send);
         turn.swept
-            .extend(std::iter::from_fn(|| owner.it.take_swept()));
+            .extend(std::iter::from_fn(|| owner.it.take_resync_stats()));
         // The scenes in which a deliberate fault shows stay as they are.
         if self.fault == Fault::NONE && dice.chance(COMPARISONS) {
             owner.it.compare(dice.roll(), dice.chance(500_000));
         }
         turn.differing = owner.it.take_compared().map_or(0, |it| it.differing);
-        let question = owner.it.question().filter(|_| !self.is_frozen);
+        let question = owner.it.proposed_change().filter(|_| !self.is_frozen);
         turn.question = question.map(|change| (owner.epoch, change.clone()));
         turn.done
             .extend(std::iter::from_fn(|| owner.it.next_done()));
@@ -258,8 +258,8 @@ impl Board {
                 ReadOutcome::Retry => None,
             };
         });
-        turn.unfit = owner.it.unfit().map(|why| (owner.epoch, why));
-        if owner.it.unfit() == Some(Unfit::DiskFailed) {
+        turn.unfit = owner.it.error().map(|why| (owner.epoch, why));
+        if owner.it.error() == Some(OwnerError::DiskFailed) {
             (self.has_failed, self.stands) = (true, Position::UNKNOWN);
         }
     }
@@ -282,7 +282,7 @@ impl Board {
             if !owner.it.is_drained() {
                 return;
             }
-            self.stands = owner.it.stands();
+            self.stands = owner.it.position();
             turn.ended = Some(owner.epoch);
             self.owner = None;
         }
@@ -297,8 +297,8 @@ impl Board {
                 if !follower.is_drained() {
                     return;
                 }
-                self.stands = follower.stands();
-                self.has_failed &= !follower.is_renewed();
+                self.stands = follower.position();
+                self.has_failed &= !follower.was_resynced();
                 self.has_failed |= follower.has_failed();
                 self.follower = None;
             }

@@ -1,6 +1,6 @@
 //! The checksums of a simulated disk: current in memory, and late on the disk.
 
-use cluster_proto::replication::order::Run;
+use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::{BLOCK, NO_CHECKSUM, SECTOR};
 
 use crate::dice::Dice;
@@ -15,7 +15,7 @@ pub type BlockId = (usize, usize);
 pub type Table = Vec<Vec<u32>>;
 
 /// The blocks that `run` touches.
-pub fn blocks_of(run: &Run) -> impl Iterator<Item = BlockId> + use<> {
+pub fn blocks_of(run: &SectorRange) -> impl Iterator<Item = BlockId> + use<> {
     let (volume, first) = (usize::from(run.volume), run.first as usize);
     let end = first + run.sectors as usize;
     (first / BLOCK_SECTORS..end.div_ceil(BLOCK_SECTORS)).map(move |block| (volume, block))

@@ -7,9 +7,9 @@ use std::task::Poll;
 use cluster_proto::ids::Micros;
 use cluster_proto::replication::changes::{Changes, Regions};
 use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
-use cluster_proto::replication::order::Run;
+use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::{
-    BLOCK, Board, Mark, NO_CHECKSUM, Operation, RING, SECTOR, Tag, Verified,
+    BLOCK, Board, NO_CHECKSUM, Operation, RING, ReplicaMetadata, SECTOR, Tag, Verified,
 };
 
 use super::checksums::{BLOCK_SECTORS, BlockId, Checksums, Table, blocks_of, checksum};
@@ -26,10 +26,10 @@ const RECORD: Tag = Tag(u32::MAX - 1);
 const GARBAGE: u64 = u64::MAX;
 
 enum Request {
-    Transfer(Operation, Run, usize),
+    Transfer(Operation, SectorRange, usize),
     /// Its number, and what the disk had when it began.
     Flush(u64, Vec<Vec<u64>>),
-    Mark(Mark, IntentRecord),
+    Mark(ReplicaMetadata, IntentRecord),
     /// The checksums as they were when it began.
     Save(Table),
     /// A write whose intent could not be recorded.
@@ -41,7 +41,7 @@ enum Request {
 pub struct Image {
     sectors: Vec<Vec<u64>>,
     checksums: Table,
-    mark: Mark,
+    mark: ReplicaMetadata,
     record: Option<IntentRecord>,
 }
 
@@ -53,7 +53,7 @@ pub struct Disk {
     /// How many flushes have begun, and the newest that has ended.
     flushes: (u64, u64),
     /// What it says of its replica.
-    pub mark: Mark,
+    pub mark: ReplicaMetadata,
     record: Option<IntentRecord>,
     intents: WriteIntents,
     checksums: Checksums,
@@ -88,7 +88,7 @@ impl Disk {
             now: all.clone(),
             safe: all,
             flushes: (0, 0),
-            mark: Mark::NONE,
+            mark: ReplicaMetadata::NONE,
             record: None,
             intents: intents(sizes.iter().copied(), None),
             checksums: Checksums::new(sizes),
@@ -110,7 +110,7 @@ impl Disk {
 
     /// Whether it says nothing of a replica.
     pub fn is_new(&self) -> bool {
-        self.mark == Mark::NONE
+        self.mark == ReplicaMetadata::NONE
     }
 
     /// The power is gone: of what was not flushed any part may be there, and of what was under way, too.
@@ -244,7 +244,7 @@ impl Disk {
     }
 
     /// Takes the checksums of sectors in memory, as a board does when it writes them.
-    fn note(&mut self, run: &Run, at: usize) {
+    fn note(&mut self, run: &SectorRange, at: usize) {
         let (first, end) = (
             run.first as usize,
             run.first as usize + run.sectors as usize,
@@ -286,7 +286,7 @@ impl Disk {
     }
 
     /// Writes one sector of so many, by chance.
-    fn write(&mut self, run: &Run, at: usize, of: u64) {
+    fn write(&mut self, run: &SectorRange, at: usize, of: u64) {
         let sectors = self.memory[at..at + run.bytes()].as_chunks::<SECTOR>().0;
         let volume = &mut self.now[usize::from(run.volume)];
         for (to, bytes) in volume[run.first as usize..].iter_mut().zip(sectors) {
@@ -467,7 +467,7 @@ impl Board for Disk {
         &mut self.memory[at..at + bytes]
     }
 
-    fn submit(&mut self, tag: Tag, operation: Operation, run: Run, at: usize) -> bool {
+    fn submit(&mut self, tag: Tag, operation: Operation, run: SectorRange, at: usize) -> bool {
         if operation == Operation::Read {
             return self.begin(tag, Request::Transfer(operation, run, at));
         }
@@ -490,7 +490,7 @@ impl Board for Disk {
         self.begin(tag, Request::Flush(self.flushes.0, then))
     }
 
-    fn write_mark(&mut self, tag: Tag, mark: &Mark) -> bool {
+    fn write_mark(&mut self, tag: Tag, mark: &ReplicaMetadata) -> bool {
         let is_marking = self
             .in_flight
             .iter()
@@ -502,12 +502,12 @@ impl Board for Disk {
         self.begin(tag, Request::Mark(*mark, record))
     }
 
-    fn accept(&mut self, run: Run, at: usize) -> bool {
+    fn accept(&mut self, run: SectorRange, at: usize) -> bool {
         self.note(&run, at);
         true
     }
 
-    fn verify(&mut self, run: Run, at: usize) -> Option<Verified> {
+    fn verify(&mut self, run: SectorRange, at: usize) -> Option<Verified> {
         let mut verified = Verified::default();
         for (index, (volume, block)) in blocks_of(&run).take(run.bytes() / BLOCK).enumerate() {
             match self.checksums.current[volume][block] {
@@ -519,13 +519,13 @@ impl Board for Disk {
         Some(verified)
     }
 
-    fn checksum(&mut self, run: Run) -> Poll<u32> {
+    fn checksum(&mut self, run: SectorRange) -> Poll<u32> {
         Poll::Ready(
             self.checksums.current[usize::from(run.volume)][run.first as usize / BLOCK_SECTORS],
         )
     }
 
-    fn set_checksum(&mut self, run: Run, checksum: u32) -> bool {
+    fn set_checksum(&mut self, run: SectorRange, checksum: u32) -> bool {
         let id @ (volume, block) = (usize::from(run.volume), run.first as usize / BLOCK_SECTORS);
         self.checksums.current[volume][block] = checksum;
         if checksum != NO_CHECKSUM {

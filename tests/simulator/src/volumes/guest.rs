@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_proto::replication::order::Run;
+use cluster_proto::replication::queue::SectorRange;
 
 use super::checksums::{BLOCK_SECTORS, BlockId};
 use super::disk::{Disk, fill};
@@ -22,7 +22,7 @@ pub struct Guest {
     sectors: Vec<Vec<Vec<(u64, Told)>>>,
     next: u64,
     /// Under way: token, sectors, number.
-    writes: Vec<(u32, Run, u64)>,
+    writes: Vec<(u32, SectorRange, u64)>,
     /// And flushes, with the first number that was under way when they began.
     flushes: Vec<(u32, u64)>,
     token: u32,
@@ -56,13 +56,13 @@ impl Guest {
         }
     }
 
-    fn histories(&mut self, run: &Run) -> impl Iterator<Item = &mut Vec<(u64, Told)>> {
+    fn histories(&mut self, run: &SectorRange) -> impl Iterator<Item = &mut Vec<(u64, Told)>> {
         let first = run.first as usize;
         self.sectors[usize::from(run.volume)][first..first + run.sectors as usize].iter_mut()
     }
 
     /// Begins to write, perhaps where it writes already: the token, and what to fill the bytes with.
-    pub fn write(&mut self, run: Run) -> (u32, impl FnOnce(&mut [u8]) + use<>) {
+    pub fn write(&mut self, run: SectorRange) -> (u32, impl FnOnce(&mut [u8]) + use<>) {
         let number = self.next;
         self.next += 1;
         self.token += 1;
@@ -193,7 +193,7 @@ impl Guest {
                 let sectors = 1;
                 self.read(
                     disk,
-                    &Run {
+                    &SectorRange {
                         volume,
                         first,
                         sectors,
@@ -208,7 +208,7 @@ impl Guest {
     ///
     /// # Errors
     /// As [`get`](Self::get).
-    pub fn read(&mut self, disk: &Disk, run: &Run) -> Result<(), Violation> {
+    pub fn read(&mut self, disk: &Disk, run: &SectorRange) -> Result<(), Violation> {
         let (volume, sector) = (usize::from(run.volume), run.first as usize);
         match disk.is_suspect((volume, sector / BLOCK_SECTORS)) {
             true => Ok(()),
@@ -220,7 +220,7 @@ impl Guest {
     ///
     /// # Errors
     /// `what is read`, if that is not what was written last.
-    pub fn get(&mut self, run: &Run, found: u64) -> Result<(), Violation> {
+    pub fn get(&mut self, run: &SectorRange, found: u64) -> Result<(), Violation> {
         let (volume, sector) = (usize::from(run.volume), run.first as usize);
         if self.unseen.remove(&(volume, sector))
             || self.unguarded.contains(&(volume, sector / BLOCK_SECTORS))

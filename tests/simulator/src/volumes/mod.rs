@@ -146,7 +146,7 @@ pub struct Failure {
 
 impl World {
     /// The disk of a board works again. A board on which it has failed is started anew.
-    fn mend(&mut self, at: usize) {
+    fn repair(&mut self, at: usize) {
         self.boards[at].disk.failures = 0;
         if self.boards[at].has_failed() {
             self.kill(at);
@@ -195,7 +195,7 @@ impl World {
                 "slow"
             }
             Strike::Fail(at, failures) => {
-                self.mend(at);
+                self.repair(at);
                 self.boards[at].disk.failures = failures;
                 "disk_failed"
             }
@@ -318,7 +318,7 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
     (world.weather, world.is_trapped) = (FAIR, None);
     for at in 0..world.boards.len() {
         world.boards[at].disk.slowness = 500;
-        world.mend(at);
+        world.repair(at);
         world.boot(at);
     }
     world.is_idle = false;
@@ -348,7 +348,7 @@ fn settle(world: &mut World) -> Result<(), Violation> {
     let end = Micros(world.now.0 + HEAL);
     while world.now < end {
         world.step()?;
-        if world.are_in_step() && world.is_quiet() {
+        if world.are_in_sync() && world.is_quiet() {
             let one = world.place(world.keeping().next().expect("there are some").id);
             let one = &world.boards[one].disk;
             let is_guarded = |id| !world.guest.unguarded.contains(&id);

@@ -4,10 +4,10 @@ use cluster_proto::bulk::frame::{StreamId, peek};
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MigrationId, Term};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::replication::fault::Fault;
-use cluster_proto::replication::mend::Mend;
-use cluster_proto::replication::order::Run;
-use cluster_proto::replication::owner::Unfit;
-use cluster_proto::replication::{PIECE, SECTOR};
+use cluster_proto::replication::owner::OwnerError;
+use cluster_proto::replication::queue::SectorRange;
+use cluster_proto::replication::read_repair::RepairStart;
+use cluster_proto::replication::{SECTOR, SEGMENT};
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
     Command, Entry, GuestSpec, Observation, Operation, Origin, Phase, Reason, Replica,
@@ -25,7 +25,7 @@ use crate::stats::Stats;
 
 /// The volumes' sectors: several pieces, and less than one.
 pub const SIZES: [u64; 2] = [500, 24];
-const _: () = assert!(SIZES[0] as usize * SECTOR > 3 * PIECE);
+const _: () = assert!(SIZES[0] as usize * SECTOR > 3 * SEGMENT);
 /// Sectors among which the guest writes for a while.
 const AT_ONCE: u64 = 16;
 /// After so many requests on the average it turns to others.
@@ -273,7 +273,7 @@ impl World {
 
     /// Whether the guest runs, and all of its replicas have everything.
     #[must_use]
-    pub fn are_in_step(&self) -> bool {
+    pub fn are_in_sync(&self) -> bool {
         let is_sound = |it: &Replica| {
             let board = &self.boards[self.place(it.board)];
             let is_same = board.id == it.board && board.incarnation == it.incarnation;
@@ -500,7 +500,7 @@ impl World {
             let has_started = owner.is_some_and(|it| it.has_started);
             let runs = has_started || self.has_come();
             // With a broken disk it goes on at another board.
-            if runs && self.owner() == Some(at) && why != Unfit::DiskFailed {
+            if runs && self.owner() == Some(at) && why != OwnerError::DiskFailed {
                 let detail = format!("a guest that runs loses its volumes: {why:?}");
                 return violation("what runs goes on", detail);
             }
@@ -554,7 +554,7 @@ impl World {
         let Some(owner) = board.owner.as_mut().filter(|_| !board.is_frozen) else {
             return Ok(());
         };
-        if !owner.it.has_room() || !is_newest {
+        if !owner.it.can_accept() || !is_newest {
             return Ok(());
         }
         if !owner.has_started {
@@ -580,7 +580,7 @@ impl World {
             return Ok(());
         }
         for _ in 0..self.dice.below(3) {
-            if self.is_idle || !owner.it.has_room() {
+            if self.is_idle || !owner.it.can_accept() {
                 return Ok(());
             }
             self.is_busy = true;
@@ -601,11 +601,13 @@ impl World {
                 && owner.mended.is_none()
                 && self.dice.below(UNREADABLE) == 0
             {
-                let run = Run {
+                let run = SectorRange {
                     sectors: run.sectors.min(8),
                     ..run
                 };
-                if !owner.it.is_written(&run) && owner.it.mend(run, MENDED) == Mend::Begun {
+                if !owner.it.overlaps_pending_write(&run)
+                    && owner.it.repair_sectors(run, MENDED) == RepairStart::Begun
+                {
                     owner.mended = Some(run);
                     self.stats.see("mended");
                 }
@@ -617,9 +619,9 @@ impl World {
                     owner.it.flush(token);
                 }
                 1..4 => {
-                    let run = Run { sectors: 1, ..run };
+                    let run = SectorRange { sectors: 1, ..run };
                     let block = run.first as usize / BLOCK_SECTORS;
-                    if owner.it.is_written(&run) {
+                    if owner.it.overlaps_pending_write(&run) {
                         continue;
                     }
                     if !board.disk.is_suspect((run.volume.into(), block)) {
@@ -629,7 +631,7 @@ impl World {
                         let sectors = (SIZES[usize::from(run.volume)] - first)
                             .min(BLOCK_SECTORS as u64) as u32;
                         owner.it.read_verified(
-                            Run {
+                            SectorRange {
                                 first,
                                 sectors,
                                 ..run
@@ -650,7 +652,7 @@ impl World {
 }
 
 /// Sectors: mostly a few, often of those that others have, too.
-fn any_run(dice: &mut Dice, at: &mut (u8, u64)) -> Run {
+fn any_run(dice: &mut Dice, at: &mut (u8, u64)) -> SectorRange {
     if dice.below(TURNS_AFTER) == 0 {
         let volume = dice.below(2) as u8;
         *at = (volume, dice.below(SIZES[usize::from(volume)]));
@@ -660,7 +662,7 @@ fn any_run(dice: &mut Dice, at: &mut (u8, u64)) -> Run {
     let first = from + dice.below(AT_ONCE.min(sectors - from));
     let most = [4, 4, 4, 4, 4, 4, 16, 128][dice.pick(8)];
     let most = (sectors - first).min(1 + dice.below(most));
-    Run {
+    SectorRange {
         volume,
         first,
         // At most a piece.

@@ -213,13 +213,16 @@ fn damage_never_reaches_the_guest_whatever_else_happens() {
 #[test]
 fn a_disk_that_has_gone_back_is_compared_as_a_whole() {
     holds(one_board_goes_back);
-    is_seen(Mutation::ReturningTurnIgnored, one_board_goes_back);
+    is_seen(Mutation::ReturningBarrierIgnored, one_board_goes_back);
 }
 
 #[test]
 fn no_guest_starts_on_a_disk_that_is_behind_another() {
     holds(outage_of_a_disk_that_kept_nothing);
-    is_seen(Mutation::OwnTurnIgnored, outage_of_a_disk_that_kept_nothing);
+    is_seen(
+        Mutation::OwnBarrierIgnored,
+        outage_of_a_disk_that_kept_nothing,
+    );
 }
 
 #[test]

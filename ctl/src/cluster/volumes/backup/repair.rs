@@ -86,7 +86,7 @@ pub fn diagnose<T>(
     });
     let repairable = replicated.filter(|name| {
         let writer = source::writer(&look, name, &vec![(board, 0)]);
-        writer.is_some_and(|it| look.ledger.in_step(it.0).iter().count() > 1)
+        writer.is_some_and(|it| look.ledger.in_sync(it.0).iter().count() > 1)
     });
     Ok(Err(Unreadable {
         why: format!(

@@ -184,7 +184,7 @@ mod tests {
     fn only_copies_in_sync_are_read() {
         let mut scene = Scene::new();
         scene.replicate();
-        scene.in_step(&[ALPHA, BETA]);
+        scene.in_sync(&[ALPHA, BETA]);
         let all = [(ALPHA, 1), (BETA, 1), (GAMMA, 0)];
         assert_eq!(chosen(&scene, &all, &[]), Ok(vec![ALPHA, BETA]));
         // Another disk is in the board.
@@ -192,7 +192,7 @@ mod tests {
             chosen(&scene, &[(ALPHA, 7), (BETA, 1)], &[]),
             Ok(vec![BETA])
         );
-        scene.in_step(&[ALPHA]);
+        scene.in_sync(&[ALPHA]);
         assert_eq!(chosen(&scene, &all, &[]), Ok(vec![ALPHA]));
         assert_refused(chosen(&scene, &all, &[BETA]), "on beta is not in sync");
         assert_refused(chosen(&scene, &all[1..], &[]), "on beta is not in sync");

@@ -1,7 +1,7 @@
 //! What a driver reads of a block device: its features (section 5.2.3) and its configuration (section 5.2.4).
 
 use super::super::chain::MAX_SEGMENTS;
-use super::disk::{Limits, MAX_PIECES};
+use super::disk::{Limits, MAX_DMA_SEGMENTS};
 use crate::volume::SECTOR_BYTES;
 use crate::volume::table::BLOCK_SECTORS;
 
@@ -92,7 +92,7 @@ impl Shape {
     /// A disk on the board's.
     pub fn local(sectors: u64, limits: Limits, read_only: bool, serial: Serial) -> Self {
         // A buffer that is contiguous for the guest may be in two pieces, since its memory is in blocks.
-        let segments = limits.pieces.min(MAX_PIECES) / 2;
+        let segments = limits.pieces.min(MAX_DMA_SEGMENTS) / 2;
         Self::with_segments(sectors, segments, read_only, serial)
     }
 

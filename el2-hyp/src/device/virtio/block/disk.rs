@@ -4,7 +4,7 @@ use crate::addr::Pa;
 use crate::volume::Sector;
 
 /// Most pieces of memory of one request.
-pub const MAX_PIECES: usize = 126;
+pub const MAX_DMA_SEGMENTS: usize = 126;
 
 /// Which of a device's requests it is. Two that are in flight never have the same; another device's may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,7 +21,7 @@ pub enum Operation {
 
 /// A contiguous piece of a guest's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct DmaSegment {
     /// Its first byte.
     pub address: Pa,
     /// Its length, at least 1.
@@ -44,7 +44,7 @@ pub enum Flushed {
 /// What the board's disk can do; it holds for as long as devices on it exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Most pieces of memory of one request, at least 2. Those beyond [`MAX_PIECES`] are of no use.
+    /// Most pieces of memory of one request, at least 2. Those beyond [`MAX_DMA_SEGMENTS`] are of no use.
     pub pieces: usize,
     /// Whether a flush does anything: writes that have completed may be lost without.
     pub flush: bool,
@@ -55,7 +55,7 @@ pub trait BoardDisk {
     /// How many requests it takes now. It is asked before a request is taken from a guest. A broken disk has room, and refuses.
     fn room(&mut self) -> usize;
 
-    /// Takes a request for the sectors from `first` on, as many as the `pieces` hold, one at least and a whole number. There are at most
+    /// Takes a request for the sectors from `first` on, as many as the `segments` hold, one at least and a whole number. There are at most
     /// [`Limits::pieces`].
     ///
     /// The pieces are a guest's memory. It stays that guest's until the completion, and no reference to it exists.
@@ -67,7 +67,7 @@ pub trait BoardDisk {
         tag: Tag,
         operation: Operation,
         first: Sector,
-        pieces: &[Piece],
+        segments: &[DmaSegment],
     ) -> Result<(), Refused>;
 
     /// Asks that all writes that have completed be made safe from a loss of power.
@@ -84,7 +84,7 @@ impl BoardDisk for NoDisk {
     fn room(&mut self) -> usize {
         0
     }
-    fn submit(&mut self, _: Tag, _: Operation, _: Sector, _: &[Piece]) -> Result<(), Refused> {
+    fn submit(&mut self, _: Tag, _: Operation, _: Sector, _: &[DmaSegment]) -> Result<(), Refused> {
         Err(Refused)
     }
     fn flush(&mut self, _: Tag) -> Result<Flushed, Refused> {

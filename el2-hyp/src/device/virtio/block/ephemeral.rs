@@ -6,7 +6,7 @@ use super::super::chain::{Chain, Segment};
 use super::super::queue::{Queue, QueueError};
 use super::Counters;
 use super::config::Shape;
-use super::request::{Asked, Range, Request, Status, identify, read_data, write_data};
+use super::request::{Command, Range, Request, Status, identify, read_data, write_data};
 use crate::addr::Ipa;
 use crate::memory::{GuestMemory, OutOfRange};
 use crate::volume::overlay::{Overlay, WriteError};
@@ -88,8 +88,8 @@ impl<'a> Ephemeral<'a> {
             return Ok(());
         };
         self.current = None;
-        counters.count(&request.asked, status);
-        request.answer(queue, memory, &self.chain, status, filled)
+        counters.count(&request.command, status);
+        request.complete(queue, memory, &self.chain, status, filled)
     }
 
     /// A step of `request`: its status and whether all that was to be written is, or `None` if there is more to do.
@@ -101,20 +101,20 @@ impl<'a> Ephemeral<'a> {
         shape: &Shape,
         counters: &mut Counters,
     ) -> Option<(Status, bool)> {
-        match request.asked {
-            Asked::Read(range) => self.read(range, memory),
-            Asked::Write(range) => self.write(range, memory, counters),
+        match request.command {
+            Command::Read(range) => self.read(range, memory),
+            Command::Write(range) => self.write(range, memory, counters),
             // What is only in memory is as safe as it can be.
-            Asked::Flush => Some((Status::Ok, true)),
-            Asked::Identify => {
+            Command::Flush => Some((Status::Ok, true)),
+            Command::Identify => {
                 let filled = identify(&self.chain, memory, shape.serial());
                 Some(filled.map_or((Status::Failed, false), |filled| (Status::Ok, filled)))
             }
-            Asked::Discard(range) => {
+            Command::Discard(range) => {
                 self.overlay.discard(range.offset(), range.bytes());
                 Some((Status::Ok, true))
             }
-            Asked::Clear(range) => {
+            Command::WriteZeroes(range) => {
                 let cleared = self.overlay.clear(range.offset(), range.bytes());
                 counters.overlay_full += u64::from(cleared.is_err());
                 Some(match cleared {
@@ -122,7 +122,7 @@ impl<'a> Ephemeral<'a> {
                     Err(_) => (Status::Failed, false),
                 })
             }
-            Asked::Nothing(status) => Some((status, false)),
+            Command::Invalid(status) => Some((status, false)),
         }
     }
 

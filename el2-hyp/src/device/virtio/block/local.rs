@@ -11,8 +11,8 @@ use super::super::chain::Chain;
 use super::super::queue::{Queue, QueueError};
 use super::Counters;
 use super::config::Shape;
-use super::disk::{BoardDisk, Flushed, Limits, MAX_PIECES, Operation, Piece, Tag};
-use super::request::{Asked, Range, Request, Status, identify, read_data, write_data};
+use super::disk::{BoardDisk, DmaSegment, Flushed, Limits, MAX_DMA_SEGMENTS, Operation, Tag};
+use super::request::{Command, Range, Request, Status, identify, read_data, write_data};
 use crate::memory::GuestMemory;
 use crate::volume::Extent;
 
@@ -20,10 +20,10 @@ use crate::volume::Extent;
 pub const IN_FLIGHT: usize = 16;
 
 /// The pieces of one request.
-type Pieces = heapless::Vec<Piece, MAX_PIECES>;
+type DmaSegments = heapless::Vec<DmaSegment, MAX_DMA_SEGMENTS>;
 
 /// The first descriptors of requests that were taken from the queue and are not answered.
-pub type Begun = heapless::Vec<u16, IN_FLIGHT>;
+pub type PendingHeads = heapless::Vec<u16, IN_FLIGHT>;
 
 /// A request's place while it is being served.
 struct Slot {
@@ -43,24 +43,24 @@ pub struct Local {
     /// A bit for each slot that no request has.
     free: u32,
     /// Room for the pieces of the request that is being submitted.
-    pieces: Box<Pieces>,
+    segments: Box<DmaSegments>,
     /// Whether the driver flushes by itself; else each write is made safe before it is said to be done (section 5.2.5.1).
     driver_flushes: bool,
     /// Requests that were in flight where the guest comes from, and begin anew before any other.
-    pub again: Begun,
+    pub resubmit: PendingHeads,
 }
 
 const ALL_FREE: u32 = (1 << IN_FLIGHT) - 1;
 
 /// What happened to a request.
-enum Next {
+enum Dispatched {
     /// The board's disk has it.
     InFlight,
     /// It is done.
     Done(Status, bool),
 }
 
-impl Next {
+impl Dispatched {
     const OK: Self = Self::Done(Status::Ok, true);
     const FAILED: Self = Self::Done(Status::Failed, false);
 }
@@ -78,14 +78,14 @@ impl Local {
         Self {
             extent,
             limits: Limits {
-                pieces: limits.pieces.min(MAX_PIECES),
+                pieces: limits.pieces.min(MAX_DMA_SEGMENTS),
                 ..limits
             },
             slots: slots.into_boxed_slice(),
             free: ALL_FREE,
-            pieces: Box::new(Pieces::new()),
+            segments: Box::new(DmaSegments::new()),
             driver_flushes: false,
-            again: Begun::new(),
+            resubmit: PendingHeads::new(),
         }
     }
 
@@ -106,7 +106,7 @@ impl Local {
 
     /// What is in flight is nobody's any more.
     pub fn stop(&mut self) {
-        self.again.clear();
+        self.resubmit.clear();
         for slot in &mut self.slots {
             slot.orphan = true;
         }
@@ -121,19 +121,19 @@ impl Local {
     }
 
     /// The requests for whose answers the driver waits.
-    pub fn begun(&self) -> impl Iterator<Item = u16> {
+    pub fn pending_heads(&self) -> impl Iterator<Item = u16> {
         let slots = self.tags().map(|tag| &self.slots[tag.0 as usize]);
         let heads = slots.filter(|it| !it.orphan).map(|it| it.chain.head().0);
-        heads.chain(self.again.iter().copied())
+        heads.chain(self.resubmit.iter().copied())
     }
 
     /// Whether a request can be taken: the device has a place for it, and the board's disk too.
-    pub fn has_room(&self, disk: &mut impl BoardDisk) -> bool {
+    pub fn can_accept(&self, disk: &mut impl BoardDisk) -> bool {
         self.free != 0 && disk.room() > 0
     }
 
     /// Takes the next request and hands it on, or answers it; whether there was room for it.
-    pub fn take(
+    pub fn start_next(
         &mut self,
         queue: &mut Queue,
         memory: &GuestMemory,
@@ -141,12 +141,12 @@ impl Local {
         counters: &mut Counters,
         disk: &mut impl BoardDisk,
     ) -> Result<bool, QueueError> {
-        if !self.has_room(disk) {
+        if !self.can_accept(disk) {
             return Ok(false);
         }
         let index = self.free.trailing_zeros();
         let slot = &mut self.slots[index as usize];
-        let is_there = match self.again.pop() {
+        let is_there = match self.resubmit.pop() {
             Some(head) => queue.pop_again(memory, head, &mut slot.chain)?,
             None => queue.pop(memory, &mut slot.chain)?,
         };
@@ -159,12 +159,12 @@ impl Local {
             return Ok(true);
         };
         (slot.request, slot.orphan, slot.flushing) = (request, false, false);
-        match self.hand_on(index, memory, shape, disk) {
-            Next::InFlight => self.free &= !(1 << index),
-            Next::Done(status, filled) => {
+        match self.dispatch(index, memory, shape, disk) {
+            Dispatched::InFlight => self.free &= !(1 << index),
+            Dispatched::Done(status, filled) => {
                 let chain = &self.slots[index as usize].chain;
-                counters.count(&request.asked, status);
-                request.answer(queue, memory, chain, status, filled)?;
+                counters.count(&request.command, status);
+                request.complete(queue, memory, chain, status, filled)?;
             }
         }
         Ok(true)
@@ -172,25 +172,27 @@ impl Local {
 
     /// Begins a request, or does it.
     #[inline]
-    fn hand_on(
+    fn dispatch(
         &mut self,
         index: u32,
         memory: &GuestMemory,
         shape: &Shape,
         disk: &mut impl BoardDisk,
-    ) -> Next {
+    ) -> Dispatched {
         let slot = &self.slots[index as usize];
-        match slot.request.asked {
-            Asked::Read(range) => self.submit(index, Operation::Read, range, memory, disk),
-            Asked::Write(range) => self.submit(index, Operation::Write, range, memory, disk),
-            Asked::Flush => self.flush(index, disk),
-            Asked::Identify => match identify(&slot.chain, memory, shape.serial()) {
-                Ok(filled) => Next::Done(Status::Ok, filled),
-                Err(_) => Next::FAILED,
+        match slot.request.command {
+            Command::Read(range) => self.submit(index, Operation::Read, range, memory, disk),
+            Command::Write(range) => self.submit(index, Operation::Write, range, memory, disk),
+            Command::Flush => self.flush(index, disk),
+            Command::Identify => match identify(&slot.chain, memory, shape.serial()) {
+                Ok(filled) => Dispatched::Done(Status::Ok, filled),
+                Err(_) => Dispatched::FAILED,
             },
             // Not offered.
-            Asked::Discard(_) | Asked::Clear(_) => Next::Done(Status::Unsupported, false),
-            Asked::Nothing(status) => Next::Done(status, false),
+            Command::Discard(_) | Command::WriteZeroes(_) => {
+                Dispatched::Done(Status::Unsupported, false)
+            }
+            Command::Invalid(status) => Dispatched::Done(status, false),
         }
     }
 
@@ -202,39 +204,39 @@ impl Local {
         range: Range,
         memory: &GuestMemory,
         disk: &mut impl BoardDisk,
-    ) -> Next {
+    ) -> Dispatched {
         if range.sectors == 0 {
-            return Next::OK;
+            return Dispatched::OK;
         }
         let chain = &self.slots[index as usize].chain;
         // Both came from a length of 32 bits.
         let length = range.bytes() as u32;
-        self.pieces.clear();
+        self.segments.clear();
         let cut = match operation {
-            Operation::Read => cut(&mut self.pieces, memory, read_data(chain, 0, length)),
-            Operation::Write => cut(&mut self.pieces, memory, write_data(chain, 0, length)),
+            Operation::Read => translate(&mut self.segments, memory, read_data(chain, 0, length)),
+            Operation::Write => translate(&mut self.segments, memory, write_data(chain, 0, length)),
         };
         let part = self.extent.part(range.first, range.sectors);
         let (Some(()), Some(part)) = (cut, part) else {
-            return Next::FAILED;
+            return Dispatched::FAILED;
         };
-        if self.pieces.len() > self.limits.pieces {
-            return Next::FAILED;
+        if self.segments.len() > self.limits.pieces {
+            return Dispatched::FAILED;
         }
-        match disk.submit(Tag(index), operation, part.first(), &self.pieces) {
-            Ok(()) => Next::InFlight,
-            Err(_) => Next::FAILED,
+        match disk.submit(Tag(index), operation, part.first(), &self.segments) {
+            Ok(()) => Dispatched::InFlight,
+            Err(_) => Dispatched::FAILED,
         }
     }
 
-    fn flush(&self, index: u32, disk: &mut impl BoardDisk) -> Next {
+    fn flush(&self, index: u32, disk: &mut impl BoardDisk) -> Dispatched {
         if !self.limits.flush {
-            return Next::OK;
+            return Dispatched::OK;
         }
         match disk.flush(Tag(index)) {
-            Ok(Flushed::Underway) => Next::InFlight,
-            Ok(Flushed::Needless) => Next::OK,
-            Err(_) => Next::FAILED,
+            Ok(Flushed::Underway) => Dispatched::InFlight,
+            Ok(Flushed::Needless) => Dispatched::OK,
+            Err(_) => Dispatched::FAILED,
         }
     }
 
@@ -254,20 +256,22 @@ impl Local {
         }
         let slot = &mut self.slots[index as usize];
         let request = slot.request;
-        if let Asked::Read(range) = request.asked
+        if let Command::Read(range) = request.command
             && memory.dirty().is_on()
         {
             // Also if it failed: a part may have been written.
-            for piece in read_data(&slot.chain, 0, range.bytes() as u32) {
-                memory.mark_written(piece.ipa, piece.length.into())?;
+            for segment in read_data(&slot.chain, 0, range.bytes() as u32) {
+                memory.mark_written(segment.ipa, segment.length.into())?;
             }
         }
-        let unsafe_yet = ok && !slot.orphan && !self.driver_flushes && !slot.flushing;
-        if unsafe_yet && matches!(request.asked, Asked::Write(_)) {
+        let needs_flush = ok && !slot.orphan && !self.driver_flushes && !slot.flushing;
+        if needs_flush && matches!(request.command, Command::Write(_)) {
             slot.flushing = true;
             match self.flush(index, disk) {
-                Next::InFlight => return Ok(()),
-                Next::Done(status, _) => return self.end(index, queue, memory, counters, status),
+                Dispatched::InFlight => return Ok(()),
+                Dispatched::Done(status, _) => {
+                    return self.end(index, queue, memory, counters, status);
+                }
             }
         }
         let status = if ok { Status::Ok } else { Status::Failed };
@@ -289,17 +293,17 @@ impl Local {
         if slot.orphan {
             return Ok(());
         }
-        counters.count(&slot.request.asked, status);
+        counters.count(&slot.request.command, status);
         let filled = status == Status::Ok;
         slot.request
-            .answer(queue, memory, &slot.chain, status, filled)
+            .complete(queue, memory, &slot.chain, status, filled)
     }
 }
 
-/// Adds to `pieces` where `buffers` lie in the board's memory; `None` if there are too many.
+/// Adds to `segments` where `buffers` lie in the board's memory; `None` if there are too many.
 #[inline]
-fn cut(
-    pieces: &mut Pieces,
+fn translate(
+    segments: &mut DmaSegments,
     memory: &GuestMemory,
     buffers: impl Iterator<Item = super::super::chain::Segment>,
 ) -> Option<()> {
@@ -307,7 +311,7 @@ fn cut(
         let (mut ipa, mut left) = (buffer.ipa, buffer.length);
         while left > 0 {
             let (address, bytes) = memory.physical(ipa, left).ok()?;
-            pieces.push(Piece { address, bytes }).ok()?;
+            segments.push(DmaSegment { address, bytes }).ok()?;
             ipa.0 += u64::from(bytes);
             left -= bytes;
         }

@@ -4,7 +4,7 @@
 //! buffers and the same blocks, which are the device's until it answers.
 
 use super::config::Shape;
-use super::local::Begun;
+use super::local::PendingHeads;
 use super::{Backend, Block, Serial, transport};
 use crate::device::virtio::queue::Queue;
 use crate::device::virtio::transport::Transport;
@@ -16,11 +16,11 @@ const VOLUME: u64 = u64::MAX;
 
 /// Where the blocks are of a disk that has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Blocks {
+enum Backing {
     /// They have come, too, but for those of an image of so many bytes.
-    Come(u64),
+    Overlay(u64),
     /// On this board's disk.
-    Here,
+    Volume,
 }
 
 /// The guest has another disk in this slot than the board made for it.
@@ -30,10 +30,10 @@ pub struct OtherDisk;
 /// A device that has come, without the blocks of its disk.
 pub struct Parts {
     shape: Shape,
-    blocks: Blocks,
+    backing: Backing,
     transport: Transport<1>,
     queue: Queue,
-    begun: Begun,
+    pending_heads: PendingHeads,
 }
 
 impl Parts {
@@ -49,41 +49,41 @@ impl Parts {
         )?;
         let read_only = from.bool("whether a disk can be written")?;
         let serial = Serial::from_bytes(from.array()?);
-        let (shape, blocks) = match from.u64()? {
+        let (shape, backing) = match from.u64()? {
             VOLUME => {
                 let segments = from.u8()?.into();
                 let shape = Shape::with_segments(sectors, segments, read_only, serial);
-                (shape, Blocks::Here)
+                (shape, Backing::Volume)
             }
             image => {
                 require(image <= sectors * SECTOR_BYTES, "the size of an image")?;
                 let shape = Shape::ephemeral(sectors, read_only, serial);
-                (shape, Blocks::Come(image))
+                (shape, Backing::Overlay(image))
             }
         };
         let transport = Transport::from_record(from, transport(&shape))?;
         let queue = Queue::from_record(from, &transport, 0)?;
-        let mut begun = Begun::new();
-        while blocks == Blocks::Here && !from.is_empty() {
-            let fits = begun.push(from.u16()?).is_ok();
+        let mut pending_heads = PendingHeads::new();
+        while backing == Backing::Volume && !from.is_empty() {
+            let fits = pending_heads.push(from.u16()?).is_ok();
             require(fits, "the number of requests in flight")?;
         }
         Ok(Self {
             shape,
-            blocks,
+            backing,
             transport,
             queue,
-            begun,
+            pending_heads,
         })
     }
 }
 
 impl Block<'_> {
     /// Where another board has its blocks from.
-    fn blocks(&self) -> Blocks {
+    fn backing(&self) -> Backing {
         match &self.backend {
-            Backend::Ephemeral(it) => Blocks::Come(it.overlay().image_bytes()),
-            Backend::Local(_) => Blocks::Here,
+            Backend::Ephemeral(it) => Backing::Overlay(it.overlay().image_bytes()),
+            Backend::Local(_) => Backing::Volume,
         }
     }
 
@@ -98,14 +98,14 @@ impl Block<'_> {
     /// # Panics
     /// If the board's disk has requests of it, and it is not [paused](Self::pause).
     pub fn to_record(&self, to: &mut Encoder<'_>) {
-        let rests = self.in_flight() == 0 || self.kept.is_some();
+        let rests = self.in_flight() == 0 || self.deferred.is_some();
         assert!(rests, "the board's disk still has requests");
         to.u64(self.shape.sectors());
         to.bool(self.shape.has(super::feature::READ_ONLY));
         to.bytes(self.shape.serial().bytes());
-        match self.blocks() {
-            Blocks::Come(image) => to.u64(image),
-            Blocks::Here => {
+        match self.backing() {
+            Backing::Overlay(image) => to.u64(image),
+            Backing::Volume => {
                 to.u64(VOLUME);
                 to.u8(self.shape.segments());
             }
@@ -114,7 +114,7 @@ impl Block<'_> {
         self.transport.to_record(to);
         self.queue.to_record(is_busy.into(), to);
         if let Backend::Local(local) = &self.backend {
-            local.begun().for_each(|head| to.u16(head));
+            local.pending_heads().for_each(|head| to.u16(head));
         }
     }
 
@@ -125,12 +125,12 @@ impl Block<'_> {
     pub fn fits(&self, parts: &Parts) -> Result<(), OtherDisk> {
         let (own, its) = (&self.shape, &parts.shape);
         // What a driver has read of its device goes on to hold. Another board's disk may be able to do more.
-        let can_do = match parts.blocks {
-            Blocks::Come(_) => own.sectors() == its.sectors(),
-            Blocks::Here => own.sectors() >= its.sectors() && own.segments() >= its.segments(),
+        let can_do = match parts.backing {
+            Backing::Overlay(_) => own.sectors() == its.sectors(),
+            Backing::Volume => own.sectors() >= its.sectors() && own.segments() >= its.segments(),
         };
         let same = can_do
-            && self.blocks() == parts.blocks
+            && self.backing() == parts.backing
             && own.serial() == its.serial()
             && own.features() == its.features();
         if same { Ok(()) } else { Err(OtherDisk) }
@@ -149,7 +149,7 @@ impl Block<'_> {
         let driver_flushes = self.transport.features() & super::feature::FLUSH != 0;
         if let Backend::Local(local) = &mut self.backend {
             local.start(driver_flushes);
-            local.again = parts.begun;
+            local.resubmit = parts.pending_heads;
         }
         self.fault = None;
     }

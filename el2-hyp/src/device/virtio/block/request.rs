@@ -68,7 +68,7 @@ impl Range {
 
 /// What is asked for. The data is of exactly the range's length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum Command {
     /// To fill the writable bytes before the status.
     Read(Range),
     /// To keep the readable bytes behind the header.
@@ -80,16 +80,16 @@ pub enum Asked {
     /// To give up a range, of which any content may remain.
     Discard(Range),
     /// To clear a range.
-    Clear(Range),
+    WriteZeroes(Range),
     /// Nothing that could be done: to be answered so.
-    Nothing(Status),
+    Invalid(Status),
 }
 
 /// A request.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
     /// What is asked for.
-    pub asked: Asked,
+    pub command: Command,
     status_at: Ipa,
 }
 
@@ -100,7 +100,7 @@ pub struct Malformed;
 impl Request {
     /// None yet.
     pub const NONE: Self = Self {
-        asked: Asked::Nothing(Status::Failed),
+        command: Command::Invalid(Status::Failed),
         status_at: Ipa(0),
     };
 
@@ -108,14 +108,14 @@ impl Request {
     #[inline]
     pub fn parse(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<Self, Malformed> {
         let last = chain.writable().last().ok_or(Malformed)?;
-        let asked = asked(chain, memory, shape).unwrap_or_else(Asked::Nothing);
+        let command = parse_command(chain, memory, shape).unwrap_or_else(Command::Invalid);
         let status_at = Ipa(last.ipa.0 + u64::from(last.length) - 1);
-        Ok(Self { asked, status_at })
+        Ok(Self { command, status_at })
     }
 
     /// Tells the driver how it ended. `filled` says that all data that the device was to write is there.
     #[inline]
-    pub fn answer(
+    pub fn complete(
         &self,
         queue: &mut Queue,
         memory: &GuestMemory,
@@ -130,27 +130,29 @@ impl Request {
     }
 }
 
-fn asked(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<Asked, Status> {
+fn parse_command(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<Command, Status> {
     let header = read(chain, memory, 0).ok_or(Status::Failed)?;
     // The word between them was a priority once.
     let (kind, first) = (header as u32, (header >> 64) as u64);
     match kind {
-        kind::IN => whole(first, chain.writable_bytes() - 1, shape).map(Asked::Read),
+        kind::IN => sector_range(first, chain.writable_bytes() - 1, shape).map(Command::Read),
         kind::OUT if shape.has(feature::READ_ONLY) => Err(Status::Failed),
-        kind::OUT => whole(first, chain.readable_bytes() - HEADER_BYTES, shape).map(Asked::Write),
-        kind::FLUSH => Ok(Asked::Flush),
-        kind::GET_ID => Ok(Asked::Identify),
+        kind::OUT => {
+            sector_range(first, chain.readable_bytes() - HEADER_BYTES, shape).map(Command::Write)
+        }
+        kind::FLUSH => Ok(Command::Flush),
+        kind::GET_ID => Ok(Command::Identify),
         kind::DISCARD if shape.has(feature::DISCARD) => {
             let (range, flags) = range(chain, memory, shape)?;
             // Section 5.2.6.2: a discard has no flags.
             (flags == 0)
-                .then_some(Asked::Discard(range))
+                .then_some(Command::Discard(range))
                 .ok_or(Status::Unsupported)
         }
         kind::WRITE_ZEROES if shape.has(feature::WRITE_ZEROES) => {
             let (range, flags) = range(chain, memory, shape)?;
             (flags & !UNMAP == 0)
-                .then_some(Asked::Clear(range))
+                .then_some(Command::WriteZeroes(range))
                 .ok_or(Status::Unsupported)
         }
         _ => Err(Status::Unsupported),
@@ -159,7 +161,7 @@ fn asked(chain: &Chain, memory: &GuestMemory, shape: &Shape) -> Result<Asked, St
 
 /// The sectors from `first` on that `bytes` fill.
 #[inline]
-fn whole(first: u64, bytes: u32, shape: &Shape) -> Result<Range, Status> {
+fn sector_range(first: u64, bytes: u32, shape: &Shape) -> Result<Range, Status> {
     let bytes = u64::from(bytes);
     if !bytes.is_multiple_of(SECTOR_BYTES) {
         return Err(Status::Failed);
@@ -202,17 +204,17 @@ fn read(chain: &Chain, memory: &GuestMemory, skip: u32) -> Option<u128> {
 
 /// The buffers of the data of a read.
 pub fn read_data(chain: &Chain, from: u32, length: u32) -> impl Iterator<Item = Segment> {
-    stretch(chain.writable(), from, length)
+    subrange(chain.writable(), from, length)
 }
 
 /// The buffers of the data of a write.
 pub fn write_data(chain: &Chain, from: u32, length: u32) -> impl Iterator<Item = Segment> {
-    stretch(chain.readable(), HEADER_BYTES + from, length)
+    subrange(chain.readable(), HEADER_BYTES + from, length)
 }
 
 /// The `length` bytes that lie `skip` bytes into `segments`, or what there is of them.
 #[inline]
-fn stretch(segments: &[Segment], skip: u32, length: u32) -> impl Iterator<Item = Segment> {
+fn subrange(segments: &[Segment], skip: u32, length: u32) -> impl Iterator<Item = Segment> {
     let (mut skip, mut left) = (skip, length);
     segments.iter().filter_map(move |segment| {
         let from = skip.min(segment.length);
@@ -231,9 +233,9 @@ pub fn identify(chain: &Chain, memory: &GuestMemory, serial: &Serial) -> Result<
     let room = chain.writable_bytes() - 1;
     let length = room.min(Serial::BYTES as u32);
     let mut rest = &serial.bytes()[..length as usize];
-    for piece in read_data(chain, 0, length) {
-        let (now, later) = rest.split_at(piece.length as usize);
-        memory.write(piece.ipa, now)?;
+    for segment in read_data(chain, 0, length) {
+        let (now, later) = rest.split_at(segment.length as usize);
+        memory.write(segment.ipa, now)?;
         rest = later;
     }
     Ok(length == room)

@@ -7,7 +7,7 @@ use std::vec::Vec;
 use crate::addr::{BLOCK_2M, Ipa, Pa};
 use crate::device::virtio::Served;
 use crate::device::virtio::block::disk::{
-    BoardDisk, Flushed, Limits, Operation, Piece, Refused, Tag,
+    BoardDisk, DmaSegment, Flushed, Limits, Operation, Refused, Tag,
 };
 use crate::device::virtio::block::{Block, Serial, Written};
 use crate::device::virtio::signals::Signals;
@@ -46,7 +46,7 @@ pub struct Pending {
     /// `None` for a flush.
     pub operation: Option<Operation>,
     pub first: Sector,
-    pub pieces: Vec<Piece>,
+    pub pieces: Vec<DmaSegment>,
 }
 
 /// The board's disk: it has what it is told, and does it when the test says so.
@@ -101,7 +101,7 @@ impl BoardDisk for Disk {
         tag: Tag,
         operation: Operation,
         first: Sector,
-        pieces: &[Piece],
+        pieces: &[DmaSegment],
     ) -> Result<(), Refused> {
         if self.refuses {
             return Err(Refused);

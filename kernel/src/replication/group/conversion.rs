@@ -10,39 +10,40 @@ use cluster_proto::state::types::{Replica, Replicas};
 use el2_hyp::host::Host;
 use el2_hyp::lock::Mutex;
 
-use super::{Role, Set};
+use super::{ReplicaGroup, Role};
 use crate::disk::{Holder, disk};
-use crate::replication::{look_again, unroute};
+use crate::replication::{request_reconcile, unroute};
 use crate::{guests, info};
 
 /// How far that is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Passage {
+pub enum Conversion {
     /// The disk ends what the guest has given it directly.
-    Joins,
+    ToReplicated,
     /// The disk is to say that this is the only copy, so that no other one passes for as new.
-    Parts,
+    RecordingSoleCopy,
     /// The set ends what it has under way.
-    Leaves,
+    ToLocal,
 }
 
-impl Set {
+impl ReplicaGroup {
     /// The cluster state has its volumes on this board alone, for the guest of that epoch. Whether that one has them of this set, and has to be given them.
-    pub fn part(&mut self, epoch: Epoch) -> bool {
-        let is_owner = |it: &&mut super::Known| it.epoch == epoch && it.owner == Some(it.board);
-        let known = self.known.as_mut().filter(is_owner);
-        let Some(known) = known.filter(|_| self.place.is_some()) else {
+    pub fn convert_to_local(&mut self, epoch: Epoch) -> bool {
+        let is_owner =
+            |it: &&mut super::ClusterView| it.epoch == epoch && it.owner == Some(it.board);
+        let view = self.view.as_mut().filter(is_owner);
+        let Some(view) = view.filter(|_| self.guest_slot.is_some()) else {
             return false;
         };
-        let mark = self.store.mark();
+        let mark = self.store.metadata();
         let own = Replica {
-            board: known.board,
-            incarnation: known.incarnation,
+            board: view.board,
+            incarnation: view.incarnation,
             name: mark.name,
         };
-        known.replicas = Replicas {
+        view.replicas = Replicas {
             boards: BoardSet::of(own.board),
-            generation: known
+            generation: view
                 .replicas
                 .generation
                 .max(mark.generation)
@@ -50,52 +51,56 @@ impl Set {
             in_sync: [own].into_iter().collect(),
             ..Replicas::NONE
         };
-        known.others.clear();
-        known.endpoints.clear();
-        self.passage = Some(Passage::Parts);
+        view.others.clear();
+        view.endpoints.clear();
+        self.conversion = Some(Conversion::RecordingSoleCopy);
         true
     }
 }
 
 /// Goes on with the passage of a set. No lock is held.
-pub fn poll(host: &impl Host, place: &Mutex<Option<Box<Set>>>) {
-    let guest = place.lock().as_ref().and_then(|set| set.place);
+pub fn poll(host: &impl Host, entry: &Mutex<Option<Box<ReplicaGroup>>>) {
+    let guest = entry.lock().as_ref().and_then(|group| group.guest_slot);
     let guest = guest.and_then(guests::find).map(|it| &it.guest);
     let in_flight = guest.map_or(0, |it| it.in_flight());
-    let mut locked = place.lock();
-    let Some(set) = locked.as_mut() else { return };
-    let generation = set.known.as_ref().map_or(0, |it| it.replicas.generation);
-    match (set.passage, guest, &set.role) {
-        (Some(Passage::Joins), ..) if set.requests.len() == in_flight => set.passage = None,
-        (Some(Passage::Parts | Passage::Leaves), None, _) => {
-            set.passage = None;
-            set.retire();
+    let mut locked = entry.lock();
+    let Some(group) = locked.as_mut() else { return };
+    let generation = group.view.as_ref().map_or(0, |it| it.replicas.generation);
+    match (group.conversion, guest, &group.role) {
+        (Some(Conversion::ToReplicated), ..) if group.requests.len() == in_flight => {
+            group.conversion = None
         }
-        (Some(Passage::Parts), _, Role::Owner(owner)) if owner.is_alone(generation) => {
-            set.passage = Some(Passage::Leaves);
+        (Some(Conversion::RecordingSoleCopy | Conversion::ToLocal), None, _) => {
+            group.conversion = None;
+            group.retire();
+        }
+        (Some(Conversion::RecordingSoleCopy), _, Role::Owner(owner))
+            if owner.is_alone(generation) =>
+        {
+            group.conversion = Some(Conversion::ToLocal);
             return;
         }
-        (Some(Passage::Leaves), Some(guest), Role::Owner(owner))
-            if in_flight == 0 && owner.is_drained() && set.store.is_idle() =>
+        (Some(Conversion::ToLocal), Some(guest), Role::Owner(owner))
+            if in_flight == 0 && owner.is_drained() && group.store.is_idle() =>
         {
-            info!("guest {}: its volumes are on this board alone", set.guest);
+            info!("guest {}: its volumes are on this board alone", group.guest);
             if let Some(disk) = disk() {
                 disk.holders()
-                    .pass(Holder::Set(set.at), Holder::Guest(guest.id));
+                    .transfer(Holder::Group(group.index), Holder::Guest(guest.id));
             }
             drop(locked);
             unroute(guest.id);
             // No device has the set in hand any more when each was looked at.
             guest.in_flight();
-            locked = place.lock();
-            if let Some(set) = locked.take() {
-                set.give_back();
+            locked = entry.lock();
+            if let Some(group) = locked.take() {
+                group.free();
             }
         }
         _ => return,
     }
     drop(locked);
-    look_again();
+    request_reconcile();
     if let Some(guest) = guest {
         guest.resume_disks(host);
     }

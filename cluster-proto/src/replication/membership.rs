@@ -1,39 +1,39 @@
 //! What an owner makes of the cluster state: when its volumes open, for whom its writes wait, and for which in-sync set it asks.
 //!
-//! It acts on a set when the disks of all members say so, too ([`Mark`]). It never takes back a question that could still be carried out: whoever was to be let in is waited for until the
+//! It acts on a set when the disks of all members say so, too ([`ReplicaMetadata`]). It never takes back a question that could still be carried out: whoever was to be let in is waited for until the
 //! generation has changed.
 
 use heapless::Vec;
 
 use super::fault::Mutation;
-use super::order::Entry;
-use super::owner::{Owner, Part};
+use super::owner::{Owner, RequestKind};
 use super::peer::{Peer, Progress, Scope};
+use super::queue::Entry;
 use super::staleness::Rounds;
-use super::word::{Standing as Takes, Tail};
-use super::{Board, Mark, PEERS, SECTOR};
+use super::status::{FollowerHealth as Takes, Tail};
+use super::{Board, PEERS, ReplicaMetadata, SECTOR};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
 use crate::state::ClusterState;
 use crate::state::types::{Replica, ReplicaRules, Replicas, SetChange};
 
 /// How long a guest that starts waits for another replica to say that it has the same bytes. Without that it is brought up to date anew.
-pub(super) const GREETING: Span = Span::millis(1_000);
+pub(super) const HELLO_TIMEOUT: Span = Span::millis(1_000);
 /// After so long another stream is tried where one was refused.
-const REST: Span = Span::millis(10_000);
+const RETRY_INTERVAL: Span = Span::millis(10_000);
 
 /// What is known of the cluster.
 #[derive(Clone, Copy, Debug)]
-pub struct Known<'a> {
+pub struct ClusterView<'a> {
     /// What the cluster state says of the guest's replicas.
     pub replicas: &'a Replicas,
     /// The boards that have the other ones, or are to.
-    pub others: &'a [Other],
+    pub others: &'a [PeerBoard],
 }
 
 /// Another replica's board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Other {
+pub struct PeerBoard {
     /// Its number.
     pub board: BoardId,
     /// Its newest life that was let in.
@@ -43,16 +43,16 @@ pub struct Other {
 }
 
 /// The boards of all other replicas.
-pub type Others = Vec<Other, PEERS>;
+pub type PeerBoards = Vec<PeerBoard, PEERS>;
 
-impl Other {
+impl PeerBoard {
     /// All that have these replicas beside `own`, which is one of their boards.
     #[must_use]
     pub fn all<const B: usize, const G: usize, const D: usize>(
         state: &ClusterState<B, G, D>,
         replicas: &Replicas,
         own: BoardId,
-    ) -> Others {
+    ) -> PeerBoards {
         let other = |board| {
             let entry = state.board(board)?;
             Some(Self {
@@ -66,9 +66,9 @@ impl Other {
     }
 }
 
-impl Known<'_> {
+impl ClusterView<'_> {
     /// The life in which a board is in the cluster.
-    fn life(&self, board: BoardId) -> Option<Incarnation> {
+    fn incarnation_of(&self, board: BoardId) -> Option<Incarnation> {
         let other = self.others.iter().find(|it| it.board == board && it.is_in);
         other.map(|it| it.incarnation)
     }
@@ -76,7 +76,7 @@ impl Known<'_> {
 
 /// Why a guest cannot go on with the volumes of this board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum OwnerError {
     /// Another replica has more.
     Older,
     /// The disk is not the one that was in step.
@@ -85,7 +85,7 @@ pub enum Unfit {
     DiskFailed,
 }
 
-impl Mark {
+impl ReplicaMetadata {
     /// Whether a guest could ever get its volumes on the board whose disk says this. While the cluster state does not know who is in step, a copy without a name counts on the first board only.
     #[must_use]
     pub fn may_count(&self, set: &Replicas, board: BoardId) -> bool {
@@ -94,70 +94,70 @@ impl Mark {
 }
 
 /// Where an owner stands.
-pub(super) struct Standing {
+pub(super) struct SetMembership {
     /// The guest has asked for its volumes.
     pub is_wanted: bool,
     /// It may use them.
     pub is_open: bool,
     /// The boards for which writes wait.
-    pub waits: BoardSet,
+    pub required: BoardSet,
     /// The set has fewer members than the guest may go on with: it is answered nothing, and nothing more is taken.
-    pub is_short: bool,
+    pub lacks_copies: bool,
     /// How long another replica may take for a step.
     timeout: Span,
     /// Another member of the set is there, on which the guest can go on.
-    pub may_leave: bool,
+    pub can_fail_over: bool,
     /// For which set it asks.
-    pub asked: Option<SetChange>,
+    pub proposed: Option<SetChange>,
     /// In which generation it has asked for these boards to be let in.
-    lets_in: (u32, BoardSet),
-    pub unfit: Option<Unfit>,
+    admitting: (u32, BoardSet),
+    pub error: Option<OwnerError>,
     /// Boards whose streams are to end, since too much of its own volumes could not be read, or a piece could not be
     /// written.
     pub given_up: BoardSet,
     /// In which generation all replicas were found in step, with their disks saying so. Nothing is to be decided until that changes, or a stream ends.
-    pub whole_in: Option<(u32, ReplicaRules)>,
+    pub stable_in: Option<(u32, ReplicaRules)>,
     rounds: Rounds,
     /// Those for which the peers have places.
-    seated: BoardSet,
+    assigned: BoardSet,
     /// Since when the volumes are wanted.
     pub since: Option<Micros>,
     began: Micros,
 }
 
-impl Standing {
+impl SetMembership {
     pub fn new(now: Micros, has_failed: bool) -> Self {
         Self {
             is_wanted: false,
             is_open: false,
             // A former owner may have asked to go on without anybody.
-            waits: BoardSet::ALL,
-            is_short: false,
+            required: BoardSet::ALL,
+            lacks_copies: false,
             timeout: ReplicaRules::DEFAULT.timeout(),
-            may_leave: false,
-            asked: None,
-            lets_in: (0, BoardSet(0)),
-            unfit: has_failed.then_some(Unfit::DiskFailed),
+            can_fail_over: false,
+            proposed: None,
+            admitting: (0, BoardSet(0)),
+            error: has_failed.then_some(OwnerError::DiskFailed),
             given_up: BoardSet(0),
-            whole_in: None,
+            stable_in: None,
             rounds: Rounds::default(),
-            seated: BoardSet(0),
+            assigned: BoardSet(0),
             since: None,
             began: now,
         }
     }
 
     /// A turn begins. If the guest `has_written` since the last one, a [confirmation](super::staleness) may be due.
-    pub fn count_turn(&mut self, has_written: bool) {
+    pub fn count_barrier(&mut self, has_written: bool) {
         if has_written {
-            self.rounds.count_turn();
-            self.whole_in = None;
+            self.rounds.count_barrier();
+            self.stable_in = None;
         }
     }
 
     /// When it is to be looked at again, if nothing happens.
     pub fn deadline(&self, now: Micros) -> Micros {
-        let greeted = self.since.unwrap_or(self.began).after(GREETING);
+        let greeted = self.since.unwrap_or(self.began).after(HELLO_TIMEOUT);
         let timeout = now.after(self.timeout);
         if greeted > now {
             greeted.min(timeout)
@@ -171,41 +171,41 @@ impl Standing {
 #[derive(Default)]
 struct Members {
     /// Those that have the same bytes.
-    in_step: Vec<Replica, PEERS>,
+    in_sync: Vec<Replica, PEERS>,
     /// One has not, or is not known to.
-    lack: bool,
+    any_out_of_sync: bool,
     /// One may yet turn out to have them.
     may_answer: bool,
     /// The disk of one does not say yet what the owner's does.
-    are_unmarked: bool,
+    lacks_metadata: bool,
     /// One has come further than this board, which has restarted.
     is_ahead: bool,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Takes in what the cluster state says now.
-    pub(super) fn decide(&mut self, now: Micros, known: &Known<'_>, board: &mut impl Board) {
-        let set = known.replicas;
-        let standing = &mut self.standing;
+    pub(super) fn decide(&mut self, now: Micros, view: &ClusterView<'_>, board: &mut impl Board) {
+        let set = view.replicas;
+        let standing = &mut self.membership;
         standing.timeout = set.rules.timeout();
         // An operator waits for the other copies, also if the guest does not use its volumes.
         standing.is_wanted |= set.forced;
         if standing.is_wanted && standing.since.is_none() {
             standing.since = Some(now);
         }
-        standing.asked.take_if(|it| it.from != set.generation);
-        if standing.lets_in.0 != set.generation {
-            standing.lets_in = (set.generation, BoardSet(0));
+        standing.proposed.take_if(|it| it.from != set.generation);
+        if standing.admitting.0 != set.generation {
+            standing.admitting = (set.generation, BoardSet(0));
         }
         standing.rounds.follow(set);
         if self.is_closed {
             return;
         }
-        self.seat(set.boards.without(self.setup.board));
+        self.assign_peer_slots(set.boards.without(self.setup.board));
         self.note_member_names(set);
-        (0..PEERS).for_each(|at| self.look_at_stream(at, now, known));
-        self.standing.given_up = BoardSet(0);
-        if self.standing.unfit.is_some() || self.marking.is_some() {
+        (0..PEERS).for_each(|at| self.check_stream(at, now, view));
+        self.membership.given_up = BoardSet(0);
+        if self.membership.error.is_some() || self.pending_metadata.is_some() {
             return;
         }
         if set.in_sync.is_empty() {
@@ -223,25 +223,25 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
             return self.find_newest(now, set, board);
         }
-        if self.standing.whole_in == Some((set.generation, set.rules)) {
+        if self.membership.stable_in == Some((set.generation, set.rules)) {
             return;
         }
         match set.on(self.setup.board) {
-            None => self.standing.unfit = Some(Unfit::Older),
+            None => self.membership.error = Some(OwnerError::Older),
             Some(own)
-                if own.name != self.mark.name
-                    && !self.order.fault.is(Mutation::BlankDiskCounts) =>
+                if own.name != self.metadata.name
+                    && !self.queue.fault.is(Mutation::BlankDiskCounts) =>
             {
-                self.standing.unfit = Some(Unfit::Lost);
+                self.membership.error = Some(OwnerError::Lost);
             }
             Some(own)
                 if own.incarnation != self.setup.incarnation
-                    && self.mark.is_stale(set)
-                    && !self.order.fault.is(Mutation::StaleMarkCounts) =>
+                    && self.metadata.is_stale(set)
+                    && !self.queue.fault.is(Mutation::StaleMarkCounts) =>
             {
-                self.standing.unfit = Some(Unfit::Lost);
+                self.membership.error = Some(OwnerError::Lost);
             }
-            Some(own) => self.act_on_set(now, own, known, board),
+            Some(own) => self.act_on_set(now, own, view, board),
         }
     }
 
@@ -250,88 +250,91 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         &mut self,
         now: Micros,
         own: &Replica,
-        known: &Known<'_>,
+        view: &ClusterView<'_>,
         board: &mut impl Board,
     ) {
-        let (set, fault) = (known.replicas, self.order.fault);
-        let (members, lets_in) = (set.members(), self.standing.lets_in.1);
+        let (set, fault) = (view.replicas, self.queue.fault);
+        let (members, admitting) = (set.members(), self.membership.admitting.1);
         let ready = self.ready() - members;
         // Whoever is to be let in counts as a member: from then on it may go on alone.
-        let mark = Mark {
+        let metadata = ReplicaMetadata {
             name: own.name,
             generation: set.generation,
-            members: members | ready | lets_in,
+            members: members | ready | admitting,
         };
-        if mark != self.mark {
-            self.marking = Some((mark, false));
+        if metadata != self.metadata {
+            self.pending_metadata = Some((metadata, false));
             if !fault.is(Mutation::MarkLater) {
                 return;
             }
         }
         let is_own_life = own.incarnation == self.setup.incarnation;
-        let others = self.look_at_members(now, known, (mark, is_own_life), board);
-        if others.is_ahead && self.standing.asked.is_none() {
+        let others = self.check_members(now, view, (metadata, is_own_life), board);
+        if others.is_ahead && self.membership.proposed.is_none() {
             return self.defer(board);
         }
-        let is_marked = !others.are_unmarked || fault.is(Mutation::MembersUnmarked);
-        let ends = self.those(|it| matches!(it, Progress::Ends { .. }));
+        let is_marked = !others.lacks_metadata || fault.is(Mutation::MembersUnmarked);
+        let ends = self.peers_where(|it| matches!(it, Progress::Flushing { .. }));
         let forgets = fault.is(Mutation::LateQuestionForgotten);
         let awaited = match forgets {
-            true => lets_in & self.those(|_| true),
-            false => lets_in,
+            true => admitting & self.peers_where(|_| true),
+            false => admitting,
         };
-        let standing = &mut self.standing;
-        let waits = (members | awaited | ends).without(own.board);
-        standing.waits = match &standing.asked {
-            Some(asked) if fault.is(Mutation::GoesOnUnasked) => {
-                let stay: BoardSet = asked.in_sync.iter().map(|it| it.board).collect();
+        let standing = &mut self.membership;
+        let required = (members | awaited | ends).without(own.board);
+        standing.required = match &standing.proposed {
+            Some(proposed) if fault.is(Mutation::GoesOnUnasked) => {
+                let stay: BoardSet = proposed.in_sync.iter().map(|it| it.board).collect();
                 (stay | ends).without(own.board)
             }
-            _ if is_marked => waits,
-            _ => standing.waits | waits,
+            _ if is_marked => required,
+            _ => standing.required | required,
         };
-        standing.is_short =
+        standing.lacks_copies =
             set.in_sync.len() < set.rules.min_copies.into() && !fault.is(Mutation::TooFewCopies);
-        if others.lack || !is_own_life {
+        if others.any_out_of_sync || !is_own_life {
             // Without a guest that uses them nothing happens to the volumes, and any member is as good.
             if standing.is_wanted && !others.may_answer {
                 standing.is_open |= fault.is(Mutation::OpensUnasked);
-                self.ask(set, &others.in_step);
+                self.propose(set, &others.in_sync);
             }
             return;
         }
         standing.is_open = true;
         let mut sizes = self.sizes.iter().zip(&set.sizes);
         // Other boards learn from the cluster state that the volumes have grown.
-        let have_grown = sizes.any(|(own, known)| mib(*own) > *known);
+        let have_grown = sizes.any(|(own, view)| mib(*own) > *view);
         // Whoever was to be let in, and has lost its stream, is waited for until the generation has changed.
-        if have_grown || !ready.covers(lets_in) && !forgets {
-            self.ask(set, &others.in_step);
+        if have_grown || !ready.covers(admitting) && !forgets {
+            self.propose(set, &others.in_sync);
         } else if !ready.is_empty() && is_marked {
-            self.let_in(set, others.in_step, ready);
-        } else if let Some(to) = self.standing.rounds.next_generation(set)
-            && !others.are_unmarked
+            self.admit(set, others.in_sync, ready);
+        } else if let Some(to) = self.membership.rounds.next_generation(set)
+            && !others.lacks_metadata
         {
-            self.ask(set, &others.in_step);
-            if let Some(asked) = &mut self.standing.asked {
-                asked.to = to;
+            self.propose(set, &others.in_sync);
+            if let Some(proposed) = &mut self.membership.proposed {
+                proposed.to = to;
             }
-        } else if members == set.boards && !others.are_unmarked {
-            self.standing.whole_in = Some((set.generation, set.rules));
+        } else if members == set.boards && !others.lacks_metadata {
+            self.membership.stable_in = Some((set.generation, set.rules));
         }
         for at in 0..PEERS {
-            if self.peers[at].board.is_some_and(|it| !mark.members.has(it)) {
-                self.bring_up_to_date(at, now, (set, have_grown), board);
+            if self.peers[at]
+                .board
+                .is_some_and(|it| !metadata.members.has(it))
+            {
+                self.resync_peer(at, now, (set, have_grown), board);
             }
         }
     }
 
     /// Gives these boards a place each, and no other.
-    fn seat(&mut self, boards: BoardSet) {
-        if core::mem::replace(&mut self.standing.seated, boards) == boards {
+    fn assign_peer_slots(&mut self, boards: BoardSet) {
+        if core::mem::replace(&mut self.membership.assigned, boards) == boards {
             return;
         }
-        self.standing.whole_in = None;
+        self.membership.stable_in = None;
         for at in 0..PEERS {
             if self.peers[at].board.is_some_and(|it| !boards.has(it)) {
                 self.disconnect(at);
@@ -339,7 +342,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
         }
         for board in boards.iter() {
-            if self.place(board).is_none()
+            if self.peer_index(board).is_none()
                 && let Some(peer) = self.peers.iter_mut().find(|it| it.board.is_none())
             {
                 peer.board = Some(board);
@@ -348,85 +351,93 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Looks whether the stream to the peer in that place is of use, and whether one is wanted.
-    fn look_at_stream(&mut self, at: usize, now: Micros, known: &Known<'_>) {
-        let life = self.peers[at].board.and_then(|it| known.life(it));
+    fn check_stream(&mut self, at: usize, now: Micros, view: &ClusterView<'_>) {
+        let incarnation = self.peers[at].board.and_then(|it| view.incarnation_of(it));
         let owes = self.peers[at].stream.as_ref().map(|it| self.awaits(it));
         let Peer {
-            stream, rest_until, ..
+            stream,
+            retry_at: rest_until,
+            ..
         } = &mut self.peers[at];
         if let Some(stream) = stream {
             if owes == Some(false) {
-                stream.stepped = now;
+                stream.progress_at = now;
             }
-            let takes = (stream.word.as_ref()).is_none_or(|it| it.standing == Takes::Ready);
-            let is_there = life == Some(stream.link.to);
-            let is_slow = now.since(stream.stepped) >= self.standing.timeout;
-            let is_over = stream.link.is_worn() || self.standing.given_up.has(stream.board);
-            if !takes || !is_there || is_slow || is_over {
+            let takes = (stream.status.as_ref()).is_none_or(|it| it.standing == Takes::Ready);
+            let is_replicated = incarnation == Some(stream.link.to);
+            let is_slow = now.since(stream.progress_at) >= self.membership.timeout;
+            let is_over = stream.link.is_exhausted() || self.membership.given_up.has(stream.board);
+            if !takes || !is_replicated || is_slow || is_over {
                 // One that has answered, and was sent nothing since, is only asked anew: two have to be heard at the same time.
-                let is_idle = takes && stream.word.is_some() && stream.progress == Progress::None;
-                if is_there && !is_idle {
-                    *rest_until = now.after(REST);
+                let is_idle = takes && stream.status.is_some() && stream.progress == Progress::None;
+                if is_replicated && !is_idle {
+                    *rest_until = now.after(RETRY_INTERVAL);
                 }
                 self.disconnect(at);
             }
         }
         let peer = &mut self.peers[at];
-        peer.connects = life.filter(|_| now >= peer.rest_until);
+        peer.connect_to = incarnation.filter(|_| now >= peer.retry_at);
     }
 
     /// The replicas that were brought up to date and have flushed that. So have all members: none of these has less than such a one.
     fn ready(&self) -> BoardSet {
         let streams = self.streams().filter(|it| {
-            matches!(it.progress, Progress::Ends { flush } if it.flushed.min(self.confirmed) >= flush)
+            matches!(it.progress, Progress::Flushing { flush } if it.flushed.min(self.confirmed) >= flush)
         });
         streams.map(|it| it.board).collect()
     }
 
-    /// Finds out how the other members stand, and has their disks say what `mark` does. None is in step with a board that has restarted.
-    fn look_at_members(
+    /// Finds out how the other members stand, and has their disks say what `metadata` does. None is in step with a board that has restarted.
+    fn check_members(
         &mut self,
         now: Micros,
-        known: &Known<'_>,
-        (mark, is_own_life): (Mark, bool),
+        view: &ClusterView<'_>,
+        (metadata, is_own_life): (ReplicaMetadata, bool),
         board: &mut impl Board,
     ) -> Members {
-        let (set, mut members) = (known.replicas, Members::default());
-        let since = self.standing.since.unwrap_or(now).max(self.standing.began);
+        let (set, mut members) = (view.replicas, Members::default());
+        let since = self
+            .membership
+            .since
+            .unwrap_or(now)
+            .max(self.membership.began);
         // After a restart only another member can tell that this disk has gone back in time, so it gets longer.
         let limit = match is_own_life {
-            true => GREETING,
-            false => GREETING.max(self.standing.timeout),
+            true => HELLO_TIMEOUT,
+            false => HELLO_TIMEOUT.max(self.membership.timeout),
         };
-        let is_late = self.standing.is_open || now.since(since) >= limit;
-        self.standing.may_leave = false;
+        let is_late = self.membership.is_open || now.since(since) >= limit;
+        self.membership.can_fail_over = false;
         for replica in &set.in_sync {
-            let Some(at) = self.place(replica.board) else {
+            let Some(at) = self.peer_index(replica.board) else {
                 continue;
             };
             board.changes().belong_to(at, replica.name);
-            self.standing.may_leave |= known.life(replica.board) == Some(replica.incarnation);
-            let is_in_step = is_own_life && self.is_in_step(at, replica, set, board);
+            self.membership.can_fail_over |=
+                view.incarnation_of(replica.board) == Some(replica.incarnation);
+            let is_in_sync = is_own_life && self.is_in_sync(at, replica, set, board);
             members.is_ahead |= !is_own_life && self.is_behind(at, replica, set);
             let peer = &mut self.peers[at];
-            if let Some(stream) = peer.stream.as_mut().filter(|_| is_in_step) {
+            if let Some(stream) = peer.stream.as_mut().filter(|_| is_in_sync) {
                 let name = replica.name;
-                members.are_unmarked |= !stream.keep_marked(Mark { name, ..mark });
-                members.in_step.extend([*replica]);
+                members.lacks_metadata |=
+                    !stream.ensure_metadata(ReplicaMetadata { name, ..metadata });
+                members.in_sync.extend([*replica]);
             } else {
-                let is_heard = peer.stream.as_ref().is_some_and(|it| it.word.is_some());
+                let is_heard = peer.stream.as_ref().is_some_and(|it| it.status.is_some());
                 // After a restart any member that is there has to show its turn number.
-                let is_there =
-                    (peer.connects).is_some_and(|life| !is_own_life || life == replica.incarnation);
-                members.may_answer |= is_there && !is_heard && !is_late;
-                (members.lack, members.are_unmarked) = (true, true);
+                let is_replicated = (peer.connect_to)
+                    .is_some_and(|incarnation| !is_own_life || incarnation == replica.incarnation);
+                members.may_answer |= is_replicated && !is_heard && !is_late;
+                (members.any_out_of_sync, members.lacks_metadata) = (true, true);
             }
         }
         members
     }
 
     /// Whether the member in that place has the same bytes as this board. When that turns out, everything goes there from then on.
-    fn is_in_step(
+    fn is_in_sync(
         &mut self,
         at: usize,
         replica: &Replica,
@@ -437,45 +448,47 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(stream) = stream.filter(|it| it.link.to == replica.incarnation) else {
             return false;
         };
-        let fault = self.order.fault;
+        let fault = self.queue.fault;
         let is_its = |name| name == replica.name || fault.is(Mutation::BlankDiskCounts);
         match stream.progress {
-            Progress::InStep => return true,
+            Progress::InSync => return true,
             // It was let in just now.
-            Progress::Ends { .. } if replica.name == stream.name => {}
-            Progress::None if stream.had(&self.position, is_its) => {
+            Progress::Flushing { .. } if replica.name == stream.name => {}
+            Progress::None if stream.started_at(&self.position, is_its) => {
                 // A mark that names more boards may be about to give way to one that a former stream has brought.
-                let mark = stream.word.as_ref().map(|it| it.mark);
-                stream.mark = mark
+                let metadata = stream.status.as_ref().map(|it| it.mark);
+                stream.metadata = metadata
                     .filter(|it| it.members == set.members())
-                    .unwrap_or(Mark::NONE);
+                    .unwrap_or(ReplicaMetadata::NONE);
                 // What is under way is there, but for flushes.
-                for Entry { part: item, .. } in self.order.iter_mut() {
-                    match item.part {
-                        Part::Flush { .. } => item.owed.set(replica.board, !item.answered),
-                        _ => item.had.set(replica.board, true),
+                for Entry { part: item, .. } in self.queue.iter_mut() {
+                    match item.kind {
+                        RequestKind::Flush { .. } => {
+                            item.unsent_to.set(replica.board, !item.is_completed)
+                        }
+                        _ => item.acked_by.set(replica.board, true),
                     }
                 }
             }
             _ => return false,
         }
-        stream.progress = Progress::InStep;
+        stream.progress = Progress::InSync;
         board.changes().note_level(replica.board);
         true
     }
 
     /// The highest generation that the cluster state or any disk that has answered knows.
     pub(super) fn newest_generation(&self, set: &Replicas) -> u32 {
-        let words = self.streams().filter_map(|it| it.word.as_ref());
-        let known = words.map(|it| it.mark.generation);
-        known.fold(set.generation.max(self.mark.generation), u32::max)
+        let words = self.streams().filter_map(|it| it.status.as_ref());
+        let view = words.map(|it| it.mark.generation);
+        view.fold(set.generation.max(self.metadata.generation), u32::max)
     }
 
     /// Asks for a set of this board and `others`.
-    pub(super) fn ask(&mut self, set: &Replicas, others: &[Replica]) {
+    pub(super) fn propose(&mut self, set: &Replicas, others: &[Replica]) {
         let newest = self.newest_generation(set);
         let own = [self.own_replica()];
-        self.standing.asked = Some(SetChange {
+        self.membership.proposed = Some(SetChange {
             from: set.generation,
             // With the highest number there is none that the cluster state takes.
             to: newest.saturating_add(1),
@@ -485,19 +498,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Asks for a set that has the replicas of these boards, too.
-    fn let_in(&mut self, set: &Replicas, mut others: Vec<Replica, PEERS>, boards: BoardSet) {
+    fn admit(&mut self, set: &Replicas, mut others: Vec<Replica, PEERS>, boards: BoardSet) {
         let streams = self.streams().filter(|it| boards.has(it.board));
         others.extend(streams.map(|it| Replica {
             board: it.board,
             incarnation: it.link.to,
             name: it.name,
         }));
-        self.standing.lets_in.1 = boards;
-        self.ask(set, &others);
+        self.membership.admitting.1 = boards;
+        self.propose(set, &others);
     }
 
     /// The peer in that place is no member: it is brought up to date, once the cluster state knows that the volumes `have_grown`.
-    fn bring_up_to_date(
+    fn resync_peer(
         &mut self,
         at: usize,
         now: Micros,
@@ -507,34 +520,34 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(stream) = &mut self.peers[at].stream else {
             return;
         };
-        let Some((mark, tail)) = stream.word.as_ref().map(|it| (it.mark, it.tail)) else {
+        let Some((metadata, tail)) = stream.status.as_ref().map(|it| (it.mark, it.tail)) else {
             return;
         };
         match stream.progress {
             Progress::None if have_grown => {}
-            Progress::None if mark.generation > set.generation => {
+            Progress::None if metadata.generation > set.generation => {
                 // It knows more than the cluster state: it is not overwritten.
-                self.peers[at].rest_until = now.after(REST);
+                self.peers[at].retry_at = now.after(RETRY_INTERVAL);
                 self.disconnect(at);
             }
             Progress::None => {
                 let changes = board.changes();
                 let may_be_ahead = changes.may_be_ahead(stream.board)
-                    && !self.order.fault.is(Mutation::TailIgnored);
+                    && !self.queue.fault.is(Mutation::TailIgnored);
                 let has_gone_back = (stream.extension)
-                    .is_some_and(|it| changes.has_gone_back(at, it.turn_number))
-                    && !self.order.fault.is(Mutation::ReturningTurnIgnored);
-                let is_known = changes.knows(at, mark.name) && !has_gone_back;
+                    .is_some_and(|it| changes.has_gone_back(at, it.barrier_number))
+                    && !self.queue.fault.is(Mutation::ReturningBarrierIgnored);
+                let is_known = changes.knows(at, metadata.name) && !has_gone_back;
                 stream.scope = match (is_known, may_be_ahead) {
                     (true, false) => Scope::Changes,
                     (true, true) if tail != Tail::Unknown => Scope::ChangesAndTail,
                     _ => Scope::All,
                 };
-                self.begin_sweep(at, mark.generation);
+                self.begin_resync(at, metadata.generation);
             }
             // It was left out, and has everything all the same.
-            Progress::InStep => self.end_sweep(at),
-            Progress::Sweeps { .. } | Progress::Ends { .. } => {}
+            Progress::InSync => self.end_resync(at),
+            Progress::Resyncing { .. } | Progress::Flushing { .. } => {}
         }
     }
 }

@@ -32,7 +32,7 @@ pub type FirstSector = [u8; SECTOR_BYTES as usize];
 
 /// Why a disk has no place for volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoPlace {
+pub enum PartitionError {
     /// It has partitions, and none for volumes.
     NoPartition,
     /// The partition for volumes ends past the disk, or is too small for any.
@@ -41,7 +41,7 @@ pub enum NoPlace {
     Small,
 }
 
-impl NoPlace {
+impl PartitionError {
     /// The reason, in words about the disk.
     pub const fn text(self) -> &'static str {
         match self {
@@ -52,7 +52,7 @@ impl NoPlace {
     }
 }
 
-impl fmt::Display for NoPlace {
+impl fmt::Display for PartitionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.text())
     }
@@ -69,16 +69,16 @@ pub fn has_partitions(first: &FirstSector) -> bool {
 /// The place for volumes on a disk of `sectors` that begins like this.
 ///
 /// # Errors
-/// [`NoPlace`]
-pub fn find(first: &FirstSector, sectors: u64) -> Result<Extent, NoPlace> {
+/// [`PartitionError`]
+pub fn find(first: &FirstSector, sectors: u64) -> Result<Extent, PartitionError> {
     if !has_partitions(first) {
-        return Extent::new(Sector(0), sectors).ok_or(NoPlace::Small);
+        return Extent::new(Sector(0), sectors).ok_or(PartitionError::Small);
     }
     let entry = entries(first).find(|entry| entry[TYPE] == PARTITION_TYPE);
-    let entry = entry.ok_or(NoPlace::NoPartition)?;
+    let entry = entry.ok_or(PartitionError::NoPartition)?;
     extent(entry, sectors)
         .filter(|it| it.sectors() >= MIN_DISK_SECTORS)
-        .ok_or(NoPlace::Unfit)
+        .ok_or(PartitionError::Unfit)
 }
 
 /// The type of an entry's partition; 0 if there is none.
@@ -140,10 +140,13 @@ mod tests {
             find(&card, 1 << 20),
             Ok(Extent::new(Sector(8192), 8192).unwrap())
         );
-        assert_eq!(find(&record(&[boot]), 1 << 20), Err(NoPlace::NoPartition));
+        assert_eq!(
+            find(&record(&[boot]), 1 << 20),
+            Err(PartitionError::NoPartition)
+        );
         // A GPT's protective record.
         let protective = record(&[(0xee, 1, u32::MAX)]);
-        assert_eq!(find(&protective, 1 << 20), Err(NoPlace::NoPartition));
+        assert_eq!(find(&protective, 1 << 20), Err(PartitionError::NoPartition));
     }
 
     #[test]
@@ -152,7 +155,7 @@ mod tests {
             let card = record(&[(0xda, first, sectors)]);
             assert_eq!(
                 find(&card, 2048 + 8192),
-                Err(NoPlace::Unfit),
+                Err(PartitionError::Unfit),
                 "{first} {sectors}"
             );
         }

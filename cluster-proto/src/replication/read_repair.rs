@@ -5,11 +5,11 @@
 
 use core::task::Poll;
 
-use super::order::{ENTRIES, Run};
-use super::owner::{Item, Owner, Part, Unfit};
+use super::owner::{Owner, OwnerError, Request, RequestKind};
 use super::peer::Progress;
+use super::queue::{ENTRIES, SectorRange};
 use super::record::Record;
-use super::word::{SLICE, Slice};
+use super::status::{SLICE, Slice};
 use super::{BLOCK, Board};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
@@ -20,7 +20,7 @@ const _: () = assert!(BLOCK / SLICE <= u16::BITS as usize);
 
 /// What becomes of a wish to have sectors mended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mend {
+pub enum RepairStart {
     /// It is answered like a write.
     Begun,
     /// Others are mended just now, or another replica is brought up to date.
@@ -55,7 +55,7 @@ enum Verdict {
 
 /// Sectors that are fetched.
 pub(super) struct Fetch {
-    run: Run,
+    run: SectorRange,
     /// None: a [repair](super::repair) fetches them, and decides what becomes of them.
     token: Option<u32>,
     /// Whether they are written unseen.
@@ -74,7 +74,13 @@ pub(super) struct Fetch {
 }
 
 impl Fetch {
-    fn new(run: Run, token: Option<u32>, is_trusted: bool, from: BoardId, number: u64) -> Self {
+    fn new(
+        run: SectorRange,
+        token: Option<u32>,
+        is_trusted: bool,
+        from: BoardId,
+        number: u64,
+    ) -> Self {
         let mut fetch = Self {
             run,
             token,
@@ -92,7 +98,7 @@ impl Fetch {
     }
 
     /// Asks one board for a block, with a question of that number.
-    pub fn for_repair(block: Run, from: BoardId, number: u64) -> Self {
+    pub fn for_repair(block: SectorRange, from: BoardId, number: u64) -> Self {
         Self::new(block, None, false, from, number)
     }
 
@@ -131,7 +137,7 @@ impl Fetch {
     }
 
     /// The record that asks a board for them, if that is due.
-    pub fn question(&mut self, to: BoardId, now: Micros) -> Option<Record> {
+    pub fn next_request(&mut self, to: BoardId, now: Micros) -> Option<Record> {
         if !self.awaits(to) || now < self.ask_at {
             return None;
         }
@@ -141,7 +147,7 @@ impl Fetch {
     }
 
     /// Something has come from a board.
-    pub fn hear(&mut self, from: BoardId, slice: Option<Slice<'_>>) {
+    pub fn on_slice(&mut self, from: BoardId, slice: Option<Slice<'_>>) {
         let Some(slice) = slice.filter(|it| (from, it.number) == (self.from, self.number)) else {
             return;
         };
@@ -163,36 +169,36 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     ///
     /// # Panics
     /// If there are no sectors, or too many.
-    pub fn mend(&mut self, run: Run, token: u32) -> Mend {
+    pub fn repair_sectors(&mut self, run: SectorRange, token: u32) -> RepairStart {
         self.fetch(run, token, true)
     }
 
-    /// As [`mend`](Self::mend), but what has come is written only if it is [approved](Self::approve) before the next turn. Else `token` is answered as a write that has failed.
-    pub fn consult(&mut self, run: Run, token: u32) -> Mend {
+    /// As [`repair_sectors`](Self::repair_sectors), but what has come is written only if it is [approved](Self::approve) before the next turn. Else `token` is answered as a write that has failed.
+    pub fn consult(&mut self, run: SectorRange, token: u32) -> RepairStart {
         self.fetch(run, token, false)
     }
 
-    fn fetch(&mut self, run: Run, token: u32, is_trusted: bool) -> Mend {
+    fn fetch(&mut self, run: SectorRange, token: u32, is_trusted: bool) -> RepairStart {
         assert!((1..=BLOCK).contains(&run.bytes()), "a block at a time");
-        if self.those(|it| it != Progress::None).is_empty() {
-            return Mend::Alone;
+        if self.peers_where(|it| it != Progress::None).is_empty() {
+            return RepairStart::Alone;
         }
-        let from = self.in_step().iter().next();
-        let Some(from) = from.filter(|_| self.fetch.is_none() && self.has_room()) else {
-            return Mend::Later;
+        let from = self.in_sync().iter().next();
+        let Some(from) = from.filter(|_| self.fetch.is_none() && self.can_accept()) else {
+            return RepairStart::Later;
         };
         self.fetches += 1;
         self.fetch = Some(Fetch::new(run, Some(token), is_trusted, from, self.fetches));
-        Mend::Begun
+        RepairStart::Begun
     }
 
     /// If all has come about which a replica was [consulted](Self::consult) by that token, `judge` says what becomes of it. It is told whether no other replica is left to be asked.
     pub fn approve(&mut self, token: u32, judge: impl FnOnce(&[u8], bool) -> Opinion) {
-        let in_step = self.in_step();
+        let in_sync = self.in_sync();
         let has_come =
             |it: &&mut Fetch| (it.token, it.missing, it.verdict) == (Some(token), 0, Verdict::Open);
         if let Some(fetch) = self.fetch.as_mut().filter(has_come) {
-            let is_last = fetch.tried.covers(in_step);
+            let is_last = fetch.tried.covers(in_sync);
             fetch.verdict = match judge(&fetch.bytes[..fetch.run.bytes()], is_last) {
                 Opinion::Right => Verdict::Approved,
                 Opinion::Wrong => Verdict::Useless,
@@ -203,32 +209,33 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// The disk cannot read even what was written anew. Whether the guest goes on at another board for that.
     pub fn give_up_disk(&mut self) -> bool {
-        if self.standing.may_leave {
-            self.standing.unfit = Some(Unfit::DiskFailed);
+        if self.membership.can_fail_over {
+            self.membership.error = Some(OwnerError::DiskFailed);
         }
-        self.standing.may_leave
+        self.membership.can_fail_over
     }
 
     /// What has come whole is a write that the replicas in step have already.
-    pub(super) fn go_on_mending(&mut self, board: &mut impl Board) {
+    pub(super) fn poll_read_repair(&mut self, board: &mut impl Board) {
         let Some(token) = self.fetch.as_ref().and_then(|it| it.token) else {
             return;
         };
-        let in_step = self.in_step();
+        let in_sync = self.in_sync();
         // These may have been compared with what was wrong.
-        let owed = self.those(|it| matches!(it, Progress::Sweeps { .. } | Progress::Ends { .. }));
+        let owed = self
+            .peers_where(|it| matches!(it, Progress::Resyncing { .. } | Progress::Flushing { .. }));
         let Some(fetch) = &mut self.fetch else { return };
         let run = fetch.run;
         match (fetch.verdict, fetch.missing) {
             (Verdict::Approved, 0) => {
-                let mended = true;
-                let item = Item {
-                    part: Part::Write { token, mended },
-                    answered: false,
-                    owed,
-                    had: BoardSet::ALL,
+                let is_repair = true;
+                let item = Request {
+                    kind: RequestKind::Write { token, is_repair },
+                    is_completed: false,
+                    unsent_to: owed,
+                    acked_by: BoardSet::ALL,
                 };
-                if let Some(entry) = self.order.push(run, run.bytes(), item) {
+                if let Some(entry) = self.queue.push(run, run.bytes(), item) {
                     let room = board.memory(entry.at, run.bytes());
                     room.copy_from_slice(&fetch.bytes[..run.bytes()]);
                     board.changes().note(&run);
@@ -237,16 +244,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 return;
             }
             (Verdict::Refused, _) | (Verdict::Open, 0) => {}
-            (Verdict::Approved | Verdict::Open, _) if in_step.has(fetch.from) => return,
+            (Verdict::Approved | Verdict::Open, _) if in_sync.has(fetch.from) => return,
             _ => {
-                if let Some(next) = in_step.iter().find(|it| !fetch.tried.has(*it)) {
+                if let Some(next) = in_sync.iter().find(|it| !fetch.tried.has(*it)) {
                     self.fetches += 1;
                     return fetch.ask(next, self.fetches);
                 }
             }
         }
         // While there is no room for the answer, there are others to be taken first.
-        if self.done.len() + ENTRIES - self.order.room() < self.done.capacity() {
+        if self.done.len() + ENTRIES - self.queue.free_entries() < self.done.capacity() {
             self.fetch
                 .take_if(|_| self.done.push_back((token, false)).is_ok());
         }
@@ -260,7 +267,7 @@ mod tests {
     #[test]
     fn a_refusal_ends_a_fetch_whose_first_slice_has_come() {
         let (from, number) = (BoardId(1), 7);
-        let block = Run {
+        let block = SectorRange {
             volume: 0,
             first: 0,
             sectors: 8,
@@ -271,7 +278,7 @@ mod tests {
             (None, Poll::Ready(false)),
         ] {
             let index = 0;
-            fetch.hear(
+            fetch.on_slice(
                 from,
                 Some(Slice {
                     number,

@@ -1,33 +1,33 @@
 //! The owner's work beside the guest's writes: it brings other replicas up to date, and has all disks flushed now and then, so that little has to be compared the next time.
 
 use super::fault::Mutation;
-use super::link::Thing;
-use super::order::{ENTRIES, OnDisk, Order, Run};
-use super::owner::{Item, Owner, Part, Unfit};
+use super::link::RecordOrigin;
+use super::owner::{Owner, OwnerError, Request, RequestKind};
 use super::peer::{Progress, Scope, Stream};
+use super::queue::{DiskState, ENTRIES, RequestQueue, SectorRange};
 use super::record::Record;
 use super::repair::Inspection;
-use super::word::Tail;
-use super::{BLOCK, Board, COMPARES, Mark, PIECE, RING, SECTOR};
+use super::status::Tail;
+use super::{BLOCK, Board, MAX_COMPARISONS, RING, ReplicaMetadata, SECTOR, SEGMENT};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 
 /// How often a [turn](super::changes) begins while the guest writes.
-const TURN_EVERY: Span = Span::millis(5_000);
+const BARRIER_EVERY: Span = Span::millis(5_000);
 /// How soon another turn follows once the guest has stopped writing. It clears the [write intents](super::intents).
-const CLEARING_TURN_AFTER: Span = Span::millis(1_000);
+const CLEARING_BARRIER_AFTER: Span = Span::millis(1_000);
 /// Pieces at which one step looks for what may differ: some tens of microseconds.
-const LOOKS: usize = 1_024;
+const SCAN_BUDGET: usize = 1_024;
 /// Turns of a stream that follow one another at once: then the other end knows what this disk may lack.
-const FIRST_TURNS: u32 = 2;
+const FIRST_BARRIERS: u32 = 2;
 
 /// A turn that is under way.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Turn {
+pub(super) struct Barrier {
     /// The number of its flush.
     pub flush: u64,
     /// The number that it leaves on the disks.
-    pub turn_number: u32,
+    pub barrier_number: u32,
     /// The boards that take part.
     pub with: BoardSet,
     /// Who had flushed when this board's disk and all members had.
@@ -36,7 +36,7 @@ pub(super) struct Turn {
 
 /// What it took to bring a replica up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Swept {
+pub struct ResyncStats {
     /// Whose.
     pub board: BoardId,
     /// Bytes that were compared.
@@ -47,94 +47,99 @@ pub struct Swept {
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Has everything flushed on all disks that are in step now and then, if something was written.
-    pub(super) fn go_on_turning(&mut self, now: Micros, board: &mut impl Board) {
+    pub(super) fn poll_barrier(&mut self, now: Micros, board: &mut impl Board) {
         // After a write that has failed a flush says nothing of it.
-        if self.standing.unfit.is_some() {
+        if self.membership.error.is_some() {
             return;
         }
-        if self.turning.is_some_and(|turn| !self.end_turn(turn, board)) {
+        if self
+            .barrier
+            .is_some_and(|barrier| !self.end_barrier(barrier, board))
+        {
             return;
         }
-        let since = now.since(self.turned);
-        let is_time = match board.changes().is_still() {
-            false => since >= TURN_EVERY,
+        let since = now.since(self.barrier_started_at);
+        let is_time = match board.changes().is_clean() {
+            false => since >= BARRIER_EVERY,
             true => {
-                since >= CLEARING_TURN_AFTER && board.intents().is_some_and(|it| it.wants_turn())
+                since >= CLEARING_BARRIER_AFTER
+                    && board.intents().is_some_and(|it| it.wants_barrier())
             }
         };
-        let is_first = |it: &Stream<R>| it.progress == Progress::InStep && it.turns < FIRST_TURNS;
+        let is_first =
+            |it: &Stream<R>| it.progress == Progress::InSync && it.barriers < FIRST_BARRIERS;
         // Before the volumes are open, a new turn number would hide that this disk is behind another one.
         let is_due =
-            is_time && self.standing.is_open && !self.is_closed || self.streams().any(is_first);
-        if !is_due || self.order.room() < ENTRIES / 4 {
+            is_time && self.membership.is_open && !self.is_closed || self.streams().any(is_first);
+        if !is_due || self.queue.free_entries() < ENTRIES / 4 {
             return;
         }
         let Some(flush) = self.push_flush(None) else {
             return;
         };
-        let turn_number = board.intents().map_or(0, |intents| {
-            intents.begin_turn();
-            intents.turn_number().saturating_add(1)
+        let barrier_number = board.intents().map_or(0, |intents| {
+            intents.begin_barrier();
+            intents.barrier_number().saturating_add(1)
         });
         let changes = board.changes();
-        self.standing.count_turn(!changes.is_still());
-        changes.begin_turn();
-        let with = self.in_step();
-        self.turned = now;
-        self.turning = Some(Turn {
+        self.membership.count_barrier(!changes.is_clean());
+        changes.begin_barrier();
+        let with = self.in_sync();
+        self.barrier_started_at = now;
+        self.barrier = Some(Barrier {
             flush,
-            turn_number,
+            barrier_number,
             with,
             ended_by: None,
         });
         for (at, peer) in self.peers.iter_mut().enumerate() {
             if let Some(stream) = peer.stream.as_mut().filter(|it| with.has(it.board)) {
-                stream.turns += 1;
-                if self.order.fault.is(Mutation::TurnEndsAtOnce) {
-                    changes.end_turn(at);
+                stream.barriers += 1;
+                if self.queue.fault.is(Mutation::TurnEndsAtOnce) {
+                    changes.end_barrier(at);
                 }
             }
         }
     }
 
     /// Ends the turn if all who take part have flushed it and saved its checksums. Returns whether it has ended.
-    fn end_turn(&mut self, turn: Turn, board: &mut impl Board) -> bool {
-        let Some(flushed) = turn.ended_by else {
+    fn end_barrier(&mut self, barrier: Barrier, board: &mut impl Board) -> bool {
+        let Some(flushed) = barrier.ended_by else {
             return false;
         };
         let is_saved_here = board.intents().is_none_or(|intents| {
-            intents.flushed(turn.turn_number);
-            intents.is_turn_done()
+            intents.flushed(barrier.barrier_number);
+            intents.is_barrier_done()
         });
-        if board.intents().is_some_and(|it| it.has_turn_failed()) {
+        if board.intents().is_some_and(|it| it.has_barrier_failed()) {
             // The same follows as from a flush that has failed.
-            match self.standing.may_leave {
-                true => self.standing.unfit = Some(Unfit::DiskFailed),
-                false => self.standing.given_up = self.those(|_| true),
+            match self.membership.can_fail_over {
+                true => self.membership.error = Some(OwnerError::DiskFailed),
+                false => self.membership.given_up = self.peers_where(|_| true),
             }
-            self.turning = None;
+            self.barrier = None;
             return false;
         }
-        let has_ended = |it: &&Stream<R>| turn.with.has(it.board) && flushed.has(it.board);
-        let is_saved = (self.streams().filter(has_ended)).all(|it| it.has_saved(turn.flush));
+        let has_ended = |it: &&Stream<R>| barrier.with.has(it.board) && flushed.has(it.board);
+        let is_saved = (self.streams().filter(has_ended)).all(|it| it.has_saved(barrier.flush));
         if !is_saved_here || !is_saved {
             return false;
         }
         for (at, peer) in self.peers.iter().enumerate() {
             if let Some(stream) = peer.stream.as_ref().filter(has_ended) {
-                let turn_number = stream.extension.map_or(0, |_| turn.turn_number);
-                board.changes().end_turn(at);
-                board.changes().expect_turn_number(at, turn_number);
+                let barrier_number = stream.extension.map_or(0, |_| barrier.barrier_number);
+                board.changes().end_barrier(at);
+                board.changes().expect_barrier_number(at, barrier_number);
             }
         }
-        self.turning = None;
+        self.barrier = None;
         true
     }
 
     /// The stream to a board has ended. The turn goes on without it.
-    pub(super) fn leave_turn(&mut self, board: BoardId) {
-        if let Some(turn) = &mut self.turning {
-            turn.with.set(board, false);
+    pub(super) fn leave_barrier(&mut self, board: BoardId) {
+        if let Some(barrier) = &mut self.barrier {
+            barrier.with.set(board, false);
         }
     }
 
@@ -144,7 +149,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if let Some(stream) = &mut self.peers[at].stream {
             stream.settle_due = stream.extension.map(|_| is_whole);
             // Turns follow at once, and save the corrected checksums.
-            stream.turns = 0;
+            stream.barriers = 0;
         }
         // The owner's own stale checksums are not in its map of changes.
         if let Some(intents) = board.intents().filter(|_| is_whole) {
@@ -153,53 +158,53 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// The replica of the peer in that place loses its name, and is compared. Its disk has said that `generation`.
-    pub(super) fn begin_sweep(&mut self, at: usize, generation: u32) {
-        let mark = Mark {
+    pub(super) fn begin_resync(&mut self, at: usize, generation: u32) {
+        let metadata = ReplicaMetadata {
             generation,
-            ..Mark::NONE
+            ..ReplicaMetadata::NONE
         };
-        if self.push_mark(at, mark) {
-            self.advance(at, Progress::Sweeps { volume: 0, next: 0 });
+        if self.push_metadata(at, metadata) {
+            self.advance(at, Progress::Resyncing { volume: 0, next: 0 });
         }
     }
 
     /// It has everything. From now on all waits for it, and when it has flushed what it has it may be let in.
-    pub(super) fn end_sweep(&mut self, at: usize) {
+    pub(super) fn end_resync(&mut self, at: usize) {
         let Some(stream) = &self.peers[at].stream else {
             return;
         };
         let board = stream.board;
         // It is no member before the cluster state says so.
-        let mark = Mark {
+        let metadata = ReplicaMetadata {
             name: stream.name,
-            generation: self.mark.generation,
-            members: self.mark.members.without(board),
+            generation: self.metadata.generation,
+            members: self.metadata.members.without(board),
         };
-        self.standing.waits.set(board, true);
+        self.membership.required.set(board, true);
         // A write that waits for a third board may be older than this stream. What this disk has was compared, or comes before the flush.
-        for entry in self.order.iter_mut() {
-            if matches!(entry.part.part, Part::Write { .. }) && entry.is_settled() {
-                entry.part.had.set(board, true);
+        for entry in self.queue.iter_mut() {
+            if matches!(entry.part.kind, RequestKind::Write { .. }) && entry.is_settled() {
+                entry.part.acked_by.set(board, true);
             }
         }
-        if self.order.room() > 2
-            && self.push_mark(at, mark)
+        if self.queue.free_entries() > 2
+            && self.push_metadata(at, metadata)
             && let Some(flush) = self.push_flush(None)
         {
-            self.advance(at, Progress::Ends { flush });
+            self.advance(at, Progress::Flushing { flush });
         } else {
-            self.wants_room = true;
+            self.needs_queue_space = true;
         }
     }
 
     /// Has the disk of the peer in that place say that, behind all that is under way; whether there was room.
-    fn push_mark(&mut self, at: usize, mark: Mark) -> bool {
+    fn push_metadata(&mut self, at: usize, metadata: ReplicaMetadata) -> bool {
         let Some(stream) = &mut self.peers[at].stream else {
             return false;
         };
-        (stream.mark, stream.is_mark_due) = (mark, false);
+        (stream.metadata, stream.is_metadata_due) = (metadata, false);
         let board = stream.board;
-        self.push_for(board, Run::NONE, Part::Mark(mark))
+        self.push_for(board, SectorRange::NONE, RequestKind::Mark(metadata))
     }
 
     pub(super) fn advance(&mut self, at: usize, progress: Progress) {
@@ -209,7 +214,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Has more of the volumes compared with the replica of the peer in that place, while that is due.
-    pub(super) fn go_on_comparing(&mut self, at: usize, board: &mut impl Board) {
+    pub(super) fn poll_comparison(&mut self, at: usize, board: &mut impl Board) {
         // Most turns have nothing to compare, and need not look through the order.
         let stream = self.peers[at].stream.as_ref();
         let Some((stream, mut place)) = stream.and_then(|it| Some((it, self.compared_next(it)?)))
@@ -217,37 +222,37 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         };
         // Repairs are cut short then, so a comparison would pass over blocks.
-        if self.standing.unfit.is_some() {
+        if self.membership.error.is_some() {
             return;
         }
-        let (with, is_sweep) = (stream.board, stream.progress != Progress::InStep);
-        let is_all = !is_sweep || stream.scope == Scope::All;
-        let entries = self.order.iter();
+        let (with, is_resync) = (stream.board, stream.progress != Progress::InSync);
+        let is_all = !is_resync || stream.scope == Scope::All;
+        let entries = self.queue.iter();
         let mut in_flight = entries.filter(|it| it.part.compares_with(with)).count();
         // Others wait while this looks for what may differ.
-        for _ in 0..LOOKS {
+        for _ in 0..SCAN_BUDGET {
             let (volume, first) = place;
             let Some(&sectors) = self.sizes.get(usize::from(volume)) else {
-                match (in_flight, is_sweep) {
+                match (in_flight, is_resync) {
                     (0, true) if self.compare_tail(at) => {
                         self.settle(at, is_all, board);
-                        self.end_sweep(at);
+                        self.end_resync(at);
                     }
                     (0, false) => {
                         self.settle(at, is_all, board);
-                        self.end_comparing(with);
+                        self.finish_comparison(with);
                     }
                     _ => {}
                 }
                 return;
             };
-            let run = Run {
+            let run = SectorRange {
                 volume,
                 first,
-                sectors: (sectors - first).min((PIECE / SECTOR) as u64) as u32,
+                sectors: (sectors - first).min((SEGMENT / SECTOR) as u64) as u32,
             };
             if is_all || board.changes().may_differ(at, &run) {
-                if in_flight == COMPARES || !self.push_compare(at, run) {
+                if in_flight == MAX_COMPARISONS || !self.push_compare(at, run) {
                     return;
                 }
                 in_flight += 1;
@@ -259,7 +264,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             };
             self.compare_from(at, place);
         }
-        self.looks_on = true;
+        self.poll_again = true;
     }
 
     /// All was compared that this board knows of. What is left of the replica's tail comes next. Returns true if
@@ -268,23 +273,23 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(stream) = &self.peers[at].stream else {
             return false;
         };
-        match stream.word.as_ref().map(|it| it.tail) {
+        match stream.status.as_ref().map(|it| it.tail) {
             _ if stream.scope != Scope::ChangesAndTail => return true,
             Some(Tail::Empty) => return true,
             Some(Tail::Next(run)) if run.is_within(&self.sizes) => self.push_tail(at, run),
-            _ => self.standing.given_up.set(stream.board, true),
+            _ => self.membership.given_up.set(stream.board, true),
         }
         false
     }
 
     /// Has the sectors of a write in the tail compared. Only whole blocks can be verified, so those around them are.
-    fn push_tail(&mut self, at: usize, run: Run) {
+    fn push_tail(&mut self, at: usize, run: SectorRange) {
         let blocks = run.widened(&self.sizes);
-        let first = Run {
-            sectors: blocks.sectors.min((PIECE / SECTOR) as u32),
+        let first = SectorRange {
+            sectors: blocks.sectors.min((SEGMENT / SECTOR) as u32),
             ..blocks
         };
-        let rest = Run {
+        let rest = SectorRange {
             first: first.first + u64::from(first.sectors),
             sectors: blocks.sectors - first.sectors,
             ..blocks
@@ -295,44 +300,49 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if is_pushed
             && blocks != run
             && self.push_compare(at, run)
-            && let Some(entry) = self.order.iter_mut().last()
-            && let Part::Compare { own, told, .. } = &mut entry.part.part
+            && let Some(entry) = self.queue.iter_mut().last()
+            && let RequestKind::Compare {
+                own,
+                lost_reported: told,
+                ..
+            } = &mut entry.part.kind
         {
             (own.is_done, own.lost, *told) = (true, u16::MAX, u16::MAX);
-            entry.disk = OnDisk::Done;
+            entry.disk = DiskState::Done;
         }
     }
 
     /// Has sectors compared with the replica of the peer in that place; whether there was room.
-    fn push_compare(&mut self, at: usize, run: Run) -> bool {
-        let has_room = self.order.room() > COMPARES && self.order.used() < RING / 4 * 3;
+    fn push_compare(&mut self, at: usize, run: SectorRange) -> bool {
+        let has_room =
+            self.queue.free_entries() > MAX_COMPARISONS && self.queue.used() < RING / 4 * 3;
         let Some(with) = self.peers[at].board.filter(|_| has_room) else {
             return false;
         };
-        let part = Part::Compare {
+        let part = RequestKind::Compare {
             with,
             differing: None,
-            over: false,
+            is_finished: false,
             own: Inspection::default(),
-            told: 0,
+            lost_reported: 0,
         };
-        self.inspects = true;
+        self.needs_inspection = true;
         let is_pushed = self.push_for(with, run, part);
         let stream = self.peers[at].stream.as_mut();
-        if let Some(stream) = stream.filter(|it| is_pushed && it.progress != Progress::InStep) {
-            stream.swept.0 += run.bytes() as u64;
+        if let Some(stream) = stream.filter(|it| is_pushed && it.progress != Progress::InSync) {
+            stream.resync_bytes.0 += run.bytes() as u64;
         }
         is_pushed
     }
 
     /// How far the replica that is furthest behind is brought up to date, in thousandths, and how long the rest takes at that pace; none if nothing is under way for that.
     #[must_use]
-    pub fn brought(&self, now: Micros) -> Option<(u16, Span)> {
+    pub fn resync_progress(&self, now: Micros) -> Option<(u16, Span)> {
         let all = self.streams().filter_map(|stream| {
             let done = match stream.progress {
-                Progress::None | Progress::InStep => return None,
-                Progress::Ends { .. } => 1000,
-                Progress::Sweeps { volume, next } => self.part(volume, next),
+                Progress::None | Progress::InSync => return None,
+                Progress::Flushing { .. } => 1000,
+                Progress::Resyncing { volume, next } => self.permille_before(volume, next),
             };
             let (took, part) = (now.since(stream.began).0, u64::from(done));
             Some((done, Span(took * (1000 - part) / part.max(1))))
@@ -341,11 +351,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// Once, when a replica has been brought up to date.
-    pub fn take_swept(&mut self) -> Option<Swept> {
+    pub fn take_resync_stats(&mut self) -> Option<ResyncStats> {
         let mut streams = self.peers.iter_mut().filter_map(|it| it.stream.as_mut());
-        let stream = streams.find(|it| it.progress == Progress::InStep && it.swept.0 > 0)?;
-        let (compared, sent) = core::mem::take(&mut stream.swept);
-        Some(Swept {
+        let stream = streams.find(|it| it.progress == Progress::InSync && it.resync_bytes.0 > 0)?;
+        let (compared, sent) = core::mem::take(&mut stream.resync_bytes);
+        Some(ResyncStats {
             board: stream.board,
             compared,
             sent,
@@ -354,14 +364,17 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 }
 
 /// The next blocks that were found to differ on a board, as a record that writes them, and where their bytes are.
-pub(super) fn next_repair(order: &mut Order<Item>, on: BoardId) -> Option<(Record, usize, Thing)> {
-    for entry in order.iter_mut() {
-        let Part::Compare {
+pub(super) fn next_repair(
+    queue: &mut RequestQueue<Request>,
+    on: BoardId,
+) -> Option<(Record, usize, RecordOrigin)> {
+    for entry in queue.iter_mut() {
+        let RequestKind::Compare {
             with,
             differing: Some(blocks),
-            over: false,
+            is_finished: false,
             ..
-        } = &mut entry.part.part
+        } = &mut entry.part.kind
         else {
             continue;
         };
@@ -377,15 +390,15 @@ pub(super) fn next_repair(order: &mut Order<Item>, on: BoardId) -> Option<(Recor
         let (start, end) = (first as usize * BLOCK, (first + count) as usize * BLOCK);
         let end = end.min(entry.run.bytes());
         let record = Record::Write {
-            run: Run {
+            run: SectorRange {
                 volume: entry.run.volume,
                 first: entry.run.first + (start / SECTOR) as u64,
                 sectors: (end.saturating_sub(start) / SECTOR) as u32,
             },
             position: None,
         };
-        let thing = Thing::Repair(entry.number, *blocks == 0);
-        return Some((record, entry.at + start, thing));
+        let origin = RecordOrigin::Repair(entry.number, *blocks == 0);
+        return Some((record, entry.at + start, origin));
     }
     None
 }

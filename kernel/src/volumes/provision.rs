@@ -2,14 +2,14 @@
 
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::replication::Mark;
+use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{ReplicaObstacle, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use el2_hyp::volume::table::UNIT_SECTORS;
 
-use super::MAKER;
+use super::RUNNER;
 use crate::agent::BoardClusterState;
 use crate::disk::{BoardDisk, Holder, disk};
 use crate::random;
@@ -25,7 +25,10 @@ pub fn readiness(state: &BoardClusterState, guest: GuestId) -> Readiness {
         let Some(name) = Label::new(&volume.name).filter(|name| disk.find(name).is_ok()) else {
             return Readiness::Missing;
         };
-        let mark = disk.marks().find(&name).and_then(|says| Mark::read(says));
+        let mark = disk
+            .metadata()
+            .find(&name)
+            .and_then(|payload| ReplicaMetadata::read(payload));
         is_unused &= volume.kind == VolumeKind::Replicated
             && mark.is_none_or(|mark| (mark.name, mark.generation) == (0, 0));
     }
@@ -42,7 +45,7 @@ pub fn readiness(state: &BoardClusterState, guest: GuestId) -> Readiness {
 pub fn provide(
     state: &BoardClusterState,
     (board, guest): (BoardId, GuestId),
-    wish: Provision,
+    provision: Provision,
 ) -> Result<(), ReplicaObstacle> {
     let disk = disk().filter(|it| !it.is_read_only());
     let (disk, mut table) = disk
@@ -65,7 +68,7 @@ pub fn provide(
         let sectors = u64::from(mib) * UNIT_SECTORS;
         let (task, fits) = match table.find(&name) {
             None => (VolumeTask::Make, table.create(name, sectors, false).is_ok()),
-            Some(it) if it.is_read_only() || !may_use(disk, &name, wish) => {
+            Some(it) if it.is_read_only() || !may_use(disk, &name, provision) => {
                 return Err(ReplicaObstacle::NameTaken);
             }
             Some(it) if it.extent().sectors() >= sectors => continue,
@@ -76,8 +79,8 @@ pub fn provide(
         }
         first = first.or(Some((task, &volume.name, mib)));
     }
-    let is_idle = MAKER.lock().job.is_none();
-    if let Some((task, name, mib)) = first.filter(|_| is_idle && wish == Provision::Make) {
+    let is_idle = RUNNER.lock().job.is_none();
+    if let Some((task, name, mib)) = first.filter(|_| is_idle && provision == Provision::Make) {
         super::change(&VolumeRequest {
             id: u64::from_le_bytes(random::draw()),
             task,
@@ -90,10 +93,13 @@ pub fn provide(
 }
 
 /// Whether a volume that is there, and no other guest's, may be overwritten. Making a volume or importing into it clears its mark.
-fn may_use(disk: &BoardDisk, name: &Label, wish: Provision) -> bool {
+fn may_use(disk: &BoardDisk, name: &Label, provision: Provision) -> bool {
     let holder = disk.holders().of(name);
-    let mark = disk.marks().find(name).and_then(|says| Mark::read(says));
-    match wish {
+    let mark = disk
+        .metadata()
+        .find(name)
+        .and_then(|payload| ReplicaMetadata::read(payload));
+    match provision {
         Provision::Make => !matches!(holder, Some(Holder::Guest(_))),
         Provision::Offer => false,
         Provision::OfferAgain => holder.is_none() && mark.is_some_and(|it| it.generation != 0),

@@ -20,40 +20,40 @@ pub const START: [Sector; 2] = [Sector(1008), Sector(2032)];
 /// Sectors of a place, and marks of a disk, at most.
 pub const SECTORS: usize = 16;
 /// Bytes of a place.
-pub const PLACE_BYTES: usize = SECTORS * SECTOR_BYTES as usize;
+pub const REGION_BYTES: usize = SECTORS * SECTOR_BYTES as usize;
 /// Bytes that a mark says.
-pub const WORDS: usize = 32;
+pub const PAYLOAD_BYTES: usize = 32;
 
 const MAGIC: [u8; 8] = *b"HEARTHRM";
 const VERSION: u32 = 1;
 const CRC: core::ops::Range<usize> = 12..16;
 const NAME: usize = 24;
-const SAYS: usize = NAME + 64;
+const PAYLOAD: usize = NAME + 64;
 
 /// A sector's bytes.
 pub type Bytes = [u8; SECTOR_BYTES as usize];
 
 /// A mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Mark {
+struct Entry {
     sequence: u64,
     name: Label,
-    says: [u8; WORDS],
+    payload: [u8; PAYLOAD_BYTES],
 }
 
-impl Mark {
+impl Entry {
     fn read(sector: &[u8]) -> Option<Self> {
         let sector: &Bytes = sector.try_into().ok()?;
         let number = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|byte| sector[at + byte]));
         if !sector.starts_with(&MAGIC) || number(8) != VERSION || number(CRC.start) != sum(sector) {
             return None;
         }
-        let name = sector[NAME..SAYS].split(|byte| *byte == 0).next()?;
+        let name = sector[NAME..PAYLOAD].split(|byte| *byte == 0).next()?;
         let (low, high) = (number(16), number(20));
         Some(Self {
             sequence: u64::from(low) | u64::from(high) << 32,
             name: Label::new(core::str::from_utf8(name).ok()?)?,
-            says: sector[SAYS..SAYS + WORDS].try_into().ok()?,
+            payload: sector[PAYLOAD..PAYLOAD + PAYLOAD_BYTES].try_into().ok()?,
         })
     }
 
@@ -64,7 +64,7 @@ impl Mark {
         sector[16..24].copy_from_slice(&self.sequence.to_le_bytes());
         let name = self.name.as_str().as_bytes();
         sector[NAME..NAME + name.len()].copy_from_slice(name);
-        sector[SAYS..SAYS + WORDS].copy_from_slice(&self.says);
+        sector[PAYLOAD..PAYLOAD + PAYLOAD_BYTES].copy_from_slice(&self.payload);
         let sum = sum(&sector);
         sector[CRC].copy_from_slice(&sum.to_le_bytes());
         sector
@@ -79,45 +79,47 @@ fn sum(sector: &Bytes) -> u32 {
 
 /// The marks of a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Marks([Option<Mark>; SECTORS]);
+pub struct MetadataTable([Option<Entry>; SECTORS]);
 
-impl Marks {
+impl MetadataTable {
     /// None.
     pub const NONE: Self = Self([const { None }; SECTORS]);
 
     /// The marks of a disk that has these bytes in its two places. What is damaged is none.
-    pub fn read(places: [&[u8; PLACE_BYTES]; 2]) -> Self {
+    pub fn read(places: [&[u8; REGION_BYTES]; 2]) -> Self {
         Self(core::array::from_fn(|at| {
             let at = at * SECTOR_BYTES as usize;
             let read =
-                |place: &[u8; PLACE_BYTES]| Mark::read(&place[at..at + SECTOR_BYTES as usize]);
+                |place: &[u8; REGION_BYTES]| Entry::read(&place[at..at + SECTOR_BYTES as usize]);
             let both = places.map(read).into_iter().flatten();
             both.max_by_key(|mark| mark.sequence)
         }))
     }
 
     /// What the mark of a volume says, if it has one.
-    pub fn find(&self, name: &Label) -> Option<&[u8; WORDS]> {
+    pub fn find(&self, name: &Label) -> Option<&[u8; PAYLOAD_BYTES]> {
         let mut marks = self.0.iter().flatten();
-        marks.find(|mark| mark.name == *name).map(|mark| &mark.says)
+        marks
+            .find(|mark| mark.name == *name)
+            .map(|mark| &mark.payload)
     }
 
     /// Gives a volume another mark: the sector that is to be written for that. None if the disk has as many marks as it can, all of volumes that it `has`.
     pub fn write(
         &mut self,
         name: &Label,
-        says: &[u8; WORDS],
+        payload: &[u8; PAYLOAD_BYTES],
         has: impl Fn(&Label) -> bool,
     ) -> Option<(Sector, Bytes)> {
-        let is_its = |mark: &Option<Mark>| mark.as_ref().is_some_and(|mark| mark.name == *name);
+        let is_its = |mark: &Option<Entry>| mark.as_ref().is_some_and(|mark| mark.name == *name);
         let own = self.0.iter().position(is_its);
-        let is_free = |mark: &Option<Mark>| mark.as_ref().is_none_or(|mark| !has(&mark.name));
+        let is_free = |mark: &Option<Entry>| mark.as_ref().is_none_or(|mark| !has(&mark.name));
         let at = own.or_else(|| self.0.iter().position(is_free))?;
         let sequence = self.0[at].as_ref().map_or(0, |mark| mark.sequence) + 1;
-        let mark = Mark {
+        let mark = Entry {
             sequence,
             name: name.clone(),
-            says: *says,
+            payload: *payload,
         };
         let place = START[(sequence % 2) as usize];
         let bytes = mark.to_bytes();
@@ -138,7 +140,7 @@ mod tests {
     use super::*;
 
     /// A disk's places, as they are written.
-    struct Disk([[u8; PLACE_BYTES]; 2]);
+    struct Disk([[u8; REGION_BYTES]; 2]);
 
     impl Disk {
         fn write(&mut self, (sector, bytes): (Sector, Bytes)) {
@@ -147,8 +149,8 @@ mod tests {
             self.0[place][at..at + bytes.len()].copy_from_slice(&bytes);
         }
 
-        fn read(&self) -> Marks {
-            Marks::read([&self.0[0], &self.0[1]])
+        fn read(&self) -> MetadataTable {
+            MetadataTable::read([&self.0[0], &self.0[1]])
         }
     }
 
@@ -158,27 +160,29 @@ mod tests {
 
     #[test]
     fn what_was_written_is_found_and_a_torn_change_leaves_the_one_before() {
-        let mut disk = Disk([[0; PLACE_BYTES]; 2]);
-        assert_eq!(disk.read(), Marks::NONE);
-        let mut marks = Marks::NONE;
-        for says in 1..=5 {
+        let mut disk = Disk([[0; REGION_BYTES]; 2]);
+        assert_eq!(disk.read(), MetadataTable::NONE);
+        let mut marks = MetadataTable::NONE;
+        for payload in 1..=5 {
             disk.write(
                 marks
-                    .write(&name("data"), &[says; WORDS], |_| true)
+                    .write(&name("data"), &[payload; PAYLOAD_BYTES], |_| true)
                     .unwrap(),
             );
             disk.write(
                 marks
-                    .write(&name("log"), &[says + 100; WORDS], |_| true)
+                    .write(&name("log"), &[payload + 100; PAYLOAD_BYTES], |_| true)
                     .unwrap(),
             );
             assert_eq!(disk.read(), marks);
         }
-        let (sector, mut torn) = marks.write(&name("data"), &[6; WORDS], |_| true).unwrap();
+        let (sector, mut torn) = marks
+            .write(&name("data"), &[6; PAYLOAD_BYTES], |_| true)
+            .unwrap();
         torn[300] ^= 1;
         disk.write((sector, torn));
-        assert_eq!(disk.read().find(&name("data")), Some(&[5; WORDS]));
-        assert_eq!(disk.read().find(&name("log")), Some(&[105; WORDS]));
+        assert_eq!(disk.read().find(&name("data")), Some(&[5; PAYLOAD_BYTES]));
+        assert_eq!(disk.read().find(&name("log")), Some(&[105; PAYLOAD_BYTES]));
         let cleared = marks.places(&name("log")).unwrap();
         cleared
             .into_iter()
@@ -188,18 +192,29 @@ mod tests {
 
     #[test]
     fn a_disk_has_so_many_marks() {
-        let mut marks = Marks::NONE;
-        let mut disk = Disk([[0; PLACE_BYTES]; 2]);
+        let mut marks = MetadataTable::NONE;
+        let mut disk = Disk([[0; REGION_BYTES]; 2]);
         for at in 0..SECTORS {
-            let made = marks.write(&name(&format!("v{at}")), &[0; WORDS], |_| true);
+            let made = marks.write(&name(&format!("v{at}")), &[0; PAYLOAD_BYTES], |_| true);
             disk.write(made.unwrap());
         }
-        assert_eq!(marks.write(&name("more"), &[0; WORDS], |_| true), None);
-        assert!(marks.write(&name("v3"), &[1; WORDS], |_| true).is_some());
+        assert_eq!(
+            marks.write(&name("more"), &[0; PAYLOAD_BYTES], |_| true),
+            None
+        );
+        assert!(
+            marks
+                .write(&name("v3"), &[1; PAYLOAD_BYTES], |_| true)
+                .is_some()
+        );
         // That of a volume that is gone makes room.
         let is_there = |it: &Label| *it != name("v5");
-        disk.write(marks.write(&name("more"), &[7; WORDS], is_there).unwrap());
-        assert_eq!(disk.read().find(&name("more")), Some(&[7; WORDS]));
+        disk.write(
+            marks
+                .write(&name("more"), &[7; PAYLOAD_BYTES], is_there)
+                .unwrap(),
+        );
+        assert_eq!(disk.read().find(&name("more")), Some(&[7; PAYLOAD_BYTES]));
         assert_eq!(disk.read().find(&name("v5")), None);
     }
 }

@@ -7,7 +7,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use alloc::vec::Vec;
 use cluster_proto::ids::MigrationId;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
-use el2_hyp::device::virtio::block::disk::MAX_PIECES;
+use el2_hyp::device::virtio::block::disk::MAX_DMA_SEGMENTS;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::snapshot::Snapshot;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
@@ -16,16 +16,16 @@ use platform::disk::{NotTaken, Segment, Tag};
 use crate::disk::BoardDisk;
 
 /// A guest's write that waits.
-struct Held {
+struct HeldWrite {
     tag: Tag,
     first: Sector,
-    data: heapless::Vec<Segment, MAX_PIECES>,
+    data: heapless::Vec<Segment, MAX_DMA_SEGMENTS>,
 }
 
-struct Moment {
+struct ActiveSnapshot {
     /// One for each volume; none when all is copied, or given up.
     snapshots: Vec<Snapshot>,
-    held: Vec<Held>,
+    held: Vec<HeldWrite>,
     /// It is that at which a guest is saved under this name, and has not come yet.
     awaited: Option<MigrationId>,
 }
@@ -40,67 +40,67 @@ fn bytes(data: &[Segment]) -> u64 {
     data.iter().map(|it| u64::from(it.bytes)).sum()
 }
 
-static MOMENT: Mutex<Option<Moment>> = Mutex::new(None);
+static ACTIVE: Mutex<Option<ActiveSnapshot>> = Mutex::new(None);
 /// Whether there is one. Most writes look no further.
-static IS_KEPT: AtomicBool = AtomicBool::new(false);
+static IS_ACTIVE: AtomicBool = AtomicBool::new(false);
 
 /// Keeps what these volumes hold now, or when a guest is saved under the name `awaited`, until it is [copied](read), so many sectors at once; none while that is done for others, or without memory.
-pub fn keep(sources: &[Extent], piece: u64, awaited: Option<MigrationId>) -> Option<()> {
-    let mut moment = MOMENT.lock();
-    if moment.is_some() {
+pub fn prepare(sources: &[Extent], piece: u64, awaited: Option<MigrationId>) -> Option<()> {
+    let mut active = ACTIVE.lock();
+    if active.is_some() {
         return None;
     }
     let mut held = Vec::new();
     held.try_reserve_exact(sources.len() * IN_FLIGHT).ok()?;
     let snapshots = sources.iter().map(|it| Snapshot::new(*it, piece));
-    *moment = Some(Moment {
+    *active = Some(ActiveSnapshot {
         snapshots: snapshots.collect::<Option<_>>()?,
         held,
         awaited,
     });
-    IS_KEPT.store(awaited.is_none(), Ordering::SeqCst);
+    IS_ACTIVE.store(awaited.is_none(), Ordering::SeqCst);
     Some(())
 }
 
 /// Whether volumes are to be kept when a guest is saved under that name.
 pub fn awaits(id: MigrationId) -> bool {
-    let moment = MOMENT.lock();
-    moment.as_ref().is_some_and(|it| it.awaited == Some(id))
+    let active = ACTIVE.lock();
+    active.as_ref().is_some_and(|it| it.awaited == Some(id))
 }
 
 /// A guest that is saved under that name is still, and its disks have nothing under way.
 pub fn begin(id: MigrationId) {
-    if let Some(moment) = &mut *MOMENT.lock()
-        && moment.awaited.take_if(|it| *it == id).is_some()
+    if let Some(active) = &mut *ACTIVE.lock()
+        && active.awaited.take_if(|it| *it == id).is_some()
     {
-        IS_KEPT.store(true, Ordering::SeqCst);
+        IS_ACTIVE.store(true, Ordering::SeqCst);
     }
 }
 
 /// Whether these bytes can be written from a sector on. Else they can be soon.
 #[inline]
 pub fn allows(first: Sector, bytes: u64) -> bool {
-    !IS_KEPT.load(Ordering::Relaxed) || allows_now(first, bytes)
+    !IS_ACTIVE.load(Ordering::Relaxed) || allows_now(first, bytes)
 }
 
 #[cold]
 fn allows_now(first: Sector, bytes: u64) -> bool {
-    let mut moment = MOMENT.lock();
-    (moment.as_mut()).is_none_or(|it| may_write(&mut it.snapshots, first, bytes))
+    let mut active = ACTIVE.lock();
+    (active.as_mut()).is_none_or(|it| may_write(&mut it.snapshots, first, bytes))
 }
 
 /// Takes a guest's write that has to wait; false if it need not.
 #[inline]
 pub fn hold(tag: Tag, first: Sector, data: &[Segment]) -> bool {
-    IS_KEPT.load(Ordering::Relaxed) && hold_now(tag, first, data)
+    IS_ACTIVE.load(Ordering::Relaxed) && hold_now(tag, first, data)
 }
 
 #[cold]
 fn hold_now(tag: Tag, first: Sector, data: &[Segment]) -> bool {
-    let mut moment = MOMENT.lock();
-    let Some(Moment {
+    let mut active = ACTIVE.lock();
+    let Some(ActiveSnapshot {
         snapshots, held, ..
-    }) = &mut *moment
+    }) = &mut *active
     else {
         return false;
     };
@@ -112,54 +112,54 @@ fn hold_now(tag: Tag, first: Sector, data: &[Segment]) -> bool {
         "each volume has one writer, which has no more requests under way"
     );
     let data = data.iter().copied().collect();
-    held.push(Held { tag, first, data });
+    held.push(HeldWrite { tag, first, data });
     true
 }
 
 /// Whether writes may have to wait, or do.
-pub fn is_kept() -> bool {
-    IS_KEPT.load(Ordering::Relaxed)
+pub fn is_active() -> bool {
+    IS_ACTIVE.load(Ordering::Relaxed)
 }
 
 /// What to copy next: that for which somebody waits comes first. None when all is copied.
 pub fn next() -> Option<Extent> {
-    let mut moment = MOMENT.lock();
-    let snapshots = &mut moment.as_mut()?.snapshots;
+    let mut active = ACTIVE.lock();
+    let snapshots = &mut active.as_mut()?.snapshots;
     let wanted = snapshots.iter_mut().find(|it| it.is_wanted());
     let wanted = wanted.and_then(Snapshot::next_part);
     wanted.or_else(|| snapshots.iter_mut().find_map(Snapshot::next_part))
 }
 
 /// That was read, so it may change. How many sectors were in all.
-pub fn read(part: Extent, disk: &BoardDisk) -> u64 {
-    let mut moment = MOMENT.lock();
+pub fn mark_copied(part: Extent, disk: &BoardDisk) -> u64 {
+    let mut active = ACTIVE.lock();
     let mut done = 0;
-    for snapshot in moment.iter_mut().flat_map(|it| &mut it.snapshots) {
+    for snapshot in active.iter_mut().flat_map(|it| &mut it.snapshots) {
         snapshot.read(part);
         done += snapshot.done();
     }
-    release(&mut moment, disk);
+    release(&mut active, disk);
     done
 }
 
 /// Nothing is copied any more.
 pub fn end() {
-    let mut place = MOMENT.lock();
+    let mut place = ACTIVE.lock();
     place.take_if(|it| it.awaited.is_some());
-    if let Some(moment) = &mut *place {
-        moment.snapshots.clear();
+    if let Some(active) = &mut *place {
+        active.snapshots.clear();
     }
 }
 
 /// Has the disk take what need not wait any more, as far as it has room. If it is broken, devices are told of that, and not of each request.
 pub fn poll(disk: &BoardDisk) {
-    if IS_KEPT.load(Ordering::Relaxed) {
-        release(&mut MOMENT.lock(), disk);
+    if IS_ACTIVE.load(Ordering::Relaxed) {
+        release(&mut ACTIVE.lock(), disk);
     }
 }
 
-fn release(place: &mut Option<Moment>, disk: &BoardDisk) {
-    let Some(Moment {
+fn release(place: &mut Option<ActiveSnapshot>, disk: &BoardDisk) {
+    let Some(ActiveSnapshot {
         snapshots, held, ..
     }) = place
     else {
@@ -171,6 +171,6 @@ fn release(place: &mut Option<Moment>, disk: &BoardDisk) {
     });
     if snapshots.is_empty() && held.is_empty() {
         *place = None;
-        IS_KEPT.store(false, Ordering::SeqCst);
+        IS_ACTIVE.store(false, Ordering::SeqCst);
     }
 }

@@ -5,7 +5,7 @@
 use heapless::Deque;
 
 use super::fault::{Fault, Mutation};
-use super::{BLOCK, Board, Operation, PIECE, RING, SECTOR, Tag};
+use super::{BLOCK, Board, Operation, RING, SECTOR, SEGMENT, Tag};
 use crate::manifest::MAX_DISKS;
 
 /// Entries at once, at most.
@@ -16,7 +16,7 @@ const BLOCK_SECTORS: u32 = (BLOCK / SECTOR) as u32;
 
 /// Sectors of one of a guest's volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct SectorRange {
     /// Which of its replicated volumes, in their order.
     pub volume: u8,
     /// The first sector.
@@ -25,7 +25,7 @@ pub struct Run {
     pub sectors: u32,
 }
 
-impl Run {
+impl SectorRange {
     /// None of any volume.
     pub const NONE: Self = Self {
         volume: 0,
@@ -47,9 +47,9 @@ impl Run {
         size.is_some_and(|sectors| end <= *sectors)
     }
 
-    /// Whether a record may be of it: it has sectors, at most a [`PIECE`], of a volume that a guest can have.
-    pub(super) fn is_piece(&self) -> bool {
-        (1..=PIECE / SECTOR).contains(&(self.sectors as usize))
+    /// Whether a record may be of it: it has sectors, at most a [`SEGMENT`], of a volume that a guest can have.
+    pub(super) fn is_segment(&self) -> bool {
+        (1..=SEGMENT / SECTOR).contains(&(self.sectors as usize))
             && usize::from(self.volume) < MAX_DISKS
             && self.first.checked_add(self.sectors.into()).is_some()
     }
@@ -60,7 +60,7 @@ impl Run {
         self.first.is_multiple_of(BLOCK_SECTORS.into())
     }
 
-    /// One bit for each block of a run of at most a [`PIECE`].
+    /// One bit for each block of a run of at most a [`SEGMENT`].
     pub(super) fn all_blocks(&self) -> u16 {
         ((1_u32 << self.sectors.div_ceil(BLOCK_SECTORS)) - 1) as u16
     }
@@ -98,7 +98,7 @@ impl Run {
 
 /// How far the board's disk is with an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnDisk {
+pub enum DiskState {
     /// It is not to have it yet, or has no room.
     Waits,
     /// It has it.
@@ -115,11 +115,11 @@ pub struct Entry<T> {
     /// Its number: one more than that of the entry before.
     pub number: u64,
     /// What it is about.
-    pub run: Run,
+    pub run: SectorRange,
     /// Where its bytes are in the ring.
     pub at: usize,
     /// How far the disk is.
-    pub disk: OnDisk,
+    pub disk: DiskState,
     /// What else is to be known of it.
     pub part: T,
     bytes: usize,
@@ -131,7 +131,7 @@ impl<T> Entry<T> {
     /// Whether the disk has ended with it.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        matches!(self.disk, OnDisk::Done | OnDisk::Failed)
+        matches!(self.disk, DiskState::Done | DiskState::Failed)
     }
 
     /// What the disk calls it: no two at once have the same.
@@ -142,7 +142,7 @@ impl<T> Entry<T> {
 }
 
 /// What is under way.
-pub struct Order<T> {
+pub struct RequestQueue<T> {
     entries: Deque<Entry<T>, ENTRIES>,
     next: u64,
     /// Bytes that entries have of the ring.
@@ -151,7 +151,7 @@ pub struct Order<T> {
     pub fault: Fault,
 }
 
-impl<T> Order<T> {
+impl<T> RequestQueue<T> {
     /// Nothing.
     #[must_use]
     pub const fn new() -> Self {
@@ -177,12 +177,12 @@ impl<T> Order<T> {
 
     /// How many more entries there may be.
     #[must_use]
-    pub fn room(&self) -> usize {
+    pub fn free_entries(&self) -> usize {
         ENTRIES - self.entries.len()
     }
 
     /// Where the next entry's bytes can be, if there is room for so many.
-    fn place(&self, bytes: usize) -> Option<usize> {
+    fn find_space(&self, bytes: usize) -> Option<usize> {
         let (Some(oldest), Some(newest)) = (self.entries.front(), self.entries.back()) else {
             return (bytes <= RING).then_some(0);
         };
@@ -200,18 +200,18 @@ impl<T> Order<T> {
 
     /// Whether an entry of so many bytes finds room.
     #[must_use]
-    pub fn has_room(&self, bytes: usize) -> bool {
-        !self.entries.is_full() && self.place(bytes).is_some()
+    pub fn has_space(&self, bytes: usize) -> bool {
+        !self.entries.is_full() && self.find_space(bytes).is_some()
     }
 
     /// Adds an entry, with room for so many bytes; its number. None if there is no room.
-    pub fn push(&mut self, run: Run, bytes: usize, part: T) -> Option<&mut Entry<T>> {
-        let at = self.place(bytes)?;
+    pub fn push(&mut self, run: SectorRange, bytes: usize, part: T) -> Option<&mut Entry<T>> {
+        let at = self.find_space(bytes)?;
         let entry = Entry {
             number: self.next,
             run,
             at,
-            disk: OnDisk::Waits,
+            disk: DiskState::Waits,
             part,
             bytes,
             clear_from: self.next,
@@ -249,7 +249,7 @@ impl<T> Order<T> {
 
     /// Whether sectors are under way.
     #[must_use]
-    pub fn overlaps(&self, run: &Run, is_in_flight: impl Fn(&Entry<T>) -> bool) -> bool {
+    pub fn overlaps(&self, run: &SectorRange, is_in_flight: impl Fn(&Entry<T>) -> bool) -> bool {
         let mut entries = self.entries.iter();
         entries.any(|entry| entry.run.overlaps(run) && is_in_flight(entry))
     }
@@ -268,7 +268,7 @@ impl<T> Order<T> {
         for at in 0..front.len() + back.len() {
             let get = |at: usize| front.get(at).unwrap_or_else(|| &back[at - front.len()]);
             let entry = get(at);
-            if entry.disk != OnDisk::Waits {
+            if entry.disk != DiskState::Waits {
                 continue;
             }
             let Some(operation) = operation(entry) else {
@@ -288,17 +288,21 @@ impl<T> Order<T> {
                 if !board.submit(entry.tag(), operation, entry.run, entry.at) {
                     return false;
                 }
-                entry.disk = OnDisk::Underway;
+                entry.disk = DiskState::Underway;
             }
         }
         true
     }
 
     /// The disk is done with an entry. None if it is none of these.
-    pub fn complete(&mut self, tag: Tag, well: bool) -> Option<&mut Entry<T>> {
+    pub fn complete(&mut self, tag: Tag, succeeded: bool) -> Option<&mut Entry<T>> {
         let mut entries = self.entries.iter_mut();
-        let entry = entries.find(|it| it.tag() == tag && it.disk == OnDisk::Underway)?;
-        entry.disk = if well { OnDisk::Done } else { OnDisk::Failed };
+        let entry = entries.find(|it| it.tag() == tag && it.disk == DiskState::Underway)?;
+        entry.disk = if succeeded {
+            DiskState::Done
+        } else {
+            DiskState::Failed
+        };
         Some(entry)
     }
 
@@ -306,7 +310,7 @@ impl<T> Order<T> {
     pub fn fail(&mut self) {
         for entry in &mut self.entries {
             if !entry.is_settled() {
-                entry.disk = OnDisk::Failed;
+                entry.disk = DiskState::Failed;
             }
         }
     }
@@ -321,7 +325,7 @@ impl<T> Order<T> {
     }
 }
 
-impl<T> Default for Order<T> {
+impl<T> Default for RequestQueue<T> {
     fn default() -> Self {
         Self::new()
     }

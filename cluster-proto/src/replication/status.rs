@@ -1,13 +1,13 @@
 //! What another board says of its replica. A later word has all that an earlier one had, so that none has to arrive.
 
-use super::order::Run;
-use super::{COMPARES, Mark, Position};
+use super::queue::SectorRange;
+use super::{MAX_COMPARISONS, Position, ReplicaMetadata};
 use crate::bulk::frame::MAX_REPLY;
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, whole};
 
 choice! {
     /// How the other board stands to what it is sent.
-    Standing {
+    FollowerHealth {
         /// It takes it.
         Ready = 0,
         /// It has no such volumes, or smaller ones.
@@ -44,7 +44,7 @@ pub enum Tail {
     /// It does not know them: its board has restarted, say.
     Unknown,
     /// This is the first that was not compared yet.
-    Next(Run),
+    Next(SectorRange),
     /// All were.
     Empty,
 }
@@ -52,9 +52,9 @@ pub enum Tail {
 impl Wire for Tail {
     fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
         let (kind, run) = match *self {
-            Self::Unknown => (0_u8, Run::NONE),
+            Self::Unknown => (0_u8, SectorRange::NONE),
             Self::Next(run) => (1, run),
-            Self::Empty => (2, Run::NONE),
+            Self::Empty => (2, SectorRange::NONE),
         };
         kind.put(to)?;
         run.volume.put(to)?;
@@ -64,14 +64,14 @@ impl Wire for Tail {
 
     fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         let kind = u8::get(from)?;
-        let run = Run {
+        let run = SectorRange {
             volume: Wire::get(from)?,
             first: Wire::get(from)?,
             sectors: Wire::get(from)?,
         };
         match kind {
             0 => Ok(Self::Unknown),
-            1 if run.is_piece() => Ok(Self::Next(run)),
+            1 if run.is_segment() => Ok(Self::Next(run)),
             2 => Ok(Self::Empty),
             _ => Err(Malformed::Range),
         }
@@ -80,13 +80,13 @@ impl Wire for Tail {
 
 /// What the other board says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Word {
+pub struct FollowerStatus {
     /// Whether it takes what it is sent.
-    pub standing: Standing,
+    pub standing: FollowerHealth,
     /// Which write it had last when the stream began.
     pub position: Position,
     /// What stood on its disk then.
-    pub mark: Mark,
+    pub mark: ReplicaMetadata,
     /// The last flush that is done.
     pub flushed: u64,
     /// How many marks of this stream its disk has.
@@ -94,7 +94,7 @@ pub struct Word {
     /// What it had got last when the stream began, as far as that was not compared since.
     pub tail: Tail,
     /// The last comparisons.
-    pub compared: [Differing; COMPARES],
+    pub compared: [Differing; MAX_COMPARISONS],
 }
 
 record! {
@@ -102,7 +102,7 @@ record! {
     #[derive(Copy)]
     Extension {
         /// The [turn number](super::intents) that the disk had when the stream began.
-        turn_number: u32,
+        barrier_number: u32,
         /// The flush of the last turn whose checksums and turn number are durable.
         saved: u64,
     }
@@ -128,13 +128,13 @@ pub struct Slice<'a> {
 }
 
 impl<'a> Slice<'a> {
-    /// As it is sent, in `room`.
-    pub fn to_bytes<'r>(&self, room: &'r mut [u8; MAX_REPLY]) -> &'r [u8] {
+    /// As it is sent, in `buffer`.
+    pub fn to_bytes<'r>(&self, buffer: &'r mut [u8; MAX_REPLY]) -> &'r [u8] {
         let bytes = self.bytes.map_or(&[][..], |it| it);
-        (room[0], room[1]) = (SLICE_KIND, self.index);
-        room[2..SLICE_HEAD].copy_from_slice(&self.number.to_le_bytes());
-        room[SLICE_HEAD..][..bytes.len()].copy_from_slice(bytes);
-        &room[..SLICE_HEAD + bytes.len()]
+        (buffer[0], buffer[1]) = (SLICE_KIND, self.index);
+        buffer[2..SLICE_HEAD].copy_from_slice(&self.number.to_le_bytes());
+        buffer[SLICE_HEAD..][..bytes.len()].copy_from_slice(bytes);
+        &buffer[..SLICE_HEAD + bytes.len()]
     }
 
     /// Reads one; none if that is none.
@@ -157,28 +157,28 @@ impl<'a> Slice<'a> {
 }
 
 /// Bytes of a word.
-pub const WORD: usize = 1 + 16 + Mark::BYTES + 8 + 4 + 14 + COMPARES * 10;
-const _: () = assert!(WORD <= MAX_REPLY);
+pub const STATUS_BYTES: usize = 1 + 16 + ReplicaMetadata::BYTES + 8 + 4 + 14 + MAX_COMPARISONS * 10;
+const _: () = assert!(STATUS_BYTES <= MAX_REPLY);
 
-impl Word {
+impl FollowerStatus {
     /// Before anything has come.
     #[must_use]
-    pub fn new(standing: Standing, position: Position, mark: Mark) -> Self {
+    pub fn new(standing: FollowerHealth, position: Position, metadata: ReplicaMetadata) -> Self {
         Self {
             standing,
             position,
-            mark,
+            mark: metadata,
             flushed: 0,
             marked: 0,
             tail: Tail::Unknown,
-            compared: [Differing::NONE; COMPARES],
+            compared: [Differing::NONE; MAX_COMPARISONS],
         }
     }
 
     /// As it is sent.
     #[must_use]
-    pub fn to_bytes(&self) -> [u8; WORD] {
-        let mut bytes = [0; WORD];
+    pub fn to_bytes(&self) -> [u8; STATUS_BYTES] {
+        let mut bytes = [0; STATUS_BYTES];
         let mut to = Writer::new(&mut bytes);
         let fits = self
             .standing
@@ -193,18 +193,18 @@ impl Word {
         bytes
     }
 
-    /// As it is sent, in `room`, followed by its extension if it has one.
+    /// As it is sent, in `buffer`, followed by its extension if it has one.
     pub fn to_extended<'r>(
         &self,
         extension: Option<Extension>,
-        room: &'r mut [u8; MAX_REPLY],
+        buffer: &'r mut [u8; MAX_REPLY],
     ) -> &'r [u8] {
-        let mut to = Writer::new(room);
+        let mut to = Writer::new(buffer);
         let fits = to.put(&self.to_bytes());
         let fits = fits.and(extension.map_or(Ok(()), |it| it.put(&mut to)));
         debug_assert!(fits.is_ok(), "an extension is short");
         let length = to.used();
-        &room[..length]
+        &buffer[..length]
     }
 
     /// Reads a word and its extension, if it has one.
@@ -212,9 +212,11 @@ impl Word {
     /// # Errors
     /// [`Malformed`] if the bytes are neither.
     pub fn from_extended(bytes: &[u8]) -> Result<(Self, Option<Extension>), Malformed> {
-        let (word, rest) = bytes.split_at_checked(WORD).ok_or(Malformed::Short)?;
+        let (status, rest) = bytes
+            .split_at_checked(STATUS_BYTES)
+            .ok_or(Malformed::Short)?;
         let extension = (!rest.is_empty()).then(|| whole(rest));
-        Ok((Self::from_bytes(word)?, extension.transpose()?))
+        Ok((Self::from_bytes(status)?, extension.transpose()?))
     }
 
     /// Reads a word.
@@ -223,18 +225,18 @@ impl Word {
     /// [`Malformed`] if it is none.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
-        let mut word = Self::new(
+        let mut status = Self::new(
             Wire::get(&mut from)?,
             Wire::get(&mut from)?,
             Wire::get(&mut from)?,
         );
-        word.flushed = Wire::get(&mut from)?;
-        word.marked = Wire::get(&mut from)?;
-        word.tail = Wire::get(&mut from)?;
-        for compared in &mut word.compared {
+        status.flushed = Wire::get(&mut from)?;
+        status.marked = Wire::get(&mut from)?;
+        status.tail = Wire::get(&mut from)?;
+        for compared in &mut status.compared {
             *compared = Wire::get(&mut from)?;
         }
         from.end()?;
-        Ok(word)
+        Ok(status)
     }
 }

@@ -1,14 +1,14 @@
 //! What a set says on the board's console.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::replication::owner::{Owner, Unfit};
+use cluster_proto::replication::owner::{Owner, OwnerError};
 
-use super::{Ring, Role, Set};
+use super::{ReplicaGroup, Ring, Role};
 use crate::{info, warn};
 
-impl Set {
+impl ReplicaGroup {
     /// Tells the operator at the console how it stands.
-    pub fn tell_status(&self) {
+    pub fn print_status(&self) {
         let guest = self.guest;
         match &self.role {
             Role::None => {
@@ -26,9 +26,9 @@ impl Set {
                 info!(
                     "status: volumes of guest {guest}: this board's, {entries} writes of {bytes} bytes are under way"
                 );
-                let others = owner.in_step().len();
+                let others = owner.in_sync().len();
                 info!("status: volumes of guest {guest}: other copies in step: {others}");
-                if let Some((part, _)) = owner.brought(crate::clock::now()) {
+                if let Some((part, _)) = owner.resync_progress(crate::clock::now()) {
                     info!(
                         "status: volumes of guest {guest}: another copy is brought up to date, {} %",
                         part / 10
@@ -41,13 +41,13 @@ impl Set {
 
 /// What came of comparing copies, if that has just ended.
 pub fn comparisons(guest: GuestId, owner: &mut Owner<Ring>) {
-    while let Some(swept) = owner.take_swept() {
+    while let Some(resync) = owner.take_resync_stats() {
         info!(
             "guest {}: the copy of its volumes on board {} is in step again, for {} KiB that were sent, and {} compared",
             guest,
-            swept.board,
-            swept.sent >> 10,
-            swept.compared >> 10
+            resync.board,
+            resync.sent >> 10,
+            resync.compared >> 10
         );
     }
     match owner.take_compared() {
@@ -64,13 +64,13 @@ pub fn comparisons(guest: GuestId, owner: &mut Owner<Ring>) {
 }
 
 /// The guest cannot go on here.
-pub fn unfit(guest: GuestId, why: Unfit) {
+pub fn failure(guest: GuestId, why: OwnerError) {
     let why = match why {
-        Unfit::Older => "another board has newer data of its volumes",
-        Unfit::Lost => {
+        OwnerError::Older => "another board has newer data of its volumes",
+        OwnerError::Lost => {
             "this board's disk is not the one that had its volumes, or is an older state of it"
         }
-        Unfit::DiskFailed => "this board's disk has failed",
+        OwnerError::DiskFailed => "this board's disk has failed",
     };
     warn!("guest {guest}: {why}");
 }

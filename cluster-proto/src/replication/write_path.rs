@@ -1,0 +1,258 @@
+//! What goes to the owner's disk, to the other replicas, and back to the guest.
+
+use core::task::Poll;
+
+use super::fault::{Fault, Mutation};
+use super::link::RecordOrigin;
+use super::owner::{Owner, Request, RequestKind, Send};
+use super::peer::{Progress, Stream};
+use super::queue::{DiskState, Entry, RequestQueue, SectorRange};
+use super::record::{DIGEST, HEAD, Record};
+use super::repair::{VOID_CHECKSUM, accept, each_block};
+use super::resync::next_repair;
+use super::{BLOCK, BLOCKS, Board, NO_CHECKSUM, Operation, Position, ReplicaMetadata};
+use crate::bulk::Chunk;
+use crate::bulk::frame::Body;
+use crate::ids::{BoardSet, Epoch, Micros};
+
+impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
+    pub(super) fn submit_to_disk(&mut self, board: &mut impl Board) {
+        // A flush makes everything before it durable.
+        for entry in self.queue.iter_mut() {
+            match entry.part.kind {
+                RequestKind::Write { .. } if !entry.is_settled() => break,
+                RequestKind::Flush { .. }
+                    if entry.disk == DiskState::Waits && board.flush(entry.tag()) =>
+                {
+                    entry.disk = DiskState::Underway;
+                }
+                _ => {}
+            }
+        }
+        // What a member may never get is not on this disk either: so each knows where this one may differ.
+        let fault = self.queue.fault;
+        let is_early = fault.is(Mutation::OwnDiskFirst) || fault.is(Mutation::WriteAnsweredEarly);
+        let waits = self.membership.required;
+        let operation = |entry: &Entry<Request>| match entry.part.kind {
+            RequestKind::Write { .. } if is_early || is_replicated(&entry.part, waits, fault) => {
+                Some(Operation::Write)
+            }
+            _ if entry.part.holds_sectors() => Some(Operation::Read),
+            _ => None,
+        };
+        let holds = !fault.is(Mutation::ComparisonHoldsNothing);
+        let keeps = |entry: &Entry<Request>| holds && entry.part.holds_sectors();
+        self.queue.submit(board, operation, keeps);
+    }
+
+    /// Sends what the peer in that place is to have: first what is urgent or was found to differ, then the order.
+    pub(super) fn send_to_peer(
+        &mut self,
+        at: usize,
+        now: Micros,
+        board: &mut impl Board,
+        send: &mut Send<'_>,
+    ) {
+        let Some(stream) = &mut self.peers[at].stream else {
+            return;
+        };
+        let to = stream.board;
+        let mut budget = (stream.link).retransmit(now, &mut |body| send(to, &stream.key, body));
+        loop {
+            let mut send = |body: &Body<'_>| send(to, &stream.key, body);
+            budget = stream.link.send(now, board, budget, &mut send);
+            if !stream.link.is_free() {
+                return;
+            }
+            if let Some(entry) = stream.copying.take().and_then(|it| self.queue.get_mut(it)) {
+                entry.part.unsent_to.set(to, false);
+            }
+            if budget == 0 {
+                return;
+            }
+            if core::mem::take(&mut stream.is_metadata_due) {
+                stream.begin_metadata(stream.metadata);
+            } else if let Some(is_whole) = stream.settle_due.take() {
+                (stream.link).begin(&Record::Settle { is_whole }, &[], 0, RecordOrigin::Other);
+            } else if let Some(record) = self.fetch.as_mut().and_then(|it| it.next_request(to, now))
+            {
+                stream.link.begin(&record, &[], 0, RecordOrigin::Other);
+            } else if let Some((record, at, origin)) = next_repair(&mut self.queue, to) {
+                if let (Progress::InSync, Record::Write { run, .. }) = (stream.progress, &record) {
+                    // The next turn has that disk flush it.
+                    board.changes().note(run);
+                }
+                stream.resync_bytes.1 += (HEAD + record.payload()) as u64;
+                stream.link.begin(&record, &[], at, origin);
+            } else {
+                let barrier = self.barrier.filter(|it| it.with.has(to));
+                let (epoch, barrier) = (
+                    self.setup.epoch,
+                    barrier.map(|it| (it.flush, it.barrier_number)),
+                );
+                if !stream.begin_next(&mut self.queue, (epoch, barrier), board) {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Answers what has ended everywhere where it must.
+    pub(super) fn complete_requests(&mut self) {
+        let (waits, fault) = (self.membership.required, self.queue.fault);
+        for entry in self.queue.iter_mut() {
+            if entry.part.is_completed || !entry.is_settled() {
+                continue;
+            }
+            let is_there = is_replicated(&entry.part, waits, fault);
+            let token = match entry.part.kind {
+                RequestKind::Write { token, .. } if fault.is(Mutation::WriteAnsweredEarly) => {
+                    Some(token)
+                }
+                _ if !is_there && !self.is_closed => continue,
+                RequestKind::Write { token, .. } => Some(token),
+                RequestKind::Flush { token, .. } => {
+                    self.confirmed = self.confirmed.max(entry.number);
+                    let barrier = self.barrier.as_mut().filter(|it| it.flush == entry.number);
+                    match barrier {
+                        Some(barrier) if is_there && entry.disk == DiskState::Done => {
+                            barrier.ended_by = Some(entry.part.acked_by);
+                        }
+                        // The disk has failed, and all streams end for that.
+                        Some(_) => self.barrier = None,
+                        None => {}
+                    }
+                    token
+                }
+                RequestKind::Compare { .. } | RequestKind::Read { .. } | RequestKind::Mark(_) => {
+                    continue;
+                }
+            };
+            entry.part.is_completed = true;
+            let succeeded = entry.disk == DiskState::Done && !self.is_closed;
+            if let Some(token) = token {
+                let room = self.done.push_back((token, succeeded)).is_ok();
+                assert!(room, "there are no more answers than entries");
+            }
+        }
+    }
+}
+
+/// Whether all have it who are waited for.
+fn is_replicated(item: &Request, waits: BoardSet, fault: Fault) -> bool {
+    item.acked_by.covers(waits) || fault.is(Mutation::AnyCopySuffices) && !item.acked_by.is_empty()
+}
+
+impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
+    fn begin_metadata(&mut self, metadata: ReplicaMetadata) {
+        self.metadata_sent += 1;
+        (self.link).begin(&Record::Mark, &metadata.to_bytes(), 0, RecordOrigin::Other);
+    }
+
+    /// Whether it understands `Lost`.
+    fn supports_lost_records(&self, queue: &RequestQueue<Request>) -> bool {
+        self.extension.is_some() && !queue.fault.is(Mutation::LostBlockUntold)
+    }
+
+    /// Begins to tell it that a block is lost. Returns false if the block's checksum is not in memory yet.
+    fn begin_lost(&mut self, run: SectorRange, board: &mut impl Board) -> bool {
+        let checksum = match board.checksum(run) {
+            Poll::Pending => return false,
+            Poll::Ready(NO_CHECKSUM) => VOID_CHECKSUM,
+            Poll::Ready(checksum) => checksum,
+        };
+        // The next turn has it save that checksum.
+        board.changes().note(&run);
+        (self.link).begin(&Record::Lost { run, checksum }, &[], 0, RecordOrigin::Other);
+        true
+    }
+
+    /// Begins the next entry that is owed to it, of an owner in `epoch`; `barrier` is the number of the flush that begins
+    /// a turn, and the turn's own. False: there is none, or it has to wait.
+    fn begin_next(
+        &mut self,
+        queue: &mut RequestQueue<Request>,
+        (epoch, barrier): (Epoch, Option<(u64, u32)>),
+        board: &mut impl Board,
+    ) -> bool {
+        let to = self.board;
+        let Some(entry) = queue.from(self.cursor).find(|it| it.part.unsent_to.has(to)) else {
+            return false;
+        };
+        let (number, run, at) = (entry.number, entry.run, entry.at);
+        let origin = RecordOrigin::Entry(number);
+        match entry.part.kind {
+            RequestKind::Write { is_repair, .. } => {
+                // What was compared and differs is still to be sent: this is newer, and must not overtake it.
+                let holds = |it: &Entry<Request>| it.number < number && it.part.compares_with(to);
+                if !queue.fault.is(Mutation::ComparisonHoldsNothing) && queue.overlaps(&run, holds)
+                {
+                    return false;
+                }
+                let position = (!is_repair).then_some(Position { epoch, number });
+                (self.link).begin(&Record::Write { run, position }, &[], at, origin);
+            }
+            RequestKind::Flush { position, .. } => {
+                let barrier = barrier.filter(|it| it.0 == number);
+                let record = Record::Flush {
+                    number,
+                    position,
+                    turns: barrier.is_some(),
+                };
+                self.flush_sent = number;
+                self.link.begin(&record, &[], 0, origin);
+                if let Some((_, barrier_number)) = barrier {
+                    self.barrier_sent = number;
+                    self.link.extend(barrier_number);
+                }
+            }
+            RequestKind::Mark(metadata) => self.begin_metadata(metadata),
+            RequestKind::Compare {
+                is_finished: true, ..
+            }
+            | RequestKind::Read { .. } => {}
+            RequestKind::Compare { own, .. } if !own.is_done => return false,
+            RequestKind::Compare {
+                own,
+                lost_reported: told,
+                ..
+            } if own.lost != told && self.supports_lost_records(queue) => {
+                let index = (own.lost & !told).trailing_zeros() as usize;
+                if !self.begin_lost(run.block(index), board) {
+                    return false;
+                }
+                let part = queue.get_mut(number).map(|it| &mut it.part.kind);
+                if let Some(RequestKind::Compare {
+                    lost_reported: told,
+                    ..
+                }) = part
+                {
+                    *told |= 1 << index;
+                }
+                return true;
+            }
+            RequestKind::Compare { own, .. } => {
+                // After a resync all copies agree on the blocks that had no checksum.
+                let unverified = run.all_blocks() & !own.right & !own.lost;
+                let is_resync = self.progress != Progress::InSync;
+                if is_resync && !accept(board, run, at, unverified) {
+                    return false;
+                }
+                let mut digests = [[0; DIGEST]; BLOCKS];
+                let blocks = board.memory(at, run.bytes()).chunks(BLOCK);
+                let count = blocks.len();
+                for (to, block) in digests.iter_mut().zip(blocks) {
+                    *to = self.key.digest(block).to_le_bytes();
+                }
+                // The replica must not take a lost block for one on which both agree.
+                each_block(own.lost).for_each(|index| digests[index] = [0; DIGEST]);
+                let record = Record::Compare { number, run };
+                self.compare_sent = number;
+                self.resync_bytes.1 += (HEAD + record.payload()) as u64;
+                (self.link).begin(&record, digests[..count].as_flattened(), 0, origin);
+            }
+        }
+        (self.cursor, self.copying) = (number + 1, Some(number));
+        true
+    }
+}
