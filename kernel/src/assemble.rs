@@ -93,7 +93,7 @@ impl Holdings {
             });
         if let Some(network) = net::network() {
             let cards = self.ports.iter().zip(cards);
-            cards.for_each(|(&port, stations)| network.bring(port, stations));
+            cards.for_each(|(&port, stations)| network.adopt_stations(port, stations));
         }
     }
 
@@ -143,7 +143,7 @@ pub fn devices(
     for nic in &source.guest.nics {
         let mac = Mac(nic.mac.octets());
         let network = net::network().ok_or(Unmade::NoNetwork)?;
-        let rules = net::addresses::card_rules(&nic.rules);
+        let rules = net::addresses::nic_rules(&nic.rules);
         let port = match ports {
             Ports::Attached => network.attach((id, devices.len()), mac, &rules),
             Ports::Reserved => network.reserve((id, devices.len()), &rules),
@@ -151,9 +151,12 @@ pub fn devices(
         let port = port.map_err(Unmade::Card)?;
         holdings.ports.push(port);
         if let Some(address) = &nic.address {
-            network.set_lease(port, net::addresses::lease(address, &source.guest.name));
+            network.set_lease(
+                port,
+                net::addresses::dhcp_lease(address, &source.guest.name),
+            );
         }
-        let features = net::addresses::card_features(&nic.rules);
+        let features = net::addresses::nic_features(&nic.rules);
         devices.push(Device::network(mac, port, features));
     }
     if source.guest.virtio_console {

@@ -7,11 +7,11 @@ use alloc::vec::Vec;
 use el2_hyp::arch::timer;
 use platform::device::BoardHost;
 use platform::disk::any::AnyDisk;
-use platform::disk::card::{self, NoCard};
+use platform::disk::sd::{self, IdentifyError};
 use platform::dma::{PAGE_BYTES, Page};
 use platform::mmio::Mmio;
-use platform::nic::any::AnyCard;
-use platform::tree::{CardHost, Genet, Interrupt, Region, Tree, VirtioSlot};
+use platform::nic::any::AnyNic;
+use platform::tree::{Genet, Interrupt, Region, SdHost, Tree, VirtioSlot};
 use platform::virtio::{Device, Kind, OpenError};
 use platform::{disk, nic};
 
@@ -26,7 +26,7 @@ pub struct Opened<D, I = Interrupt> {
 }
 
 /// The network card, which may have two interrupts.
-pub type OpenedCard = Opened<AnyCard, [Option<Interrupt>; 2]>;
+pub type OpenedCard = Opened<AnyNic, [Option<Interrupt>; 2]>;
 
 /// What was found.
 #[derive(Default)]
@@ -88,13 +88,13 @@ pub fn below(region: Region, coherent: bool) -> BoardHost {
 
 /// The SD card behind a controller, if there is one that can be used.
 #[inline(never)]
-fn open_card(host: &CardHost) -> Option<Opened<AnyDisk>> {
+fn open_card(host: &SdHost) -> Option<Opened<AnyDisk>> {
     let at = host.region.base();
     let interrupt = host.interrupt?;
     let below = below(host.region, host.coherent);
     // From the heap, which is part of the image: early Pi 4 have their controller reach the lowest GiB alone, where the loader puts it.
-    let pages = || Vec::leak((0..card::PAGES).map(|_| Page::ZERO).collect());
-    match card::open(below, host.window, pages) {
+    let pages = || Vec::leak((0..sd::PAGES).map(|_| Page::ZERO).collect());
+    match sd::open(below, host.window, pages) {
         Ok(card) => {
             let identity = card.identity();
             info!(
@@ -106,7 +106,7 @@ fn open_card(host: &CardHost) -> Option<Opened<AnyDisk>> {
             let device = AnyDisk::Card(card);
             Some(Opened { device, interrupt })
         }
-        Err(NoCard::Absent) => None,
+        Err(IdentifyError::Absent) => None,
         Err(why) => {
             alert!(Disk, "the SD card at {at:#x} is not used: {why}");
             None

@@ -26,7 +26,7 @@ use el2_hyp::volume::partition::FirstSector;
 use el2_hyp::volume::table::Table;
 use el2_hyp::volume::{Extent, Label, Sector};
 use platform::disk::any::{AnyDisk, MOST_REQUESTS};
-use platform::disk::{Disk, Flush, NotTaken, Operation, Segment, Tag};
+use platform::disk::{Disk, Flush, Operation, Segment, SubmitError, Tag};
 use spin::Once;
 
 use crate::devices::Opened;
@@ -287,10 +287,10 @@ impl BoardDisk {
     }
 
     /// The device, if it takes more than what is kept free.
-    fn with_room(&self) -> Result<MutexGuard<'_, AnyDisk>, NotTaken> {
+    fn with_room(&self) -> Result<MutexGuard<'_, AnyDisk>, SubmitError> {
         let device = self.device.lock();
         match room(&device) {
-            0 => Err(NotTaken::Full),
+            0 => Err(SubmitError::Full),
             _ => Ok(device),
         }
     }
@@ -302,13 +302,13 @@ impl BoardDisk {
         operation: replication::Operation,
         first: Sector,
         piece: Segment,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), SubmitError> {
         let operation = match operation {
             replication::Operation::Read => Operation::Read,
             replication::Operation::Write => Operation::Write,
         };
         if operation == Operation::Write && !snapshot::allows(first, piece.bytes.into()) {
-            return Err(NotTaken::Full);
+            return Err(SubmitError::Full);
         }
         let first = platform::disk::Sector(self.absolute(first).0);
         let mut device = self.with_room()?;
@@ -320,7 +320,7 @@ impl BoardDisk {
     }
 
     /// Takes a guest's write that had to wait.
-    pub fn write_held(&self, tag: Tag, first: Sector, data: &[Segment]) -> Result<(), NotTaken> {
+    pub fn write_held(&self, tag: Tag, first: Sector, data: &[Segment]) -> Result<(), SubmitError> {
         let first = platform::disk::Sector(self.absolute(first).0);
         let mut device = self.with_room()?;
         // SAFETY: as for the guests' other requests: the device counts it as under way since it was made.
@@ -346,12 +346,12 @@ impl BoardDisk {
     }
 
     /// Has it make durable what it has written.
-    pub fn flush_replica(&self, tag: Tag) -> Result<Flush, NotTaken> {
+    pub fn flush_replica(&self, tag: Tag) -> Result<Flush, SubmitError> {
         self.with_room()?.flush(tag)
     }
 
     /// The same for the board itself, at once.
-    pub fn flush_for(&self, tag: Tag) -> Result<Flush, NotTaken> {
+    pub fn flush_for(&self, tag: Tag) -> Result<Flush, SubmitError> {
         let mut device = self.device.lock();
         let flush = device.flush(tag)?;
         self.kick(&mut device);
@@ -434,7 +434,7 @@ impl BoardDisk {
     }
 
     /// Begins to write a piece of the journal, which stays as it is until `journal::completed`.
-    pub fn write_journal(&self, first: Sector, from: Segment) -> Result<(), NotTaken> {
+    pub fn write_journal(&self, first: Sector, from: Segment) -> Result<(), SubmitError> {
         let first = platform::disk::Sector(self.absolute(first).0);
         let mut device = self.device.lock();
         // SAFETY: the journal's memory, to which nobody refers until the disk has written it.
@@ -444,7 +444,7 @@ impl BoardDisk {
     }
 
     /// Begins to flush what was written of the journal.
-    pub fn flush_journal(&self) -> Result<Flush, NotTaken> {
+    pub fn flush_journal(&self) -> Result<Flush, SubmitError> {
         let mut device = self.device.lock();
         let flush = device.flush(JOURNAL)?;
         self.kick(&mut device);
@@ -462,7 +462,7 @@ impl BoardDisk {
         first: Sector,
         buffer: &mut DmaBuffer,
         length: usize,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), SubmitError> {
         let piece = buffer.segment(0, length);
         let first = platform::disk::Sector(first.0);
         let mut device = self.device.lock();
@@ -494,7 +494,7 @@ impl BoardDisk {
     }
 
     fn note_next_look(&self, device: &AnyDisk) {
-        let next = match device.look_at() {
+        let next = match device.poll_deadline() {
             u64::MAX => u64::MAX,
             at => timer::ticks(at),
         };
@@ -505,7 +505,7 @@ impl BoardDisk {
     fn go_on_flushing(&self) {
         let mut late = self.late.lock();
         while let Some(tag) = late.front()
-            && self.flush_for(*tag) != Err(NotTaken::Full)
+            && self.flush_for(*tag) != Err(SubmitError::Full)
         {
             late.pop_front();
         }
@@ -522,7 +522,7 @@ impl BoardDisk {
                 .expect("as many as asked for");
         });
         let more = taken.is_ok() && device.listen().unwrap_or(false);
-        let trouble = device.trouble();
+        let trouble = device.take_error();
         self.note_next_look(&device);
         drop(device);
         self.go_on_flushing();

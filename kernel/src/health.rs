@@ -33,7 +33,7 @@ pub fn initialise(tree: &Tree) {
 }
 
 /// Has the loader try the other partition at the next start; whether it will. A board without this firmware has nobody to tell.
-pub fn try_once() -> bool {
+pub fn request_trial_boot() -> bool {
     let mut firmware = FIRMWARE.lock();
     firmware.as_mut().is_none_or(Firmware::try_once)
 }
@@ -47,7 +47,7 @@ const AGAIN_IF_SILENT_US: u64 = 600_000_000;
 static LAST: Mutex<(Option<BoardHealth>, u64)> = Mutex::new((None, 0));
 
 /// How the board is, or was a moment ago; none if its firmware does not tell.
-pub fn of_late() -> Option<BoardHealth> {
+pub fn current() -> Option<BoardHealth> {
     let (last, until) = &mut *LAST.lock();
     if *until <= timer::now() {
         let told = FIRMWARE.lock().as_mut().and_then(Firmware::health);
@@ -63,8 +63,8 @@ pub fn of_late() -> Option<BoardHealth> {
 }
 
 /// Tells the operator how the board is.
-pub fn tell_status() {
-    if let Some(health) = of_late() {
+pub fn print_status() {
+    if let Some(health) = current() {
         info!("status: {health}");
     }
 }

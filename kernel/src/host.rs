@@ -13,7 +13,7 @@ use platform::gic::{GicError, KICK};
 use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, PerCore};
 use crate::protection::traffic;
-use crate::{console, day, disk, duties, fault, guests, net, queue, smp, work};
+use crate::{console, disk, duties, fault, guests, net, queue, smp, wall_clock, work};
 
 /// QEMU's GICv2 does not look at its lines when a guest ends a physical interrupt through a list register: a timer that is due again by then is told of only when something
 /// else happens at the controller, which on a board that waits may be never. So EL2's own timer comes after each interrupt of the virtual timer, in steps of this while that is
@@ -208,7 +208,7 @@ impl CoreHost {
 
 impl Host for CoreHost {
     type Console<'a> = GuestConsole;
-    type Network<'a> = net::ports::View<'a, Self>;
+    type Network<'a> = net::ports::Batch<'a, Self>;
     type Disk<'a> = disk::GuestDisk;
 
     #[inline(always)]
@@ -317,7 +317,7 @@ impl Host for CoreHost {
     }
 
     fn time_of_day(&self) -> u32 {
-        day::seconds()
+        wall_clock::seconds()
     }
 
     fn memory_fault(&self, guest: usize, fault: Fault) -> dirty::Found {
@@ -330,10 +330,10 @@ impl Host for CoreHost {
     }
 
     #[inline]
-    fn network(&self) -> net::ports::View<'_, Self> {
+    fn network(&self) -> net::ports::Batch<'_, Self> {
         net::network()
             .expect("a card is a port of a switch")
-            .view(self)
+            .batch(self)
     }
 
     #[inline]

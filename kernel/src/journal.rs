@@ -15,7 +15,7 @@ use el2_hyp::arch::timer;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::Sector;
 use el2_hyp::volume::table::{JOURNAL_SECTORS, JOURNAL_START};
-use platform::disk::{Flush, NotTaken, Segment};
+use platform::disk::{Flush, Segment, SubmitError};
 
 use crate::disk::{self, BoardDisk};
 use crate::{damage, memory, random, warn};
@@ -233,7 +233,7 @@ impl DiskJournal {
             match told {
                 Ok(step) => (self.step, self.told_at) = (step, timer::now()),
                 // There is room after a guest's next request.
-                Err(NotTaken::Full) => return,
+                Err(SubmitError::Full) => return,
                 Err(_) => return self.give_up(&"the disk does not take it"),
             }
         }

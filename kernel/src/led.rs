@@ -1,6 +1,6 @@
 //! The board's LED tells how it is: by flashes, for whoever stands before it.
 //!
-//! Who learns of something [notes](note_link) it here. Core 0 turns the LED on and off, when [`tend`] says so.
+//! Who learns of something [notes](set_carrier) it here. Core 0 turns the LED on and off, when [`poll`] says so.
 
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
@@ -31,12 +31,12 @@ enum Pattern {
 
 static LIGHT: Once<Light<BoardHost>> = Once::new();
 static HAS_LINK: AtomicBool = AtomicBool::new(false);
-static PLACE: AtomicU8 = AtomicU8::new(Place::Outside as u8);
+static PLACE: AtomicU8 = AtomicU8::new(ClusterRole::Outside as u8);
 
 /// The board's place in its cluster.
 #[repr(u8)]
 #[derive(Clone, Copy)]
-pub enum Place {
+pub enum ClusterRole {
     /// None that it knows of.
     Outside,
     /// It has a lease.
@@ -56,18 +56,18 @@ pub fn initialise(tree: &Tree) {
 }
 
 /// The board's card has a link, or none any more.
-pub fn note_link(up: bool) {
+pub fn set_carrier(up: bool) {
     HAS_LINK.store(up, Ordering::Relaxed);
 }
 
 /// The board has another place in its cluster.
-pub fn note_place(place: Place) {
+pub fn set_role(place: ClusterRole) {
     PLACE.store(place as u8, Ordering::Relaxed);
 }
 
 fn pattern() -> Pattern {
-    const MEMBER: u8 = Place::Member as u8;
-    const LEADER: u8 = Place::Leader as u8;
+    const MEMBER: u8 = ClusterRole::Member as u8;
+    const LEADER: u8 = ClusterRole::Leader as u8;
     match PLACE.load(Ordering::Relaxed) {
         _ if !HAS_LINK.load(Ordering::Relaxed) => Pattern::NoNetwork,
         LEADER => Pattern::Leads,
@@ -77,7 +77,7 @@ fn pattern() -> Pattern {
 }
 
 /// Has the LED be as it should be now; until when, by the counter.
-pub fn tend() -> u64 {
+pub fn poll() -> u64 {
     let Some(light) = LIGHT.get() else {
         return u64::MAX;
     };

@@ -3,7 +3,7 @@
 //! It decides nothing about guests or clusters. In reading order:
 //! - [`boot`]: from the loader's jump to [`kernel_main`]. - [`memory`]: EL2's map, heap and frames.
 //! - [`console`]: the board's line, shared with its guests. - [`fault`]: when EL2 itself fails.
-//! - [`smp`], [`spectre`]: the cores. - [`interrupts`], [`percore`], [`queue`]: what they share. - [`power`]: the switch and the watchdog. - [`health`]: clock and temperature. - [`led`]: how the board is, for who stands before it. - [`random`]: random numbers. - [`clock`], [`day`]: the time. - [`load`]: who has what of the cores.
+//! - [`smp`], [`spectre`]: the cores. - [`interrupts`], [`percore`], [`queue`]: what they share. - [`power`]: the switch and the watchdog. - [`health`]: clock and temperature. - [`led`]: how the board is, for who stands before it. - [`random`]: random numbers. - [`clock`], [`wall_clock`]: the time. - [`load`]: who has what of the cores.
 //! - [`host`]: the board as its guests need it. - [`guests`], [`assemble`], [`place`]: guests from the boot package, with their devices, into memory.
 //! - [`migration`]: guests move while they run. - [`protection`]: they outlive their board. - [`standalone`]: what becomes of guests when no cluster decides.
 //! - [`devices`], [`net`], [`disk`]: the board's own card and disk, and what they are for. [`replication`]: volumes that another board has, too.
@@ -21,7 +21,6 @@ mod clock;
 mod console;
 mod core_loop;
 mod damage;
-mod day;
 mod devices;
 mod disk;
 mod duties;
@@ -51,6 +50,7 @@ mod spectre;
 mod standalone;
 mod upgrade;
 mod volumes;
+mod wall_clock;
 mod work;
 
 use alloc::boxed::Box;
@@ -129,7 +129,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
             None
         }
     };
-    day::initialise(&tree, package.as_ref().map_or(0, |it| it.settings().date));
+    wall_clock::initialise(&tree, package.as_ref().map_or(0, |it| it.settings().date));
     start_devices(&tree, package.as_ref());
     guests::initialise(hardware, virtual_cpu_interface(&tree));
     let member = package.as_ref().is_some_and(agent::is_for_member);
@@ -207,7 +207,7 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     net::initialise(found.card.take(), found.second.take(), addresses);
     let server = package.and_then(|package| package.settings().ntp);
     if let (Some(server), Some(network)) = (server, net::network()) {
-        network.ask_time(server);
+        network.set_time_server(server);
     }
     start_disk(&mut found);
     upgrade::initialise(tree.loader);

@@ -23,7 +23,7 @@ pub fn serve(host: &CoreHost) {
         }
         Command::Freeze { .. }
         | Command::Restart { .. }
-        | Command::Move { .. }
+        | Command::Migrate { .. }
         | Command::Protect { .. }
             if agent::is_member() =>
         {
@@ -39,7 +39,7 @@ pub fn serve(host: &CoreHost) {
                 standalone::make_anew(host, slot);
             }
         }
-        Command::Move { guest } => {
+        Command::Migrate { guest } => {
             if let Some(slot) = guests::find(guest) {
                 standalone::move_within(slot);
             }
@@ -49,14 +49,14 @@ pub fn serve(host: &CoreHost) {
                 standalone::protect_within(slot);
             }
         }
-        Command::Watch { guest, every_ms } => {
+        Command::MeasureDirtyRate { guest, every_ms } => {
             if let Some(slot) = guests::find(guest)
                 && let Err(why) = migration::dirty_rate::begin(slot, every_ms)
             {
                 warn!("guest {} is not measured: {why}", slot.guest.name);
             }
         }
-        Command::Pack { guest } => {
+        Command::MeasureCompression { guest } => {
             if let Some(slot) = guests::find(guest)
                 && let Err(why) = migration::packing::begin(slot)
             {
@@ -64,8 +64,8 @@ pub fn serve(host: &CoreHost) {
             }
         }
         Command::Hold { step } => migration::breakpoint::set(step),
-        Command::Course => migration::history::print(),
-        Command::Status => tell_status(),
+        Command::History => migration::history::print(),
+        Command::Status => print_status(),
         Command::PowerOff => {
             guests::all().for_each(|slot| slot.guest.end(host, Stop::Ended));
             power::off();
@@ -79,7 +79,7 @@ pub fn serve(host: &CoreHost) {
 }
 
 /// Tells the operator how the board is.
-fn tell_status() {
+fn print_status() {
     let (free, frames) = memory::frames();
     let own = crate::boot::image::end() - crate::boot::image::start();
     info!(
@@ -103,12 +103,12 @@ fn tell_status() {
     }
     load::tell_status();
     power::tell_status();
-    health::tell_status();
+    health::print_status();
     agent::log_status();
     replication::print_status();
     protection::stats::print_status();
     if let Some(network) = net::network() {
-        network.tell_status();
+        network.print_status();
     }
     for (core, instructions) in percore::instructions().enumerate() {
         let now = timer::microseconds(timer::now());

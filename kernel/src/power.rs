@@ -88,7 +88,7 @@ pub fn tend() {
     {
         look_at_cores(manager);
     }
-    let next = led::tend().min(LOOK_AT.load(Ordering::Relaxed));
+    let next = led::poll().min(LOOK_AT.load(Ordering::Relaxed));
     DUE.store(next, Ordering::Relaxed);
 }
 
@@ -96,7 +96,7 @@ pub fn tend() {
 fn look_at_cores(manager: &PowerManager<BoardHost>) {
     let mut round = ROUND.lock();
     let over = round.is_none_or(|round| round.is_over(&LAPS));
-    let next = manager.look(over, WATCHING.load(Ordering::Relaxed));
+    let next = manager.feed_watchdog(over, WATCHING.load(Ordering::Relaxed));
     if over {
         if round.is_some() {
             PASSED.fetch_add(1, Ordering::Relaxed);

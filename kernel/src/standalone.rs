@@ -42,7 +42,7 @@ const _: () = assert!(MAX_BOARD_GUESTS <= u16::BITS as usize);
 /// Makes and starts every guest of the package that is for this board, sound and fits, and tells what is wrong with the others.
 pub fn start_package(package: &Package<'static>) {
     if let Some(network) = net::network() {
-        network.reserve_addresses(net::addresses::packed(package));
+        network.reserve_addresses(net::addresses::reserved_by_package(package));
     }
     for view in package.guests() {
         match view {
@@ -220,7 +220,9 @@ fn second_place(slot: &Slot) -> Result<(&'static Slot, [Route; 2]), Unmoved> {
         id: MigrationId(u64::from(u32::from_le_bytes(random::draw()))),
     };
     let copy = guests::find(to).expect("it was just made");
-    let itself = net::network().expect("a board has a switch").itself();
+    let itself = net::network()
+        .expect("a board has a switch")
+        .loopback_endpoint();
     let way = |place| Route::new(place, StreamKey::local(name), itself);
     Ok((copy, [from, to].map(way)))
 }

@@ -27,12 +27,12 @@ const CHUNK: u32 = 16 << 10;
 const TRIAL_US: u64 = 360_000_000;
 
 /// An image that is here whole, as a cipher.
-pub struct Sealed {
+pub struct SealedImage {
     image: Held,
     seal: (FrameKey, Seal),
 }
 
-impl Sealed {
+impl SealedImage {
     /// That image, with its key.
     pub fn new(image: Held, seal: (FrameKey, Seal)) -> Self {
         Self { image, seal }
@@ -56,7 +56,7 @@ impl Sealed {
     }
 }
 
-static CARD: Mutex<Option<Card>> = Mutex::new(None);
+static CARD: Mutex<Option<Upgrade>> = Mutex::new(None);
 
 /// What is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ enum Job {
     Choose(BootChoice),
 }
 
-struct Card {
+struct Upgrade {
     slots: BootSlots,
     /// Which of them this board has booted from.
     own: usize,
@@ -81,7 +81,7 @@ struct Card {
     /// Whether the disk has the job's request.
     waits: bool,
     /// What is written, or was.
-    image: Option<Sealed>,
+    image: Option<SealedImage>,
     /// How much of it is known to be there.
     checked: u32,
     trouble: Trouble,
@@ -112,7 +112,7 @@ pub fn initialise(loader: Option<Loader>) {
     }
     // What was tried and not kept is over: older loaders would not understand it.
     let over = !on_trial && said != BootChoice::Usual(own);
-    *CARD.lock() = Some(Card {
+    *CARD.lock() = Some(Upgrade {
         slots,
         own,
         choice,
@@ -128,7 +128,11 @@ pub fn initialise(loader: Option<Loader>) {
 }
 
 /// Whether a tool's step can be taken, and how far the last one is. `find` gives the image.
-pub fn step(step: CardStep, digest: &Digest, find: impl FnOnce() -> Option<Sealed>) -> CardState {
+pub fn step(
+    step: CardStep,
+    digest: &Digest,
+    find: impl FnOnce() -> Option<SealedImage>,
+) -> CardState {
     let mut card = CARD.lock();
     let Some(card) = &mut *card else {
         return CardState::NONE;
@@ -159,13 +163,18 @@ pub fn completed(good: bool) {
     }
 }
 
-impl Card {
+impl Upgrade {
     /// The partition for the next image.
     fn other(&self) -> Extent {
         self.slots.boot[1 - self.own]
     }
 
-    fn begin(&mut self, step: CardStep, digest: &Digest, find: impl FnOnce() -> Option<Sealed>) {
+    fn begin(
+        &mut self,
+        step: CardStep,
+        digest: &Digest,
+        find: impl FnOnce() -> Option<SealedImage>,
+    ) {
         let is_here = self
             .image
             .as_ref()
@@ -206,7 +215,7 @@ impl Card {
     }
 
     fn length(&self) -> u32 {
-        self.image.as_ref().map_or(0, Sealed::length)
+        self.image.as_ref().map_or(0, SealedImage::length)
     }
 
     fn is_written(&self) -> bool {
@@ -291,7 +300,7 @@ impl Card {
             }
             Job::Choose(BootChoice::Trial(_)) => {
                 info!("the next image is tried");
-                if !health::try_once() {
+                if !health::request_trial_boot() {
                     warn!("the firmware does not agree: the board comes back with its old image");
                 }
                 power::restart();

@@ -69,7 +69,7 @@ impl Memory {
     ///
     /// # Errors
     /// [`TooSmall`].
-    pub fn place<T: Shared>(&mut self) -> Result<&'static T, TooSmall> {
+    pub fn allocate<T: Shared>(&mut self) -> Result<&'static T, TooSmall> {
         const { assert!(align_of::<T>() <= PAGE_BYTES) };
         let skip = self.rest.as_ptr().align_offset(align_of::<T>());
         let end = skip.checked_add(size_of::<T>()).ok_or(TooSmall)?;
@@ -169,9 +169,9 @@ mod tests {
     #[test]
     fn parts_are_zero_aligned_and_apart() {
         let mut memory = memory(2);
-        let a: &AtomicU16 = memory.place().unwrap();
-        let b: &[AtomicU64; 8] = memory.place().unwrap();
-        let c: &Buffer = memory.place().unwrap();
+        let a: &AtomicU16 = memory.allocate().unwrap();
+        let b: &[AtomicU64; 8] = memory.allocate().unwrap();
+        let c: &Buffer = memory.allocate().unwrap();
         assert_eq!(a.load(core::sync::atomic::Ordering::Relaxed), 0);
         assert_eq!((address(b) % 8, address(c) % 64), (0, 0));
         assert!(address(b) >= address(a) + 2 && address(c) >= address(b) + 64);
@@ -182,10 +182,10 @@ mod tests {
     #[test]
     fn no_more_is_handed_out_than_there_is() {
         let mut memory = memory(1);
-        let first: &Buffer = memory.place().unwrap();
-        assert_eq!(memory.place::<[Buffer; 2]>().err(), Some(TooSmall));
-        let second: &Buffer = memory.place().unwrap();
+        let first: &Buffer = memory.allocate().unwrap();
+        assert_eq!(memory.allocate::<[Buffer; 2]>().err(), Some(TooSmall));
+        let second: &Buffer = memory.allocate().unwrap();
         assert_eq!(address(second) - address(first), BUFFER_BYTES as u64);
-        assert!(memory.place::<AtomicU16>().is_err());
+        assert!(memory.allocate::<AtomicU16>().is_err());
     }
 }

@@ -102,11 +102,11 @@ impl Console {
     }
 
     /// Whether the line's interrupt is to come also when it takes bytes again.
-    pub fn notify_room(&mut self, notify: bool) {
+    pub fn set_transmit_interrupt(&mut self, notify: bool) {
         match self {
             Self::Pl011(uart) if notify => uart.set_interrupt_masks(RECEIVED | Interrupts::TXI),
             Self::Pl011(uart) => uart.set_interrupt_masks(RECEIVED),
-            Self::Mini(uart) => uart.notify_room(notify),
+            Self::Mini(uart) => uart.set_transmit_interrupt(notify),
         }
     }
 

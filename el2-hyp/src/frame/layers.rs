@@ -134,7 +134,7 @@ impl Layers {
 
     /// The offsets of the network's header and the transport's.
     #[inline]
-    pub(super) fn places(&self) -> (usize, usize) {
+    pub(super) fn header_offsets(&self) -> (usize, usize) {
         (self.network_at.into(), self.transport_at.into())
     }
 

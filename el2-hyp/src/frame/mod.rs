@@ -27,7 +27,7 @@ use crate::memory::GuestMemory;
 
 pub use announce::announcement;
 pub use layers::{Layers, Mac, Network, Transport};
-pub use offload::{Malformed, Offload, Taken, VirtioNetHeader};
+pub use offload::{AcceptedOffloads, Malformed, Offload, VirtioNetHeader};
 pub use segment::Finished;
 pub use vlan::Vlan;
 
@@ -235,7 +235,7 @@ impl Checked {
         head: &[u8],
         length: usize,
         header: &VirtioNetHeader,
-        taken: Taken,
+        taken: AcceptedOffloads,
     ) -> Result<Self, Malformed> {
         debug_assert!(head.len() == length.min(HEAD));
         if length < layers::ETHERNET {
@@ -264,7 +264,7 @@ impl Checked {
 }
 
 /// A piece of a frame, where it lies.
-pub enum Piece<'a> {
+pub enum Fragment<'a> {
     /// In EL2's memory.
     Bytes(&'a [u8]),
     /// In a guest's.
@@ -290,17 +290,19 @@ impl<'a> From<&'a [u8]> for Source<'a> {
 impl<'a> Source<'a> {
     /// The next contiguous piece, `limit` bytes at most; `None` at the end.
     #[inline(always)]
-    pub fn piece(&mut self, limit: usize) -> Option<Piece<'a>> {
+    pub fn next_fragment(&mut self, limit: usize) -> Option<Fragment<'a>> {
         if self.head.is_empty() {
             match &mut self.rest {
-                Rest::Guest(rest) => return Some(Piece::Guest(rest.memory(), rest.piece(limit)?)),
+                Rest::Guest(rest) => {
+                    return Some(Fragment::Guest(rest.memory(), rest.next_segment(limit)?));
+                }
                 Rest::None | Rest::Bytes([]) => return None,
                 Rest::Bytes(rest) => self.head = core::mem::take(rest),
             }
         }
         let (piece, left) = self.head.split_at(self.head.len().min(limit));
         self.head = left;
-        Some(Piece::Bytes(piece))
+        Some(Fragment::Bytes(piece))
     }
 
     /// Fills `to` with the next bytes, of which there are as many.

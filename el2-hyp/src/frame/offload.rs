@@ -71,7 +71,7 @@ impl VirtioNetHeader {
 
 /// What one side takes from the other unfinished: a device from its guest, or a guest from its device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Taken {
+pub struct AcceptedOffloads {
     /// Checksums that are to be filled in.
     pub checksum: bool,
     /// TCP over IPv4 that is to be cut.
@@ -121,7 +121,7 @@ impl Offload {
     #[inline]
     pub(super) fn check(
         header: &VirtioNetHeader,
-        taken: Taken,
+        taken: AcceptedOffloads,
         layers: &Layers,
         head: usize,
         length: usize,
@@ -166,7 +166,7 @@ impl Offload {
 
     fn check_segments(
         header: &VirtioNetHeader,
-        taken: Taken,
+        taken: AcceptedOffloads,
         layers: &Layers,
         length: usize,
     ) -> Result<Self, Malformed> {
@@ -204,7 +204,7 @@ impl Offload {
 
     /// Whether a receiver that takes this can have the frame as it is.
     #[inline]
-    pub fn is_taken(self, taken: Taken) -> bool {
+    pub fn is_taken(self, taken: AcceptedOffloads) -> bool {
         match self {
             Self::None => true,
             Self::Checksum { .. } => taken.checksum,

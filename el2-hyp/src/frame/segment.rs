@@ -65,7 +65,7 @@ impl<'f, 'a> Finished<'f, 'a> {
         } = frame.offload
         {
             finished.source.skip(usize::from(headers));
-            let (network_at, transport_at) = frame.layers.places();
+            let (network_at, transport_at) = frame.layers.header_offsets();
             finished.sums = Sums::new(frame.head, network, network_at, transport_at);
         }
         finished
@@ -111,7 +111,7 @@ impl<'f, 'a> Finished<'f, 'a> {
         head.copy_from_slice(&self.frame.head[..headers]);
         self.source.read(data);
 
-        let (network_at, tcp_at) = self.frame.layers.places();
+        let (network_at, tcp_at) = self.frame.layers.header_offsets();
         let length = (to.len() - network_at) as u16;
         match network {
             Network::V4 => self.change_v4(&mut to[network_at..], length),

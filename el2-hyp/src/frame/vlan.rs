@@ -1,6 +1,6 @@
 //! The tags by which frames say to which VLAN they belong (IEEE 802.1Q, clause 9): read, put in and taken out.
 //!
-//! Nothing is changed where a frame lies: a frame with another tag is another view, whose first bytes are a copy in a [`Room`].
+//! Nothing is changed where a frame lies: a frame with another tag is another view, whose first bytes are a copy in a [`HeaderBuffer`].
 
 use heapless::Vec;
 
@@ -16,7 +16,7 @@ const PROVIDER: [u8; 2] = [0x88, 0xa8];
 const NUMBER: u16 = 0xfff;
 
 /// Room for the first bytes of a frame with another tag; all bytes of a finished one.
-pub type Room = Vec<u8, { MAX_WIRE + TAG }>;
+pub type HeaderBuffer = Vec<u8, { MAX_WIRE + TAG }>;
 
 /// The VLAN that a tag names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl<'a> Frame<'a> {
     }
 
     /// The same frame with a tag of `vlan` in place of its first one, whose priority that keeps; or with none. Its first bytes are put into `room`.
-    pub fn retagged<'r>(&self, vlan: Option<Vlan>, room: &'r mut Room) -> Frame<'r>
+    pub fn retagged<'r>(&self, vlan: Option<Vlan>, room: &'r mut HeaderBuffer) -> Frame<'r>
     where
         'a: 'r,
     {

@@ -10,7 +10,7 @@ const MOST: usize = HEAD + MAX_WIRE;
 
 /// The first of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Waiter<'a> {
+pub struct QueuedFrame<'a> {
     /// By which port it came, or is to leave.
     pub port: PortId,
     /// The number that it was given.
@@ -20,7 +20,7 @@ pub struct Waiter<'a> {
 }
 
 /// Frames that wait, in `M`. Each lies in one piece, so that some bytes may be left over where the memory ends.
-pub struct Waiting<M> {
+pub struct FrameQueue<M> {
     memory: M,
     /// Where the first begins, and where the last ends.
     first: usize,
@@ -29,7 +29,7 @@ pub struct Waiting<M> {
     turn: Option<usize>,
 }
 
-impl<M: AsRef<[u8]> + AsMut<[u8]>> Waiting<M> {
+impl<M: AsRef<[u8]> + AsMut<[u8]>> FrameQueue<M> {
     /// None yet.
     pub fn new(memory: M) -> Self {
         Self {
@@ -89,13 +89,13 @@ impl<M: AsRef<[u8]> + AsMut<[u8]>> Waiting<M> {
     }
 
     /// The first.
-    pub fn first(&self) -> Option<Waiter<'_>> {
+    pub fn first(&self) -> Option<QueuedFrame<'_>> {
         if self.is_empty() {
             return None;
         }
         let (head, rest) = self.memory.as_ref()[self.first..].split_first_chunk::<HEAD>()?;
         let [n0, n1, n2, n3, n4, n5, n6, n7, a, b, port, _] = *head;
-        Some(Waiter {
+        Some(QueuedFrame {
             port: PortId::from_index(port),
             number: u64::from_le_bytes([n0, n1, n2, n3, n4, n5, n6, n7]),
             bytes: &rest[..usize::from(u16::from_le_bytes([a, b]))],
@@ -128,7 +128,7 @@ mod tests {
         /// Whatever comes and goes, frames leave as they came, and all that fit are taken.
         #[test]
         fn they_leave_in_their_order(steps in prop::collection::vec((14..1518usize, any::<bool>()), 0..300)) {
-            let mut waiting = Waiting::new(vec![0_u8; 8 << 10]);
+            let mut waiting = FrameQueue::new(vec![0_u8; 8 << 10]);
             let mut model = VecDeque::<(u64, Vec<u8>)>::new();
             for (number, (length, leaves)) in (0..).zip(steps) {
                 let bytes: Vec<u8> = (0..length).map(|at| (at as u64 ^ number) as u8).collect();
@@ -142,7 +142,7 @@ mod tests {
                 }
                 if leaves && let Some((number, bytes)) = model.pop_front() {
                     let port = PortId::from_index(number as u8 % 50);
-                    prop_assert_eq!(waiting.first(), Some(Waiter { port, number, bytes: &bytes }));
+                    prop_assert_eq!(waiting.first(), Some(QueuedFrame { port, number, bytes: &bytes }));
                     waiting.drop_first();
                 }
                 prop_assert_eq!(waiting.is_empty(), model.is_empty());

@@ -40,14 +40,14 @@ impl Start {
 
 /// What a frame has to do with who has which address. IPv4 ones are mapped (RFC 4291, section 2.5.5.2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Talk {
+struct NeighbourMessage {
     /// The sender has this one.
     has: Option<Ipv6Addr>,
     /// It wants to know who has this one.
     asks: Option<Ipv6Addr>,
 }
 
-impl Talk {
+impl NeighbourMessage {
     /// What a frame's first bytes say, whose headers are `layers`. Most frames say nothing, which is seen at once.
     #[inline]
     fn read(head: &[u8], layers: &Layers) -> Option<Self> {
@@ -116,7 +116,7 @@ impl Addresses {
         Self(Vec::new())
     }
 
-    /// The guest has [`told`] of this one.
+    /// The guest has [`claimed_address`] of this one.
     pub fn note(&mut self, address: Ipv6Addr) {
         match self.0.iter().position(|it| *it == address) {
             Some(at) => self.0[..=at].rotate_right(1),
@@ -159,8 +159,8 @@ impl Addresses {
 
 /// The address that a guest tells to be its own by a frame that it sends.
 #[inline]
-pub fn told(frame: &Frame<'_>) -> Option<Ipv6Addr> {
-    Talk::read(frame.head(), frame.layers())?.has
+pub fn claimed_address(frame: &Frame<'_>) -> Option<Ipv6Addr> {
+    NeighbourMessage::read(frame.head(), frame.layers())?.has
 }
 
 /// Whether a frame that has come for the card `own` wakes its guest, which has these addresses: it is for a station there, or asks for one, or is a Wake-on-LAN packet.
@@ -170,7 +170,7 @@ pub fn wakes(frame: &Frame<'_>, own: Mac, addresses: &Addresses) -> bool {
     }
     let start = Start::of(frame);
     let head = &start.bytes()[..start.length.min(HEAD)];
-    let asked = Talk::read(head, &Layers::read(head)).and_then(|talk| talk.asks);
+    let asked = NeighbourMessage::read(head, &Layers::read(head)).and_then(|talk| talk.asks);
     asked.is_some_and(|it| addresses.0.contains(&it)) || has_magic(start.bytes(), own)
 }
 
@@ -228,7 +228,7 @@ mod tests {
     fn heard(frames: &[Vec<u8>]) -> Addresses {
         let mut addresses = Addresses::new();
         for frame in frames {
-            let told = told(&Frame::read_finished(frame).unwrap());
+            let told = claimed_address(&Frame::read_finished(frame).unwrap());
             told.into_iter().for_each(|it| addresses.note(it));
         }
         addresses

@@ -273,7 +273,7 @@ impl Guest {
         let network = host.network();
         let served = transmit.serve(&self.memory, STEP as usize, |frame| {
             if let Ok(frame) = frame
-                && let Some(address) = wake::told(frame)
+                && let Some(address) = wake::claimed_address(frame)
             {
                 card.note(address);
             }

@@ -320,7 +320,7 @@ impl Guest {
                 Device::Network(card) => {
                     let (_, transmit, receive) = card.halves();
                     drop(transmit.lock());
-                    receive.lock().set_still(is_still);
+                    receive.lock().set_paused(is_still);
                 }
                 Device::Block(_, block) => drop(block.lock()),
                 Device::Console(_, console) => drop(console.lock()),

@@ -1,6 +1,6 @@
 //! Stations behind a guest's card: containers, a bridge, an address that moves between machines.
 //!
-//! A card has [`CardRules`] from its guest's description. Where they let it send from more addresses than its own, each is learned from what it sends and is a station
+//! A card has [`NicPolicy`] from its guest's description. Where they let it send from more addresses than its own, each is learned from what it sends and is a station
 //! of this board until it is heard elsewhere. A card has at most [`MAX_BEHIND`] of them, so that no guest fills the tables of the switches outside; one that has
 //! been silent for [`AGE_SECONDS`] makes room for another.
 
@@ -52,14 +52,14 @@ impl Station {
 pub type Stations = Vec<Station, MAX_BEHIND>;
 
 /// The stations behind one card. Changed under a lock of the switch, and read without one.
-pub(super) struct Behind {
+pub(super) struct NestedStations {
     /// As [`Station::key`] has them; zero is none, and there is none behind the first zero.
     stations: [AtomicU64; MAX_BEHIND],
     /// The low bits of the second in which each was last heard. A core that is late may say so of the one that has the place now: it stays a little longer.
     heard: [AtomicU16; MAX_BEHIND],
 }
 
-impl Behind {
+impl NestedStations {
     pub(super) const fn new() -> Self {
         Self {
             stations: [const { AtomicU64::new(0) }; MAX_BEHIND],
@@ -73,20 +73,20 @@ impl Behind {
         keys.take_while(|key| *key != 0)
     }
 
-    fn place(&self, station: Station) -> Option<usize> {
+    fn slot(&self, station: Station) -> Option<usize> {
         self.keys().position(|key| key == station.key())
     }
 
     /// Whether a station is there.
     #[inline]
     pub(super) fn has(&self, station: Station) -> bool {
-        self.place(station).is_some()
+        self.slot(station).is_some()
     }
 
     /// Hears a station in `second`, if it is there.
     #[inline]
-    pub(super) fn hear(&self, station: Station, second: u16) -> bool {
-        let place = self.place(station);
+    pub(super) fn refresh(&self, station: Station, second: u16) -> bool {
+        let place = self.slot(station);
         if let Some(place) = place {
             self.heard[place].store(second, Ordering::Relaxed);
         }

@@ -3,10 +3,10 @@
 use core::sync::atomic::Ordering;
 
 use super::behind::{Station, Stations};
-use super::card_rules::{Reserved, Sources, Vlans};
 use super::counters::Loss;
+use super::nic_rules::{Reserved, Sources, Vlans};
 use super::port::{IN_VLAN, PortId};
-use super::{Stay, Switch, Ticks};
+use super::{NotForwarded, Switch, Ticks};
 use crate::frame::{Mac, Vlan};
 
 impl Switch {
@@ -30,7 +30,7 @@ impl Switch {
         from: PortId,
         source: Station,
         second: u16,
-    ) -> Result<(), Stay> {
+    ) -> Result<(), NotForwarded> {
         let port = &self.ports[from.index()];
         let own = port.mac.load(Ordering::Relaxed);
         let number = source.mac.number();
@@ -38,7 +38,7 @@ impl Switch {
             return Ok(());
         }
         let is_wide = self.wide.load(Ordering::Relaxed) & from.bit() != 0;
-        if is_wide && port.behind.hear(source, second) {
+        if is_wide && port.behind.refresh(source, second) {
             return Ok(());
         }
         let learned = match is_wide {
@@ -47,7 +47,7 @@ impl Switch {
         };
         learned.map_err(|reason| {
             port.counters.refuse(source.mac);
-            Stay::Lost(reason)
+            NotForwarded::Lost(reason)
         })
     }
 
@@ -84,7 +84,7 @@ impl Switch {
 
     /// A station that was behind a card is heard on the wire: it lives there now, as far as anybody can tell.
     #[cold]
-    pub(super) fn hear_outside(&self, station: Station) {
+    pub(super) fn seen_on_uplink(&self, station: Station) {
         let _changing = self.changing.lock();
         if let Some(port) = self.find_behind(station, u64::MAX) {
             self.ports[port.index()].behind.remove(station);
@@ -104,9 +104,9 @@ impl Switch {
         // What was there is given back without the lock.
         core::mem::swap(&mut *changing, &mut reserved);
         let attached = self.attached.load(Ordering::Relaxed);
-        let cards = (0..).map(PortId).take(self.ports.len());
-        let cards = cards.filter(|port| attached & port.bit() != 0);
-        let here = cards.filter_map(|port| match self.vlans(port) {
+        let nics = (0..).map(PortId).take(self.ports.len());
+        let nics = nics.filter(|port| attached & port.bit() != 0);
+        let here = nics.filter_map(|port| match self.vlans(port) {
             Vlans::One(vlan) => Some(vlan),
             Vlans::Open | Vlans::All => None,
         });

@@ -28,13 +28,13 @@
 //!
 //! **Services and DHCP** take frames aside (`services`). These paths alone take locks of their own.
 //!
-//! Read on in [`port`], [`counters`], [`table`], [`behind`], [`card_rules`], [`vlan`], [`storm`], [`uplink`].
+//! Read on in [`port`], [`counters`], [`table`], [`behind`], [`nic_rules`], [`vlan`], [`storm`], [`uplink`].
 
 pub mod behind;
-pub mod card_rules;
 pub mod counters;
 mod dhcp;
 mod learn;
+pub mod nic_rules;
 pub mod port;
 mod services;
 pub mod storm;
@@ -55,10 +55,10 @@ use crate::gate::{Cleared, Ticks};
 use crate::lock::Mutex;
 
 pub use behind::{Station, Stations};
-pub use card_rules::{CardRules, Reserved, Sources, Vlans};
 pub use counters::{Counters, Loss, Snapshot};
 pub use dhcp::DhcpLease;
-pub use port::{Delivery, MAX_GUEST_CARDS, MAX_PORTS, OwnFrame, PortId, Ports};
+pub use nic_rules::{NicPolicy, Reserved, Sources, Vlans};
+pub use port::{Delivery, MAX_GUEST_NICS, MAX_PORTS, OwnFrame, PortId, Ports};
 pub use uplink::{Sending, Uplink, Wire};
 
 use port::{IN_VLAN, NOBODY, Port};
@@ -108,7 +108,7 @@ pub enum Forwarded {
 /// Why a port could not be had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttachError {
-    /// All [`MAX_GUEST_CARDS`] are taken.
+    /// All [`MAX_GUEST_NICS`] are taken.
     Full,
     /// Another port has that address, or it is a group's or nobody's.
     Address,
@@ -119,10 +119,10 @@ pub struct Switch {
     rules: Rules,
     hertz: NonZeroU64,
     /// Where untagged frames find the stations of this board.
-    homes: table::Homes,
+    homes: table::LocalStations,
     /// The cards that are in one VLAN, which untagged frames do not find.
-    members: table::Homes,
-    stations: table::Stations,
+    members: table::LocalStations,
+    stations: table::RemoteStations,
     /// The VLANs that are closed to cards that are not in them by their rules.
     closed: vlan::Closed,
     /// The guests' ports that exist, a bit each.
@@ -146,9 +146,9 @@ impl Switch {
         let switch = Self {
             rules,
             hertz,
-            homes: table::Homes::new(),
-            members: table::Homes::new(),
-            stations: table::Stations::new(),
+            homes: table::LocalStations::new(),
+            members: table::LocalStations::new(),
+            stations: table::RemoteStations::new(),
             closed: vlan::Closed::new(),
             attached: AtomicU64::new(0),
             unattached: AtomicU64::new(0),
@@ -167,7 +167,7 @@ impl Switch {
     /// # Errors
     /// [`AttachError`].
     pub fn attach(&self, mac: Mac) -> Result<PortId, AttachError> {
-        let port = self.reserve(&CardRules::USUAL)?;
+        let port = self.reserve(&NicPolicy::USUAL)?;
         if let Err(error) = self.join(port, mac) {
             self.release(port);
             return Err(error);
@@ -179,10 +179,10 @@ impl Switch {
     ///
     /// # Errors
     /// [`AttachError::Full`].
-    pub fn reserve(&self, rules: &CardRules) -> Result<PortId, AttachError> {
+    pub fn reserve(&self, rules: &NicPolicy) -> Result<PortId, AttachError> {
         let _changing = self.changing.lock();
         let taken = self.attached.load(Ordering::Relaxed) | self.unattached.load(Ordering::Relaxed);
-        let free = PortId::card((taken >> PortId::FIRST_GUEST).trailing_ones() as usize);
+        let free = PortId::nic((taken >> PortId::FIRST_GUEST).trailing_ones() as usize);
         let port = free.ok_or(AttachError::Full)?;
         let state = &self.ports[port.index()];
         state.counters.reset();
@@ -261,7 +261,7 @@ impl Switch {
 
     /// Counts what a guest's card could not make a frame of.
     pub fn refuse(&self, from: PortId, malformed: Malformed) -> Forwarded {
-        self.finish(from, 0, Err(Stay::Lost(malformed.into())))
+        self.finish(from, 0, Err(NotForwarded::Lost(malformed.into())))
     }
 
     /// Forwards a guest's frame that came in by its port at `now`.
@@ -315,14 +315,14 @@ impl Switch {
         frame: &Frame,
         now: Ticks,
         ports: &impl Ports,
-    ) -> Result<(), Stay> {
+    ) -> Result<(), NotForwarded> {
         if !self.is_plain(from, frame) {
             return self.route_special(from, frame, now, ports);
         }
         if from == PortId::UPLINK {
             self.check_uplink(frame.source().into(), self.second(now))?;
         } else {
-            self.rules.check(frame).map_err(Stay::Lost)?;
+            self.rules.check(frame).map_err(NotForwarded::Lost)?;
         }
         self.carry(&Untagged, from, frame, now, ports)
     }
@@ -346,11 +346,11 @@ impl Switch {
         frame: &Frame,
         now: Ticks,
         ports: &impl Ports,
-    ) -> Result<(), Stay> {
+    ) -> Result<(), NotForwarded> {
         let to = frame.destination();
         if to.is_group() {
             if to.is_link_local() {
-                return Err(Stay::Lost(Loss::LinkLocal));
+                return Err(NotForwarded::Lost(Loss::LinkLocal));
             }
             if from != PortId::UPLINK {
                 self.leave(from, frame, Some(now), ports)?;
@@ -362,7 +362,7 @@ impl Switch {
             return Ok(());
         }
         match reach.find(self, to) {
-            Some(port) if port == from => return Err(Stay::Lost(Loss::Back)),
+            Some(port) if port == from => return Err(NotForwarded::Lost(Loss::Back)),
             Some(port) => reach.hand(self, port, frame, ports),
             None if is_service_mac(to)
                 && self.balancer.announces(now)
@@ -370,7 +370,7 @@ impl Switch {
             {
                 return routed;
             }
-            None if from == PortId::UPLINK => return Err(Stay::Lost(Loss::Stranger)),
+            None if from == PortId::UPLINK => return Err(NotForwarded::Lost(Loss::Stranger)),
             None => {
                 let flood = !self.stations.is_known(to, self.second(now));
                 self.leave(from, frame, flood.then_some(now), ports)?;
@@ -379,7 +379,7 @@ impl Switch {
         Ok(())
     }
 
-    fn route_own(&self, own: &OwnFrame, ports: &impl Ports) -> Result<(), Stay> {
+    fn route_own(&self, own: &OwnFrame, ports: &impl Ports) -> Result<(), NotForwarded> {
         let frame = own.frame();
         let to = frame.destination();
         match Untagged.find(self, to) {
@@ -388,7 +388,7 @@ impl Switch {
             None => {
                 let delivery = ports.uplink_own(own);
                 if delivery == Delivery::Wait {
-                    return Err(Stay::Wait);
+                    return Err(NotForwarded::Wait);
                 }
                 self.deliver(PortId::UPLINK, frame, delivery);
                 if to.is_group() {
@@ -407,17 +407,17 @@ impl Switch {
         frame: &Frame,
         flood: Option<Ticks>,
         ports: &impl Ports,
-    ) -> Result<(), Stay> {
+    ) -> Result<(), NotForwarded> {
         let floods = &self.ports[from.index()].floods;
         if flood.is_some_and(|now| !floods.take(now)) {
-            return Err(Stay::Lost(Loss::Storm));
+            return Err(NotForwarded::Lost(Loss::Storm));
         }
         let delivery = ports.uplink(from, frame);
         if delivery == Delivery::Wait {
             if flood.is_some() {
                 floods.give_back();
             }
-            return Err(Stay::Wait);
+            return Err(NotForwarded::Wait);
         }
         self.deliver(PortId::UPLINK, frame, delivery);
         Ok(())
@@ -438,15 +438,15 @@ impl Switch {
 
     /// What came from the wire.
     #[inline(always)]
-    fn check_uplink(&self, source: Station, second: u16) -> Result<(), Stay> {
+    fn check_uplink(&self, source: Station, second: u16) -> Result<(), NotForwarded> {
         if source.mac.is_group() {
-            return Err(Stay::Lost(Loss::Source));
+            return Err(NotForwarded::Lost(Loss::Source));
         }
         if self.homes.find(source.mac).is_some() {
-            return Err(Stay::Lost(Loss::Echo));
+            return Err(NotForwarded::Lost(Loss::Echo));
         }
         if self.find_behind(source, u64::MAX).is_some() {
-            self.hear_outside(source);
+            self.seen_on_uplink(source);
         }
         self.stations.learn(source.mac, second);
         Ok(())
@@ -465,11 +465,11 @@ impl Switch {
 
     /// Counts what came from a port, once it is dealt with.
     #[inline]
-    fn finish(&self, from: PortId, bytes: usize, routed: Result<(), Stay>) -> Forwarded {
+    fn finish(&self, from: PortId, bytes: usize, routed: Result<(), NotForwarded>) -> Forwarded {
         let counters = &self.ports[from.index()].counters;
         match routed {
-            Err(Stay::Wait) => return Forwarded::Wait,
-            Err(Stay::Lost(reason)) => counters.count_loss(reason),
+            Err(NotForwarded::Wait) => return Forwarded::Wait,
+            Err(NotForwarded::Lost(reason)) => counters.count_loss(reason),
             Ok(()) => {}
         }
         counters.count_from(bytes);
@@ -518,7 +518,7 @@ impl Reach for Untagged {
 }
 
 /// Why a frame did not leave the port that it came from.
-enum Stay {
+enum NotForwarded {
     /// For now.
     Wait,
     /// For ever.

@@ -3,10 +3,10 @@
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU16, AtomicU64};
 
-use super::behind::Behind;
-use super::card_rules::Sources;
+use super::behind::NestedStations;
 use super::counters::{Counters, Loss};
 use super::dhcp::DhcpLease;
+use super::nic_rules::Sources;
 use super::storm;
 use super::uplink::Sending;
 use crate::frame::{Frame, Malformed};
@@ -14,9 +14,9 @@ use crate::gate::Permit;
 use crate::lock::Mutex;
 
 /// Guests' network cards on a board, at most: 16 guests with three each.
-pub const MAX_GUEST_CARDS: usize = 48;
+pub const MAX_GUEST_NICS: usize = 48;
 /// Ports, at most.
-pub const MAX_PORTS: usize = 2 + MAX_GUEST_CARDS;
+pub const MAX_PORTS: usize = 2 + MAX_GUEST_NICS;
 
 /// A port of the switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,17 +30,17 @@ impl PortId {
     /// The first of the guests' ports.
     pub(super) const FIRST_GUEST: u8 = 2;
 
-    /// The port of guests' network card `card`, counted over all guests.
-    pub const fn card(card: usize) -> Option<Self> {
-        if card < MAX_GUEST_CARDS {
-            Some(Self(Self::FIRST_GUEST + card as u8))
+    /// The port of guests' network card `nic`, counted over all guests.
+    pub const fn nic(nic: usize) -> Option<Self> {
+        if nic < MAX_GUEST_NICS {
+            Some(Self(Self::FIRST_GUEST + nic as u8))
         } else {
             None
         }
     }
 
     /// Which of the guests' network cards; `None` for the others.
-    pub const fn card_index(self) -> Option<usize> {
+    pub const fn nic_index(self) -> Option<usize> {
         if self.0 < Self::FIRST_GUEST {
             None
         } else {
@@ -83,7 +83,7 @@ pub(super) struct Port {
     pub floods: storm::Bucket,
     /// From where it may send besides its own address.
     pub sources: Mutex<Sources>,
-    pub behind: Behind,
+    pub behind: NestedStations,
     pub lease: Mutex<Option<Box<DhcpLease>>>,
 }
 
@@ -95,7 +95,7 @@ impl Port {
             counters: Counters::new(),
             floods: storm::Bucket::new(),
             sources: Mutex::new(Sources::Own),
-            behind: Behind::new(),
+            behind: NestedStations::new(),
             lease: Mutex::new(None),
         }
     }

@@ -6,7 +6,7 @@ use core::sync::atomic::Ordering;
 
 use super::dhcp::{DhcpLease, Request};
 use super::vlan::{with_tag, without_tag};
-use super::{Delivery, Loss, PortId, Ports, Reach, Stay, Switch, Ticks, Untagged, Vlans};
+use super::{Delivery, Loss, NotForwarded, PortId, Ports, Reach, Switch, Ticks, Untagged, Vlans};
 use crate::balancer::{
     Balancer, Directed, Inbound, MAX_BACKENDS, Outbound, Packet, is_service_mac, refusal,
 };
@@ -75,7 +75,7 @@ impl Switch {
         from: PortId,
         frame: &Frame,
         ports: &impl Ports,
-    ) -> Option<Result<(), Stay>> {
+    ) -> Option<Result<(), NotForwarded>> {
         match frame.is_tagged() {
             false => self.direct(from, Vlan::NONE, frame, ports),
             true => without_tag(frame, |vlan, frame| self.direct(from, vlan, frame, ports)),
@@ -89,7 +89,7 @@ impl Switch {
         vlan: Vlan,
         frame: &Frame,
         ports: &impl Ports,
-    ) -> Option<Result<(), Stay>> {
+    ) -> Option<Result<(), NotForwarded>> {
         let mut space = MaybeUninit::uninit();
         let packet = Packet::load(&mut space, frame);
         // Each turn but the last asks a back end of this board, which returns the frame.
@@ -144,7 +144,7 @@ impl Switch {
         vlan: Vlan,
         frame: &Frame,
         ports: &impl Ports,
-    ) -> Result<(), Stay> {
+    ) -> Result<(), NotForwarded> {
         match vlan {
             Vlan::NONE => self.emit(&Untagged, from, frame, ports),
             _ => with_tag(frame, vlan, |tagged| {
@@ -159,7 +159,7 @@ impl Switch {
         from: PortId,
         frame: &Frame,
         ports: &impl Ports,
-    ) -> Result<(), Stay> {
+    ) -> Result<(), NotForwarded> {
         let to = frame.destination();
         if let Some(port) = reach.find(self, to) {
             reach.hand(self, port, frame, ports);
@@ -167,7 +167,7 @@ impl Switch {
         }
         let delivery = ports.uplink_service(&self.balancer.gate.permit(), from, frame);
         if delivery == Delivery::Wait && from.is_guest() {
-            return Err(Stay::Wait);
+            return Err(NotForwarded::Wait);
         }
         self.deliver(PortId::UPLINK, frame, delivery);
         if to.is_group() {
@@ -224,7 +224,7 @@ impl Switch {
         frame: &Frame,
         now: Ticks,
         ports: &impl Ports,
-    ) -> Result<(), Stay> {
+    ) -> Result<(), NotForwarded> {
         let mut space = MaybeUninit::uninit();
         let packet = Packet::load(&mut space, frame);
         let verdict = self.balancer.outbound(from, packet);

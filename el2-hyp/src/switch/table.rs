@@ -1,7 +1,7 @@
 //! Which station is where.
 //!
-//! Two tables, both of fixed size and read without a lock. [`Homes`] has the stations of this board, whose places are given: nothing that any frame
-//! says changes them. [`Stations`] has those that were heard beyond the uplink, learned from the source of each frame that comes from there, and forgotten when
+//! Two tables, both of fixed size and read without a lock. [`LocalStations`] has the stations of this board, whose places are given: nothing that any frame
+//! says changes them. [`RemoteStations`] has those that were heard beyond the uplink, learned from the source of each frame that comes from there, and forgotten when
 //! they have been silent for [`AGE_SECONDS`], or when others need the place.
 
 use alloc::boxed::Box;
@@ -10,13 +10,13 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use super::{MAX_PORTS, PortId};
 use crate::frame::Mac;
 
-/// Places of [`Homes`]: never more than half of them are taken.
+/// Places of [`LocalStations`]: never more than half of them are taken.
 const HOMES: usize = 128;
 const _: () = assert!(MAX_PORTS * 2 <= HOMES);
 
 /// Seconds after which a station that was not heard is unknown (IEEE 802.1Q, section 8.8.3: 300 by default).
 pub const AGE_SECONDS: u16 = 300;
-/// Sets of [`Stations`], and places in each.
+/// Sets of [`RemoteStations`], and places in each.
 const SETS: usize = 128;
 const WAYS: usize = 4;
 /// The most stations that are remembered.
@@ -39,9 +39,9 @@ const GONE: u64 = 1 << 48;
 /// The stations of this board, and their ports.
 ///
 /// Open addressing: an entry is an address and, above it, 2 plus its port. Changed under a lock of the switch.
-pub(super) struct Homes([AtomicU64; HOMES]);
+pub(super) struct LocalStations([AtomicU64; HOMES]);
 
-impl Homes {
+impl LocalStations {
     pub(super) const fn new() -> Self {
         Self([const { AtomicU64::new(EMPTY) }; HOMES])
     }
@@ -101,9 +101,9 @@ impl Homes {
 ///
 /// An entry is an address and, above it, the low 16 bits of the second in which it was last heard. Cores race without harm: a station may be
 /// forgotten too early, or stand twice. The seconds come round after 18 hours; an entry that old may count as fresh once more.
-pub(super) struct Stations(Box<[[AtomicU64; WAYS]]>);
+pub(super) struct RemoteStations(Box<[[AtomicU64; WAYS]]>);
 
-impl Stations {
+impl RemoteStations {
     pub(super) fn new() -> Self {
         let set = |_| [const { AtomicU64::new(0) }; WAYS];
         Self((0..SETS).map(set).collect())
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn homes_survive_any_churn() {
-        let homes = Homes::new();
+        let homes = LocalStations::new();
         for n in 0..10_000 {
             homes.insert(mac(n), PortId((n % 50) as u8));
             if n >= 40 {
@@ -200,7 +200,7 @@ mod tests {
     proptest! {
         #[test]
         fn homes_are_a_map(steps: Vec<(bool, u8)>) {
-            let homes = Homes::new();
+            let homes = LocalStations::new();
             let mut model = BTreeMap::new();
             for (add, n) in steps {
                 let n = u64::from(n) % 60;
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn stations_age() {
-        let stations = Stations::new();
+        let stations = RemoteStations::new();
         stations.learn(mac(1), 65_500);
         assert!(stations.is_known(mac(1), 65_500) && !stations.is_known(mac(2), 65_500));
         assert!(stations.is_known(mac(1), 65_500u16.wrapping_add(AGE_SECONDS)));
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_full_table_forgets_the_longest_silent() {
-        let stations = Stations::new();
+        let stations = RemoteStations::new();
         let set = |n| hash(mac(n).number(), SETS.ilog2());
         let same: Vec<u64> = (0..10_000)
             .filter(|&n| set(n) == 0)
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_addresses_stays_bounded() {
-        let stations = Stations::new();
+        let stations = RemoteStations::new();
         for n in 0..100_000 {
             stations.learn(mac(n), 7);
         }

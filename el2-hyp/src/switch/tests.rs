@@ -78,7 +78,7 @@ impl Ports for Ends {
         self.take(to, frame)
     }
     fn uplink(&self, from: PortId, frame: &Frame) -> Delivery {
-        assert!(from.card_index().is_some(), "only guests need the gate");
+        assert!(from.nic_index().is_some(), "only guests need the gate");
         self.take(PortId::UPLINK, frame)
     }
     fn uplink_own(&self, frame: &OwnFrame) -> Delivery {
@@ -102,7 +102,7 @@ impl Ports for Ends {
 struct Scene {
     switch: Switch,
     ends: Ends,
-    cards: Vec<PortId>,
+    nics: Vec<PortId>,
     now: Ticks,
 }
 
@@ -112,11 +112,11 @@ impl Scene {
             cluster_udp: Some(5000..=5001),
         };
         let switch = Switch::new(BOARD, HERTZ, rules);
-        let cards = (0..3).map(|n| switch.attach(guest(n)).unwrap()).collect();
+        let nics = (0..3).map(|n| switch.attach(guest(n)).unwrap()).collect();
         Self {
             switch,
             ends: Ends::default(),
-            cards,
+            nics,
             now: Ticks(1 << 40),
         }
     }
@@ -162,7 +162,7 @@ const UPLINK: PortId = PortId::UPLINK;
 #[test]
 fn frames_go_where_they_are_for() {
     let s = Scene::new();
-    let [a, b, c] = s.cards[..] else { panic!() };
+    let [a, b, c] = s.nics[..] else { panic!() };
     assert_eq!(s.goes(a, &frame(guest(1), guest(0))), [b]);
     assert_eq!(s.goes(a, &frame(BOARD, guest(0))), [PortId::BOARD]);
     assert_eq!(s.goes(a, &frame(outside(1), guest(0))), [UPLINK]);
@@ -196,7 +196,7 @@ fn frames_go_where_they_are_for() {
 #[test]
 fn what_is_refused() {
     let s = Scene::new();
-    let [a, b, _] = s.cards[..] else { panic!() };
+    let [a, b, _] = s.nics[..] else { panic!() };
     for source in [guest(1), BOARD, outside(1), Mac::BROADCAST, Mac([0; 6])] {
         s.loses(a, &frame(outside(1), source), Loss::Source);
         s.loses(a, &frame(Mac::BROADCAST, source), Loss::Source);
@@ -243,7 +243,7 @@ fn what_is_refused() {
 #[test]
 fn nothing_that_is_sent_moves_a_guest() {
     let s = Scene::new();
-    let [a, b, _] = s.cards[..] else { panic!() };
+    let [a, b, _] = s.nics[..] else { panic!() };
     s.forward(UPLINK, &frame(BOARD, guest(1)));
     s.forward(a, &frame(BOARD, guest(1)));
     s.ends.got();
@@ -272,7 +272,7 @@ fn what_boards_say_to_one_another_is_not_for_guests() {
 #[test]
 fn a_guest_leaves_and_comes_back() {
     let s = Scene::new();
-    let [a, b, _] = s.cards[..] else { panic!() };
+    let [a, b, _] = s.nics[..] else { panic!() };
     s.switch.detach(b);
     // Whoever still has the port in hand sends nothing by it.
     for source in [guest(1), Mac([0; 6]), Mac([0xfe; 6])] {
@@ -283,7 +283,7 @@ fn a_guest_leaves_and_comes_back() {
     assert_eq!(s.goes(UPLINK, &frame(guest(0), guest(1))), [a]);
     assert_eq!(
         s.goes(UPLINK, &frame(Mac::BROADCAST, guest(1))),
-        [PortId::BOARD, a, s.cards[2]]
+        [PortId::BOARD, a, s.nics[2]]
     );
     s.switch.detach(b);
     s.switch.detach(UPLINK);
@@ -296,7 +296,7 @@ fn a_guest_leaves_and_comes_back() {
     assert_eq!(s.switch.attach(guest(1)), Ok(b));
     assert_eq!(s.goes(a, &frame(guest(1), guest(0))), [b]);
     s.loses(UPLINK, &frame(guest(0), guest(1)), Loss::Echo);
-    for n in 3..MAX_GUEST_CARDS as u8 {
+    for n in 3..MAX_GUEST_NICS as u8 {
         assert!(s.switch.attach(guest(n)).is_ok());
     }
     assert_eq!(s.switch.attach(guest(200)), Err(AttachError::Full));
@@ -305,7 +305,7 @@ fn a_guest_leaves_and_comes_back() {
 #[test]
 fn a_full_uplink_makes_the_guest_wait_and_repeats_nothing() {
     let s = Scene::new();
-    let a = s.cards[0];
+    let a = s.nics[0];
     s.ends.answers.borrow_mut().insert(UPLINK, Delivery::Wait);
     for to in [outside(1), Mac::BROADCAST] {
         let before = s.switch.counters(a).snapshot();
@@ -316,7 +316,7 @@ fn a_full_uplink_makes_the_guest_wait_and_repeats_nothing() {
         assert!(s.ends.got().is_empty());
         assert_eq!(s.switch.counters(a).snapshot(), before);
     }
-    assert_eq!(s.goes(a, &frame(guest(1), guest(0))), [s.cards[1]]);
+    assert_eq!(s.goes(a, &frame(guest(1), guest(0))), [s.nics[1]]);
     s.ends.answers.borrow_mut().clear();
     assert_eq!(s.goes(a, &frame(Mac::BROADCAST, guest(0))).len(), 4);
 }
@@ -324,7 +324,7 @@ fn a_full_uplink_makes_the_guest_wait_and_repeats_nothing() {
 #[test]
 fn a_receiver_without_buffers_holds_up_nobody() {
     let s = Scene::new();
-    let [a, b, c] = s.cards[..] else { panic!() };
+    let [a, b, c] = s.nics[..] else { panic!() };
     s.ends
         .answers
         .borrow_mut()
@@ -344,7 +344,7 @@ fn a_receiver_without_buffers_holds_up_nobody() {
 #[test]
 fn a_storm_is_its_own_guests() {
     let mut s = Scene::new();
-    let [a, b, _] = s.cards[..] else { panic!() };
+    let [a, b, _] = s.nics[..] else { panic!() };
     let flood = |s: &Scene, from, source, to| {
         (0..3 * storm::FLOOD_BURST)
             .filter(|_| !s.goes(from, &frame(to, source)).is_empty())
@@ -371,7 +371,7 @@ proptest! {
     fn as_a_small_model(steps in prop::collection::vec((0u8..8, 0u8..14, 0u8..14), 1..200)) {
         let s = Scene::new();
         let mut homes = BTreeMap::from([(BOARD, PortId::BOARD)]);
-        homes.extend((0..3).map(|n| (guest(n), s.cards[usize::from(n)])));
+        homes.extend((0..3).map(|n| (guest(n), s.nics[usize::from(n)])));
         let address = |n: u8| match n {
             0..4 => guest(n),
             4..8 => outside(n),
@@ -383,16 +383,16 @@ proptest! {
         for (from, to, source) in steps {
             let (to, source) = (address(to), address(source));
             let from = match from {
-                0..3 => s.cards[usize::from(from)],
+                0..3 => s.nics[usize::from(from)],
                 3 if homes.contains_key(&guest(2)) => {
-                    s.switch.detach(s.cards[2]);
-                    s.switch.release(s.cards[2]);
+                    s.switch.detach(s.nics[2]);
+                    s.switch.release(s.nics[2]);
                     homes.remove(&guest(2));
                     continue;
                 }
                 3 => {
-                    prop_assert_eq!(s.switch.attach(guest(2)), Ok(s.cards[2]));
-                    homes.insert(guest(2), s.cards[2]);
+                    prop_assert_eq!(s.switch.attach(guest(2)), Ok(s.nics[2]));
+                    homes.insert(guest(2), s.nics[2]);
                     continue;
                 }
                 _ => UPLINK,

@@ -109,7 +109,7 @@ impl<W: Wire> Uplink<W> {
             return Sending::TooManyParts;
         }
         if !self.may_take(from, parts) {
-            match self.wait_for_room(from, parts) {
+            match self.wait_for_space(from, parts) {
                 Some(true) => {}
                 Some(false) => return Sending::Wait,
                 None => return Sending::Down,
@@ -138,15 +138,16 @@ impl<W: Wire> Uplink<W> {
     /// The gate is for guests: a board without a lease still has to ask for one.
     pub fn send_own(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> bool {
         if self.free == 0 {
-            self.look();
+            self.reap_sent();
         }
         self.free > 0 && self.put(PortId::BOARD, write)
     }
 
     /// How many frames of its streams the board may hand to the card now: heartbeats keep their slots, and guests as many again.
-    pub fn room_for_streams(&mut self) -> usize {
+    pub fn stream_capacity(&mut self) -> usize {
         let kept = (2 * BOARD_SLOTS).min(self.slots - 1);
-        self.look().map_or(0, |()| self.free.saturating_sub(kept))
+        self.reap_sent()
+            .map_or(0, |()| self.free.saturating_sub(kept))
     }
 
     /// Rings the doorbell, if there is something to send.
@@ -161,8 +162,8 @@ impl<W: Wire> Uplink<W> {
     /// Looks for room for a frame that found none; whether there is some. Otherwise its port is noted, and the card will interrupt. `None` if
     /// the card is broken.
     #[cold]
-    fn wait_for_room(&mut self, from: PortId, parts: usize) -> Option<bool> {
-        self.look()?;
+    fn wait_for_space(&mut self, from: PortId, parts: usize) -> Option<bool> {
+        self.reap_sent()?;
         if self.may_take(from, parts) {
             return Some(true);
         }
@@ -171,7 +172,7 @@ impl<W: Wire> Uplink<W> {
         let enough = (self.slots / 4 * 3).max(parts + BOARD_SLOTS);
         self.enough = self.enough.max(enough);
         if self.wire.listen(self.enough) {
-            self.look()?;
+            self.reap_sent()?;
             if self.may_take(from, parts) {
                 return Some(true);
             }
@@ -188,12 +189,12 @@ impl<W: Wire> Uplink<W> {
             self.enough = 0;
             return None;
         }
-        self.look()?;
+        self.reap_sent()?;
         if self.free < self.enough {
             if !self.wire.listen(self.enough) {
                 return None;
             }
-            self.look()?;
+            self.reap_sent()?;
         }
         let behind = self.waiting >> self.turn << self.turn;
         let among = if behind != 0 { behind } else { self.waiting };
@@ -238,7 +239,7 @@ impl<W: Wire> Uplink<W> {
     }
 
     /// Looks what the card has sent meanwhile.
-    fn look(&mut self) -> Option<()> {
+    fn reap_sent(&mut self) -> Option<()> {
         let room = self.wire.room()?.min(self.slots);
         while self.free < room {
             let owner = self.owners[self.oldest];

@@ -9,10 +9,10 @@
 use core::sync::atomic::{AtomicU64, Ordering};
 
 use super::behind::Station;
-use super::card_rules::Vlans;
+use super::nic_rules::Vlans;
 use super::port::{PortId, Ports};
-use super::{Loss, Reach, Stay, Switch, Ticks, Untagged};
-use crate::frame::vlan::Room;
+use super::{Loss, NotForwarded, Reach, Switch, Ticks, Untagged};
+use crate::frame::vlan::HeaderBuffer;
 use crate::frame::{Frame, MAX_WIRE, Mac, Offload, Vlan};
 
 /// The closed VLANs, a bit for each number: a provider's is closed with the other of that number.
@@ -72,7 +72,12 @@ impl Reach for Within {
             Vlans::Open | Vlans::All if to != PortId::BOARD => {
                 Untagged.hand(switch, to, frame, ports)
             }
-            _ => Untagged.hand(switch, to, &frame.retagged(None, &mut Room::new()), ports),
+            _ => Untagged.hand(
+                switch,
+                to,
+                &frame.retagged(None, &mut HeaderBuffer::new()),
+                ports,
+            ),
         }
     }
 }
@@ -97,17 +102,17 @@ impl Switch {
         frame: &Frame,
         now: Ticks,
         ports: &impl Ports,
-    ) -> Result<(), Stay> {
+    ) -> Result<(), NotForwarded> {
         let tags = frame.vlans();
         let is_closed = tags.iter().any(|vlan| self.closed.has(*vlan));
-        let card = match from {
+        let nic = match from {
             PortId::UPLINK => Vlans::All,
             from => self.vlans(from),
         };
-        let vlan = match (card, &tags[..]) {
+        let vlan = match (nic, &tags[..]) {
             (Vlans::One(vlan), [] | [Vlan::NONE]) => vlan,
-            (Vlans::One(_), _) => return Err(Stay::Lost(Loss::Tag)),
-            (Vlans::Open, _) if is_closed => return Err(Stay::Lost(Loss::Tag)),
+            (Vlans::One(_), _) => return Err(NotForwarded::Lost(Loss::Tag)),
+            (Vlans::Open, _) if is_closed => return Err(NotForwarded::Lost(Loss::Tag)),
             (_, tags) => tags.first().copied().unwrap_or(Vlan::NONE),
         };
         let station = Station {
@@ -117,14 +122,14 @@ impl Switch {
         let second = self.second(now);
         if from == PortId::UPLINK {
             if self.members.find(station.mac).is_some() {
-                return Err(Stay::Lost(Loss::Echo));
+                return Err(NotForwarded::Lost(Loss::Echo));
             }
             self.check_uplink(station, second)?;
         } else {
             self.check_guest(from, station, second)?;
-            self.rules.check(frame).map_err(Stay::Lost)?;
+            self.rules.check(frame).map_err(NotForwarded::Lost)?;
         }
-        let Vlans::One(_) = card else {
+        let Vlans::One(_) = nic else {
             if tags.is_empty() {
                 return self.carry(&Untagged, from, frame, now, ports);
             }
@@ -172,7 +177,7 @@ pub(super) fn without_tag<T>(frame: &Frame, body: impl FnOnce(Vlan, &Frame) -> T
         &split
             .as_ref()
             .unwrap_or(frame)
-            .retagged(None, &mut Room::new()),
+            .retagged(None, &mut HeaderBuffer::new()),
     )
 }
 
@@ -181,12 +186,12 @@ pub(super) fn without_tag<T>(frame: &Frame, body: impl FnOnce(Vlan, &Frame) -> T
 pub(super) fn with_tag(
     frame: &Frame,
     vlan: Vlan,
-    body: impl FnOnce(&Frame) -> Result<(), Stay>,
-) -> Result<(), Stay> {
-    let mut room = Room::new();
+    body: impl FnOnce(&Frame) -> Result<(), NotForwarded>,
+) -> Result<(), NotForwarded> {
+    let mut room = HeaderBuffer::new();
     let tagged = frame.retagged(Some(vlan), &mut room);
     if tagged.length() > MAX_WIRE && !matches!(tagged.offload(), Offload::Segments { .. }) {
-        return Err(Stay::Lost(Loss::Long));
+        return Err(NotForwarded::Lost(Loss::Long));
     }
     body(&tagged)
 }

@@ -8,7 +8,7 @@ use el2_hyp::switch::{Loss, Snapshot};
 
 use super::state::{AddressRevision, AgentHost};
 use super::{BoardAgent, BoardClusterState};
-use crate::net::addresses::packed;
+use crate::net::addresses::reserved_by_package;
 
 /// A sum that another set of numbers, or another order, hardly has.
 fn fingerprint(all: impl Iterator<Item = u64>) -> u64 {
@@ -88,7 +88,7 @@ impl<H: Host> AgentHost<'_, H> {
         let Some(package) = &self.state.package else {
             return;
         };
-        let mut reserved = packed(package);
+        let mut reserved = reserved_by_package(package);
         let (owned, listed) = guest_addresses(state);
         reserved.owned.extend(owned.chain(boards()));
         reserved.listed.extend(listed);

@@ -20,7 +20,7 @@ use crate::guests;
 use crate::migration::stream::Route;
 use crate::migration::tasks::{self, StreamTask};
 use crate::migration::{Arrival, breakpoint, inbox, pending, progress};
-use crate::net::datagram::Room;
+use crate::net::datagram::FrameBuffer;
 use crate::protection::StandbyTask;
 use crate::{info, random, warn};
 
@@ -62,7 +62,7 @@ impl<H: Host> AgentHost<'_, H> {
                 beyond: 0,
                 verdict,
             };
-            let (said, mut room) = ((&key, &Body::Seen(seen)), Room::EMPTY);
+            let (said, mut room) = ((&key, &Body::Seen(seen)), FrameBuffer::EMPTY);
             self.network.send_bulk(from, said, &mut room, self.view);
         }
     }

@@ -46,7 +46,7 @@ use crate::guests::{self, News};
 use crate::migration::{events, inbox, progress};
 use crate::protection::stats;
 use crate::queue;
-use crate::upgrade::{self, Sealed};
+use crate::upgrade::{self, SealedImage};
 use crate::{console, damage, health, info, journal, replication, volumes, warn};
 
 impl<H: Host> AgentHost<'_, H> {
@@ -143,7 +143,7 @@ impl<H: Host> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
 
     fn doubt_link(&mut self, to: Destination) {
         if let Destination::One(one) = to {
-            self.network.doubt_link(one.address);
+            self.network.report_link_loss(one.address);
         }
     }
 
@@ -161,7 +161,7 @@ impl<H: Host> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
             let mut keys = state.keys.iter().flatten();
             let key = keys.find(|key| key.cluster == seal.cluster)?;
             let image = state.images.find(digest)?.clone();
-            Some(Sealed::new(image, (*key, *seal)))
+            Some(SealedImage::new(image, (*key, *seal)))
         })
     }
 
@@ -291,7 +291,10 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     fn cards(&self, guest: GuestId) -> Option<GuestNicCounters> {
         let slot = self.state.slot_of_any_epoch(guest).and_then(guests::find)?;
         let nics = slot.source().guest.nics.iter();
-        let ports = slot.ports().iter().map(|&port| self.network.counted(port));
+        let ports = slot
+            .ports()
+            .iter()
+            .map(|&port| self.network.port_counters(port));
         Some(nics.zip(ports).map(nic_counts).collect())
     }
 
@@ -335,7 +338,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn health(&mut self) -> Option<BoardHealth> {
-        health::of_late()
+        health::current()
     }
 
     fn full_disks(&self) -> FullDisks {

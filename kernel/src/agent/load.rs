@@ -72,7 +72,10 @@ impl<H: Host> AgentHost<'_, H> {
     pub(super) fn guest_counts(&self, guest: GuestId) -> Option<Counts> {
         let slot = self.state.slot_of_any_epoch(guest).and_then(guests::find)?;
         let (used_us, waited_us) = times(slot, timer::now());
-        let ports = slot.ports().iter().map(|&port| self.network.counted(port));
+        let ports = slot
+            .ports()
+            .iter()
+            .map(|&port| self.network.port_counters(port));
         let traffic = ports.fold(Traffic::default(), Traffic::add);
         let disks = slot.guest.disk_counters();
         Some(Counts {
@@ -95,7 +98,7 @@ impl<H: Host> AgentHost<'_, H> {
     pub(super) fn board_counts(&self) -> Counts {
         let now = timer::now();
         let all = microseconds(now - crate::started_at()) * smp::running() as u64;
-        let wire = Traffic::default().add(self.network.counted(PortId::UPLINK));
+        let wire = Traffic::default().add(self.network.port_counters(PortId::UPLINK));
         let disk = disk::disk().map(|disk| disk.stats()).unwrap_or_default();
         Counts {
             used_us: all.saturating_sub(idle(now)),

@@ -49,7 +49,7 @@ use crate::migration::{events, pending};
 use crate::net;
 use crate::net::datagram::FRAME_BYTES;
 use crate::queue::MAX_BOARD_GUESTS;
-use crate::{alert, day, guests, info, journal, led, memory, random, smp, upgrade, warn};
+use crate::{alert, guests, info, journal, led, memory, random, smp, upgrade, wall_clock, warn};
 use state::{AgentHost, State};
 
 /// The cluster state of a board.
@@ -158,7 +158,7 @@ pub fn initialise(package: &Package<'static>, hardware: Hardware) {
     member.agent.expect(package.manifest(), net::datagram::PORT);
     member.agent.expect_links(settings.links);
     member.state.begin(package, setup.key, setup.former_key);
-    day::follow_cluster();
+    wall_clock::follow_cluster();
     if let Some(network) = net::network() {
         network.join_cluster();
     }
@@ -184,7 +184,7 @@ fn start_incarnation(
 
 /// Goes on with what the former life wrote on the disk; without that this one knows only its package.
 fn recover(agent: &mut BoardAgent, setup: &mut Setup, package: &Package<'static>) {
-    let station = net::network().map_or([0; 6], net::Network::station);
+    let station = net::network().map_or([0; 6], net::Network::mac);
     let owner = journal_area::owner(
         setup.key.cluster,
         setup.board,
@@ -278,7 +278,7 @@ pub fn serve(host: &impl Host) {
 
 fn take_turn(host: &impl Host, network: &'static net::Network) {
     let member = &mut *MEMBER.lock();
-    let view = network.view(host);
+    let view = network.batch(host);
     let mut hands = AgentHost {
         state: &mut member.state,
         host,
@@ -316,7 +316,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
         hands.state.machine = machine_for(agent.node().common_version());
     }
     if let Some(time) = agent.time_of_day(now()) {
-        day::tell(now(), time.unix_ms);
+        wall_clock::set(now(), time.unix_ms);
     }
     if !agent.node().keeps_former_key() && hands.state.retire_former_key() {
         // Their streams would go on under the former key for ever.
@@ -331,7 +331,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     hands.sync_reserved_addresses(agent);
     hands.sync_services(agent);
     if network.has_link() {
-        network.keep_linked(agent.linked());
+        network.set_link_peers(agent.linked());
     }
     let poll_at = hands.state.balancer.deadline();
     let deadline = poll_at.into_iter().fold(agent.deadline(), Ord::min);
@@ -340,7 +340,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     journal::poll();
     upgrade::poll();
     crate::volumes::poll();
-    log_changes(agent, &mut member.logged, network.station());
+    log_changes(agent, &mut member.logged, network.mac());
 }
 
 /// The guest machine that guests are started as while all boards know that version of the protocol: one that each board can take on.
@@ -371,10 +371,10 @@ fn log_changes(agent: &BoardAgent, logged: &mut LoggedStatus, own: [u8; 6]) {
         return;
     }
     let before = core::mem::replace(logged, seen);
-    led::note_place(match (seen.leased, seen.leads) {
-        (false, _) => led::Place::Outside,
-        (true, false) => led::Place::Member,
-        (true, true) => led::Place::Leader,
+    led::set_role(match (seen.leased, seen.leads) {
+        (false, _) => led::ClusterRole::Outside,
+        (true, false) => led::ClusterRole::Member,
+        (true, true) => led::ClusterRole::Leader,
     });
     if (seen.leader, seen.leads) != (before.leader, before.leads) {
         match seen.leader {

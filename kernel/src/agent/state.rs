@@ -21,7 +21,7 @@ use super::services::BalancerSync;
 use super::{BoardClusterState, source};
 use crate::images::{Images, Source};
 use crate::net::Network;
-use crate::net::ports::View;
+use crate::net::ports::Batch;
 use crate::queue::MAX_BOARD_GUESTS;
 
 /// For what the switch was told last.
@@ -167,5 +167,5 @@ pub struct AgentHost<'a, H> {
     pub state: &'a mut State,
     pub host: &'a H,
     pub network: &'static Network,
-    pub view: &'a View<'a, H>,
+    pub view: &'a Batch<'a, H>,
 }

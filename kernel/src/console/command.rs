@@ -21,7 +21,7 @@ pub enum Command {
         guest: usize,
     },
     /// Move the guest in focus to another place of this board.
-    Move {
+    Migrate {
         /// Which guest.
         guest: usize,
     },
@@ -31,14 +31,14 @@ pub enum Command {
         guest: usize,
     },
     /// Measure how much the guest in focus writes.
-    Watch {
+    MeasureDirtyRate {
         /// How often its log is taken, milliseconds.
         every_ms: u64,
         /// Which guest.
         guest: usize,
     },
     /// Measure what packing the pages of the guest in focus would bring.
-    Pack {
+    MeasureCompression {
         /// Which guest.
         guest: usize,
     },
@@ -48,7 +48,7 @@ pub enum Command {
         step: u8,
     },
     /// Tell how the newest move went over time.
-    Course,
+    History,
     /// Tell how the board is.
     Status,
     /// Turn the board off.

@@ -8,11 +8,11 @@
 //!
 //! A core that faults cannot wait for a lock: [`emergency`] writes past all of this.
 
+mod backlog;
 mod command;
 mod mux;
-mod pace;
-mod record;
 pub mod remote;
+mod throttle;
 
 use core::fmt::{self, Write};
 use core::sync::atomic::{AtomicU16, Ordering};
@@ -30,7 +30,7 @@ pub use mux::Mode;
 struct Line {
     uart: Option<uart::Console>,
     /// A speed of its own, slower than the UART's.
-    pace: Option<pace::Pace>,
+    pace: Option<throttle::Throttle>,
     mux: mux::Mux,
     waiting_for_room: bool,
 }
@@ -43,7 +43,7 @@ static LINE: Mutex<Line> = Mutex::new(Line {
 });
 
 /// How many bytes of each guest fill its transmit FIFO, for guests that look without the lock.
-static WAITING: [AtomicU16; mux::GUESTS] = [const { AtomicU16::new(0) }; mux::GUESTS];
+static WAITING: [AtomicU16; mux::MAX_GUESTS] = [const { AtomicU16::new(0) }; mux::MAX_GUESTS];
 
 /// The way for a core that must speak whoever holds the lock.
 static EMERGENCY: Once<uart::Emergency> = Once::new();
@@ -58,13 +58,13 @@ pub fn initialise(tree: &Tree) {
     EMERGENCY.call_once(|| unsafe { uart::Emergency::new(description) });
     let mut line = LINE.lock();
     line.uart = uart;
-    line.pace = pace::Pace::asked_for(&tree.bootargs);
+    line.pace = throttle::Throttle::asked_for(&tree.bootargs);
     line.drain();
 }
 
 /// When core 0 is to look at the line though no interrupt comes, by the counter.
 pub fn next_due() -> u64 {
-    pace::DUE.load(Ordering::Relaxed)
+    throttle::DUE.load(Ordering::Relaxed)
 }
 
 impl Line {
@@ -101,7 +101,7 @@ impl Line {
         if waiting != self.waiting_for_room
             && let Some(uart) = &mut self.uart
         {
-            uart.notify_room(waiting);
+            uart.set_transmit_interrupt(waiting);
             self.waiting_for_room = waiting;
         }
     }
@@ -118,7 +118,7 @@ impl Line {
     }
 
     fn publish_all(&self) {
-        (0..mux::GUESTS).for_each(|guest| self.publish(guest));
+        (0..mux::MAX_GUESTS).for_each(|guest| self.publish(guest));
     }
 }
 
@@ -156,7 +156,7 @@ pub fn move_guest(from: usize, to: usize) {
 #[inline]
 pub fn put(guest: usize, byte: u8, _: &Cleared) {
     let mut line = LINE.lock();
-    if line.mux.has_free_line(guest) && line.try_send(byte) {
+    if line.mux.can_send_directly(guest) && line.try_send(byte) {
         line.mux.note_sent(guest, byte);
     } else {
         line.mux.put(guest, byte);
@@ -173,38 +173,38 @@ pub fn withhold(guest: usize, byte: u8) {
 }
 
 /// What a guest has said before byte `end` of its life's waits no longer.
-pub fn show(guest: usize, end: u64, _: &Cleared) {
+pub fn release(guest: usize, end: u64, _: &Cleared) {
     reveal(guest, end);
 }
 
 /// A guest has ended by itself, so that no checkpoint comes for its last words.
-pub fn show_last_words(guest: usize) {
+pub fn release_all(guest: usize) {
     reveal(guest, u64::MAX);
 }
 
 fn reveal(guest: usize, end: u64) {
     let mut line = LINE.lock();
-    line.mux.reveal(guest, end);
+    line.mux.release(guest, end);
     line.drain();
     line.publish(guest);
 }
 
 /// What a guest said from byte `from` of its life's on, into `to`: the position of the first byte, and how many there are. None if it has no place.
 pub fn read(guest: usize, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-    Some(LINE.lock().mux.record(guest)?.read(from, false, to))
+    Some(LINE.lock().mux.backlog(guest)?.read(from, false, to))
 }
 
 /// As [`read`], with what is withheld: for the guest's record.
-pub fn read_all(guest: usize, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-    Some(LINE.lock().mux.record(guest)?.read(from, true, to))
+pub fn read_with_withheld(guest: usize, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
+    Some(LINE.lock().mux.backlog(guest)?.read(from, true, to))
 }
 
 /// How many bytes a guest has said in its life.
-pub fn said(guest: usize) -> u64 {
+pub fn output_position(guest: usize) -> u64 {
     LINE.lock()
         .mux
-        .record(guest)
-        .map_or(0, record::Record::said)
+        .backlog(guest)
+        .map_or(0, backlog::Backlog::released)
 }
 
 /// A guest that has come said this elsewhere, from byte `from` of its life's on: all of it, or as much as is kept.
@@ -243,10 +243,10 @@ pub fn interrupt(mut act: impl FnMut(Command)) {
 }
 
 /// A message of the board, one line. Use [`crate::info!`] and [`crate::warn!`].
-pub fn say(arguments: fmt::Arguments<'_>) {
+pub fn print_line(arguments: fmt::Arguments<'_>) {
     let mut line = LINE.lock();
     // The queue takes everything, or drops what is oldest.
-    let _ = writeln!(line.mux.board(), "hearth: {arguments}");
+    let _ = writeln!(line.mux.board_writer(), "hearth: {arguments}");
     line.drain();
     remote::log(arguments);
 }
@@ -297,11 +297,11 @@ impl Write for Emergency {
 /// Tells the operator what happens.
 #[macro_export]
 macro_rules! info {
-    ($($argument:tt)*) => { $crate::console::say(format_args!($($argument)*)) };
+    ($($argument:tt)*) => { $crate::console::print_line(format_args!($($argument)*)) };
 }
 
 /// Tells the operator what is not well.
 #[macro_export]
 macro_rules! warn {
-    ($($argument:tt)*) => { $crate::console::say(format_args!("warning: {}", format_args!($($argument)*))) };
+    ($($argument:tt)*) => { $crate::console::print_line(format_args!("warning: {}", format_args!($($argument)*))) };
 }

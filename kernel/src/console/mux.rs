@@ -3,7 +3,7 @@
 //! With [`Mode::All`] every guest's output is shown in whole lines behind its name. With [`Mode::Focus`] one guest has the line for itself, byte by
 //! byte, and what the others say is kept for when they are looked at. The escape key is Ctrl-], unless the board's description has another.
 //!
-//! What a guest says stays in its [`Record`] until the line has room for it. So a guest that is shown can be [ahead](AHEAD) of the line, and when the line
+//! What a guest says stays in its [`Backlog`] until the line has room for it. So a guest that is shown can be [ahead](MAX_AHEAD_BYTES) of the line, and when the line
 //! turns away from it, nothing of what waits is lost. The queue holds what is about to leave, and the board's own words.
 
 use core::fmt;
@@ -12,22 +12,24 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use heapless::Deque;
 
+use super::backlog::{BACKLOG_BYTES, Backlog};
 use super::command::Command;
-use super::record::{RECORD, Record};
 
 /// Guests that have a place, at most.
-pub const GUESTS: usize = 64;
+pub const MAX_GUESTS: usize = 64;
 /// What is about to leave: the last words of a guest that is gone, and some of the board's own.
-const QUEUE: usize = RECORD + (8 << 10);
+const QUEUE_BYTES: usize = BACKLOG_BYTES + (8 << 10);
 /// So far may a guest that is shown be ahead of the line before its transmit FIFO fills, bytes.
-const AHEAD: u64 = 4 << 10;
+const MAX_AHEAD_BYTES: u64 = 4 << 10;
 /// Bytes of a guest's record that stay free when it is looked at: a driver that was just told that there is room writes without looking.
-const MARGIN: u64 = 256;
+const MARGIN_BYTES: u64 = 256;
 /// Bytes of the guest in focus that are put into the queue at once: the board's own words come behind them.
-const PIECE: u64 = 64;
+const REFILL_BYTES: u64 = 64;
 /// A line that is longer is shown in pieces.
-const LINE: u64 = 240;
-const _: () = assert!(LINE < AHEAD && AHEAD + MARGIN < RECORD as u64);
+const MAX_LINE_BYTES: u64 = 240;
+const _: () = assert!(
+    MAX_LINE_BYTES < MAX_AHEAD_BYTES && MAX_AHEAD_BYTES + MARGIN_BYTES < BACKLOG_BYTES as u64
+);
 
 /// Ctrl-], the escape key unless [another](Mux::set_escape) was chosen.
 const ESCAPE: u8 = 0x1d;
@@ -43,61 +45,61 @@ pub enum Mode {
 
 struct Guest {
     name: String,
-    record: Record,
+    backlog: Backlog,
     /// Up to where it was shown.
     shown: u64,
     /// Up to where its lines were shown among those of all.
     listed: u64,
     /// Where its last whole line ends.
-    ended: u64,
+    line_end: u64,
 }
 
 impl Guest {
     /// Whether a line, or a piece of a long one, can be shown among those of all.
     fn has_line(&self) -> bool {
         // A long one may end right behind its first piece, with two bytes.
-        self.ended > self.listed || self.record.said() - self.listed > LINE + 1
+        self.line_end > self.listed || self.backlog.released() - self.listed > MAX_LINE_BYTES + 1
     }
 
     /// Where it is gone on with when it is looked at.
     fn resumes_at(&self) -> u64 {
-        let fits =
-            (self.record.said() + self.record.withheld() + MARGIN).saturating_sub(RECORD as u64);
-        self.shown.max(fits).min(self.record.said())
+        let fits = (self.backlog.released() + self.backlog.withheld() + MARGIN_BYTES)
+            .saturating_sub(BACKLOG_BYTES as u64);
+        self.shown.max(fits).min(self.backlog.released())
     }
 }
 
 /// The state of the line. In the beginning it is all zeros, so that the image has no room for it.
 pub struct Mux {
-    queue: Deque<u8, QUEUE>,
-    guests: [Option<Box<Guest>>; GUESTS],
+    queue: Deque<u8, QUEUE_BYTES>,
+    guests: [Option<Box<Guest>>; MAX_GUESTS],
     /// Guests that have a line to show among those of all, a bit each, and whose was shown last.
-    lines: u64,
-    turn: usize,
+    ready_guests: u64,
+    last_listed: usize,
     mode: Mode,
     focus: usize,
     /// The escape key, if it is not the usual one.
     escape: Option<u8>,
     escaped: bool,
     /// The next key names a step.
-    names_step: bool,
+    awaits_step_key: bool,
     /// The line has something on it that was not ended.
-    is_begun: bool,
+    is_mid_line: bool,
 }
 
 impl Mux {
     pub const fn new() -> Self {
         Self {
             queue: Deque::new(),
-            guests: [const { None }; GUESTS],
-            lines: 0,
-            turn: 0,
+            guests: [const { None }; MAX_GUESTS],
+            ready_guests: 0,
+            last_listed: 0,
             mode: Mode::Focus,
             focus: 0,
             escape: None,
             escaped: false,
-            names_step: false,
-            is_begun: false,
+            awaits_step_key: false,
+            is_mid_line: false,
         }
     }
 
@@ -106,34 +108,34 @@ impl Mux {
     pub fn peek(&mut self) -> Option<u8> {
         if self.queue.is_empty() {
             match self.mode {
-                Mode::Focus => self.take_up(PIECE),
-                Mode::All => self.take_line(),
+                Mode::Focus => self.queue_focused(REFILL_BYTES),
+                Mode::All => self.queue_next_line(),
             }
         }
         self.queue.front().copied()
     }
 
     /// Takes up what the guest in focus said next, so many bytes at most.
-    fn take_up(&mut self, count: u64) {
+    fn queue_focused(&mut self, count: u64) {
         let Some(mut guest) = self.guests[self.focus].take() else {
             return;
         };
-        let end = guest.record.said().min(guest.shown + count);
+        let end = guest.backlog.released().min(guest.shown + count);
         for position in guest.shown..end {
-            self.push(guest.record.byte(position));
+            self.push(guest.backlog.byte(position));
         }
         guest.shown = end;
         self.guests[self.focus] = Some(guest);
     }
 
     /// Takes up a line of the next guest that has one.
-    fn take_line(&mut self) {
-        if self.lines == 0 {
+    fn queue_next_line(&mut self) {
+        if self.ready_guests == 0 {
             return;
         }
-        let behind = self.lines.rotate_right(self.turn as u32 + 1);
-        self.turn = (self.turn + 1 + behind.trailing_zeros() as usize) % GUESTS;
-        self.show_line(self.turn);
+        let behind = self.ready_guests.rotate_right(self.last_listed as u32 + 1);
+        self.last_listed = (self.last_listed + 1 + behind.trailing_zeros() as usize) % MAX_GUESTS;
+        self.queue_line(self.last_listed);
     }
 
     /// The byte that [`peek`](Self::peek) gave has left.
@@ -143,8 +145,8 @@ impl Mux {
     }
 
     fn push(&mut self, byte: u8) {
-        push_over(&mut self.queue, byte);
-        self.is_begun = byte != b'\n';
+        push_overwriting(&mut self.queue, byte);
+        self.is_mid_line = byte != b'\n';
     }
 
     fn push_text(&mut self, text: &[u8]) {
@@ -167,10 +169,10 @@ impl Mux {
     pub fn add_guest(&mut self, guest: usize, name: &str) {
         self.guests[guest] = Some(Box::new(Guest {
             name: name.into(),
-            record: Record::new(),
+            backlog: Backlog::new(),
             shown: 0,
             listed: 0,
-            ended: 0,
+            line_end: 0,
         }));
     }
 
@@ -179,47 +181,50 @@ impl Mux {
         match self.mode {
             Mode::Focus if guest == self.focus => {
                 while self.unshown(guest) > 0 {
-                    self.take_up(PIECE);
+                    self.queue_focused(REFILL_BYTES);
                 }
             }
             Mode::Focus => {}
             Mode::All => {
                 while self.unshown(guest) > 0 {
-                    self.show_line(guest);
+                    self.queue_line(guest);
                 }
             }
         }
-        self.lines &= !(1 << guest);
+        self.ready_guests &= !(1 << guest);
         self.guests[guest] = None;
     }
 
     /// What is at one place goes on at another, with all that it said.
     pub fn move_guest(&mut self, from: usize, to: usize) {
         self.guests[to] = self.guests[from].take();
-        let has_line = self.lines >> from & 1;
-        self.lines = self.lines & !(1 << from | 1 << to) | has_line << to;
+        let has_line = self.ready_guests >> from & 1;
+        self.ready_guests = self.ready_guests & !(1 << from | 1 << to) | has_line << to;
         if self.focus == from {
             self.focus = to;
         }
     }
 
     /// The board's own voice. It begins a line of its own, behind the one that the guest in focus is saying, as far as that has come.
-    pub fn board(&mut self) -> Board<'_> {
-        let mut left = LINE;
-        while self.is_begun && left > 0 && self.mode == Mode::Focus && self.unshown(self.focus) > 0
+    pub fn board_writer(&mut self) -> BoardWriter<'_> {
+        let mut left = MAX_LINE_BYTES;
+        while self.is_mid_line
+            && left > 0
+            && self.mode == Mode::Focus
+            && self.unshown(self.focus) > 0
         {
-            self.take_up(1);
+            self.queue_focused(1);
             left -= 1;
         }
-        if self.is_begun {
+        if self.is_mid_line {
             self.push_text(b"\n");
         }
-        Board(self)
+        BoardWriter(self)
     }
 
     /// Whether a guest's next byte can leave before it is [noted](Self::note_sent): it has the line, and nothing waits.
     #[inline]
-    pub fn has_free_line(&self, guest: usize) -> bool {
+    pub fn can_send_directly(&self, guest: usize) -> bool {
         self.mode == Mode::Focus
             && guest == self.focus
             && self.queue.is_empty()
@@ -229,12 +234,12 @@ impl Mux {
     /// A byte that a guest says has left.
     #[inline]
     pub fn note_sent(&mut self, guest: usize, byte: u8) {
-        self.is_begun = byte != b'\n';
+        self.is_mid_line = byte != b'\n';
         if let Some(guest) = &mut self.guests[guest] {
-            guest.record.push(byte);
-            guest.shown = guest.record.said();
+            guest.backlog.push(byte);
+            guest.shown = guest.backlog.released();
             if byte == b'\n' {
-                guest.ended = guest.shown;
+                guest.line_end = guest.shown;
             }
         }
     }
@@ -242,40 +247,40 @@ impl Mux {
     /// A byte that a guest says. One that does not fit any more before what waits is lost: the guest did not look.
     #[inline]
     pub fn put(&mut self, index: usize, byte: u8) {
-        if self.unshown(index) >= RECORD as u64 {
+        if self.unshown(index) >= BACKLOG_BYTES as u64 {
             return;
         }
         let Some(guest) = &mut self.guests[index] else {
             return;
         };
-        guest.record.push(byte);
+        guest.backlog.push(byte);
         if byte == b'\n' {
-            guest.ended = guest.record.said();
+            guest.line_end = guest.backlog.released();
         }
         if self.mode == Mode::All && guest.has_line() {
-            self.lines |= 1 << index;
+            self.ready_guests |= 1 << index;
         }
     }
 
-    /// As [`put`](Self::put), of a byte that nobody sees before it is [revealed](Self::reveal).
+    /// As [`put`](Self::put), of a byte that nobody sees before it is [revealed](Self::release).
     pub fn withhold(&mut self, index: usize, byte: u8) {
-        let fits = AHEAD + self.waiting(index) < RECORD as u64;
+        let fits = MAX_AHEAD_BYTES + self.waiting(index) < BACKLOG_BYTES as u64;
         if let Some(guest) = self.guests[index].as_mut().filter(|_| fits) {
-            guest.record.withhold(byte);
+            guest.backlog.withhold(byte);
         }
     }
 
     /// What a guest has said before position `end` is withheld no longer.
-    pub fn reveal(&mut self, index: usize, end: u64) {
+    pub fn release(&mut self, index: usize, end: u64) {
         let Some(guest) = &mut self.guests[index] else {
             return;
         };
-        let mut revealed = guest.record.reveal(end);
-        if let Some(last) = revealed.rfind(|at| guest.record.byte(*at) == b'\n') {
-            guest.ended = last + 1;
+        let mut revealed = guest.backlog.release(end);
+        if let Some(last) = revealed.rfind(|at| guest.backlog.byte(*at) == b'\n') {
+            guest.line_end = last + 1;
         }
         if self.mode == Mode::All && guest.has_line() {
-            self.lines |= 1 << index;
+            self.ready_guests |= 1 << index;
         }
     }
 
@@ -283,8 +288,10 @@ impl Mux {
     #[inline]
     fn unshown(&self, index: usize) -> u64 {
         match (&self.guests[index], self.mode) {
-            (Some(guest), Mode::Focus) if index == self.focus => guest.record.said() - guest.shown,
-            (Some(guest), Mode::All) => guest.record.said() - guest.listed,
+            (Some(guest), Mode::Focus) if index == self.focus => {
+                guest.backlog.released() - guest.shown
+            }
+            (Some(guest), Mode::All) => guest.backlog.released() - guest.listed,
             _ => 0,
         }
     }
@@ -292,31 +299,31 @@ impl Mux {
     /// How many bytes of a guest wait beyond what it may be ahead of the line.
     #[inline]
     pub fn waiting(&self, guest: usize) -> u64 {
-        let withheld = self.record(guest).map_or(0, Record::withheld);
-        (self.unshown(guest) + withheld).saturating_sub(AHEAD)
+        let withheld = self.backlog(guest).map_or(0, Backlog::withheld);
+        (self.unshown(guest) + withheld).saturating_sub(MAX_AHEAD_BYTES)
     }
 
     /// Puts the next line of a guest into the queue, or what there is of it.
-    fn show_line(&mut self, index: usize) {
+    fn queue_line(&mut self, index: usize) {
         // Taken out while it is shown, so that the queue can be written.
         let Some(mut guest) = self.guests[index].take() else {
             return;
         };
-        if self.is_begun {
+        if self.is_mid_line {
             self.push_text(b"\n");
         }
         self.push(b'[');
         self.push_text(guest.name.as_bytes());
         self.push_text(b"] ");
         let mut length = 0;
-        while guest.listed < guest.record.said() {
-            match guest.record.byte(guest.listed) {
+        while guest.listed < guest.backlog.released() {
+            match guest.backlog.byte(guest.listed) {
                 b'\r' => {}
                 b'\n' => {
                     guest.listed += 1;
                     break;
                 }
-                _ if length == LINE => break,
+                _ if length == MAX_LINE_BYTES => break,
                 byte => {
                     self.push(byte);
                     length += 1;
@@ -327,28 +334,28 @@ impl Mux {
         self.push_text(b"\n");
         guest.shown = guest.shown.max(guest.listed);
         if !guest.has_line() {
-            self.lines &= !(1 << index);
+            self.ready_guests &= !(1 << index);
         }
         self.guests[index] = Some(guest);
     }
 
     /// What a guest has said.
-    pub fn record(&self, guest: usize) -> Option<&Record> {
-        Some(&self.guests.get(guest)?.as_ref()?.record)
+    pub fn backlog(&self, guest: usize) -> Option<&Backlog> {
+        Some(&self.guests.get(guest)?.as_ref()?.backlog)
     }
 
     /// A guest that has come said this elsewhere, from byte `from` on; it was shown there.
     pub fn restore(&mut self, guest: usize, from: u64, said: &[u8]) {
         if let Some(guest) = &mut self.guests[guest] {
-            guest.record.restore(from, said);
-            let said = guest.record.said();
-            (guest.shown, guest.listed, guest.ended) = (said, said, said);
+            guest.backlog.restore(from, said);
+            let said = guest.backlog.released();
+            (guest.shown, guest.listed, guest.line_end) = (said, said, said);
         }
     }
 
     /// A byte that came in.
     pub fn input(&mut self, byte: u8) -> Option<Command> {
-        if core::mem::take(&mut self.names_step) {
+        if core::mem::take(&mut self.awaits_step_key) {
             return Some(Command::Hold { step: byte });
         }
         let escape = self.escape.unwrap_or(ESCAPE);
@@ -367,20 +374,20 @@ impl Mux {
                     byte,
                 });
             }
-            b'1'..=b'9' => self.look_at(usize::from(byte - b'1')),
-            b'n' => self.look_at_next(),
-            b'a' => self.look_at_all(),
+            b'1'..=b'9' => self.focus_on(usize::from(byte - b'1')),
+            b'n' => self.focus_next(),
+            b'a' => self.show_all(),
             b'f' => return Some(Command::Freeze { guest: self.focus }),
             b'r' => return Some(Command::Restart { guest: self.focus }),
-            b'm' => return Some(Command::Move { guest: self.focus }),
+            b'm' => return Some(Command::Migrate { guest: self.focus }),
             b'c' => return Some(Command::Protect { guest: self.focus }),
             b'w' | b'W' => {
                 let (guest, every_ms) = (self.focus, if byte == b'w' { 100 } else { 25 });
-                return Some(Command::Watch { guest, every_ms });
+                return Some(Command::MeasureDirtyRate { guest, every_ms });
             }
-            b'h' => self.names_step = true,
-            b'p' => return Some(Command::Pack { guest: self.focus }),
-            b't' => return Some(Command::Course),
+            b'h' => self.awaits_step_key = true,
+            b'p' => return Some(Command::MeasureCompression { guest: self.focus }),
+            b't' => return Some(Command::History),
             b's' => return Some(Command::Status),
             b'q' => return Some(Command::PowerOff),
             b'b' => return Some(Command::Reboot),
@@ -394,16 +401,16 @@ impl Mux {
         None
     }
 
-    fn look_at_next(&mut self) {
-        let next = (1..=GUESTS)
-            .map(|n| (self.focus + n) % GUESTS)
+    fn focus_next(&mut self) {
+        let next = (1..=MAX_GUESTS)
+            .map(|n| (self.focus + n) % MAX_GUESTS)
             .find(|&n| self.guests[n].is_some());
         if let Some(next) = next {
-            self.look_at(next);
+            self.focus_on(next);
         }
     }
 
-    fn look_at(&mut self, index: usize) {
+    fn focus_on(&mut self, index: usize) {
         let Some(guest) = &mut self.guests[index] else {
             return self.push_text(b"\n[no such guest]\n");
         };
@@ -417,22 +424,24 @@ impl Mux {
     }
 
     /// Shows the lines of all from here on, and the rest of what the guest in focus has to say.
-    fn look_at_all(&mut self) {
+    fn show_all(&mut self) {
         if self.mode == Mode::All {
             return;
         }
         self.mode = Mode::All;
-        self.lines = 0;
+        self.ready_guests = 0;
         for (index, guest) in self.guests.iter_mut().enumerate() {
             let Some(guest) = guest else { continue };
             guest.listed = if index == self.focus {
                 guest.shown
             } else {
                 // Of a line that it has begun, as much as there is room for.
-                guest.ended.max(guest.record.said().saturating_sub(LINE))
+                guest
+                    .line_end
+                    .max(guest.backlog.released().saturating_sub(MAX_LINE_BYTES))
             };
             if guest.has_line() {
-                self.lines |= 1 << index;
+                self.ready_guests |= 1 << index;
             }
         }
         self.push_text(b"\n[all guests]\n");
@@ -444,7 +453,7 @@ const HELP: &[u8] = b" 1..9: that guest's console, n: the next one's, a: all at 
 
 /// A queue that drops its oldest when full.
 #[inline]
-fn push_over<const N: usize>(queue: &mut Deque<u8, N>, byte: u8) {
+fn push_overwriting<const N: usize>(queue: &mut Deque<u8, N>, byte: u8) {
     if queue.is_full() {
         queue.pop_front();
     }
@@ -453,9 +462,9 @@ fn push_over<const N: usize>(queue: &mut Deque<u8, N>, byte: u8) {
 }
 
 /// Writes the board's own lines.
-pub struct Board<'a>(&'a mut Mux);
+pub struct BoardWriter<'a>(&'a mut Mux);
 
-impl fmt::Write for Board<'_> {
+impl fmt::Write for BoardWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         self.0.push_text(text.as_bytes());
         Ok(())

@@ -29,11 +29,11 @@ pub fn read_log(from: u64, to: &mut [u8]) -> LogRange {
 #[cold]
 pub fn raise(kind: Kind, message: Arguments<'_>) {
     crate::warn!("{message}");
-    keep(kind, message);
+    raise_silently(kind, message);
 }
 
 /// Keeps an alert for `hearth status` without writing to the console.
-pub fn keep(kind: Kind, message: Arguments<'_>) {
+pub fn raise_silently(kind: Kind, message: Arguments<'_>) {
     ALERTS.lock().raise(kind, now(), message);
 }
 

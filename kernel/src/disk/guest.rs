@@ -4,7 +4,7 @@ use el2_hyp::device::virtio::block::disk::{
     self as requests, DmaSegment, Flushed, MAX_DMA_SEGMENTS, Refused,
 };
 use el2_hyp::volume::Sector;
-use platform::disk::{Disk, Flush, NotTaken, Operation, Segment, Tag};
+use platform::disk::{Disk, Flush, Operation, Segment, SubmitError, Tag};
 
 use super::{disk, room, segment};
 use crate::volumes::snapshot;
@@ -86,7 +86,7 @@ impl requests::BoardDisk for GuestDisk {
         match flush {
             Ok(Flush::Underway) => Ok(Flushed::Underway),
             Ok(Flush::Needless) => Ok(Flushed::Needless),
-            Err(NotTaken::Full) => {
+            Err(SubmitError::Full) => {
                 let kept = disk.late.lock().push_back(self.tag(tag));
                 kept.map(|()| Flushed::Underway).map_err(|_| Refused)
             }
@@ -95,7 +95,7 @@ impl requests::BoardDisk for GuestDisk {
     }
 }
 
-fn refused(_: NotTaken) -> Refused {
+fn refused(_: SubmitError) -> Refused {
     Refused
 }
 

@@ -6,7 +6,7 @@
 use core::iter;
 
 use el2_hyp::arch::timer;
-use el2_hyp::frame::vlan::Room;
+use el2_hyp::frame::vlan::HeaderBuffer;
 use el2_hyp::frame::{self, Frame, Mac, Vlan};
 use el2_hyp::host::{Host, Network as _};
 
@@ -54,14 +54,14 @@ pub fn announce(host: &impl Host, slot: &Slot) {
     let network = host.network();
     for (nic, &port) in slot.source.guest.nics.iter().zip(&slot.holdings.ports) {
         let own = Mac(nic.mac.octets());
-        for station in iter::once(own.into()).chain(net::behind(port)) {
+        for station in iter::once(own.into()).chain(net::learned_stations(port)) {
             let bytes = frame::announcement(station.mac);
             if let Ok(frame) = Frame::finished(&bytes) {
                 let tag = (station.vlan != Vlan::NONE).then_some(station.vlan);
                 network.forward(
                     slot.guest.id,
                     port,
-                    Ok(&frame.retagged(tag, &mut Room::new())),
+                    Ok(&frame.retagged(tag, &mut HeaderBuffer::new())),
                 );
             }
         }

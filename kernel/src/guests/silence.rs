@@ -25,7 +25,7 @@ impl Listening {
     pub fn to(id: usize) -> Self {
         Self {
             since: timer::now(),
-            said: console::said(id),
+            said: console::output_position(id),
             is_told: false,
         }
     }
@@ -45,7 +45,7 @@ impl Listening {
     }
 
     fn has_sign(&self, slot: &Slot) -> bool {
-        console::said(slot.guest.id) > self.said || slot.guest.has_driver()
+        console::output_position(slot.guest.id) > self.said || slot.guest.has_driver()
     }
 }
 

@@ -22,7 +22,7 @@ use el2_hyp::record::{MAX_SECTION, Writer};
 use super::room;
 use super::stream::BATCH;
 use crate::guests::{self, Slot, Stays};
-use crate::net::datagram::Room;
+use crate::net::datagram::FrameBuffer;
 use crate::{info, net, percore};
 
 /// Pages that a step looks at: those of a section of a move.
@@ -69,7 +69,7 @@ pub fn begin(slot: &Slot) -> Result<(), Stays> {
         page: 0,
         key: StreamSecret::new(&[0; 32], 0).stream(Era::BLANK, name),
         buffer: room(),
-        to_send: Box::new(Room::EMPTY),
+        to_send: Box::new(FrameBuffer::EMPTY),
         packer: Box::new(Packer::new()),
         plain: Way::default(),
         packed: Way::default(),
@@ -101,7 +101,7 @@ pub struct Packing {
     page: u32,
     key: StreamKey,
     buffer: Box<[u8; MAX_SECTION]>,
-    to_send: Box<Room>,
+    to_send: Box<FrameBuffer>,
     packer: Box<Packer>,
     plain: Way,
     packed: Way,
@@ -161,7 +161,7 @@ impl Packing {
         };
         let mut number = 0;
         for batch in self.buffer[..bytes].chunks(BATCH * CHUNK) {
-            let view = network.view(host);
+            let view = network.batch(host);
             for bytes in batch.chunks(CHUNK) {
                 let chunk = (&self.key, &Body::Chunk { number, bytes });
                 network.send_bulk(NOBODY, chunk, &mut self.to_send, &view);

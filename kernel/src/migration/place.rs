@@ -66,7 +66,7 @@ impl Migratable for Slot {
     }
 
     fn behind(&self, port: PortId) -> Stations {
-        net::behind(port)
+        net::learned_stations(port)
     }
 
     fn balancer(&self) -> Option<&Balancer> {
@@ -74,7 +74,7 @@ impl Migratable for Slot {
     }
 
     fn said(&self, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
-        console::read_all(self.guest.id, from, to)
+        console::read_with_withheld(self.guest.id, from, to)
     }
 
     fn has_said(&self, from: u64, said: &[u8]) {

@@ -12,8 +12,8 @@ use el2_hyp::host::{Host, Network as _};
 use super::inbox;
 use crate::clock::now;
 use crate::net;
-use crate::net::datagram::Room;
-use crate::net::ports::View;
+use crate::net::datagram::FrameBuffer;
+use crate::net::ports::Batch;
 
 /// Chunks that a turn makes or looks at, with their tags, some 2,700 instructions each: heartbeats wait for a turn.
 pub const BATCH: usize = 16;
@@ -33,7 +33,7 @@ pub struct Route {
     /// The frame that has come last.
     frame: Box<[u8; MAX_FRAME]>,
     /// Where the frame is made that is sent next.
-    to_send: Box<Room>,
+    to_send: Box<FrameBuffer>,
 }
 
 impl Route {
@@ -44,11 +44,11 @@ impl Route {
             key,
             peer,
             frame: Box::new([0; MAX_FRAME]),
-            to_send: Box::new(Room::EMPTY),
+            to_send: Box::new(FrameBuffer::EMPTY),
         }
     }
 
-    fn send(&mut self, body: &Body<'_>, view: &View<'_, impl Host>) {
+    fn send(&mut self, body: &Body<'_>, view: &Batch<'_, impl Host>) {
         if let Some(network) = net::network() {
             network.send_bulk(self.peer, (&self.key, body), &mut self.to_send, view);
         }
@@ -97,11 +97,11 @@ impl StreamSender {
         let Some(network) = net::network() else {
             return (0, 0);
         };
-        let (view, now) = (network.view(host), now());
+        let (view, now) = (network.batch(host), now());
         if network.has_link() && self.out.has_lost(now) {
-            network.doubt_link(self.way.peer.address);
+            network.report_link_loss(self.way.peer.address);
         }
-        let room = BATCH.min(network.room_for_stream(self.way.peer));
+        let room = BATCH.min(network.stream_capacity(self.way.peer));
         self.is_card_full = room == 0;
         let (mut chunks, mut done) = (0, 0);
         while chunks < room
@@ -123,13 +123,13 @@ impl StreamSender {
     /// Asks the other end how it stands.
     pub fn ask(&mut self, host: &impl Host) {
         if let Some((network, last)) = net::network().zip(self.out.last()) {
-            let view = network.view(host);
+            let view = network.batch(host);
             self.send_chunk(last, &view);
             view.finish();
         }
     }
 
-    fn send_chunk(&mut self, number: u32, view: &View<'_, impl Host>) {
+    fn send_chunk(&mut self, number: u32, view: &Batch<'_, impl Host>) {
         for body in self.out.frames(number) {
             self.way.send(&body, view);
         }
@@ -198,7 +198,7 @@ impl StreamReceiver {
         }
         (self.told, self.is_untold) = (timer::now(), false);
         if let Some(network) = net::network() {
-            let view = network.view(host);
+            let view = network.batch(host);
             self.way
                 .send(&Body::Seen(self.into.ack(self.verdict)), &view);
             view.finish();

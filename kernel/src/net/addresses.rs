@@ -5,20 +5,20 @@ use cluster_proto::package::Package;
 use cluster_proto::state::types::NicAddress;
 use el2_hyp::device::virtio::net::feature;
 use el2_hyp::frame::{Mac, Vlan};
-use el2_hyp::switch::card_rules::MAX_LISTED;
-use el2_hyp::switch::{CardRules, DhcpLease, Reserved, Sources, Vlans};
+use el2_hyp::switch::nic_rules::MAX_LISTED;
+use el2_hyp::switch::{DhcpLease, NicPolicy, Reserved, Sources, Vlans};
 
 const _: () = assert!(MAX_NIC_MACS == MAX_LISTED);
 
 /// The rules of a card as the switch has them.
-pub fn card_rules(rules: &NicRules) -> CardRules {
-    let usual = CardRules::USUAL;
+pub fn nic_rules(rules: &NicRules) -> NicPolicy {
+    let usual = NicPolicy::USUAL;
     let sources = match rules.macs.is_empty() {
         _ if rules.any => Sources::Any,
         true => Sources::Own,
         false => Sources::Listed(rules.macs.iter().copied().map(Mac).collect()),
     };
-    CardRules {
+    NicPolicy {
         sources,
         floods_per_second: rules.multicast.unwrap_or(usual.floods_per_second),
         vlans: match rules.vlan {
@@ -30,7 +30,7 @@ pub fn card_rules(rules: &NicRules) -> CardRules {
 }
 
 /// What the NIC of the guest `name` is told by DHCP.
-pub fn lease(configured: &NicAddress, name: &Name) -> DhcpLease {
+pub fn dhcp_lease(configured: &NicAddress, name: &Name) -> DhcpLease {
     DhcpLease {
         address: configured.address.into(),
         prefix: configured.prefix,
@@ -41,7 +41,7 @@ pub fn lease(configured: &NicAddress, name: &Name) -> DhcpLease {
 }
 
 /// What a card offers its driver.
-pub fn card_features(rules: &NicRules) -> u64 {
+pub fn nic_features(rules: &NicRules) -> u64 {
     match rules.xdp {
         true => feature::KNOWN,
         false => feature::OFFERED,
@@ -49,7 +49,7 @@ pub fn card_features(rules: &NicRules) -> u64 {
 }
 
 /// The addresses that a package's boards and guests have, and the VLANs.
-pub fn packed(package: &Package<'_>) -> Reserved {
+pub fn reserved_by_package(package: &Package<'_>) -> Reserved {
     let mut reserved = Reserved::default();
     let boards = package.manifest().boards();
     let boards = boards.filter_map(|board| board.mac);

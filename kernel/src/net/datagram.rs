@@ -30,42 +30,42 @@ pub const LOOPBACK: [u8; 4] = [127, 0, 0, 1];
 /// The group to which they speak (RFC 2365: administratively scoped).
 pub const GROUP: Ipv4Address = Ipv4Address::new(239, 72, 69, 65);
 /// The group's Ethernet address (RFC 1112, section 6.4).
-pub const GROUP_STATION: [u8; 6] = [0x01, 0x00, 0x5e, 72, 69, 65];
+pub const GROUP_MAC: [u8; 6] = [0x01, 0x00, 0x5e, 72, 69, 65];
 /// Bytes of an Ethernet header.
-const ETHERNET: usize = 14;
+const ETHERNET_HEADER_BYTES: usize = 14;
 /// Bytes of headers before a datagram's.
-const HEADERS: usize = ETHERNET + 20 + 8;
+const HEADER_BYTES: usize = ETHERNET_HEADER_BYTES + 20 + 8;
 /// Room for a frame whose datagram lies where words do: the tag of a bulk stream's is made word by word.
 #[repr(C, align(8))]
-pub struct Room {
-    before: [u8; 8 - HEADERS % 8],
+pub struct FrameBuffer {
+    padding: [u8; 8 - HEADER_BYTES % 8],
     /// The frame.
     frame: [u8; FRAME_BYTES],
     /// For what its headers were written. Those of a stream are the same for one chunk after the other.
-    headers: Option<(Destination, u16, Own, usize)>,
+    headers: Option<(Destination, u16, LocalAddress, usize)>,
 }
 
-impl Room {
+impl FrameBuffer {
     /// Room without a frame.
     pub const EMPTY: Self = Self {
-        before: [0; _],
+        padding: [0; _],
         frame: [0; _],
         headers: None,
     };
 }
 
 /// Bytes of a datagram, at most.
-pub const MAX_BYTES: usize = FRAME_BYTES - HEADERS;
+pub const MAX_BYTES: usize = FRAME_BYTES - HEADER_BYTES;
 /// Hops that a datagram to one board may take; one to the group stays on its network.
-const HOPS: u8 = 64;
+const HOP_LIMIT: u8 = 64;
 
 /// The board's own side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 // So it is copied and compared by words.
 #[repr(C, align(4))]
-pub struct Own {
+pub struct LocalAddress {
     /// Its Ethernet address.
-    pub station: [u8; 6],
+    pub mac: [u8; 6],
     /// Its IPv4 address.
     pub address: [u8; 4],
 }
@@ -80,7 +80,7 @@ pub const fn port_on(path: Path, port: u16) -> u16 {
 
 /// To which UDP port a frame looks to be; [`read`] looks closely.
 pub fn port_of(frame: &[u8]) -> Option<u16> {
-    let (ethernet, packet) = frame.split_at_checked(ETHERNET)?;
+    let (ethernet, packet) = frame.split_at_checked(ETHERNET_HEADER_BYTES)?;
     // RFC 791, section 3.1: version and header length; protocol. RFC 768: the destination is the second word.
     let [first, ..] = packet else { return None };
     let words = usize::from(first & 15);
@@ -90,24 +90,24 @@ pub fn port_of(frame: &[u8]) -> Option<u16> {
 }
 
 /// The bytes of a frame that [`write`] has made for this board's own `port`.
-pub fn written(frame: &[u8], port: u16) -> Option<&[u8]> {
-    let bytes = frame.get(HEADERS..)?;
+pub fn loopback_payload(frame: &[u8], port: u16) -> Option<&[u8]> {
+    let bytes = frame.get(HEADER_BYTES..)?;
     (port_of(frame) == Some(port)).then_some(bytes)
 }
 
 /// The sums of a datagram to that port. A bulk stream's frames have tags of their own, and are many.
-fn sums(port: u16) -> ChecksumCapabilities {
-    let mut sums = ChecksumCapabilities::default();
+fn checksums(port: u16) -> ChecksumCapabilities {
+    let mut checksums = ChecksumCapabilities::default();
     if matches!(port, BULK_PORT | LINK_BULK_PORT) {
-        sums.udp = Checksum::None;
-        sums.ipv4 = Checksum::Tx;
+        checksums.udp = Checksum::None;
+        checksums.ipv4 = Checksum::Tx;
     }
-    sums
+    checksums
 }
 
 /// Reads a frame as a datagram for this board's `port`: from where it came, and its bytes.
-pub fn read(frame: &[u8], own: Own, port: u16) -> Option<(Endpoint, &[u8])> {
-    let sums = sums(port);
+pub fn read(frame: &[u8], local: LocalAddress, port: u16) -> Option<(Endpoint, &[u8])> {
+    let sums = checksums(port);
     let ethernet = EthernetFrame::new_checked(frame).ok()?;
     if ethernet.ethertype() != EthernetProtocol::Ipv4 {
         return None;
@@ -118,8 +118,8 @@ pub fn read(frame: &[u8], own: Own, port: u16) -> Option<(Endpoint, &[u8])> {
         return None;
     }
     let ip = Ipv4Repr::parse(&packet, &sums).ok()?;
-    let meant = ip.dst_addr == GROUP || ip.dst_addr.octets() == own.address;
-    if !meant
+    let is_for_us = ip.dst_addr == GROUP || ip.dst_addr.octets() == local.address;
+    if !is_for_us
         || ip.next_header != IpProtocol::Udp
         || ip.src_addr.is_multicast()
         || ip.src_addr.is_unspecified()
@@ -136,7 +136,7 @@ pub fn read(frame: &[u8], own: Own, port: u16) -> Option<(Endpoint, &[u8])> {
         port: udp.src_port,
         station,
     };
-    let start = HEADERS + usize::from(packet.header_len()) - 20;
+    let start = HEADER_BYTES + usize::from(packet.header_len()) - 20;
     let length = datagram.payload().len();
     Some((from, frame.get(start..start.checked_add(length)?)?))
 }
@@ -145,26 +145,31 @@ pub fn read(frame: &[u8], own: Own, port: u16) -> Option<(Endpoint, &[u8])> {
 pub fn write(
     to: Destination,
     port: u16,
-    own: Own,
-    room: &mut Room,
+    local: LocalAddress,
+    buffer: &mut FrameBuffer,
     fill: impl FnOnce(&mut [u8; MAX_BYTES]) -> usize,
 ) -> &[u8] {
-    let sums = sums(port);
-    let bytes = fill(room.frame.last_chunk_mut().expect("what the headers leave"));
-    let frame = &mut room.frame[..HEADERS + bytes];
-    let headers = Some((to, port, own, bytes));
-    if room.headers == headers && !sums.udp.tx() {
+    let sums = checksums(port);
+    let bytes = fill(
+        buffer
+            .frame
+            .last_chunk_mut()
+            .expect("what the headers leave"),
+    );
+    let frame = &mut buffer.frame[..HEADER_BYTES + bytes];
+    let headers = Some((to, port, local, bytes));
+    if buffer.headers == headers && !sums.udp.tx() {
         return frame;
     }
-    room.headers = headers;
-    let (address, its_port, station, hop_limit) = match to {
-        Destination::Everyone => (GROUP, PORT, GROUP_STATION, 1),
-        Destination::One(one) => (one.address.into(), one.port, one.station, HOPS),
+    buffer.headers = headers;
+    let (address, destination_port, station, hop_limit) = match to {
+        Destination::Everyone => (GROUP, PORT, GROUP_MAC, 1),
+        Destination::One(one) => (one.address.into(), one.port, one.station, HOP_LIMIT),
     };
-    let source = Ipv4Address::from(own.address);
+    let source = Ipv4Address::from(local.address);
     let udp = UdpRepr {
         src_port: port,
-        dst_port: its_port,
+        dst_port: destination_port,
     };
     let ip = Ipv4Repr {
         src_addr: source,
@@ -174,17 +179,17 @@ pub fn write(
         hop_limit,
     };
     let ethernet = EthernetRepr {
-        src_addr: EthernetAddress(own.station),
+        src_addr: EthernetAddress(local.mac),
         dst_addr: EthernetAddress(station),
         ethertype: EthernetProtocol::Ipv4,
     };
     ethernet.emit(&mut EthernetFrame::new_unchecked(&mut *frame));
     ip.emit(
-        &mut Ipv4Packet::new_unchecked(&mut frame[ETHERNET..]),
+        &mut Ipv4Packet::new_unchecked(&mut frame[ETHERNET_HEADER_BYTES..]),
         &sums,
     );
     udp.emit(
-        &mut UdpPacket::new_unchecked(&mut frame[ETHERNET + 20..]),
+        &mut UdpPacket::new_unchecked(&mut frame[ETHERNET_HEADER_BYTES + 20..]),
         &source.into(),
         &address.into(),
         bytes,

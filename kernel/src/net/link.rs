@@ -20,8 +20,8 @@ use el2_hyp::lock::Mutex;
 use heapless::Vec;
 use platform::nic::{self, Control as _};
 
-use super::ports::View;
-use super::{WireSide, datagram};
+use super::ports::Batch;
+use super::{Nic, datagram};
 
 /// For so long streams to a board go by both networks after something was lost, microseconds. If the link carries heartbeats and no streams, they stand still as often, for two round trips and 10 ms.
 const DOUBTED_US: u64 = 250_000;
@@ -29,19 +29,19 @@ const DOUBTED_US: u64 = 250_000;
 const BROADCAST: [u8; 6] = [0xff; 6];
 
 /// The link as this board has it.
-pub struct Link {
+pub struct ClusterLink {
     /// The card.
-    pub wire: Box<WireSide>,
+    pub wire: Box<Nic>,
     /// Its Ethernet address.
     station: [u8; 6],
     /// Whether the card has a cable that leads somewhere.
     is_up: AtomicBool,
-    boards: Mutex<Vec<Board, BOARDS>>,
+    boards: Mutex<Vec<Peer, BOARDS>>,
 }
 
 /// Another board on the link.
 #[derive(Clone, Copy)]
-struct Board {
+struct Peer {
     linked: Linked,
     /// Until when streams to it go by both networks, by the counter.
     doubted_until: u64,
@@ -49,16 +49,16 @@ struct Board {
 
 /// How a datagram goes by the link, and to which station.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum LinkRoute {
     /// As by the network.
-    Too([u8; 6]),
+    Both([u8; 6]),
     /// Instead.
-    Only([u8; 6]),
+    LinkOnly([u8; 6]),
 }
 
-impl Link {
+impl ClusterLink {
     /// Over a card that has sent nothing.
-    pub fn new(wire: Box<WireSide>) -> Self {
+    pub fn new(wire: Box<Nic>) -> Self {
         let control = wire.control.lock();
         let (station, up) = (control.mac().0, control.link() == nic::Link::Up);
         drop(control);
@@ -71,15 +71,15 @@ impl Link {
     }
 
     /// The card has another link than before.
-    pub fn note_link(&self, up: bool) {
+    pub fn set_carrier(&self, up: bool) {
         self.is_up.store(up, Ordering::Relaxed);
     }
 
     /// These are the other boards on the link.
-    pub fn keep(&self, boards: impl Iterator<Item = Linked>) {
+    pub fn set_peers(&self, boards: impl Iterator<Item = Linked>) {
         let mut known = self.boards.lock();
         let before = known.clone();
-        let board = |linked: Linked| Board {
+        let board = |linked: Linked| Peer {
             linked,
             doubted_until: find(&before, linked.address).map_or(0, |it| it.doubted_until),
         };
@@ -87,7 +87,7 @@ impl Link {
     }
 
     /// Something that went to the board with that address, or came from it, seems to have been lost: streams to it go by both networks for a while.
-    pub fn doubt(&self, address: [u8; 4]) {
+    pub fn report_loss(&self, address: [u8; 4]) {
         let mut boards = self.boards.lock();
         if let Some(board) = boards.iter_mut().find(|it| it.linked.address == address) {
             board.doubted_until = timer::now() + timer::ticks(DOUBTED_US);
@@ -96,8 +96,8 @@ impl Link {
 
     /// How a stream goes by the link to the board with that address; not at all, if the link does not carry, or it is somebody who is not there. What `is_short` goes by both networks: whole streams wait
     /// for it.
-    pub fn way_of_stream(&self, address: [u8; 4], is_short: bool) -> Option<Way> {
-        let Board {
+    pub fn stream_route(&self, address: [u8; 4], is_short: bool) -> Option<LinkRoute> {
+        let Peer {
             linked,
             doubted_until,
         } = find(&self.boards.lock(), address)?;
@@ -107,34 +107,34 @@ impl Link {
         match linked.state {
             LinkState::Silent => None,
             LinkState::Sound if !is_short && doubted_until <= timer::now() => {
-                Some(Way::Only(linked.station))
+                Some(LinkRoute::LinkOnly(linked.station))
             }
-            LinkState::Sound | LinkState::Doubtful => Some(Way::Too(linked.station)),
+            LinkState::Sound | LinkState::Doubtful => Some(LinkRoute::Both(linked.station)),
         }
     }
 
     /// How a frame of the protocol goes by the link; not at all, if it is for somebody who is not there. Who has another package may know of more boards on the link than this one, and sends them all its heartbeats:
-    /// so what answers those goes there, too, whoever is [kept](Self::keep).
-    pub fn way(&self, to: Destination, frame: &[u8]) -> Option<Way> {
+    /// so what answers those goes there, too, whoever is [kept](Self::set_peers).
+    pub fn route(&self, to: Destination, frame: &[u8]) -> Option<LinkRoute> {
         match to {
             Destination::One(one) if is_service_message(frame) => {
-                self.way_of_stream(one.address, false)
+                self.stream_route(one.address, false)
             }
             Destination::One(_) if !is_for_board(frame) => None,
-            Destination::One(_) | Destination::Everyone => Some(Way::Too(BROADCAST)),
+            Destination::One(_) | Destination::Everyone => Some(LinkRoute::Both(BROADCAST)),
         }
     }
 
     /// Sends a datagram that way, as [`datagram::write`] makes it for `to` on the network; `view` is finished by the caller. Whether that was all.
     pub fn send(
         &self,
-        way: Way,
-        (own, port): (datagram::Own, u16),
+        route: LinkRoute,
+        (own, port): (datagram::LocalAddress, u16),
         to: Destination,
-        (room, view): (&mut datagram::Room, &View<'_, impl Host>),
+        (room, view): (&mut datagram::FrameBuffer, &Batch<'_, impl Host>),
         fill: impl FnOnce(&mut [u8; datagram::MAX_BYTES]) -> usize,
     ) -> bool {
-        let (Way::Too(station) | Way::Only(station)) = way;
+        let (LinkRoute::Both(station) | LinkRoute::LinkOnly(station)) = route;
         let to = Endpoint {
             address: match to {
                 Destination::Everyone => datagram::GROUP.octets(),
@@ -143,8 +143,8 @@ impl Link {
             port: datagram::port_on(Path::Link, port),
             station,
         };
-        let own = datagram::Own {
-            station: self.station,
+        let own = datagram::LocalAddress {
+            mac: self.station,
             ..own
         };
         // It comes from the port by which the board is reached on the network: that is what the other one keeps.
@@ -155,7 +155,7 @@ impl Link {
             frame.len()
         });
         view.note_linked();
-        matches!(way, Way::Only(_))
+        matches!(route, LinkRoute::LinkOnly(_))
     }
 
     /// Rings the card's doorbell, if there is something to send.
@@ -164,7 +164,7 @@ impl Link {
     }
 }
 
-fn find(boards: &[Board], address: [u8; 4]) -> Option<Board> {
+fn find(boards: &[Peer], address: [u8; 4]) -> Option<Peer> {
     let mut boards = boards.iter();
     boards.find(|it| it.linked.address == address).copied()
 }

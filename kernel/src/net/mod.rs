@@ -13,10 +13,10 @@
 //! uplink, the link's boards, the station's inbox, the neighbours.
 
 pub mod addresses;
-pub mod card;
 pub mod datagram;
 mod link;
 mod neighbours;
+pub mod nic_wire;
 pub mod ntp;
 pub mod ports;
 mod send;
@@ -39,7 +39,7 @@ use el2_hyp::gate::Ticks;
 use el2_hyp::host::{Host, Network as _};
 use el2_hyp::lock::Mutex;
 use el2_hyp::switch::{
-    AttachError, CardRules, DhcpLease, Loss, MAX_GUEST_CARDS, OwnFrame, PortId, Reserved, Rules,
+    AttachError, DhcpLease, Loss, MAX_GUEST_NICS, NicPolicy, OwnFrame, PortId, Reserved, Rules,
     Snapshot, Stations, Switch, Uplink,
 };
 use platform::nic::any::{AnyControl, AnyReceive};
@@ -49,10 +49,10 @@ use spin::Once;
 use crate::devices::OpenedCard;
 use crate::migration::inbox;
 use crate::{alert, guests, info, led, percore, random, replication, warn};
-use card::CardWire;
-use link::Link;
-use neighbours::Neighbours;
-use ports::{GuestCards, View};
+use link::ClusterLink;
+use neighbours::ArpCache;
+use nic_wire::NicWire;
+use ports::{Batch, PortOwners};
 use station::Station;
 
 /// Frames that are taken from the wire at once.
@@ -63,30 +63,30 @@ const POLL_EVERY_US: u64 = 100;
 /// All of it.
 pub struct Network {
     switch: Box<Switch>,
-    wire: Option<Box<WireSide>>,
-    link: Option<Link>,
+    wire: Option<Box<Nic>>,
+    link: Option<ClusterLink>,
     station: Mutex<Station>,
     /// When the station has to look again, by the counter.
     station_due: AtomicU64,
     /// Something waits in the station's inbox.
     station_called: AtomicBool,
-    cards: GuestCards,
-    own: Option<datagram::Own>,
+    cards: PortOwners,
+    own: Option<datagram::LocalAddress>,
     is_member: AtomicBool,
     /// The operator was told that what is for one of the board's networks comes by the other.
     is_crossed: AtomicBool,
     /// The board's place on its network.
     place: Option<Ipv4Cidr>,
-    neighbours: Mutex<Neighbours>,
+    neighbours: Mutex<ArpCache>,
     /// The board as it speaks to itself, for which it needs no address on a network.
-    itself: datagram::Own,
+    itself: datagram::LocalAddress,
 }
 
 /// A card of the board's.
-struct WireSide {
+struct Nic {
     control: Mutex<AnyControl>,
     receive: Mutex<AnyReceive>,
-    uplink: Mutex<Uplink<CardWire>>,
+    uplink: Mutex<Uplink<NicWire>>,
     /// When the next batch is due, by the counter; `u64::MAX` while the card's interrupt will tell.
     poll_at: AtomicU64,
     /// When the card wants to be tended, by the counter.
@@ -116,11 +116,11 @@ pub struct Addresses {
 pub fn initialise(card: Option<OpenedCard>, second: Option<OpenedCard>, addresses: Addresses) {
     let own = card.as_ref().map(|card| Mac(card.device.control.mac().0));
     let link = card.as_ref().map(|card| card.device.control.link());
-    led::note_link(link == Some(nic::Link::Up));
+    led::set_carrier(link == Some(nic::Link::Up));
     let mac = addresses.mac.or(own).unwrap_or_else(random_mac);
     let seed = u64::from_le_bytes(random::draw());
-    let own = |address| datagram::Own {
-        station: mac.0,
+    let own = |address| datagram::LocalAddress {
+        mac: mac.0,
         address,
     };
     let place = addresses.ipv4;
@@ -128,16 +128,16 @@ pub fn initialise(card: Option<OpenedCard>, second: Option<OpenedCard>, addresse
     NETWORK.call_once(|| Network {
         switch: make_switch(mac, addresses.member),
         wire: card.map(make_wire),
-        link: second.map(make_wire).map(Link::new),
+        link: second.map(make_wire).map(ClusterLink::new),
         station: Mutex::new(Station::new(mac.0, place, seed)),
         station_due: AtomicU64::new(0),
         station_called: AtomicBool::new(true),
-        cards: GuestCards::new(),
+        cards: PortOwners::new(),
         own: address.map(own),
         is_member: AtomicBool::new(false),
         is_crossed: AtomicBool::new(false),
         place,
-        neighbours: Mutex::new(Neighbours::new()),
+        neighbours: Mutex::new(ArpCache::new()),
         itself: own(address.unwrap_or(datagram::LOOPBACK)),
     });
 }
@@ -157,11 +157,11 @@ fn make_switch(mac: Mac, member: bool) -> Box<Switch> {
 }
 
 #[inline(never)]
-fn make_wire(card: OpenedCard) -> Box<WireSide> {
-    Box::new(WireSide {
+fn make_wire(card: OpenedCard) -> Box<Nic> {
+    Box::new(Nic {
         control: Mutex::new(card.device.control),
         receive: Mutex::new(card.device.receive),
-        uplink: Mutex::new(Uplink::new(CardWire::new(card.device.transmit))),
+        uplink: Mutex::new(Uplink::new(NicWire::new(card.device.transmit))),
         poll_at: AtomicU64::new(u64::MAX),
         tend_at: AtomicU64::new(0),
         has_failed: AtomicBool::new(false),
@@ -184,7 +184,7 @@ fn random_mac() -> Mac {
 }
 
 /// The stations behind a port that were heard of late.
-pub fn behind(port: PortId) -> Stations {
+pub fn learned_stations(port: PortId) -> Stations {
     network().map_or(Stations::new(), |network| {
         network.switch.behind(port, now())
     })
@@ -197,7 +197,7 @@ pub fn now() -> Ticks {
 
 impl Network {
     /// Has the board ask that NTP server for the time of day from now on.
-    pub fn ask_time(&self, server: [u8; 4]) {
+    pub fn set_time_server(&self, server: [u8; 4]) {
         let gateway = self.place.and_then(|place| place.gateway());
         let gateway = gateway.map(|gateway| gateway.octets());
         let wire = self.wire.as_ref();
@@ -210,8 +210,8 @@ impl Network {
     }
 
     /// The board's own Ethernet address.
-    pub fn station(&self) -> [u8; 6] {
-        self.itself.station
+    pub fn mac(&self) -> [u8; 6] {
+        self.itself.mac
     }
 
     /// A port for the card in a slot of a guest.
@@ -219,7 +219,7 @@ impl Network {
         &self,
         card: (usize, usize),
         mac: Mac,
-        rules: &CardRules,
+        rules: &NicPolicy,
     ) -> Result<PortId, AttachError> {
         let port = self.reserve(card, rules)?;
         self.join(port, mac).inspect_err(|_| {
@@ -233,7 +233,7 @@ impl Network {
     pub fn reserve(
         &self,
         (guest, slot): (usize, usize),
-        rules: &CardRules,
+        rules: &NicPolicy,
     ) -> Result<PortId, AttachError> {
         let port = self.switch.reserve(rules)?;
         self.cards.set(port, guest, slot);
@@ -246,7 +246,7 @@ impl Network {
     }
 
     /// Takes on the stations that were behind a card where its guest comes from.
-    pub fn bring(&self, port: PortId, stations: &Stations) {
+    pub fn adopt_stations(&self, port: PortId, stations: &Stations) {
         self.switch.bring(port, stations, now());
     }
 
@@ -266,7 +266,7 @@ impl Network {
     }
 
     /// What passed a port, and what did not.
-    pub fn counted(&self, port: PortId) -> Snapshot {
+    pub fn port_counters(&self, port: PortId) -> Snapshot {
         self.switch.counters(port).snapshot()
     }
 
@@ -312,7 +312,7 @@ impl Network {
             if let Some((from, length)) = read {
                 if path == Path::Network && is_image_request(&room[..length]) {
                     // A board on the link asks here only if that seems to lose what it asks for, or the answers.
-                    self.doubt_link(from.address);
+                    self.report_link_loss(from.address);
                 }
                 return read;
             }
@@ -320,9 +320,9 @@ impl Network {
     }
 
     /// Something that went to the board with that address by the cluster's own link, or came from it, seems to have been lost.
-    pub fn doubt_link(&self, board: [u8; 4]) {
+    pub fn report_link_loss(&self, board: [u8; 4]) {
         if let Some(link) = &self.link {
-            link.doubt(board);
+            link.report_loss(board);
         }
     }
 
@@ -338,18 +338,18 @@ impl Network {
     }
 
     /// Says which other boards are on the cluster's own link.
-    pub fn keep_linked(&self, boards: impl Iterator<Item = Linked>) {
+    pub fn set_link_peers(&self, boards: impl Iterator<Item = Linked>) {
         if let Some(link) = &self.link {
-            link.keep(boards);
+            link.set_peers(boards);
         }
     }
 
     /// The board's end of a bulk stream within it.
-    pub fn itself(&self) -> Endpoint {
+    pub fn loopback_endpoint(&self) -> Endpoint {
         Endpoint {
             address: self.itself.address,
             port: datagram::BULK_PORT,
-            station: self.itself.station,
+            station: self.itself.mac,
         }
     }
 
@@ -360,7 +360,7 @@ impl Network {
         if let Some((mut from, bytes)) = read {
             if path == Path::Link {
                 // It tells nothing of the network, by which the answer may have to go.
-                from.station = neighbours::UNKNOWN;
+                from.station = neighbours::UNKNOWN_MAC;
             }
             match peek(bytes) {
                 Some((name, _)) if name.id.is_of_volumes() => replication::receive(bytes),
@@ -401,10 +401,10 @@ impl Network {
     }
 
     /// Tells the operator what passed each port.
-    pub fn tell_status(&self) {
+    pub fn print_status(&self) {
         self.tell_port("uplink", PortId::UPLINK);
         self.tell_port("board", PortId::BOARD);
-        for port in (0..MAX_GUEST_CARDS).filter_map(PortId::card) {
+        for port in (0..MAX_GUEST_NICS).filter_map(PortId::nic) {
             if let Some((guest, _)) = self.cards.find(port)
                 && let Some(slot) = guests::find(guest)
             {
@@ -427,12 +427,12 @@ impl Network {
     }
 
     /// One core's way to the ports, for a batch.
-    pub fn view<'a, H: Host>(&'static self, host: &'a H) -> View<'a, H> {
-        View::new(self, host)
+    pub fn batch<'a, H: Host>(&'static self, host: &'a H) -> Batch<'a, H> {
+        Batch::new(self, host)
     }
 
     /// The board's cards, and on which network each is.
-    fn wires(&self) -> impl Iterator<Item = (Path, &WireSide)> {
+    fn wires(&self) -> impl Iterator<Item = (Path, &Nic)> {
         let link = self.link.as_ref().map(|link| (Path::Link, &*link.wire));
         let wire = self.wire.as_deref().map(|wire| (Path::Network, wire));
         wire.into_iter().chain(link)
@@ -457,7 +457,7 @@ impl Network {
         if self.station_called.load(Ordering::Acquire) {
             return 0;
         }
-        let due = |wire: &WireSide| {
+        let due = |wire: &Nic| {
             let tend_at = wire.tend_at.load(Ordering::Relaxed);
             wire.poll_at.load(Ordering::Relaxed).min(tend_at)
         };
@@ -489,7 +489,7 @@ impl Network {
 
     /// The card looks after its link. Who waited for room in it does not wait for a cable.
     #[cold]
-    fn tend_wire(&self, host: &impl Host, path: Path, wire: &WireSide) {
+    fn tend_wire(&self, host: &impl Host, path: Path, wire: &Nic) {
         let now = timer::now();
         let now_us = timer::microseconds(now);
         let mut control = wire.control.lock();
@@ -510,8 +510,8 @@ impl Network {
                 None => warn!("{card} has no link"),
             }
             match &self.link {
-                Some(link) if path == Path::Link => link.note_link(is_up),
-                _ => led::note_link(is_up),
+                Some(link) if path == Path::Link => link.set_carrier(is_up),
+                _ => led::set_carrier(is_up),
             }
             if is_up && path == Path::Network {
                 self.station.lock().link_up(Micros(now_us));
@@ -521,8 +521,8 @@ impl Network {
         }
     }
 
-    fn serve_wire(&'static self, host: &impl Host, path: Path, wire: &WireSide) {
-        let view = self.view(host);
+    fn serve_wire(&'static self, host: &impl Host, path: Path, wire: &Nic) {
+        let view = self.batch(host);
         let mut receive = wire.receive.lock();
         receive.suppress();
         let taken = match path {
@@ -549,7 +549,7 @@ impl Network {
     }
 
     /// Guests that waited for room in the card go on.
-    fn call_waiting(&self, host: &impl Host, wire: &WireSide) {
+    fn call_waiting(&self, host: &impl Host, wire: &Nic) {
         loop {
             let Some(port) = wire.uplink.lock().next_waiting() else {
                 return;
@@ -563,7 +563,7 @@ impl Network {
     }
 
     fn serve_station(&'static self, host: &impl Host) {
-        let view = self.view(host);
+        let view = self.batch(host);
         let mut station = self.station.lock();
         let now_us = timer::microseconds(timer::now());
         let next = station.poll(now_us, |bytes| {

@@ -11,32 +11,32 @@ use smoltcp::wire::{
     EthernetRepr,
 };
 
-use super::datagram::Own;
+use super::datagram::LocalAddress;
 
 /// Addresses that are remembered: every other board's, and the way out of the network.
-const PLACES: usize = BOARDS;
+const ENTRIES: usize = BOARDS;
 /// Between two questions for an address that nobody has answered for, microseconds.
-const ASK_EVERY_US: u64 = 100_000;
+const RETRY_US: u64 = 100_000;
 /// An answer is asked for again after so long, microseconds. Nothing guards it against damage, so a wrong one must not last.
-const TRUST_US: u64 = 5_000_000;
+const REFRESH_US: u64 = 5_000_000;
 /// Bytes of a question: an Ethernet header and ARP's packet.
-pub const QUESTION: usize = 14 + 28;
+pub const REQUEST_BYTES: usize = 14 + 28;
 
 /// A station that is not known.
-pub const UNKNOWN: [u8; 6] = [0; 6];
+pub const UNKNOWN_MAC: [u8; 6] = [0; 6];
 
 /// Who has an address.
 #[derive(Clone, Copy)]
 struct Neighbour {
     address: [u8; 4],
-    station: Option<[u8; 6]>,
+    mac: Option<[u8; 6]>,
     /// When it was asked for, microseconds of the board's time.
     asked_at: u64,
 }
 
 /// Those who were asked for.
-pub struct Neighbours {
-    all: [Option<Neighbour>; PLACES],
+pub struct ArpCache {
+    all: [Option<Neighbour>; ENTRIES],
 }
 
 /// Which address's station frames for `to` go to, if that has to be found: its own, or that of the way out of this board's network `place`.
@@ -46,15 +46,15 @@ pub fn next_hop(place: Ipv4Cidr, to: Endpoint) -> Option<[u8; 4]> {
     match place.gateway() {
         // A way out may be another station's by now than the one from which somebody was heard.
         Some(gateway) if !is_near => Some(gateway.octets()),
-        _ => (to.station == UNKNOWN).then_some(to.address),
+        _ => (to.station == UNKNOWN_MAC).then_some(to.address),
     }
 }
 
-impl Neighbours {
+impl ArpCache {
     /// Nobody was asked for.
     pub const fn new() -> Self {
         Self {
-            all: [None; PLACES],
+            all: [None; ENTRIES],
         }
     }
 
@@ -71,16 +71,16 @@ impl Neighbours {
             return (None, true);
         };
         let known = slot.filter(|it| it.address == address);
-        let timeout = match known.and_then(|it| it.station) {
-            Some(_) => TRUST_US,
-            None => ASK_EVERY_US,
+        let timeout = match known.and_then(|it| it.mac) {
+            Some(_) => REFRESH_US,
+            None => RETRY_US,
         };
         let asks = known.is_none_or(|it| now_us.saturating_sub(it.asked_at) >= timeout);
-        let station = known.and_then(|it| it.station);
+        let station = known.and_then(|it| it.mac);
         if asks {
             *slot = Some(Neighbour {
                 address,
-                station,
+                mac: station,
                 asked_at: now_us,
             });
         }
@@ -104,24 +104,24 @@ impl Neighbours {
         if let Some(it) = asked.find(|it| it.address == address.octets())
             && station.is_unicast()
         {
-            it.station = Some(station.0);
+            it.mac = Some(station.0);
         }
     }
 }
 
 /// The frame that asks all whose `address` is.
-pub fn question(own: Own, address: [u8; 4]) -> [u8; QUESTION] {
-    let mut bytes = [0; QUESTION];
+pub fn arp_request(own: LocalAddress, address: [u8; 4]) -> [u8; REQUEST_BYTES] {
+    let mut bytes = [0; REQUEST_BYTES];
     let head = EthernetRepr {
-        src_addr: EthernetAddress(own.station),
+        src_addr: EthernetAddress(own.mac),
         dst_addr: EthernetAddress::BROADCAST,
         ethertype: EthernetProtocol::Arp,
     };
     let packet = ArpRepr::EthernetIpv4 {
         operation: ArpOperation::Request,
-        source_hardware_addr: EthernetAddress(own.station),
+        source_hardware_addr: EthernetAddress(own.mac),
         source_protocol_addr: own.address.into(),
-        target_hardware_addr: EthernetAddress(UNKNOWN),
+        target_hardware_addr: EthernetAddress(UNKNOWN_MAC),
         target_protocol_addr: address.into(),
     };
     let mut frame = EthernetFrame::new_unchecked(&mut bytes[..]);

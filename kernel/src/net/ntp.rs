@@ -12,7 +12,7 @@ use smoltcp::iface::{SocketHandle, SocketSet, SocketStorage};
 use smoltcp::socket::udp::{PacketBuffer, PacketMetadata, Socket};
 use smoltcp::wire::{IpEndpoint, Ipv4Address};
 
-use crate::{day, info, random};
+use crate::{info, random, wall_clock};
 
 /// Replies that wait to be read.
 const REPLIES: usize = 2;
@@ -38,7 +38,7 @@ pub fn take() -> Option<(Micros, u64)> {
 }
 
 /// The server's client.
-pub struct Asker {
+pub struct NtpSocket {
     client: Client,
     server: IpEndpoint,
     socket: SocketHandle,
@@ -46,7 +46,7 @@ pub struct Asker {
     told: bool,
 }
 
-impl Asker {
+impl NtpSocket {
     /// One for `server`, with the set of its socket. It lives as long as the board.
     pub fn new(server: [u8; 4]) -> (Self, SocketSet<'static>) {
         let meta = || Box::leak(Box::new([PacketMetadata::EMPTY; REPLIES]));
@@ -108,7 +108,7 @@ impl Asker {
             match self.client.on_reply(now, reply) {
                 Response::Time(unix_ms) => {
                     *HEARD.lock() = Some((now, unix_ms));
-                    day::hear_server(now, unix_ms);
+                    wall_clock::set_from_ntp(now, unix_ms);
                     if !core::mem::replace(&mut self.told, true) {
                         info!("the time server {server} answers");
                     }
@@ -122,7 +122,7 @@ impl Asker {
         }
     }
 
-    /// When [`Asker::ask`] has something to do: microseconds of the board's time.
+    /// When [`NtpSocket::ask`] has something to do: microseconds of the board's time.
     pub fn deadline(&self) -> u64 {
         self.client.deadline().0
     }

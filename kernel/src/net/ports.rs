@@ -9,7 +9,7 @@ use cluster_proto::node::Path;
 use el2_hyp::frame::{Frame, MAX_WIRE, Malformed};
 use el2_hyp::gate::{Cleared, Permit};
 use el2_hyp::host::{self, Host};
-use el2_hyp::switch::{Delivery, Forwarded, Loss, MAX_GUEST_CARDS, OwnFrame, PortId, Ports};
+use el2_hyp::switch::{Delivery, Forwarded, Loss, MAX_GUEST_NICS, OwnFrame, PortId, Ports};
 
 use super::{Network, datagram, now, station};
 use crate::guests::{self, Slot};
@@ -17,33 +17,33 @@ use crate::migration::inbox;
 use crate::protection::traffic;
 
 /// Whose card each guest's port is.
-pub struct GuestCards([AtomicU16; MAX_GUEST_CARDS]);
+pub struct PortOwners([AtomicU16; MAX_GUEST_NICS]);
 
 /// No card.
 const NOBODY: u16 = u16::MAX;
 
-impl GuestCards {
+impl PortOwners {
     /// None yet.
     pub const fn new() -> Self {
-        Self([const { AtomicU16::new(NOBODY) }; MAX_GUEST_CARDS])
+        Self([const { AtomicU16::new(NOBODY) }; MAX_GUEST_NICS])
     }
 
     /// Says whose a port is.
     pub fn set(&self, port: PortId, guest: usize, slot: usize) {
-        let card = port.card_index().expect("a guest's port");
+        let card = port.nic_index().expect("a guest's port");
         self.0[card].store((guest << 8 | slot) as u16, Ordering::Release);
     }
 
     /// Says that a port is nobody's.
     pub fn clear(&self, port: PortId) {
-        let card = port.card_index().expect("a guest's port");
+        let card = port.nic_index().expect("a guest's port");
         self.0[card].store(NOBODY, Ordering::Release);
     }
 
     /// The guest and its slot.
     #[inline]
     pub fn find(&self, port: PortId) -> Option<(usize, usize)> {
-        let card = self.0[port.card_index()?].load(Ordering::Acquire);
+        let card = self.0[port.nic_index()?].load(Ordering::Acquire);
         (card != NOBODY).then_some((usize::from(card >> 8), usize::from(card & 0xff)))
     }
 }
@@ -54,7 +54,7 @@ const SENT: u8 = 1;
 const LINKED: u8 = 2;
 
 /// The ports.
-pub struct View<'a, H> {
+pub struct Batch<'a, H> {
     network: &'static Network,
     host: &'a H,
     /// Guests' cards that got something, a bit each.
@@ -64,9 +64,9 @@ pub struct View<'a, H> {
     called: Cell<bool>,
 }
 
-const _: () = assert!(MAX_GUEST_CARDS <= u64::BITS as usize);
+const _: () = assert!(MAX_GUEST_NICS <= u64::BITS as usize);
 
-impl<'a, H: Host> View<'a, H> {
+impl<'a, H: Host> Batch<'a, H> {
     pub(super) fn new(network: &'static Network, host: &'a H) -> Self {
         Self {
             network,
@@ -110,7 +110,7 @@ impl<'a, H: Host> View<'a, H> {
 
     /// Forwards a guest's frame that has waited.
     #[inline(never)]
-    pub fn forward_late(&self, from: PortId, frame: &Frame, cleared: &Cleared) -> Forwarded {
+    pub fn forward_buffered(&self, from: PortId, frame: &Frame, cleared: &Cleared) -> Forwarded {
         self.network
             .switch
             .forward(from, frame, cleared, now(), self)
@@ -118,7 +118,7 @@ impl<'a, H: Host> View<'a, H> {
 
     /// Gives a guest a frame that has waited for it.
     #[inline(never)]
-    pub fn deliver_late(&self, to: PortId, frame: &Frame) -> Delivery {
+    pub fn deliver_buffered(&self, to: PortId, frame: &Frame) -> Delivery {
         match self.touch(to) {
             Some((found, slot)) => found.guest.receive_frame(self.host, slot, frame),
             None => Delivery::Lost(Loss::Down),
@@ -146,7 +146,7 @@ impl<'a, H: Host> View<'a, H> {
     fn touch(&self, port: PortId) -> Option<(&'static Slot, usize)> {
         let (guest, slot) = self.network.cards.find(port)?;
         self.touched
-            .set(self.touched.get() | 1 << port.card_index()?);
+            .set(self.touched.get() | 1 << port.nic_index()?);
         Some((guests::find(guest)?, slot))
     }
 
@@ -179,7 +179,7 @@ impl<'a, H: Host> View<'a, H> {
         while left != 0 {
             let card = left.trailing_zeros() as usize;
             left &= left - 1;
-            let port = PortId::card(card).expect("a card");
+            let port = PortId::nic(card).expect("a card");
             if let Some((guest, slot)) = self.network.cards.find(port)
                 && let Some(found) = guests::find(guest)
             {
@@ -192,7 +192,7 @@ impl<'a, H: Host> View<'a, H> {
     }
 }
 
-impl<H: Host> host::Network for View<'_, H> {
+impl<H: Host> host::Network for Batch<'_, H> {
     #[inline(always)]
     fn forward(
         &self,
@@ -223,7 +223,7 @@ impl<H: Host> host::Network for View<'_, H> {
     }
 }
 
-impl<H: Host> Ports for View<'_, H> {
+impl<H: Host> Ports for Batch<'_, H> {
     #[inline]
     fn guest(&self, to: PortId, frame: &Frame) -> Delivery {
         let Some((found, slot)) = self.touch(to) else {
@@ -292,7 +292,7 @@ impl<H: Host> Ports for View<'_, H> {
 
     fn board_own(&self, frame: &OwnFrame) -> Delivery {
         // The board has nothing to say to itself but what a guest is that moves within it.
-        let Some(bytes) = datagram::written(frame.bytes(), datagram::BULK_PORT) else {
+        let Some(bytes) = datagram::loopback_payload(frame.bytes(), datagram::BULK_PORT) else {
             return Delivery::Lost(Loss::Back);
         };
         inbox::receive_loopback(bytes);

@@ -6,21 +6,21 @@ use el2_hyp::arch::timer;
 use el2_hyp::host::Host;
 use el2_hyp::switch::OwnFrame;
 
-use super::link::Way;
-use super::ports::View;
-use super::{Network, WireSide, datagram, neighbours};
+use super::link::LinkRoute;
+use super::ports::Batch;
+use super::{Network, Nic, datagram, neighbours};
 
 impl Network {
     /// Sends a datagram to the cluster. One that finds no room is lost, as frames are. `view` is finished by the caller.
-    pub fn send_datagram(&self, to: Destination, bytes: &[u8], view: &View<'_, impl Host>) {
+    pub fn send_datagram(&self, to: Destination, bytes: &[u8], view: &Batch<'_, impl Host>) {
         let Some(own) = self.own else { return };
-        let mut room = datagram::Room::EMPTY;
+        let mut room = datagram::FrameBuffer::EMPTY;
         let fill = |room: &mut [u8; datagram::MAX_BYTES]| {
             room[..bytes.len()].copy_from_slice(bytes);
             bytes.len()
         };
         if let Some(link) = &self.link
-            && let Some(way) = link.way(to, bytes)
+            && let Some(way) = link.route(to, bytes)
         {
             let from = (own, datagram::PORT);
             if link.send(way, from, to, (&mut room, view), fill) {
@@ -31,16 +31,16 @@ impl Network {
     }
 
     /// For how many frames of a bulk stream to that end the card has room by which they go.
-    pub fn room_for_stream(&self, to: Endpoint) -> usize {
-        if to.station == self.itself.station {
+    pub fn stream_capacity(&self, to: Endpoint) -> usize {
+        if to.station == self.itself.mac {
             return usize::MAX;
         }
-        let room = |wire: &WireSide| wire.uplink.lock().room_for_streams();
+        let room = |wire: &Nic| wire.uplink.lock().stream_capacity();
         let usual = || self.wire.as_deref().map_or(0, room);
         let link = self.link.as_ref();
-        match link.and_then(|link| Some((link, link.way_of_stream(to.address, false)?))) {
-            Some((link, Way::Only(_))) => room(&link.wire),
-            Some((link, Way::Too(_))) => room(&link.wire).max(usual()),
+        match link.and_then(|link| Some((link, link.stream_route(to.address, false)?))) {
+            Some((link, LinkRoute::LinkOnly(_))) => room(&link.wire),
+            Some((link, LinkRoute::Both(_))) => room(&link.wire).max(usual()),
             None => usual(),
         }
     }
@@ -50,8 +50,8 @@ impl Network {
         &self,
         to: Endpoint,
         (key, body): (&StreamKey, &Body<'_>),
-        room: &mut datagram::Room,
-        view: &View<'_, impl Host>,
+        room: &mut datagram::FrameBuffer,
+        view: &Batch<'_, impl Host>,
     ) {
         const { assert!(MAX_FRAME <= datagram::MAX_BYTES) };
         let fill = |room: &mut [u8; datagram::MAX_BYTES]| {
@@ -59,14 +59,14 @@ impl Network {
         };
         let is_short = matches!(body, Body::Seen(_) | Body::Word(_));
         if let Some((link, own)) = self.link.as_ref().zip(self.own)
-            && let Some(way) = link.way_of_stream(to.address, is_short)
+            && let Some(way) = link.stream_route(to.address, is_short)
         {
             let from = (own, datagram::BULK_PORT);
             if link.send(way, from, Destination::One(to), (room, view), fill) {
                 return;
             }
         }
-        let is_own = to.station == self.itself.station;
+        let is_own = to.station == self.itself.mac;
         if let Some(own) = self.own.or(is_own.then_some(self.itself)) {
             let from = (own, datagram::BULK_PORT);
             self.send_from(from, Destination::One(to), (room, view), fill);
@@ -75,13 +75,13 @@ impl Network {
 
     fn send_from(
         &self,
-        (own, port): (datagram::Own, u16),
+        (own, port): (datagram::LocalAddress, u16),
         to: Destination,
-        (room, view): (&mut datagram::Room, &View<'_, impl Host>),
+        (room, view): (&mut datagram::FrameBuffer, &Batch<'_, impl Host>),
         fill: impl FnOnce(&mut [u8; datagram::MAX_BYTES]) -> usize,
     ) {
         let to = match to {
-            Destination::One(one) => self.locate(own, one, view).map(Destination::One),
+            Destination::One(one) => self.resolve(own, one, view).map(Destination::One),
             Destination::Everyone => Some(to),
         };
         let Some(to) = to else { return };
@@ -91,20 +91,20 @@ impl Network {
     }
 
     /// `to` with the station that takes its frames. One that is not known is asked for, and what was for it is lost.
-    fn locate(
+    fn resolve(
         &self,
-        own: datagram::Own,
+        own: datagram::LocalAddress,
         to: Endpoint,
-        view: &View<'_, impl Host>,
+        view: &Batch<'_, impl Host>,
     ) -> Option<Endpoint> {
         let hop = self.place.and_then(|place| neighbours::next_hop(place, to));
         let Some(hop) = hop else { return Some(to) };
         let now_us = timer::microseconds(timer::now());
         let (found, asks) = self.neighbours.lock().find(hop, now_us);
-        if asks && let Ok(question) = OwnFrame::new(&neighbours::question(own, hop)) {
+        if asks && let Ok(question) = OwnFrame::new(&neighbours::arp_request(own, hop)) {
             self.switch.send_own(&question, view);
         }
-        let heard = (to.station != neighbours::UNKNOWN).then_some(to.station);
+        let heard = (to.station != neighbours::UNKNOWN_MAC).then_some(to.station);
         let station = found.or(heard)?;
         Some(Endpoint { station, ..to })
     }

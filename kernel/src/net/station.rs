@@ -4,7 +4,7 @@
 //! to say is left in an outbox, to be forwarded with no lock of the station's held.
 
 use super::datagram::{self, FRAME_BYTES};
-use super::ntp::Asker;
+use super::ntp::NtpSocket;
 use cluster_proto::ids::Micros;
 use cluster_proto::igmp::Reporter;
 use cluster_proto::manifest::Ipv4Cidr;
@@ -22,14 +22,14 @@ const WAITING: usize = 32;
 const LOOK_EVERY_US: u64 = 1_000_000;
 
 /// A ring of frames.
-pub struct Frames {
+pub struct FrameQueue {
     bytes: [[u8; FRAME_BYTES]; WAITING],
     lengths: [u16; WAITING],
     first: usize,
     count: usize,
 }
 
-impl Frames {
+impl FrameQueue {
     const fn new() -> Self {
         Self {
             bytes: [[0; FRAME_BYTES]; WAITING],
@@ -79,16 +79,16 @@ impl Frames {
 }
 
 /// What has come for the board.
-pub static INBOX: Mutex<Frames> = Mutex::new(Frames::new());
+pub static INBOX: Mutex<FrameQueue> = Mutex::new(FrameQueue::new());
 /// What has come for the board's part in its cluster: apart, so that nothing else takes its room.
-static CLUSTER_INBOX: Mutex<Frames> = Mutex::new(Frames::new());
+static CLUSTER_INBOX: Mutex<FrameQueue> = Mutex::new(FrameQueue::new());
 /// The same by the cluster's own link: who floods one network keeps nothing back that comes by the other.
-static LINK_INBOX: Mutex<Frames> = Mutex::new(Frames::new());
+static LINK_INBOX: Mutex<FrameQueue> = Mutex::new(FrameQueue::new());
 /// What the board wants to send. The station's alone; it is far too large for a stack.
-static OUTBOX: Mutex<Frames> = Mutex::new(Frames::new());
+static OUTBOX: Mutex<FrameQueue> = Mutex::new(FrameQueue::new());
 
 /// What has come by `path` for the board's part in its cluster.
-pub fn inbox(path: Path) -> &'static Mutex<Frames> {
+pub fn inbox(path: Path) -> &'static Mutex<FrameQueue> {
     match path {
         Path::Network => &CLUSTER_INBOX,
         Path::Link => &LINK_INBOX,
@@ -99,7 +99,7 @@ pub fn inbox(path: Path) -> &'static Mutex<Frames> {
 pub struct Station {
     interface: Interface,
     /// Who asks for the time of day, and its socket.
-    asker: Option<(Asker, SocketSet<'static>)>,
+    asker: Option<(NtpSocket, SocketSet<'static>)>,
     /// Repeats the join of the cluster's group on a new link; `smoltcp` sends it only once.
     reporter: Option<Reporter>,
 }
@@ -138,7 +138,7 @@ impl Station {
                 .add_default_ipv4_route(gateway.into());
             routed.expect("room for one route");
         }
-        self.asker = Some(Asker::new(server));
+        self.asker = Some(NtpSocket::new(server));
     }
 
     /// There is no link yet: the time server is not asked before there is one, or a while has passed.
@@ -204,7 +204,7 @@ impl Station {
 }
 
 /// Both boxes as `smoltcp` wants them.
-struct Wire<'a>(&'a mut Frames);
+struct Wire<'a>(&'a mut FrameQueue);
 
 /// A frame that is there.
 struct Received {
@@ -213,7 +213,7 @@ struct Received {
 }
 
 /// Room for a frame.
-struct Room<'a>(&'a mut Frames);
+struct Room<'a>(&'a mut FrameQueue);
 
 impl RxToken for Received {
     fn consume<R, F: FnOnce(&[u8]) -> R>(self, take: F) -> R {

@@ -8,7 +8,7 @@ use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use el2_hyp::arch::timer::{self, ticks};
 use el2_hyp::frame::Frame;
-use el2_hyp::frame::waiting::Waiting;
+use el2_hyp::frame::waiting::FrameQueue;
 use el2_hyp::guest::Stop;
 use el2_hyp::host::{Host, Network as _};
 use el2_hyp::lock::Mutex;
@@ -17,7 +17,7 @@ use el2_hyp::switch::{Delivery, Forwarded, Loss, PortId};
 use crate::guests::{self, Slot};
 use crate::memory::Owned;
 use crate::migration::inbox;
-use crate::net::ports::View;
+use crate::net::ports::Batch;
 use crate::queue::MAX_BOARD_GUESTS;
 use crate::{console, net, replication};
 
@@ -33,7 +33,7 @@ type Room = Owned<256>;
 
 /// Frames of one direction.
 struct Queue {
-    frames: Waiting<Room>,
+    frames: FrameQueue<Room>,
     /// Until when the burst that is leaving waits for buffers, by the counter.
     patient_until: Option<u64>,
     /// Outbound: a card waits for room. Inbound: the guest stands still.
@@ -72,7 +72,7 @@ impl Memory {
 /// The guest of a place is protected from now on.
 pub(super) fn begin(place: usize, memory: Memory) {
     let [outbound, inbound] = memory.0.map(|room| Queue {
-        frames: Waiting::new(room),
+        frames: FrameQueue::new(room),
         patient_until: None,
         is_stalled: false,
         is_closed: false,
@@ -103,10 +103,10 @@ pub(super) fn take_waiting(place: usize) -> Option<u64> {
 
 /// A frame of a guest whose gate has not cleared it.
 #[cold]
-pub fn send(place: usize, from: PortId, frame: &Frame, view: &View<'_, impl Host>) -> Forwarded {
+pub fn send(place: usize, from: PortId, frame: &Frame, view: &Batch<'_, impl Host>) -> Forwarded {
     let (mut outbound, gate) = (TRAFFIC[place].outbound.lock(), guests::gate(place));
     if let Some(cleared) = gate.clear() {
-        return view.forward_late(from, frame, &cleared);
+        return view.forward_buffered(from, frame, &cleared);
     }
     let Some(queue) = outbound.as_mut() else {
         // The guest is gone.
@@ -126,7 +126,7 @@ pub fn hold_console_byte(place: usize, byte: u8) {
     let _outbound = TRAFFIC[place].outbound.lock();
     console::withhold(place, byte);
     match guests::gate(place).clear() {
-        Some(cleared) => console::show(place, u64::MAX, &cleared),
+        Some(cleared) => console::release(place, u64::MAX, &cleared),
         None => note_waiting(place),
     }
 }
@@ -139,7 +139,7 @@ pub fn diverts(place: usize) -> bool {
 
 /// A frame for the port of a guest that may stand still.
 #[cold]
-pub fn receive(place: usize, to: PortId, frame: &Frame, view: &View<'_, impl Host>) -> Delivery {
+pub fn receive(place: usize, to: PortId, frame: &Frame, view: &Batch<'_, impl Host>) -> Delivery {
     let mut inbound = TRAFFIC[place].inbound.lock();
     let queue = inbound
         .as_mut()
@@ -147,7 +147,7 @@ pub fn receive(place: usize, to: PortId, frame: &Frame, view: &View<'_, impl Hos
     match queue.map(|queue| queue.frames.put(to, 0, frame)) {
         Some(true) => Delivery::Done,
         Some(false) => Delivery::Lost(Loss::NoBuffers),
-        None => view.deliver_late(to, frame),
+        None => view.deliver_buffered(to, frame),
     }
 }
 
@@ -171,7 +171,7 @@ pub(super) fn clear(host: &impl Host, slot: &Slot, checkpoint: u64, said: u64) {
     let gate = guests::gate(slot.guest.id);
     gate.note_acknowledged(checkpoint);
     if let Some(cleared) = gate.clear_before(checkpoint) {
-        console::show(slot.guest.id, said, &cleared);
+        console::release(slot.guest.id, said, &cleared);
     }
     slot.guest.resume_consoles(host);
     if !slot.guest.has_all_in_record() {
@@ -222,7 +222,7 @@ pub(super) fn flow(host: &impl Host, slot: &Slot) -> u64 {
         return u64::MAX;
     };
     let (traffic, gate) = (&TRAFFIC[slot.guest.id], guests::gate(slot.guest.id));
-    let view = network.view(host);
+    let view = network.batch(host);
     let (mut due, mut has_room) = (u64::MAX, false);
     if let Some(queue) = traffic.outbound.lock().as_mut() {
         due = queue.flow(&mut |from, checkpoint, frame, is_patient| {
@@ -231,7 +231,7 @@ pub(super) fn flow(host: &impl Host, slot: &Slot) -> u64 {
                 return Some(Forwarded::Wait);
             }
             has_room = true;
-            Some(view.forward_late(from, frame, &cleared))
+            Some(view.forward_buffered(from, frame, &cleared))
         });
         has_room = has_room && core::mem::take(&mut queue.is_stalled);
     }
@@ -240,7 +240,7 @@ pub(super) fn flow(host: &impl Host, slot: &Slot) -> u64 {
             if is_patient && view.is_full(to) {
                 return Some(Forwarded::Wait);
             }
-            view.deliver_late(to, frame);
+            view.deliver_buffered(to, frame);
             Some(Forwarded::Done)
         }));
         traffic
@@ -275,7 +275,7 @@ pub(super) fn release(host: &impl Host, slot: &Slot) -> bool {
     let is_through = close(&mut outbound);
     if let Some(cleared) = gate.clear_before(gate.awaited()).filter(|_| is_through) {
         // Under the lock, so that nothing overtakes.
-        console::show(place, u64::MAX, &cleared);
+        console::release(place, u64::MAX, &cleared);
         gate.stop_holding();
     }
     drop(outbound);
@@ -291,6 +291,6 @@ pub(super) fn discard(slot: &Slot) {
     traffic.inbound.lock().take();
     traffic.diverts.store(false, Ordering::Release);
     if slot.guest.stop_reason().is_some_and(|it| it != Stop::Ended) {
-        console::show_last_words(slot.guest.id);
+        console::release_all(slot.guest.id);
     }
 }

@@ -90,7 +90,7 @@ pub fn yield_area_to(table: &Table) -> bool {
 fn report_disabled() {
     let message = "disk: replicated volumes have no checksums: they need its last thousandth free, and memory";
     info!("{message}");
-    console::remote::keep(Kind::NoChecksums, format_args!("{message}"));
+    console::remote::raise_silently(Kind::NoChecksums, format_args!("{message}"));
 }
 
 /// Does something with them, if there are any.

@@ -25,7 +25,7 @@ use super::requests::{Completions, Requests};
 use super::store::Store;
 use super::{Mismatch, ReplicatedDevice};
 use crate::disk::{ReplicaIo, VolumeError};
-use crate::net::datagram::Room;
+use crate::net::datagram::FrameBuffer;
 use crate::{guests, info, net, random};
 use conversion::Conversion;
 
@@ -74,7 +74,7 @@ enum Role {
 }
 
 /// How frames leave: to where, under which key, and room to make them in.
-pub type SendFrame<'a> = dyn FnMut(Endpoint, (&StreamKey, &Body<'_>), &mut Room) + 'a;
+pub type SendFrame<'a> = dyn FnMut(Endpoint, (&StreamKey, &Body<'_>), &mut FrameBuffer) + 'a;
 
 /// The volumes.
 pub struct ReplicaGroup {
@@ -107,7 +107,7 @@ pub struct ReplicaGroup {
     has_disk_failed: bool,
     /// What has ended since the last turn.
     completions: Completions,
-    frame_buffer: Box<Room>,
+    frame_buffer: Box<FrameBuffer>,
 }
 
 fn ring() -> Ring {
@@ -142,7 +142,7 @@ impl ReplicaGroup {
             is_retired: false,
             has_disk_failed: false,
             completions: Completions::new(),
-            frame_buffer: Box::new(Room::EMPTY),
+            frame_buffer: Box::new(FrameBuffer::EMPTY),
         }))
     }
 
@@ -400,7 +400,7 @@ impl ReplicaGroup {
                         && network.has_link()
                         && owner.has_lost(board, now)
                     {
-                        network.doubt_link(at.address);
+                        network.report_link_loss(at.address);
                     }
                 }
                 let its = owner::ClusterView {

@@ -491,7 +491,7 @@ pub fn serve(host: &impl Host) {
             due = due.min(now().after(CONVERSION_POLL_INTERVAL));
         }
         let mut completions = requests::Completions::new();
-        let view = network.view(host);
+        let view = network.batch(host);
         let mut guest = None;
         if let Some(group) = entry.lock().as_mut() {
             let next = group.poll(now(), &mut completions, &mut |to, frame, room| {

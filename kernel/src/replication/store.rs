@@ -15,7 +15,7 @@ use el2_hyp::volume::checksums::Sum;
 use el2_hyp::volume::metadata::{self, PAYLOAD_BYTES};
 use el2_hyp::volume::table::BLOCK_SECTORS;
 use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
-use platform::disk::{Flush, NotTaken};
+use platform::disk::{Flush, SubmitError};
 
 use super::checksums;
 use crate::disk::{self, BoardDisk, DmaBuffer, Holder, ReplicaIo, VolumeError};
@@ -269,7 +269,7 @@ impl Store {
             let segment = self.sectors.segment(offset, SECTOR_BYTES as usize);
             match disk.submit_segment(tag, Operation::Write, sector, segment) {
                 Ok(()) => {}
-                Err(NotTaken::Full) => return,
+                Err(SubmitError::Full) => return,
                 Err(_) => (write.written, write.has_failed) = (write.written + 1, true),
             }
             (write.submitted, write.next) = (at + 1, None);
@@ -281,7 +281,7 @@ impl Store {
             match disk.flush_replica(tag) {
                 Ok(Flush::Underway) => write.is_flushing = true,
                 Ok(Flush::Needless) => write.written = all + 1,
-                Err(NotTaken::Full) => return,
+                Err(SubmitError::Full) => return,
                 Err(_) => write.has_failed = true,
             }
         }
@@ -341,7 +341,7 @@ impl Board for Store {
                 }
                 true
             }
-            Err(NotTaken::Full) => false,
+            Err(SubmitError::Full) => false,
             Err(_) => self.completed_early.push_back((tag, false)).is_ok(),
         }
     }
@@ -352,7 +352,7 @@ impl Board for Store {
         };
         match disk.flush_replica(disk::replica_tag(self.group, ReplicaIo::Log, tag.0)) {
             Ok(Flush::Underway) => true,
-            Err(NotTaken::Full) => false,
+            Err(SubmitError::Full) => false,
             needless => self
                 .completed_early
                 .push_back((tag, needless.is_ok()))

@@ -19,7 +19,7 @@ use el2_hyp::volume::checksums::BLOCK_BYTES;
 use el2_hyp::volume::metadata::PAYLOAD_BYTES;
 use el2_hyp::volume::verify::{self, CHUNK_BLOCKS, ChunkSums};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
-use platform::disk::{Flush, NotTaken, Operation};
+use platform::disk::{Flush, Operation, SubmitError};
 
 use super::plan::Plan;
 use super::snapshot;
@@ -417,12 +417,12 @@ impl Job {
         disk: &BoardDisk,
         operation: Operation,
         part: Extent,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), SubmitError> {
         let (at, bytes) = (disk.absolute(part.first()), part.sectors() * SECTOR_BYTES);
         disk.transfer(VOLUMES, operation, at, &mut self.buffer, bytes as usize)
     }
 
-    fn write(&mut self, disk: &BoardDisk, at: Sector, bytes: usize) -> Result<(), NotTaken> {
+    fn write(&mut self, disk: &BoardDisk, at: Sector, bytes: usize) -> Result<(), SubmitError> {
         let at = disk.absolute(at);
         disk.transfer(VOLUMES, Operation::Write, at, &mut self.buffer, bytes)
     }
@@ -472,10 +472,10 @@ impl Job {
 }
 
 impl Submitted {
-    fn of(taken: Result<(), NotTaken>) -> Self {
+    fn of(taken: Result<(), SubmitError>) -> Self {
         match taken {
             Ok(()) => Self::InFlight,
-            Err(NotTaken::Full) => Self::Later,
+            Err(SubmitError::Full) => Self::Later,
             Err(_) => Self::Failed,
         }
     }

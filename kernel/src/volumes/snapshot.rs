@@ -11,7 +11,7 @@ use el2_hyp::device::virtio::block::disk::MAX_DMA_SEGMENTS;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::snapshot::Snapshot;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
-use platform::disk::{NotTaken, Segment, Tag};
+use platform::disk::{Segment, SubmitError, Tag};
 
 use crate::disk::BoardDisk;
 
@@ -167,7 +167,7 @@ fn release(place: &mut Option<ActiveSnapshot>, disk: &BoardDisk) {
     };
     held.retain(|write| {
         let waits = !may_write(snapshots, write.first, bytes(&write.data));
-        waits || disk.write_held(write.tag, write.first, &write.data) == Err(NotTaken::Full)
+        waits || disk.write_held(write.tag, write.first, &write.data) == Err(SubmitError::Full)
     });
     if snapshots.is_empty() && held.is_empty() {
         *place = None;

@@ -72,7 +72,7 @@ pub struct Health {
 impl<H: Host> Firmware<H> {
     /// The firmware behind a mailbox. It reaches memory through `window`; `None` if that has not the page.
     pub fn new(host: H, window: DmaWindow, page: &'static mut [Page]) -> Option<Self> {
-        let message: &Message = Memory::new(page).place().ok()?;
+        let message: &Message = Memory::new(page).allocate().ok()?;
         let bus = window.bus(dma::address(message), size_of::<Message>() as u64)?;
         Some(Self {
             host,

@@ -61,7 +61,7 @@ impl<H: Host> MiniUart<H> {
     /// The line with these registers, 8N1. Its speed stays as the loader left it unless `clock` (Hz) is known, which this chip's loaders change.
     pub fn new(host: H, clock: Option<u32>, baud: u32) -> Self {
         let line = Self { host };
-        line.notify_room(false);
+        line.set_transmit_interrupt(false);
         let divisor = clock.and_then(|clock| (clock / TICKS).checked_div(baud));
         if let Some(divisor @ 1..=0x1_0000) = divisor {
             line.host.write(offset::DIVISOR, divisor - 1);
@@ -98,7 +98,7 @@ impl<H: Host> MiniUart<H> {
     }
 
     /// Whether the line's interrupt is to come also when it takes bytes again. It lasts for as long as there is a reason.
-    pub fn notify_room(&self, notify: bool) {
+    pub fn set_transmit_interrupt(&self, notify: bool) {
         let causes = INTERRUPTS::RECEIVED::SET + INTERRUPTS::ALWAYS::Set;
         let room = INTERRUPTS::ROOM.val(notify.into());
         self.host.write(offset::INTERRUPTS, (causes + room).value);

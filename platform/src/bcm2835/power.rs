@@ -79,7 +79,7 @@ impl<H: Host> PowerManager<H> {
     }
 
     /// Somebody has looked at the cores: the watchdog is put off if all have done their part since the last look. After how many microseconds to look again.
-    pub fn look(&self, all_well: bool, is_watching: bool) -> u64 {
+    pub fn feed_watchdog(&self, all_well: bool, is_watching: bool) -> u64 {
         if all_well && is_watching {
             self.watch(HANG_US);
         }

@@ -173,7 +173,7 @@ fn whatever_hangs_restarts_the_board_within_ten_seconds() {
                 if all_well {
                     round = Some(now_us);
                 }
-                now_us += manager.look(all_well, true);
+                now_us += manager.feed_watchdog(all_well, true);
             }
             let resets_at = block.borrow().resets_at();
             let in_time = hangs_at..=hangs_at + 10_000_000;
@@ -299,7 +299,7 @@ fn the_mini_uart_speaks_and_listens() {
         [0x04, 0x0c, 0x20, 0x28].map(word),
         [Some(0b1101), Some(3), Some(3), None]
     );
-    uart.notify_room(true);
+    uart.set_transmit_interrupt(true);
     assert_eq!(word(0x04), Some(0b1111));
     assert!(!uart.is_busy());
     let sent = (b'a'..=b'z')

@@ -1,17 +1,17 @@
 //! The board's disk, whichever kind it is.
 
-use super::card::{SdCard, Trouble};
+use super::sd::{SdCard, SdError};
 use super::virtio::VirtioDisk;
 use super::{
-    Disk, Failure, Fault, Flush, Interrupts, NotTaken, Operation, Sector, Segment, Tag, card,
+    Disk, Failure, Fault, Flush, Interrupts, Operation, Sector, Segment, SubmitError, Tag, sd,
     virtio,
 };
 
 /// Most requests that any disk has at a time.
-pub const MOST_REQUESTS: usize = if virtio::SLOTS > card::SLOTS {
+pub const MOST_REQUESTS: usize = if virtio::SLOTS > sd::SLOTS {
     virtio::SLOTS
 } else {
-    card::SLOTS
+    sd::SLOTS
 };
 
 /// A disk of one of the kinds that are driven.
@@ -26,19 +26,19 @@ pub enum AnyDisk {
 impl AnyDisk {
     /// When to look for completions even if no interrupt comes, microseconds of the counter; `u64::MAX` for never.
     #[inline]
-    pub fn look_at(&self) -> u64 {
+    pub fn poll_deadline(&self) -> u64 {
         match self {
             Self::Virtio(_) => u64::MAX,
-            Self::Card(card) => card.look_at(),
+            Self::Card(card) => card.poll_deadline(),
         }
     }
 
     /// What went wrong since this was asked last, if the disk tells.
     #[inline]
-    pub fn trouble(&mut self) -> Option<Trouble> {
+    pub fn take_error(&mut self) -> Option<SdError> {
         match self {
             Self::Virtio(_) => None,
-            Self::Card(card) => card.trouble(),
+            Self::Card(card) => card.take_error(),
         }
     }
 }
@@ -77,12 +77,12 @@ impl Disk for AnyDisk {
         operation: Operation,
         first: Sector,
         data: &[Segment],
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), SubmitError> {
         // SAFETY: the caller's promise.
         either!(self, it => unsafe { it.submit(tag, operation, first, data) })
     }
 
-    fn flush(&mut self, tag: Tag) -> Result<Flush, NotTaken> {
+    fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError> {
         either!(self, it => it.flush(tag))
     }
 

@@ -9,10 +9,10 @@
 //! A driver whose device goes past the caches cleans and invalidates a request's memory before the device begins, and invalidates what was
 //! read before it reports the completion.
 //!
-//! Two kinds are driven: [`virtio`] and [`card`]; [`any`] is one or the other.
+//! Two kinds are driven: [`virtio`] and [`sd`]; [`any`] is one or the other.
 
 pub mod any;
-pub mod card;
+pub mod sd;
 #[cfg(test)]
 mod tests;
 pub mod virtio;
@@ -55,7 +55,7 @@ pub enum Operation {
 
 /// Why a request was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotTaken {
+pub enum SubmitError {
     /// The disk has as many requests as it takes; there is room after a completion.
     Full,
     /// The data is in no piece or in too many, one is empty, or together they are no whole sectors.
@@ -136,7 +136,7 @@ pub trait Disk {
     /// Takes a request. The disk need not see it before [`kick`](Self::kick).
     ///
     /// # Errors
-    /// [`NotTaken`].
+    /// [`SubmitError`].
     ///
     /// # Safety
     /// Until the request completes, or the disk is found broken, the disk may write to `data` ([`Operation::Read`]) or read it: it is
@@ -147,13 +147,13 @@ pub trait Disk {
         operation: Operation,
         first: Sector,
         data: &[Segment],
-    ) -> Result<(), NotTaken>;
+    ) -> Result<(), SubmitError>;
 
     /// Asks that all writes that have completed be made safe from a loss of power.
     ///
     /// # Errors
-    /// [`NotTaken`].
-    fn flush(&mut self, tag: Tag) -> Result<Flush, NotTaken>;
+    /// [`SubmitError`].
+    fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError>;
 
     /// Begins what was submitted. Once for a batch.
     fn kick(&mut self);

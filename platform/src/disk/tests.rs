@@ -2,7 +2,7 @@
 
 use super::virtio::{PAGES, SLOTS, VirtioDisk};
 use super::*;
-use crate::virtio::fake::{Fake, Piece};
+use crate::virtio::fake::{Fake, FakeSegment};
 use crate::virtio::tests::pages;
 use crate::virtio::{Device, OpenError};
 
@@ -35,7 +35,7 @@ fn submit(
     operation: Operation,
     first: u64,
     data: &[Segment],
-) -> Result<(), NotTaken> {
+) -> Result<(), SubmitError> {
     // SAFETY: the device in these tests touches no data.
     unsafe { disk.submit(Tag(tag), operation, Sector(first), data) }
 }
@@ -46,8 +46,8 @@ struct Seen {
     head: u16,
     kind: u32,
     sector: u64,
-    data: Vec<Piece>,
-    status: Piece,
+    data: Vec<FakeSegment>,
+    status: FakeSegment,
 }
 
 fn next(fake: Fake) -> Option<Seen> {
@@ -105,7 +105,7 @@ fn requests_are_what_was_asked_for() {
         assert_eq!((seen.kind, seen.sector), (kind, sector));
         let wanted: Vec<_> = data[..count]
             .iter()
-            .map(|segment| Piece {
+            .map(|segment| FakeSegment {
                 address: segment.address,
                 bytes: segment.bytes,
                 writable,
@@ -126,18 +126,18 @@ fn what_makes_no_sense_is_not_submitted() {
     let sector = segment(0x4000, 512);
     let mut refused =
         |first, data: &[Segment]| submit(&mut disk, 0, Operation::Read, first, data).unwrap_err();
-    assert_eq!(refused(0, &[]), NotTaken::Shape);
-    assert_eq!(refused(0, &[sector; 5]), NotTaken::Shape);
-    assert_eq!(refused(0, &[sector, segment(0, 0)]), NotTaken::Shape);
-    assert_eq!(refused(0, &[segment(0, 511)]), NotTaken::Shape);
-    assert_eq!(refused(1000, &[sector]), NotTaken::Beyond);
-    assert_eq!(refused(999, &[sector; 2]), NotTaken::Beyond);
-    assert_eq!(refused(u64::MAX, &[sector]), NotTaken::Beyond);
+    assert_eq!(refused(0, &[]), SubmitError::Shape);
+    assert_eq!(refused(0, &[sector; 5]), SubmitError::Shape);
+    assert_eq!(refused(0, &[sector, segment(0, 0)]), SubmitError::Shape);
+    assert_eq!(refused(0, &[segment(0, 511)]), SubmitError::Shape);
+    assert_eq!(refused(1000, &[sector]), SubmitError::Beyond);
+    assert_eq!(refused(999, &[sector; 2]), SubmitError::Beyond);
+    assert_eq!(refused(u64::MAX, &[sector]), SubmitError::Beyond);
     disk.kick();
     assert_eq!((fake.notified(0), disk.room()), (0, SLOTS));
     let (_, mut fixed) = self::disk(USUAL | RO);
     let refused = submit(&mut fixed, 0, Operation::Write, 0, &[sector]);
-    assert_eq!(refused, Err(NotTaken::ReadOnly));
+    assert_eq!(refused, Err(SubmitError::ReadOnly));
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn a_full_disk_takes_more_after_a_completion() {
     }
     assert_eq!(disk.room(), 0);
     let refused = submit(&mut disk, 99, Operation::Read, 0, &data);
-    assert_eq!(refused, Err(NotTaken::Full));
+    assert_eq!(refused, Err(SubmitError::Full));
     disk.kick();
     for round in 0..200 {
         let seen = next(fake).unwrap();
@@ -206,6 +206,6 @@ fn a_disk_that_lies_is_reset_and_left_alone() {
     assert!(!fake.is_running());
     assert_eq!(disk.listen(), Err(fault));
     let refused = submit(&mut disk, 2, Operation::Read, 0, &data);
-    assert_eq!(refused, Err(NotTaken::Broken(fault)));
-    assert_eq!(disk.flush(Tag(3)), Err(NotTaken::Broken(fault)));
+    assert_eq!(refused, Err(SubmitError::Broken(fault)));
+    assert_eq!(disk.flush(Tag(3)), Err(SubmitError::Broken(fault)));
 }

@@ -9,8 +9,8 @@ use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
 use heapless::Vec;
 
 use super::{
-    Disk, Failure, Fault, Flush, Interrupts, MAX_SEGMENTS, NotTaken, Operation, SECTOR_BYTES,
-    Sector, Segment, Tag,
+    Disk, Failure, Fault, Flush, Interrupts, MAX_SEGMENTS, Operation, SECTOR_BYTES, Sector,
+    Segment, SubmitError, Tag,
 };
 use crate::dma::{self, Memory, PAGE_BYTES, Page, Shared};
 use crate::mmio::Mmio;
@@ -89,8 +89,8 @@ pub fn open<R: Registers>(
     let opening = device.begin(Kind::Block, feature::INDIRECT, wished)?;
     let (sectors, most_segments) = geometry(&opening)?;
     let (read_only, flushes) = (opening.has(RO), opening.has(FLUSH));
-    let (queue, heads) = opening.queue(QUEUE, memory.place()?)?;
-    let slots = memory.place()?;
+    let (queue, heads) = opening.queue(QUEUE, memory.allocate()?)?;
+    let slots = memory.allocate()?;
     Ok(VirtioDisk {
         registers: opening.finish(),
         queue,
@@ -125,14 +125,14 @@ fn geometry<R: Registers>(opening: &Opening<R>) -> Result<(Sector, usize), OpenE
 
 impl<R: Registers> VirtioDisk<R> {
     /// How many sectors `data` has.
-    fn measure(&self, data: &[Segment]) -> Result<u64, NotTaken> {
+    fn measure(&self, data: &[Segment]) -> Result<u64, SubmitError> {
         if data.is_empty() || data.len() > self.most_segments {
-            return Err(NotTaken::Shape);
+            return Err(SubmitError::Shape);
         }
         let mut bytes = 0u64;
         for segment in data {
             if segment.bytes == 0 {
-                return Err(NotTaken::Shape);
+                return Err(SubmitError::Shape);
             }
             // At most `MAX_SEGMENTS` numbers of 32 bits.
             bytes += u64::from(segment.bytes);
@@ -140,7 +140,7 @@ impl<R: Registers> VirtioDisk<R> {
         if bytes.is_multiple_of(SECTOR_BYTES) {
             Ok(bytes / SECTOR_BYTES)
         } else {
-            Err(NotTaken::Shape)
+            Err(SubmitError::Shape)
         }
     }
 
@@ -152,11 +152,11 @@ impl<R: Registers> VirtioDisk<R> {
         first: Sector,
         data: &[Segment],
         access: Access,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), SubmitError> {
         if let Some(fault) = self.fault {
-            return Err(NotTaken::Broken(fault));
+            return Err(SubmitError::Broken(fault));
         }
-        let head = self.free.pop().ok_or(NotTaken::Full)?;
+        let head = self.free.pop().ok_or(SubmitError::Full)?;
         let index = head.index() & (SLOTS - 1);
         let slot = &self.slots[index];
         self.tags[index] = tag;
@@ -232,20 +232,20 @@ impl<R: Registers> Disk for VirtioDisk<R> {
         operation: Operation,
         first: Sector,
         data: &[Segment],
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), SubmitError> {
         let count = self.measure(data)?;
         let end = first.0.checked_add(count);
         if end.is_none_or(|end| end > self.sectors.0) {
-            return Err(NotTaken::Beyond);
+            return Err(SubmitError::Beyond);
         }
         match operation {
             Operation::Read => self.put(tag, TYPE_IN, first, data, Access::DeviceWrites),
-            Operation::Write if self.read_only => Err(NotTaken::ReadOnly),
+            Operation::Write if self.read_only => Err(SubmitError::ReadOnly),
             Operation::Write => self.put(tag, TYPE_OUT, first, data, Access::DeviceReads),
         }
     }
 
-    fn flush(&mut self, tag: Tag) -> Result<Flush, NotTaken> {
+    fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError> {
         if !self.flushes {
             return Ok(Flush::Needless);
         }

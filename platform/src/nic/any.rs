@@ -1,7 +1,8 @@
 //! The board's card, whichever kind it is.
 
 use super::{
-    Control, Fault, Interrupts, Link, MacAddress, Nic, NotTaken, Receive, Transmit, genet, virtio,
+    Control, Fault, Interrupts, Link, MacAddress, Nic, Receive, Transmit, TransmitError, genet,
+    virtio,
 };
 use crate::device::BoardHost;
 
@@ -14,16 +15,16 @@ pub enum Either<V, G> {
 }
 
 /// What the board has.
-pub type AnyCard = Nic<AnyControl, AnyTransmit, AnyReceive>;
+pub type AnyNic = Nic<AnyControl, AnyTransmit, AnyReceive>;
 /// What does not belong to one direction of it.
-pub type AnyControl = Either<virtio::CardControl, genet::GenetControl<BoardHost>>;
+pub type AnyControl = Either<virtio::VirtioControl, genet::GenetControl<BoardHost>>;
 /// Its way out.
-pub type AnyTransmit = Either<virtio::CardTransmit, genet::GenetTransmit<BoardHost>>;
+pub type AnyTransmit = Either<virtio::VirtioTransmit, genet::GenetTransmit<BoardHost>>;
 /// Its way in.
-pub type AnyReceive = Either<virtio::CardReceive, genet::GenetReceive<BoardHost>>;
+pub type AnyReceive = Either<virtio::VirtioReceive, genet::GenetReceive<BoardHost>>;
 
-impl From<virtio::Card> for AnyCard {
-    fn from(card: virtio::Card) -> Self {
+impl From<virtio::VirtioNic> for AnyNic {
+    fn from(card: virtio::VirtioNic) -> Self {
         Self {
             control: Either::Virtio(card.control),
             transmit: Either::Virtio(card.transmit),
@@ -32,8 +33,8 @@ impl From<virtio::Card> for AnyCard {
     }
 }
 
-impl From<genet::Card> for AnyCard {
-    fn from(card: genet::Card) -> Self {
+impl From<genet::GenetNic> for AnyNic {
+    fn from(card: genet::GenetNic) -> Self {
         Self {
             control: Either::Genet(card.control),
             transmit: Either::Genet(card.transmit),
@@ -85,7 +86,7 @@ impl<A: Transmit, B: Transmit> Transmit for Either<A, B> {
     }
 
     #[inline(always)]
-    fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> Result<(), NotTaken> {
+    fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> Result<(), TransmitError> {
         each!(self, it => it.put(write))
     }
 

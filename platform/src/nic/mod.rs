@@ -60,7 +60,7 @@ pub enum Link {
 
 /// Why a frame was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotTaken {
+pub enum TransmitError {
     /// The card has not yet sent what it was given.
     Full,
     /// The card is not used any more.
@@ -108,8 +108,8 @@ pub trait Transmit {
     /// With a length of zero nothing is sent. The card need not see the frame before [`kick`](Self::kick).
     ///
     /// # Errors
-    /// [`NotTaken`]; `write` was not called.
-    fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> Result<(), NotTaken>;
+    /// [`TransmitError`]; `write` was not called.
+    fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> Result<(), TransmitError>;
 
     /// Sends what was put. Once for a batch.
     fn kick(&mut self);

@@ -2,7 +2,7 @@
 
 use super::virtio::{PAGES, RECEIVE_SLOTS};
 use super::*;
-use crate::virtio::fake::{Fake, Piece};
+use crate::virtio::fake::{Fake, FakeSegment};
 use crate::virtio::tests::pages;
 use crate::virtio::{Device, OpenError};
 
@@ -15,7 +15,7 @@ const TRANSMIT: usize = 1;
 /// MAC address, status, pairs, MTU.
 const CONFIGURATION: [u8; 12] = [0x52, 0x54, 0, 1, 2, 3, 1, 0, 0, 0, 0xdc, 5];
 
-type Card = super::virtio::Card<Fake>;
+type Card = super::virtio::VirtioNic<Fake>;
 
 fn open(fake: Fake) -> Result<Card, OpenError> {
     let device = Device::find(fake)?.expect("a device");
@@ -43,7 +43,7 @@ fn frame(seed: usize, bytes: usize) -> Vec<u8> {
     (0..bytes).map(|n| (n * 7 + seed) as u8).collect()
 }
 
-fn put(card: &mut Card, frame: &[u8]) -> Result<(), NotTaken> {
+fn put(card: &mut Card, frame: &[u8]) -> Result<(), TransmitError> {
     card.transmit.put(|room| {
         room[..frame.len()].copy_from_slice(frame);
         frame.len()
@@ -52,7 +52,7 @@ fn put(card: &mut Card, frame: &[u8]) -> Result<(), NotTaken> {
 
 fn sent(fake: Fake) -> Option<(u16, Vec<u8>)> {
     let (head, pieces) = fake.pop(TRANSMIT)?;
-    let bytes: Vec<u8> = pieces.iter().flat_map(Piece::read).collect();
+    let bytes: Vec<u8> = pieces.iter().flat_map(FakeSegment::read).collect();
     assert_eq!(bytes[..12], [0; 12], "no offloads");
     Some((head, bytes[12..].to_vec()))
 }
@@ -121,7 +121,7 @@ fn a_full_card_says_when_there_is_room() {
     for n in 0..TRANSMIT_SLOTS {
         put(&mut card, &frame(n, 60)).unwrap();
     }
-    assert_eq!(put(&mut card, &[0; 60]), Err(NotTaken::Full));
+    assert_eq!(put(&mut card, &[0; 60]), Err(TransmitError::Full));
     card.transmit.kick();
     assert_eq!(card.transmit.listen(4), Ok(false));
     for done in 1..=4 {
@@ -240,6 +240,6 @@ fn a_lie_about_what_was_sent_is_found_as_well() {
     assert_eq!(card.transmit.room(), Err(fault));
     assert!(!fake.is_running());
     let refused = card.transmit.put(|_| panic!("it is broken"));
-    assert_eq!(refused, Err(NotTaken::Broken(fault)));
+    assert_eq!(refused, Err(TransmitError::Broken(fault)));
     assert_eq!(card.transmit.listen(1), Err(fault));
 }

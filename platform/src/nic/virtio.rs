@@ -5,7 +5,9 @@
 
 use heapless::Vec;
 
-use super::{Control, FRAME_BYTES, Interrupts, Link, MacAddress, Nic, NotTaken, TRANSMIT_SLOTS};
+use super::{
+    Control, FRAME_BYTES, Interrupts, Link, MacAddress, Nic, TRANSMIT_SLOTS, TransmitError,
+};
 use crate::dma::{self, BUFFER_BYTES, Buffer, Memory, PAGE_BYTES, Page};
 use crate::mmio::Mmio;
 use crate::virtio::queue::{Access, Fault, Head, Queue, Rings};
@@ -39,7 +41,7 @@ const SHORTEST: usize = 14;
 const _: () = assert!(FRAME_AT + FRAME_BYTES <= BUFFER_BYTES);
 
 /// A virtio card, opened.
-pub type Card<R = Mmio> = Nic<CardControl<R>, CardTransmit<R>, CardReceive<R>>;
+pub type VirtioNic<R = Mmio> = Nic<VirtioControl<R>, VirtioTransmit<R>, VirtioReceive<R>>;
 
 type Frames<const N: usize> = [Buffer; N];
 
@@ -59,7 +61,7 @@ pub const PAGES: usize = {
 pub fn open<R: Registers>(
     device: Device<R>,
     pages: &'static mut [Page],
-) -> Result<Card<R>, OpenError> {
+) -> Result<VirtioNic<R>, OpenError> {
     let mut memory = Memory::new(pages);
     let opening = device.begin(Kind::Network, MAC, MTU | STATUS | feature::EVENT_INDEX)?;
     let mac = opening.configuration(|registers| {
@@ -76,31 +78,31 @@ pub fn open<R: Registers>(
         return Err(OpenError::Configuration);
     }
     let has_status = opening.has(STATUS);
-    let (receive_queue, receive_heads) = opening.queue(RECEIVE_QUEUE, memory.place()?)?;
-    let (transmit_queue, transmit_heads) = opening.queue(TRANSMIT_QUEUE, memory.place()?)?;
-    let (receive_frames, transmit_frames) = (memory.place()?, memory.place()?);
+    let (receive_queue, receive_heads) = opening.queue(RECEIVE_QUEUE, memory.allocate()?)?;
+    let (transmit_queue, transmit_heads) = opening.queue(TRANSMIT_QUEUE, memory.allocate()?)?;
+    let (receive_frames, transmit_frames) = (memory.allocate()?, memory.allocate()?);
     let registers = opening.finish();
     Ok(Nic {
-        control: CardControl {
+        control: VirtioControl {
             registers,
             mac,
             mtu: mtu.min(USUAL_MTU),
             has_status,
         },
-        transmit: CardTransmit::new(registers, transmit_queue, transmit_heads, transmit_frames),
-        receive: CardReceive::new(registers, receive_queue, receive_heads, receive_frames),
+        transmit: VirtioTransmit::new(registers, transmit_queue, transmit_heads, transmit_frames),
+        receive: VirtioReceive::new(registers, receive_queue, receive_heads, receive_frames),
     })
 }
 
 /// The card's address, link and interrupt.
-pub struct CardControl<R = Mmio> {
+pub struct VirtioControl<R = Mmio> {
     registers: R,
     mac: MacAddress,
     mtu: u16,
     has_status: bool,
 }
 
-impl<R: Registers> Control for CardControl<R> {
+impl<R: Registers> Control for VirtioControl<R> {
     fn mac(&self) -> MacAddress {
         self.mac
     }
@@ -125,7 +127,7 @@ impl<R: Registers> Control for CardControl<R> {
 }
 
 /// The card's way out.
-pub struct CardTransmit<R = Mmio> {
+pub struct VirtioTransmit<R = Mmio> {
     registers: R,
     queue: Queue<TRANSMIT_SLOTS>,
     frames: &'static Frames<TRANSMIT_SLOTS>,
@@ -133,7 +135,7 @@ pub struct CardTransmit<R = Mmio> {
     fault: Option<Fault>,
 }
 
-impl<R: Registers> CardTransmit<R> {
+impl<R: Registers> VirtioTransmit<R> {
     fn new(
         registers: R,
         mut queue: Queue<TRANSMIT_SLOTS>,
@@ -169,18 +171,18 @@ impl<R: Registers> CardTransmit<R> {
     }
 }
 
-impl<R: Registers> super::Transmit for CardTransmit<R> {
+impl<R: Registers> super::Transmit for VirtioTransmit<R> {
     fn room(&mut self) -> Result<usize, Fault> {
         self.reclaim()?;
         Ok(self.free.len())
     }
 
     #[inline]
-    fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> Result<(), NotTaken> {
+    fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> Result<(), TransmitError> {
         if self.free.is_empty() || self.fault.is_some() {
-            self.reclaim().map_err(NotTaken::Broken)?;
+            self.reclaim().map_err(TransmitError::Broken)?;
         }
-        let head = self.free.pop().ok_or(NotTaken::Full)?;
+        let head = self.free.pop().ok_or(TransmitError::Full)?;
         let buffer = &self.frames[head.index() & (TRANSMIT_SLOTS - 1)];
         // SAFETY: the head says that the device does not have the buffer, and there is one head of each.
         let bytes = unsafe { buffer.bytes() };
@@ -226,7 +228,7 @@ impl<R: Registers> super::Transmit for CardTransmit<R> {
 }
 
 /// The card's way in.
-pub struct CardReceive<R = Mmio> {
+pub struct VirtioReceive<R = Mmio> {
     registers: R,
     queue: Queue<RECEIVE_SLOTS>,
     frames: &'static Frames<RECEIVE_SLOTS>,
@@ -234,7 +236,7 @@ pub struct CardReceive<R = Mmio> {
     fault: Option<Fault>,
 }
 
-impl<R: Registers> CardReceive<R> {
+impl<R: Registers> VirtioReceive<R> {
     fn new(
         registers: R,
         mut queue: Queue<RECEIVE_SLOTS>,
@@ -298,7 +300,7 @@ impl<R: Registers> CardReceive<R> {
     }
 }
 
-impl<R: Registers> super::Receive for CardReceive<R> {
+impl<R: Registers> super::Receive for VirtioReceive<R> {
     fn receive(&mut self, budget: usize, mut take: impl FnMut(&[u8])) -> Result<usize, Fault> {
         if let Some(fault) = self.fault {
             return Err(fault);

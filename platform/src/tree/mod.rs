@@ -345,7 +345,7 @@ pub struct VirtioSlot {
 
 /// A controller of SD cards that follows the standard (SDHCI).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CardHost {
+pub struct SdHost {
     /// Its registers.
     pub region: Region,
     /// Its interrupt.
@@ -429,7 +429,7 @@ pub struct Tree {
     /// The virtio-mmio slots, by address.
     pub virtio: Vec<VirtioSlot, MAX_VIRTIO>,
     /// The controllers of SD cards, those for cards that can be removed first.
-    pub card_hosts: Vec<CardHost, MAX_CARD_HOSTS>,
+    pub card_hosts: Vec<SdHost, MAX_CARD_HOSTS>,
     /// The Ethernet controller of a Raspberry Pi 4.
     pub genet: Option<Genet>,
     /// The power manager of a BCM2835 and its successors, which holds a watchdog.

@@ -7,8 +7,8 @@ use heapless::Vec;
 
 use super::node::{Node, strings};
 use super::{
-    Affinity, CardHost, Conduit, Console, Core, Fault, Gic, GicV2, GicV3, IntId, Landmarks,
-    Mailbox, Psci, PsciVersion, Region, StartMethod, TIMER_ERRATA, Timer, Tree, Uart, UartKind,
+    Affinity, Conduit, Console, Core, Fault, Gic, GicV2, GicV3, IntId, Landmarks, Mailbox, Psci,
+    PsciVersion, Region, SdHost, StartMethod, TIMER_ERRATA, Timer, Tree, Uart, UartKind,
     VirtioSlot, ethernet, led,
 };
 
@@ -71,7 +71,7 @@ pub(super) fn take(
             add(&mut tree.virtio, slot, |slot| slot.region.base())?;
         }
         Kind::CardHost => {
-            let host = CardHost {
+            let host = SdHost {
                 region: node.region()?,
                 interrupt: node.interrupt(landmarks.gic, 0),
                 coherent: node.is_coherent(),

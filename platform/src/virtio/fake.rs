@@ -44,7 +44,7 @@ struct State {
 
 /// A piece of memory that the driver described.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Piece {
+pub(crate) struct FakeSegment {
     pub address: u64,
     pub bytes: u32,
     pub writable: bool,
@@ -154,7 +154,7 @@ impl Fake {
     }
 
     /// The next request of a queue: its head and its pieces.
-    pub fn pop(self, number: usize) -> Option<(u16, Vec<Piece>)> {
+    pub fn pop(self, number: usize) -> Option<(u16, Vec<FakeSegment>)> {
         let queue = self.queue(number);
         // SAFETY: the driver's rings.
         unsafe {
@@ -228,7 +228,7 @@ impl Fake {
 
 /// # Safety
 /// The table is the driver's, and whole.
-unsafe fn chain(table: u64, head: u16) -> Vec<Piece> {
+unsafe fn chain(table: u64, head: u16) -> Vec<FakeSegment> {
     let mut pieces = Vec::new();
     let (mut table, mut index) = (table, head);
     loop {
@@ -241,7 +241,7 @@ unsafe fn chain(table: u64, head: u16) -> Vec<Piece> {
             (table, index) = (address, 0);
             continue;
         }
-        pieces.push(Piece {
+        pieces.push(FakeSegment {
             address,
             bytes,
             writable: flags & WRITE != 0,
@@ -254,7 +254,7 @@ unsafe fn chain(table: u64, head: u16) -> Vec<Piece> {
     }
 }
 
-impl Piece {
+impl FakeSegment {
     pub fn read(&self) -> Vec<u8> {
         assert!(!self.writable);
         // SAFETY: the driver described it, and does not touch it.

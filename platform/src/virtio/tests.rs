@@ -66,7 +66,7 @@ fn features_are_agreed_on_or_the_device_is_left() {
 #[test]
 fn a_queue_that_is_too_short_and_a_configuration_that_never_rests() {
     let opening = begin(Fake::new(NETWORK, 1 << 5, &[]).most(8)).unwrap();
-    let rings: &'static Rings<16> = Memory::new(pages(1)).place().unwrap();
+    let rings: &'static Rings<16> = Memory::new(pages(1)).allocate().unwrap();
     let short = opening.queue(1, rings).map(|_| ());
     assert_eq!(short, Err(OpenError::ShortQueue { queue: 1, most: 8 }));
     let opening = begin(Fake::new(NETWORK, 1 << 5, &[]).restless()).unwrap();
@@ -100,7 +100,7 @@ fn pair(events: bool) -> Pair {
     let wished = if events { feature::EVENT_INDEX } else { 0 };
     let fake = Fake::new(NETWORK, 1 << 5 | wished, &[]);
     let opening = begin(fake).unwrap();
-    let rings: &'static Rings<8> = Memory::new(pages(1)).place().unwrap();
+    let rings: &'static Rings<8> = Memory::new(pages(1)).allocate().unwrap();
     let (queue, heads) = opening.queue(0, rings).unwrap();
     opening.finish();
     Pair {

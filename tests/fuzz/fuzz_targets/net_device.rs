@@ -147,7 +147,7 @@ struct Ends<'a, 'b> {
 
 impl Ports for Ends<'_, '_> {
     fn guest(&self, to: PortId, frame: &Frame) -> Delivery {
-        assert_eq!(to.card_index(), Some(1));
+        assert_eq!(to.nic_index(), Some(1));
         self.neighbour.borrow_mut().deliver(frame)
     }
     fn uplink(&self, from: PortId, frame: &Frame) -> Delivery {

@@ -7,7 +7,8 @@ use el2_hyp::device::virtio::chain::Chain;
 use el2_hyp::device::virtio::queue::Queue;
 use el2_hyp::device::virtio::testing::{Driver, Ram};
 use el2_hyp::frame::{
-    Checked, Frame, HEAD, Layers, MAX_PARTS, MAX_WIRE, Network, Offload, Taken, Transport, VirtioNetHeader,
+    AcceptedOffloads, Checked, Frame, HEAD, Layers, MAX_PARTS, MAX_WIRE, Network, Offload,
+    Transport, VirtioNetHeader,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -38,7 +39,7 @@ fn looked_at(layers: &Layers) -> (Network, Transport) {
     (layers.network, transport)
 }
 
-fn check(frame: &Frame, head: &[u8], taken: Taken) {
+fn check(frame: &Frame, head: &[u8], taken: AcceptedOffloads) {
     assert!(frame.parts() >= 1 && frame.parts() <= MAX_PARTS);
     assert!(frame.offload().is_taken(taken));
     let mut finished = frame.finish();
@@ -68,7 +69,7 @@ fuzz_target!(|data: &[u8]| {
     let &[choice, cut_a, cut_b, repeat, align] = &first[VirtioNetHeader::BYTES..] else {
         return;
     };
-    let taken = Taken {
+    let taken = AcceptedOffloads {
         checksum: choice & 1 == 0,
         tcp4: choice & 3 == 0,
         tcp6: choice & 5 == 0,

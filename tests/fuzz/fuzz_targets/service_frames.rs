@@ -10,7 +10,7 @@ use el2_hyp::frame::{Frame, MAX_WIRE, Mac, Vlan};
 use el2_hyp::gate::{Authority, Gate, Permit, Ticks};
 use el2_hyp::record::codec::Encoder;
 use el2_hyp::switch::{
-    CardRules, Delivery, DhcpLease, OwnFrame, PortId, Ports, Rules, Switch, Vlans,
+    Delivery, DhcpLease, NicPolicy, OwnFrame, PortId, Ports, Rules, Switch, Vlans,
 };
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
@@ -74,7 +74,7 @@ impl Ports for Ends {
         let mut bytes = [0; MAX_WIRE];
         let length = frame.write_whole(&mut bytes);
         self.count.update(|it| it + 1);
-        if to.card_index() == Some(0) {
+        if to.nic_index() == Some(0) {
             self.last_to_first.replace(bytes[..length].into());
         }
         Delivery::Done
@@ -82,7 +82,7 @@ impl Ports for Ends {
     fn uplink(&self, from: PortId, frame: &Frame) -> Delivery {
         assert_eq!(
             frame.source(),
-            mac(from.card_index().expect("a guest") as u8)
+            mac(from.nic_index().expect("a guest") as u8)
         );
         self.guest(PortId::UPLINK, frame)
     }
@@ -108,9 +108,9 @@ fn attach(switch: &Switch, station: u8, vlan: Vlan) -> PortId {
         Vlans::One(vlan)
     };
     let port = switch
-        .reserve(&CardRules {
+        .reserve(&NicPolicy {
             vlans,
-            ..CardRules::USUAL
+            ..NicPolicy::USUAL
         })
         .expect("a free port");
     switch.join(port, mac(station)).expect("a free address");

@@ -12,10 +12,10 @@ use smoltcp::iface::SocketHandle;
 
 use super::host::{GUEST_PORT, Host};
 use crate::balancer::*;
-use crate::frame::vlan::Room;
+use crate::frame::vlan::HeaderBuffer;
 use crate::frame::{Frame, MAX_WIRE, Mac};
 use crate::gate::{Authority, Permit};
-use crate::switch::{CardRules, Delivery, OwnFrame, Ports, Rules, Switch, Vlans};
+use crate::switch::{Delivery, NicPolicy, OwnFrame, Ports, Rules, Switch, Vlans};
 
 pub const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 50);
 pub const MAC: Mac = Mac([0x06, 0x48, 0x53, 1, 2, 3]);
@@ -152,9 +152,9 @@ impl Lan {
         };
         let switch = &self.boards[board].switch;
         let port = switch
-            .reserve(&CardRules {
+            .reserve(&NicPolicy {
                 vlans,
-                ..CardRules::USUAL
+                ..NicPolicy::USUAL
             })
             .unwrap();
         Location { board, port }
@@ -235,7 +235,7 @@ impl Lan {
                 vlan => self.transmit(
                     None,
                     frame
-                        .retagged(Some(vlan), &mut Room::new())
+                        .retagged(Some(vlan), &mut HeaderBuffer::new())
                         .whole()
                         .unwrap(),
                 ),
@@ -276,7 +276,7 @@ impl Lan {
         {
             client.nic.received.push_back(
                 frame
-                    .retagged(None, &mut Room::new())
+                    .retagged(None, &mut HeaderBuffer::new())
                     .whole()
                     .unwrap()
                     .into(),

@@ -15,7 +15,7 @@ use crate::frame::build::{Built, Envelope};
 use crate::frame::checksum::Sum;
 use crate::frame::tests::{ALL, from_guest};
 use crate::frame::{VirtioNetHeader, Vlan};
-use crate::switch::{CardRules, Vlans};
+use crate::switch::{NicPolicy, Vlans};
 
 pub fn bytes(built: Built) -> Vec<u8> {
     built.frame().whole().unwrap().into()
@@ -300,9 +300,9 @@ fn damaged_frames_do_no_harm_to_a_connection() {
 #[test]
 fn a_back_end_on_a_trunk_gets_tagged_frames_as_they_are() {
     let mut lan = Lan::new(Vlan::new(20));
-    let trunk = CardRules {
+    let trunk = NicPolicy {
         vlans: Vlans::All,
-        ..CardRules::USUAL
+        ..NicPolicy::USUAL
     };
     let port = lan.boards[0].switch.reserve(&trunk).unwrap();
     lan.arrive(1, Location { board: 0, port });

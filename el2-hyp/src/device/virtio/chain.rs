@@ -84,7 +84,7 @@ impl Chain {
     pub fn reader<'a>(&'a self, memory: &'a GuestMemory) -> Reader<'a> {
         Reader {
             memory,
-            place: Place::new(self.readable()),
+            place: Cursor::new(self.readable()),
         }
     }
 
@@ -92,15 +92,15 @@ impl Chain {
     pub fn writer<'a>(&'a self, memory: &'a GuestMemory) -> Writer<'a> {
         Writer {
             memory,
-            place: Place::new(self.writable()),
+            place: Cursor::new(self.writable()),
             written: 0,
         }
     }
 
     /// Forgets everything, and is filled anew.
     #[inline(always)]
-    pub(super) fn fill(&mut self) -> Filling<'_> {
-        Filling {
+    pub(super) fn fill(&mut self) -> ChainBuilder<'_> {
+        ChainBuilder {
             chain: self,
             count: 0,
             readable: 0,
@@ -112,7 +112,7 @@ impl Chain {
 
 /// A chain while it is filled; it has no meaning until that is [`finish`](Self::finish)ed. What is counted lies here, so that it can stay
 /// in registers.
-pub(super) struct Filling<'a> {
+pub(super) struct ChainBuilder<'a> {
     chain: &'a mut Chain,
     count: usize,
     readable: usize,
@@ -120,7 +120,7 @@ pub(super) struct Filling<'a> {
     writable_bytes: u64,
 }
 
-impl Filling<'_> {
+impl ChainBuilder<'_> {
     /// Adds what a descriptor names. Empty buffers leave no trace.
     #[inline(always)]
     pub(super) fn add(
@@ -174,14 +174,14 @@ impl Filling<'_> {
 
 /// A place in a list of segments.
 #[derive(Clone)]
-struct Place<'a> {
+struct Cursor<'a> {
     /// What begins at or after this place; the first is entered.
     segments: &'a [Segment],
     /// Bytes of the first that lie before this place; less than its length.
     within: u32,
 }
 
-impl<'a> Place<'a> {
+impl<'a> Cursor<'a> {
     #[inline]
     fn new(segments: &'a [Segment]) -> Self {
         Self {
@@ -236,7 +236,7 @@ impl<'a> Place<'a> {
 #[derive(Clone)]
 pub struct Reader<'a> {
     memory: &'a GuestMemory,
-    place: Place<'a>,
+    place: Cursor<'a>,
 }
 
 impl<'a> Reader<'a> {
@@ -261,7 +261,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next contiguous piece, `limit` bytes at most, which is passed over. `None` at the end.
-    pub fn piece(&mut self, limit: usize) -> Option<Segment> {
+    pub fn next_segment(&mut self, limit: usize) -> Option<Segment> {
         (limit > 0).then(|| self.place.next(limit)).flatten()
     }
 
@@ -279,7 +279,7 @@ impl<'a> Reader<'a> {
 /// Writes a chain's writable bytes in order.
 pub struct Writer<'a> {
     memory: &'a GuestMemory,
-    place: Place<'a>,
+    place: Cursor<'a>,
     written: u32,
 }
 
@@ -318,7 +318,7 @@ impl<'a> Writer<'a> {
     }
 
     /// The next contiguous piece, `limit` bytes at most, which counts as written. `None` at the end.
-    pub fn piece(&mut self, limit: usize) -> Option<Segment> {
+    pub fn next_segment(&mut self, limit: usize) -> Option<Segment> {
         let piece = (limit > 0).then(|| self.place.next(limit)).flatten()?;
         self.written += piece.length;
         Some(piece)

@@ -39,8 +39,8 @@ fn lies_about_segments_are_refused() {
         }
         refused(VirtioNetHeader { flags: 0, ..good });
         for taken in [
-            Taken::default(),
-            Taken {
+            AcceptedOffloads::default(),
+            AcceptedOffloads {
                 tcp4: v6,
                 tcp6: !v6,
                 checksum: true,
@@ -132,7 +132,9 @@ fn a_checksum_goes_where_it_belongs_and_nowhere_else() {
             Err(Malformed::Checksum)
         };
         assert_eq!(made, wanted, "{start} {offset}");
-        let untaken = from_guest(&bytes, &[], header, Taken::default(), |frame| frame.err());
+        let untaken = from_guest(&bytes, &[], header, AcceptedOffloads::default(), |frame| {
+            frame.err()
+        });
         assert_eq!(untaken, Some(Malformed::Checksum));
     }
 }

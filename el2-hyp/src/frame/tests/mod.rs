@@ -9,7 +9,7 @@ use checksum::Sum;
 use proptest::prelude::*;
 use std::vec::Vec;
 
-pub const ALL: Taken = Taken {
+pub const ALL: AcceptedOffloads = AcceptedOffloads {
     checksum: true,
     tcp4: true,
     tcp6: true,
@@ -20,7 +20,7 @@ pub fn from_guest<T>(
     bytes: &[u8],
     cuts: &[usize],
     header: VirtioNetHeader,
-    taken: Taken,
+    taken: AcceptedOffloads,
     body: impl FnOnce(Result<Frame, Malformed>) -> T,
 ) -> T {
     let ram = Ram::new(1);
@@ -221,7 +221,7 @@ proptest! {
         let bytes = packet.build();
         let (parts, other, none) = from_guest(&bytes, &cuts, packet.header(size), ALL, |frame| {
             let frame = frame.unwrap();
-            let (mut one, mut two) = (vlan::Room::new(), vlan::Room::new());
+            let (mut one, mut two) = (vlan::HeaderBuffer::new(), vlan::HeaderBuffer::new());
             let other = frame.retagged(Some(Vlan::new(20)), &mut one);
             assert!(other.layers().is_tagged() && other.is_tagged());
             assert_eq!(other.vlans()[..], [Vlan::new(20)]);
@@ -292,7 +292,11 @@ fn sample(v6: bool) -> Tcp {
     }
 }
 
-fn check(packet: &Tcp, header: VirtioNetHeader, taken: Taken) -> Result<Offload, Malformed> {
+fn check(
+    packet: &Tcp,
+    header: VirtioNetHeader,
+    taken: AcceptedOffloads,
+) -> Result<Offload, Malformed> {
     from_guest(&packet.build(), &[], header, taken, |frame| {
         frame.map(|frame| frame.offload())
     })

@@ -1,7 +1,7 @@
 //! Stations behind a card.
 
 use super::super::behind::MAX_BEHIND;
-use super::super::card_rules::Reserved;
+use super::super::nic_rules::Reserved;
 use super::super::table::AGE_SECONDS;
 use super::*;
 
@@ -18,9 +18,9 @@ fn scene_with(sources: Sources) -> (Scene, PortId) {
 }
 
 fn wide(s: &Scene, mac: Mac, sources: Sources) -> PortId {
-    let rules = CardRules {
+    let rules = NicPolicy {
         sources,
-        ..CardRules::USUAL
+        ..NicPolicy::USUAL
     };
     let port = s.switch.reserve(&rules).unwrap();
     s.switch.join(port, mac).unwrap();
@@ -38,7 +38,7 @@ fn later(s: &mut Scene, seconds: u16) {
 #[test]
 fn what_speaks_behind_a_card_is_found_there() {
     let (s, port) = scene_with(Sources::Any);
-    let a = s.cards[0];
+    let a = s.nics[0];
     // Nobody knows it before it has spoken.
     assert_eq!(s.goes(a, &frame(container(1), guest(0))), [UPLINK]);
     assert_eq!(s.goes(port, &frame(outside(1), container(1))), [UPLINK]);
@@ -114,7 +114,7 @@ fn a_station_is_where_it_was_heard_last() {
     let shared = container(1);
     let (s, one) = scene_with(listed(&[shared]));
     let other = wide(&s, guest(10), listed(&[shared]));
-    let a = s.cards[0];
+    let a = s.nics[0];
     for (from, place) in [(one, one), (other, other), (UPLINK, UPLINK), (one, one)] {
         s.goes(from, &frame(guest(0), shared));
         assert_eq!(s.goes(a, &frame(shared, guest(0))), [place]);
@@ -128,7 +128,7 @@ fn there_are_so_many_and_the_silent_make_room() {
     let (mut s, port) = scene_with(Sources::Any);
     let speak = |s: &Scene, n| s.goes(port, &frame(guest(0), container(n)));
     for n in 0..MAX_BEHIND as u8 {
-        assert_eq!(speak(&s, n), [s.cards[0]]);
+        assert_eq!(speak(&s, n), [s.nics[0]]);
     }
     let one_more = frame(guest(0), container(99));
     s.loses(port, &one_more, Loss::Crowd);
@@ -139,7 +139,7 @@ fn there_are_so_many_and_the_silent_make_room() {
     // They are found until somebody needs their place.
     assert_eq!(s.goes(UPLINK, &frame(container(7), outside(1))), [port]);
     assert_eq!(s.switch.behind(port, s.now)[..], [container(0).into()]);
-    assert_eq!(speak(&s, 99), [s.cards[0]]);
+    assert_eq!(speak(&s, 99), [s.nics[0]]);
     let found =
         [container(99), container(0)].map(|mac| s.switch.behind(port, s.now).contains(&mac.into()));
     assert_eq!(found, [true, true]);
@@ -162,16 +162,16 @@ fn stations_go_with_their_guest() {
     // A card that may have none gets none.
     there
         .switch
-        .bring(there.cards[0], &[container(8).into()], there.now);
+        .bring(there.nics[0], &[container(8).into()], there.now);
     there.loses(UPLINK, &frame(container(8), outside(1)), Loss::Stranger);
 }
 
 #[test]
 fn a_card_may_flood_as_its_rules_say() {
     let s = Scene::new();
-    let rules = CardRules {
+    let rules = NicPolicy {
         floods_per_second: 5000,
-        ..CardRules::USUAL
+        ..NicPolicy::USUAL
     };
     let port = s.switch.reserve(&rules).unwrap();
     s.switch.join(port, guest(9)).unwrap();
@@ -181,7 +181,7 @@ fn a_card_may_flood_as_its_rules_say() {
         (0..1000).filter(passes).count()
     };
     assert_eq!(
-        (passed(port, guest(9)), passed(s.cards[0], guest(0))),
+        (passed(port, guest(9)), passed(s.nics[0], guest(0))),
         (625, 64)
     );
 }
@@ -191,7 +191,7 @@ proptest! {
     #[test]
     fn stations_are_a_map(steps in proptest::collection::vec((0usize..4, 0u8..60, 0u16..200), 0..300)) {
         let (mut s, port) = scene_with(Sources::Any);
-        let ports = [port, wide(&s, guest(10), Sources::Any), s.cards[0], UPLINK];
+        let ports = [port, wide(&s, guest(10), Sources::Any), s.nics[0], UPLINK];
         let mut model = BTreeMap::new();
         for (from, n, seconds) in steps {
             later(&mut s, seconds);
@@ -201,7 +201,7 @@ proptest! {
             match from {
                 _ if n < 3 => {}
                 UPLINK => drop(model.remove(&n)),
-                from if from == s.cards[0] => {}
+                from if from == s.nics[0] => {}
                 from if s.switch.behind(from, s.now).contains(&source.into()) => drop(model.insert(n, from)),
                 _ => {}
             }

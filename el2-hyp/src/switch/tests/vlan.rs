@@ -1,6 +1,6 @@
 //! Cards in VLANs, and trunks.
 
-use super::super::card_rules::Reserved;
+use super::super::nic_rules::Reserved;
 use super::*;
 use crate::frame::Vlan;
 use crate::frame::layers::TAG;
@@ -20,11 +20,11 @@ fn in_vlan(plain: &[u8], vlan: u16) -> Vec<u8> {
     tagged(plain, &[(CUSTOMER, vlan)])
 }
 
-fn card(s: &Scene, n: u8, vlans: Vlans, sources: Sources) -> PortId {
-    let rules = CardRules {
+fn nic(s: &Scene, n: u8, vlans: Vlans, sources: Sources) -> PortId {
+    let rules = NicPolicy {
         vlans,
         sources,
-        ..CardRules::USUAL
+        ..NicPolicy::USUAL
     };
     let port = s.switch.reserve(&rules).unwrap();
     s.switch.join(port, guest(n)).unwrap();
@@ -47,9 +47,9 @@ impl Tags {
     fn new() -> Self {
         let s = Scene::new();
         Self {
-            twenty: [10, 11].map(|n| card(&s, n, one(20), Sources::Own)),
-            thirty: card(&s, 12, one(30), Sources::Own),
-            trunk: card(&s, 13, Vlans::All, Sources::Own),
+            twenty: [10, 11].map(|n| nic(&s, n, one(20), Sources::Own)),
+            thirty: nic(&s, 12, one(30), Sources::Own),
+            trunk: nic(&s, 13, Vlans::All, Sources::Own),
             s,
         }
     }
@@ -104,7 +104,7 @@ fn a_vlan_has_tags_outside_and_none_within() {
 #[test]
 fn nobody_comes_into_a_vlan_from_without() {
     let t = Tags::new();
-    let (s, ordinary, [a, _]) = (&t.s, t.s.cards[0], t.twenty);
+    let (s, ordinary, [a, _]) = (&t.s, t.s.nics[0], t.twenty);
     for to in [guest(10), guest(12), Mac::BROADCAST] {
         let said = frame(to, guest(0));
         // Whichever of its tags it is, and also as a provider's.
@@ -119,7 +119,7 @@ fn nobody_comes_into_a_vlan_from_without() {
         // A station of a VLAN is a stranger where there is none.
         assert!(s.goes(ordinary, &said).iter().all(|port| {
             let others = [UPLINK, PortId::BOARD, t.trunk];
-            others.contains(port) || s.cards.contains(port)
+            others.contains(port) || s.nics.contains(port)
         }));
     }
     let said = frame(Mac::BROADCAST, guest(10));
@@ -187,7 +187,7 @@ fn the_board_is_in_no_vlan() {
 #[test]
 fn other_vlans_stay_open_until_a_card_of_the_cluster_has_them() {
     let s = Scene::new();
-    let [a, b, c] = s.cards[..] else { panic!() };
+    let [a, b, c] = s.nics[..] else { panic!() };
     let said = in_vlan(&frame(Mac::BROADCAST, guest(0)), 40);
     assert_eq!(s.goes(a, &said), [UPLINK, b, c]);
     assert_eq!(s.goes(a, &in_vlan(&frame(guest(1), guest(0)), 40)), [b]);
@@ -200,7 +200,7 @@ fn other_vlans_stay_open_until_a_card_of_the_cluster_has_them() {
     close(&[40, 4094]);
     s.loses(a, &said, Loss::Tag);
     // One that is here is closed whatever others say.
-    let port = card(&s, 10, one(40), Sources::Own);
+    let port = nic(&s, 10, one(40), Sources::Own);
     close(&[]);
     s.loses(a, &said, Loss::Tag);
     s.switch.detach(port);
@@ -213,8 +213,8 @@ fn stations_behind_cards_are_each_vlans_own() {
     // As the address of a router that there is in each VLAN.
     let t = Tags::new();
     let shared = Mac([0, 0, 0x5e, 0, 1, 5]);
-    let ports = [(20, 1), (30, 2)].map(|(vlan, n)| card(&t.s, 20 + n, one(vlan), Sources::Any));
-    let wide = card(&t.s, 23, Vlans::All, Sources::Any);
+    let ports = [(20, 1), (30, 2)].map(|(vlan, n)| nic(&t.s, 20 + n, one(vlan), Sources::Any));
+    let wide = nic(&t.s, 23, Vlans::All, Sources::Any);
     for port in ports {
         t.s.goes(port, &frame(outside(1), shared));
     }
@@ -237,7 +237,7 @@ fn stations_behind_cards_are_each_vlans_own() {
     let taken: Vec<Station> = behind(ports[0]).collect();
     t.s.switch.detach(ports[0]);
     t.s.switch.release(ports[0]);
-    let again = card(&t.s, 21, one(20), Sources::Any);
+    let again = nic(&t.s, 21, one(20), Sources::Any);
     t.s.switch.bring(again, &taken, t.s.now);
     assert_eq!(ask(20), [again]);
 }
@@ -259,12 +259,12 @@ proptest! {
     fn as_a_small_model_of_vlans(steps in prop::collection::vec((0usize..8, 0u8..16, prop::collection::vec((any::<bool>(), 0usize..5), 0..3)), 1..100)) {
         let t = Tags::new();
         let s = &t.s;
-        let cards = [
-            (s.cards[0], 0, None), (s.cards[1], 1, None), (s.cards[2], 2, None),
+        let nics = [
+            (s.nics[0], 0, None), (s.nics[1], 1, None), (s.nics[2], 2, None),
             (t.twenty[0], 10, Some(20)), (t.twenty[1], 11, Some(20)), (t.thirty, 12, Some(30)), (t.trunk, 13, None),
         ];
         for (from, to, tags) in steps {
-            let (from, source, own) = cards.get(from).map_or((UPLINK, outside(1), None), |it| (it.0, guest(it.1), it.2));
+            let (from, source, own) = nics.get(from).map_or((UPLINK, outside(1), None), |it| (it.0, guest(it.1), it.2));
             let to = if to < 14 { guest(to) } else { Mac::BROADCAST };
             let numbers = [0, 20, 30, 40, 50];
             let tags: Vec<_> = tags.iter().map(|&(is_provider, n)| (if is_provider { PROVIDER } else { CUSTOMER }, numbers[n])).collect();
@@ -275,7 +275,7 @@ proptest! {
                 None => sees_all || !is_closed,
             };
             let vlan = own.or(tags.first().filter(|tag| tag.0 == CUSTOMER).map(|tag| tag.1));
-            let mut wanted: BTreeSet<PortId> = cards.iter().filter(|it| match it.2 {
+            let mut wanted: BTreeSet<PortId> = nics.iter().filter(|it| match it.2 {
                 Some(its) => vlan == Some(its),
                 None => it.0 == t.trunk || !is_closed,
             }).filter(|it| to == guest(it.1) || to.is_group()).map(|it| it.0).collect();

@@ -14,7 +14,7 @@ fn frame() -> Vec<u8> {
 }
 
 /// A card whose frames leave when it is told.
-struct Card {
+struct Nic {
     slots: usize,
     ring: Vec<Vec<u8>>,
     kicks: usize,
@@ -23,7 +23,7 @@ struct Card {
     broken: bool,
 }
 
-impl Wire for Card {
+impl Wire for Nic {
     fn slots(&self) -> usize {
         self.slots
     }
@@ -49,8 +49,8 @@ impl Wire for Card {
     }
 }
 
-fn uplink(slots: usize) -> Uplink<Card> {
-    Uplink::new(Card {
+fn uplink(slots: usize) -> Uplink<Nic> {
+    Uplink::new(Nic {
         slots,
         ring: Vec::new(),
         kicks: 0,
@@ -60,17 +60,17 @@ fn uplink(slots: usize) -> Uplink<Card> {
     })
 }
 
-fn port(card: usize) -> PortId {
-    PortId::card(card).unwrap()
+fn port(nic: usize) -> PortId {
+    PortId::nic(nic).unwrap()
 }
 
-fn send(uplink: &mut Uplink<Card>, from: PortId) -> Sending {
+fn send(uplink: &mut Uplink<Nic>, from: PortId) -> Sending {
     let bytes = frame();
     let permit = Authority::new().always();
     uplink.send(&permit, Ticks(1), from, &Frame::finished(&bytes).unwrap())
 }
 
-fn fill(uplink: &mut Uplink<Card>, from: PortId) -> usize {
+fn fill(uplink: &mut Uplink<Nic>, from: PortId) -> usize {
     (0..1000)
         .take_while(|_| send(uplink, from) == Sending::Sent)
         .count()
@@ -156,13 +156,13 @@ fn who_is_called_finds_room() {
     for left in (0..64).rev() {
         fill(&mut uplink, port(0));
         fill(&mut uplink, port(1));
-        assert_eq!(uplink.wait_for_room(port(2), 56), Some(false));
+        assert_eq!(uplink.wait_for_space(port(2), 56), Some(false));
         uplink.wire.ring.truncate(left);
         let mut called = 0;
         while let Some(port) = uplink.next_waiting() {
             called += 1;
             assert!(called <= 3, "it comes to an end");
-            let parts = if port == PortId::card(2).unwrap() {
+            let parts = if port == PortId::nic(2).unwrap() {
                 56
             } else {
                 1
@@ -174,7 +174,7 @@ fn who_is_called_finds_room() {
         assert_eq!(called > 0, left == 0, "{left}");
         assert!(called > 0 || uplink.wire.wanted == 64);
         uplink.wire.ring.clear();
-        uplink.look();
+        uplink.reap_sent();
     }
 }
 
@@ -216,11 +216,11 @@ proptest! {
 #[test]
 fn streams_leave_room_for_guests_and_heartbeats() {
     let mut uplink = uplink(128);
-    while uplink.room_for_streams() > 0 {
+    while uplink.stream_capacity() > 0 {
         assert!(uplink.send_own(|_| MIN_WIRE));
     }
     assert_eq!(fill(&mut uplink, port(0)), BOARD_SLOTS);
     assert!((0..BOARD_SLOTS).all(|_| uplink.send_own(|_| MIN_WIRE)));
     uplink.wire.ring.clear();
-    assert_eq!(uplink.room_for_streams(), 112);
+    assert_eq!(uplink.stream_capacity(), 112);
 }

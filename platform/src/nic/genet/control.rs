@@ -5,7 +5,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use tock_registers::fields::FieldValue;
 use tock_registers::interfaces::{ReadWriteable, Readable, Writeable};
 
-use super::phy::{Mode, Phy, Question, Speed};
+use super::phy::{MdioRequest, Mode, Phy, Speed};
 use super::registers::{
     CAUSES, CLEAR, COMMAND, Cause, Command, Control as DmaControl, MASK, MASKED, MDIO, Mdio,
     PRIORITY_MASK, RECEIVE, RGMII, Rgmii, TRANSMIT, TRANSMIT_FLUSH, UNMASK,
@@ -72,7 +72,7 @@ impl State {
 
 /// An access to the PHY that is under way.
 #[derive(Clone, Copy)]
-struct Asked {
+struct PendingMdio {
     since_us: u64,
     reads: bool,
 }
@@ -84,7 +84,7 @@ pub struct GenetControl<H> {
     state: State,
     phy: Phy,
     phy_address: u8,
-    asked: Option<Asked>,
+    asked: Option<PendingMdio>,
     /// What the MAC is set to.
     mode: Option<Mode>,
     /// What it is told next, and when: it has just left its reset.
@@ -123,10 +123,10 @@ impl<H: Host> GenetControl<H> {
         Ok((!failed).then_some(mdio.read(Mdio::DATA) as u16))
     }
 
-    fn ask(&mut self, question: Question, now_us: u64) {
+    fn ask(&mut self, question: MdioRequest, now_us: u64) {
         let (register, operation) = match question {
-            Question::Read(register) => (register, Mdio::OPERATION::Read),
-            Question::Write(register, value) => (
+            MdioRequest::Read(register) => (register, Mdio::OPERATION::Read),
+            MdioRequest::Write(register, value) => (
                 register,
                 Mdio::OPERATION::Write + Mdio::DATA.val(value.into()),
             ),
@@ -137,9 +137,9 @@ impl<H: Host> GenetControl<H> {
         // The controller wants to know what before it is told to begin.
         MDIO.of(&self.host).write(command);
         MDIO.of(&self.host).write(command + Mdio::BUSY::SET);
-        self.asked = Some(Asked {
+        self.asked = Some(PendingMdio {
             since_us: now_us,
-            reads: matches!(question, Question::Read(_)),
+            reads: matches!(question, MdioRequest::Read(_)),
         });
     }
 

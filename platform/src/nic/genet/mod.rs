@@ -42,7 +42,7 @@ pub use receive::GenetReceive;
 pub use transmit::GenetTransmit;
 
 /// The card, opened.
-pub type Card<H = BoardHost> = Nic<GenetControl<H>, GenetTransmit<H>, GenetReceive<H>>;
+pub type GenetNic<H = BoardHost> = Nic<GenetControl<H>, GenetTransmit<H>, GenetReceive<H>>;
 
 type Frames<const N: usize> = [Buffer; N];
 
@@ -115,7 +115,7 @@ pub fn open<H: Host + Copy>(
     genet: &Genet,
     pages: &'static mut [Page],
     mut wait: impl FnMut(u32),
-) -> Result<Card<H>, OpenError> {
+) -> Result<GenetNic<H>, OpenError> {
     if genet.region.size() < REGISTER_BYTES {
         return Err(OpenError::NoRegisters);
     }
@@ -128,8 +128,8 @@ pub fn open<H: Host + Copy>(
     }
     let mac = address(&host, genet.mac).ok_or(OpenError::NoAddress)?;
     let mut memory = Memory::new(pages);
-    let state = State::new(memory.place::<AtomicU32>()?);
-    let (outgoing, incoming) = (memory.place()?, memory.place()?);
+    let state = State::new(memory.allocate::<AtomicU32>()?);
+    let (outgoing, incoming) = (memory.allocate()?, memory.allocate()?);
 
     stop(&host, &mut wait);
     reset(&host, &mut wait);

@@ -1,6 +1,6 @@
 //! The PHY: what to ask it, and what its answers mean.
 //!
-//! It sits behind a slow serial bus, so [`Phy`] touches nothing: [`Phy::advance`] takes the answer to one [`Question`]
+//! It sits behind a slow serial bus, so [`Phy`] touches nothing: [`Phy::advance`] takes the answer to one [`MdioRequest`]
 //! and gives the next, until there is nothing to ask for a while. Then [`Phy::mode`] is what the link does.
 //!
 //! Energy-efficient Ethernet (EEE) is turned off: with some switches it drops the link for seconds, and the board is
@@ -15,13 +15,13 @@ use crate::tree::ethernet::RgmiiDelays;
 
 /// One access to a register of the PHY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum MdioRequest {
     /// Its answer is the value.
     Read(u8),
     /// Its answer means nothing.
     Write(u8, u16),
 }
-use Question::{Read, Write};
+use MdioRequest::{Read, Write};
 
 /// How fast a link is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ register_bitfields! { u16,
 const BROADCOM: (u16, u16) = (0x600d, 0x84a0);
 
 /// Opens the window on register 7.60, which advertises EEE: the device, the register, and then its data.
-const SELECT_EEE: [Question; 3] = [
+const SELECT_EEE: [MdioRequest; 3] = [
     Write(MMD_CONTROL, 7),
     Write(MMD_DATA, 60),
     Write(MMD_CONTROL, 0x4000 | 7),
@@ -192,7 +192,7 @@ impl Phy {
 
     /// Takes the answer to the last question, if one was open; `None` if there came none. `None` is returned when all
     /// is known: it is to be called again after a while.
-    pub fn advance(&mut self, answer: Option<u16>) -> Option<Question> {
+    pub fn advance(&mut self, answer: Option<u16>) -> Option<MdioRequest> {
         let Some(answer) = answer else {
             // Nobody is there, or it was reset: from the beginning.
             self.mode = None;
@@ -297,7 +297,7 @@ impl Phy {
         question
     }
 
-    fn identify(&mut self, vendor: u16, model: u16) -> (Step, Option<Question>) {
+    fn identify(&mut self, vendor: u16, model: u16) -> (Step, Option<MdioRequest>) {
         if [0, 0xffff].contains(&vendor) {
             return (Step::Begin, None);
         }
@@ -311,7 +311,7 @@ impl Phy {
         }
     }
 
-    fn look(&mut self, status: u16, again: bool) -> (Step, Option<Question>) {
+    fn look(&mut self, status: u16, again: bool) -> (Step, Option<MdioRequest>) {
         if !BasicStatus::LINK.is_set(status) {
             self.mode = None;
             // A zero may be older than the last look.
@@ -328,7 +328,7 @@ impl Phy {
         }
     }
 
-    fn settle(&mut self, mode: Option<Mode>) -> (Step, Option<Question>) {
+    fn settle(&mut self, mode: Option<Mode>) -> (Step, Option<MdioRequest>) {
         self.mode = mode;
         (Step::Rested, None)
     }

@@ -12,7 +12,7 @@ use super::registers::{
 use super::{FRAME_AT, Frames, align};
 use crate::device::Host;
 use crate::dma;
-use crate::nic::{FRAME_BYTES, Fault, NotTaken, TRANSMIT_SLOTS, Transmit};
+use crate::nic::{FRAME_BYTES, Fault, TRANSMIT_SLOTS, Transmit, TransmitError};
 
 /// The shortest frame on a cable, without its check sequence.
 pub const SHORTEST: usize = 60;
@@ -101,11 +101,11 @@ impl<H: Host> Transmit for GenetTransmit<H> {
     }
 
     #[inline]
-    fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> Result<(), NotTaken> {
+    fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> Result<(), TransmitError> {
         if self.free() == 0 || self.fault.is_some() {
-            self.reclaim().map_err(NotTaken::Broken)?;
+            self.reclaim().map_err(TransmitError::Broken)?;
             if self.free() == 0 {
-                return Err(NotTaken::Full);
+                return Err(TransmitError::Full);
             }
         }
         let is_up = self.is_up();

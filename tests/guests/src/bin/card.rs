@@ -10,7 +10,7 @@
 
 use guest::{Machine, mmio, println, report, timer, virtio};
 use platform::device::BoardHost;
-use platform::disk::card::{self, MOST_SEGMENTS, SdCard};
+use platform::disk::sd::{self, MOST_SEGMENTS, SdCard};
 use platform::disk::{Disk, Operation, Sector, Segment, Tag};
 use platform::dma::Page;
 use platform::mmio::Mmio;
@@ -66,11 +66,11 @@ fn open() -> Option<SdCard> {
         bus: 0,
     };
     let pages = || {
-        let memory = virtio::pages(card::PAGES).expect("memory");
+        let memory = virtio::pages(sd::PAGES).expect("memory");
         // SAFETY: nobody else has the memory, and it is never given back.
-        unsafe { core::slice::from_raw_parts_mut(memory.cast::<Page>().as_ptr(), card::PAGES) }
+        unsafe { core::slice::from_raw_parts_mut(memory.cast::<Page>().as_ptr(), sd::PAGES) }
     };
-    match card::open(below, Some(window), pages) {
+    match sd::open(below, Some(window), pages) {
         Ok(card) => {
             let dma = if card.has_dma() { "DMA" } else { "no DMA" };
             println!("card: {} sectors, {dma}", card.sectors().0);
@@ -184,5 +184,5 @@ fn run(card: &mut SdCard, operation: Operation, first: Sector, data: &[Segment])
         let looked = card.completions(1, |_, outcome| ended = Some(outcome.is_ok()));
         looked.is_err() || ended.is_some()
     });
-    ended == Some(true) && card.trouble().is_none()
+    ended == Some(true) && card.take_error().is_none()
 }

@@ -23,7 +23,7 @@ use el2_hyp::device::virtio::testing::{Buffer, Driver, Ram, Register, bring_up};
 use el2_hyp::frame::{Frame, MAX_WIRE, Mac, VirtioNetHeader, Vlan};
 use el2_hyp::gate::{Authority, Gate, Permit, Ticks};
 use el2_hyp::switch::{
-    CardRules, Delivery, Forwarded, Loss, OwnFrame, PortId, Ports, Rules, Switch, Uplink, Vlans,
+    Delivery, Forwarded, Loss, NicPolicy, OwnFrame, PortId, Ports, Rules, Switch, Uplink, Vlans,
     Wire,
 };
 use el2_hyp::vgic::Width;
@@ -99,9 +99,9 @@ fn main(machine: &'static Machine) {
     scene.send("tx", "uncut_44", &large, &cuts);
     let ticks = scene.receive(&packet(SENDER, OUTSIDE, 1460, None).1, ROUNDS);
     tell("rx", "plain", ticks, ROUNDS * BATCH);
-    let rules = CardRules {
+    let rules = NicPolicy {
         vlans: Vlans::One(Vlan::new(VLAN.into())),
-        ..CardRules::USUAL
+        ..NicPolicy::USUAL
     };
     scene.port = scene.switch.reserve(&rules).expect("a port");
     let joined = scene.switch.join(scene.port, MEMBER);
@@ -289,7 +289,7 @@ impl Scene {
     fn send(&mut self, path: &str, kind: &str, bytes: &[u8], cuts: &[usize]) {
         let mut ticks = 0;
         let lost = |switch: &Switch| {
-            let ports = [self.port, PortId::UPLINK, PortId::card(1).expect("a port")];
+            let ports = [self.port, PortId::UPLINK, PortId::nic(1).expect("a port")];
             ports.map(|port| switch.counters(port).snapshot().lost)
         };
         let before = lost(&self.switch);

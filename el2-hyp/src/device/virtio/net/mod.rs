@@ -38,7 +38,7 @@ pub use control::Control;
 pub use receive::{Delivered, MAX_MERGED, Receive};
 pub use transmit::{Progress, Sent, Transmit};
 
-use crate::frame::Taken;
+use crate::frame::AcceptedOffloads;
 
 /// The queues, by index (section 5.1.2).
 pub const RECEIVE: u16 = 0;
@@ -106,8 +106,8 @@ pub mod feature {
 }
 
 /// What the device takes from a driver that chose `features`.
-fn taken_by_device(features: u64) -> Taken {
-    Taken {
+fn taken_by_device(features: u64) -> AcceptedOffloads {
+    AcceptedOffloads {
         checksum: features & feature::CSUM != 0,
         tcp4: features & feature::HOST_TSO4 != 0,
         tcp6: features & feature::HOST_TSO6 != 0,
@@ -115,8 +115,8 @@ fn taken_by_device(features: u64) -> Taken {
 }
 
 /// What a driver that chose `features` takes.
-fn taken_by_driver(features: u64) -> Taken {
-    Taken {
+fn taken_by_driver(features: u64) -> AcceptedOffloads {
+    AcceptedOffloads {
         checksum: features & feature::GUEST_CSUM != 0,
         tcp4: features & feature::GUEST_TSO4 != 0,
         tcp6: features & feature::GUEST_TSO6 != 0,

@@ -6,7 +6,7 @@ use super::{feature, taken_by_driver};
 use crate::addr::Ipa;
 use crate::device::virtio::chain::{Chain, Head, Writer};
 use crate::device::virtio::queue::{Layout, Queue, QueueError};
-use crate::frame::{Frame, MAX_WIRE, Offload, Piece, Source, Taken, VirtioNetHeader};
+use crate::frame::{AcceptedOffloads, Fragment, Frame, MAX_WIRE, Offload, Source, VirtioNetHeader};
 use crate::memory::{GuestMemory, OutOfRange};
 
 /// Bytes before a frame.
@@ -53,7 +53,7 @@ impl From<QueueError> for Failed {
 #[derive(Default)]
 pub struct Receive {
     pub(super) queue: Queue,
-    pub(super) taken: Taken,
+    pub(super) taken: AcceptedOffloads,
     pub(super) merges: bool,
     /// Whether the driver was asked not to notify: buffers are looked for when a frame comes.
     pub(super) asked: bool,
@@ -70,7 +70,7 @@ impl Receive {
     pub const fn new() -> Self {
         Self {
             queue: Queue::new(),
-            taken: Taken {
+            taken: AcceptedOffloads {
                 checksum: false,
                 tcp4: false,
                 tcp6: false,
@@ -99,7 +99,7 @@ impl Receive {
     }
 
     /// Says whether frames are lost for now, so that the guest's memory and this queue stay as they are: the two are written one after the other.
-    pub fn set_still(&mut self, is_still: bool) {
+    pub fn set_paused(&mut self, is_still: bool) {
         self.rest(STILL, is_still);
     }
 
@@ -147,7 +147,7 @@ impl Receive {
         }
         let delivered = if frame.offload().is_taken(self.taken) {
             let header = frame.offload().header(frame.layers());
-            self.place(memory, frame.bytes(), frame.length(), header)
+            self.write_frame(memory, frame.bytes(), frame.length(), header)
                 .map(|()| Delivered::Whole)
         } else {
             self.deliver_finished(memory, frame)
@@ -172,7 +172,7 @@ impl Receive {
         let mut placed = 0;
         while let Some(length) = finished.write_next(&mut part) {
             let bytes = Source::from(&part[..length]);
-            match self.place(memory, bytes, length, Offload::None.header(frame.layers())) {
+            match self.write_frame(memory, bytes, length, Offload::None.header(frame.layers())) {
                 Ok(()) => placed += 1,
                 Err(Failed::NoBuffers | Failed::TooSmall) if placed > 0 => {
                     return Ok(Delivered::Part(placed));
@@ -185,7 +185,7 @@ impl Receive {
 
     /// Writes a frame of `length` bytes to the guest's next buffers and shows it to the driver; or leaves the buffers for another frame.
     #[inline]
-    fn place(
+    fn write_frame(
         &mut self,
         memory: &GuestMemory,
         bytes: Source,
@@ -270,9 +270,9 @@ impl Receive {
         let mut writer = self.chain.writer(memory);
         let mut before = BEFORE - 2;
         while before > 0 {
-            before -= writer.piece(before)?.length as usize;
+            before -= writer.next_segment(before)?.length as usize;
         }
-        Some([writer.piece(1)?.ipa, writer.piece(1)?.ipa])
+        Some([writer.next_segment(1)?.ipa, writer.next_segment(1)?.ipa])
     }
 
     /// Whether what was delivered since this was last asked calls for an interrupt.
@@ -298,16 +298,16 @@ fn fill_buffer(
 ) -> Result<usize, QueueError> {
     let memory = writer.memory();
     let mut done = 0;
-    while let Some(segment) = writer.piece(length - done) {
+    while let Some(segment) = writer.next_segment(length - done) {
         let room = segment.length as usize;
         let mut filled = 0;
         while filled < room
-            && let Some(piece) = bytes.piece(room - filled)
+            && let Some(piece) = bytes.next_fragment(room - filled)
         {
             let to = Ipa(segment.ipa.0 + filled as u64);
             filled += match piece {
-                Piece::Bytes(from) => memory.write(to, from).map(|()| from.len()),
-                Piece::Guest(sender, from) => {
+                Fragment::Bytes(from) => memory.write(to, from).map(|()| from.len()),
+                Fragment::Guest(sender, from) => {
                     let length = from.length as usize;
                     sender
                         .copy_to(from.ipa, memory, to, length)

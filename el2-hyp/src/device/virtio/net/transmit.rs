@@ -3,7 +3,7 @@
 use super::taken_by_device;
 use crate::device::virtio::chain::Chain;
 use crate::device::virtio::queue::{Layout, Queue, QueueError};
-use crate::frame::{Checked, Frame, HEAD, Malformed, Taken, VirtioNetHeader};
+use crate::frame::{AcceptedOffloads, Checked, Frame, HEAD, Malformed, VirtioNetHeader};
 use crate::memory::GuestMemory;
 
 /// Bytes before a frame.
@@ -32,7 +32,7 @@ pub enum Progress {
 /// The transmit queue.
 pub struct Transmit {
     pub(super) queue: Queue,
-    pub(super) taken: Taken,
+    pub(super) taken: AcceptedOffloads,
     chain: Chain,
     /// Room for the header and the head of the frame that is looked at.
     start: [u8; BEFORE + HEAD],
@@ -49,7 +49,7 @@ impl Transmit {
     pub const fn new() -> Self {
         Self {
             queue: Queue::new(),
-            taken: Taken {
+            taken: AcceptedOffloads {
                 checksum: false,
                 tcp4: false,
                 tcp6: false,

@@ -8,7 +8,7 @@ use super::control::{LOOK_EVERY_US, MDIO_TIMEOUT_US};
 use super::phy::*;
 use super::registers::*;
 use super::*;
-use crate::nic::{Control as _, Fault, Link, NotTaken, Receive as _, Transmit as _};
+use crate::nic::{Control as _, Fault, Link, Receive as _, Transmit as _, TransmitError};
 use crate::tree::ethernet::RgmiiDelays;
 use crate::tree::{IntId, Interrupt, Region, Trigger};
 use crate::virtio::tests::pages;
@@ -37,13 +37,13 @@ fn genet(delays: RgmiiDelays) -> Genet {
     }
 }
 
-fn open_on(model: Model) -> Card<Model> {
+fn open_on(model: Model) -> GenetNic<Model> {
     let wait = |us| model.pass(u64::from(us));
     open(model, &genet(RgmiiDelays::Receive), pages(PAGES), wait).unwrap()
 }
 
 /// Lets time pass, with the card tended when it wants to be.
-fn run(model: Model, card: &mut Card<Model>, us: u64) {
+fn run(model: Model, card: &mut GenetNic<Model>, us: u64) {
     let end = model.state().now_us + us;
     let mut due = 0;
     while due <= end {
@@ -56,7 +56,7 @@ fn run(model: Model, card: &mut Card<Model>, us: u64) {
 }
 
 /// A card with a link.
-fn card_on(model: Model) -> Card<Model> {
+fn card_on(model: Model) -> GenetNic<Model> {
     model.plug(Some(GIGABIT));
     let mut card = open_on(model);
     run(model, &mut card, 2 * LOOK_EVERY_US);
@@ -64,7 +64,7 @@ fn card_on(model: Model) -> Card<Model> {
     card
 }
 
-fn card() -> (Model, Card<Model>) {
+fn card() -> (Model, GenetNic<Model>) {
     let model = Model::new();
     (model, card_on(model))
 }
@@ -73,7 +73,7 @@ fn frame(seed: usize, bytes: usize) -> Vec<u8> {
     (0..bytes).map(|n| (n * 7 + seed) as u8).collect()
 }
 
-fn put(card: &mut Card<Model>, frame: &[u8]) -> Result<(), NotTaken> {
+fn put(card: &mut GenetNic<Model>, frame: &[u8]) -> Result<(), TransmitError> {
     card.transmit.put(|room| {
         room[..frame.len()].copy_from_slice(frame);
         frame.len()
@@ -81,7 +81,7 @@ fn put(card: &mut Card<Model>, frame: &[u8]) -> Result<(), NotTaken> {
 }
 
 /// Frames of all lengths go both ways, more than a ring has, in batches that do not divide it.
-fn exchange(model: Model, card: &mut Card<Model>) {
+fn exchange(model: Model, card: &mut GenetNic<Model>) {
     for round in 0..30 {
         let lengths = (0..10).map(|n| 60 + (n * 151 + round) % 1459);
         let frames: Vec<_> = lengths.map(|bytes| frame(round, bytes)).collect();
@@ -186,7 +186,7 @@ fn what_waited_for_a_link_that_went_is_not_sent_on_the_next() {
         put(&mut card, &frame(n, 60)).unwrap();
     }
     card.transmit.kick();
-    assert_eq!(put(&mut card, &frame(0, 60)), Err(NotTaken::Full));
+    assert_eq!(put(&mut card, &frame(0, 60)), Err(TransmitError::Full));
     model.plug(None);
     run(model, &mut card, LOOK_EVERY_US);
     // Nobody waits for a cable: it is as if the frames were lost on it.
@@ -394,7 +394,7 @@ fn a_full_card_says_when_there_is_room() {
     for n in 0..TRANSMIT_SLOTS {
         put(&mut card, &frame(n, 60)).unwrap();
     }
-    assert_eq!(put(&mut card, &[0; 60]), Err(NotTaken::Full));
+    assert_eq!(put(&mut card, &[0; 60]), Err(TransmitError::Full));
     card.transmit.kick();
     assert_eq!(card.transmit.listen(4), Ok(false));
     for done in 1..=4 {

@@ -123,14 +123,14 @@ fn a_driver_says_anew_what_it_takes() {
     assert!(all.checksum && all.tcp4 && !all.tcp6);
     let set = |s: &mut Scene, offloads: u64| command(s, &[&[5, 0], &offloads.to_le_bytes()]);
     assert_eq!(set(&mut s, 0), 0);
-    assert_eq!(s.receive.taken, Taken::default());
+    assert_eq!(s.receive.taken, AcceptedOffloads::default());
     // What was not agreed on, is no such thing, or does not go together.
     for wrong in [GUEST_CSUM | GUEST_TSO6, CSUM, 1 << 63, GUEST_TSO4] {
         assert_eq!(set(&mut s, wrong), 1, "{wrong:#x}");
     }
     assert_eq!(command(&mut s, &[&[5, 0], &[0; 7]]), 1);
     assert_eq!(command(&mut s, &[&[5, 1], &[0; 8]]), 1);
-    assert_eq!(s.receive.taken, Taken::default());
+    assert_eq!(s.receive.taken, AcceptedOffloads::default());
     assert_eq!(set(&mut s, GUEST_CSUM), 0);
     assert!(s.receive.taken.checksum && !s.receive.taken.tcp4);
     assert_eq!(set(&mut s, GUEST_CSUM | GUEST_TSO4), 0);

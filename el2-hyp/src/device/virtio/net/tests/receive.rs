@@ -35,10 +35,10 @@ fn a_card_that_is_still_leaves_memory_and_queue_as_they_are() {
     s.give(&[&[1526]]);
     let bytes = plain(1000);
     let frame = Frame::finished(&bytes).unwrap();
-    s.receive.set_still(true);
+    s.receive.set_paused(true);
     assert_eq!(s.receive.deliver(&s.ram, &frame), Ok(Delivered::Down));
     assert_eq!(s.received(), None);
-    s.receive.set_still(false);
+    s.receive.set_paused(false);
     assert_eq!(s.receive.deliver(&s.ram, &frame), Ok(Delivered::Whole));
     assert_eq!(s.received().unwrap().1, bytes);
 }
@@ -52,9 +52,9 @@ fn a_card_whose_guest_sleeps_says_so_whether_its_driver_has_left_it_on_or_not() 
     s.receive.set_asleep(true);
     assert_eq!(s.receive.deliver(&s.ram, &frame), Ok(Delivered::Asleep));
     // It moves.
-    s.receive.set_still(true);
+    s.receive.set_paused(true);
     assert_eq!(s.receive.deliver(&s.ram, &frame), Ok(Delivered::Down));
-    s.receive.set_still(false);
+    s.receive.set_paused(false);
     s.receive.stop();
     assert_eq!(s.receive.deliver(&s.ram, &frame), Ok(Delivered::Asleep));
     s.receive.set_asleep(false);

@@ -56,7 +56,7 @@ pub enum Sources {
 
 /// What the description of a guest's card lets it do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CardRules {
+pub struct NicPolicy {
     /// From where it may send.
     pub sources: Sources,
     /// Frames to groups and to stations that were not heard of late, a second; 1 or more.
@@ -65,7 +65,7 @@ pub struct CardRules {
     pub vlans: Vlans,
 }
 
-impl CardRules {
+impl NicPolicy {
     /// Those of a card of which nothing is said.
     pub const USUAL: Self = Self {
         sources: Sources::Own,

@@ -5,7 +5,7 @@
 
 use core::fmt;
 
-use super::controller::{Answer, Controller, Failed, Response, Unfit};
+use super::controller::{CommandError, Controller, ControllerError, Response, ResponseKind};
 use super::{SECTOR_BYTES, Sector};
 use crate::device::Host;
 
@@ -35,9 +35,9 @@ const TO_HIGH_SPEED: u32 = 0x80ff_fff1;
 
 /// Why a controller's card cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoCard {
+pub enum IdentifyError {
     /// The controller cannot be used.
-    Controller(Unfit),
+    Controller(ControllerError),
     /// There is none, or one that is no memory card.
     Absent,
     /// It counts in bytes: a card of up to 2 GB.
@@ -52,21 +52,23 @@ pub enum NoCard {
     Memory,
 }
 
-impl From<Unfit> for NoCard {
-    fn from(unfit: Unfit) -> Self {
+impl From<ControllerError> for IdentifyError {
+    fn from(unfit: ControllerError) -> Self {
         Self::Controller(unfit)
     }
 }
 
-impl fmt::Display for NoCard {
+impl fmt::Display for IdentifyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Controller(Unfit::Version) => {
+            Self::Controller(ControllerError::Version) => {
                 write!(f, "its controller is older than SD Host 3.00")
             }
-            Self::Controller(Unfit::Clock) => write!(f, "its controller does not tell its clock"),
-            Self::Controller(Unfit::Voltage) => write!(f, "its controller has no 3.3 V"),
-            Self::Controller(Unfit::Stuck) => {
+            Self::Controller(ControllerError::Clock) => {
+                write!(f, "its controller does not tell its clock")
+            }
+            Self::Controller(ControllerError::Voltage) => write!(f, "its controller has no 3.3 V"),
+            Self::Controller(ControllerError::Stuck) => {
                 write!(f, "its controller does not come out of reset")
             }
             Self::Absent => write!(f, "there is none"),
@@ -146,24 +148,28 @@ impl Identity {
 }
 
 /// Brings up the card behind a controller that was just started.
-pub fn identify<H: Host>(controller: &mut Controller<H>) -> Result<Identity, NoCard> {
+pub fn identify<H: Host>(controller: &mut Controller<H>) -> Result<Identity, IdentifyError> {
     controller.wait(POWER_UP_US);
-    let silent = |index| move |_: Failed| NoCard::Silent(index);
+    let silent = |index| move |_: CommandError| IdentifyError::Silent(index);
     // There is no answer to fail.
-    let _ = controller.command(0, 0, Answer::None);
-    let knows_condition = controller.command(8, CONDITION, Answer::Short);
+    let _ = controller.command(0, 0, ResponseKind::None);
+    let knows_condition = controller.command(8, CONDITION, ResponseKind::Short);
     wake(
         controller,
         knows_condition.is_ok_and(|it| it[0] & 0xfff == CONDITION),
     )?;
-    let cid = controller.command(2, 0, Answer::Long).map_err(silent(2))?;
-    let published = controller.command(3, 0, Answer::Short).map_err(silent(3))?;
+    let cid = controller
+        .command(2, 0, ResponseKind::Long)
+        .map_err(silent(2))?;
+    let published = controller
+        .command(3, 0, ResponseKind::Short)
+        .map_err(silent(3))?;
     let address = published[0] & 0xffff_0000;
-    let csd = controller.command(9, address, Answer::Long);
+    let csd = controller.command(9, address, ResponseKind::Long);
     let csd = Csd::new(csd.map_err(silent(9))?);
-    let sectors = csd.sectors().ok_or(NoCard::Unknown)?;
+    let sectors = csd.sectors().ok_or(IdentifyError::Unknown)?;
     controller
-        .command(7, address, Answer::Busy)
+        .command(7, address, ResponseKind::Busy)
         .map_err(silent(7))?;
     controller.set_clock(DEFAULT_HZ)?;
     application(controller, address, 6, 2).map_err(silent(6))?;
@@ -193,7 +199,7 @@ pub fn identify<H: Host>(controller: &mut Controller<H>) -> Result<Identity, NoC
 }
 
 /// Has the card begin, and waits until it has.
-fn wake<H: Host>(controller: &Controller<H>, knows_condition: bool) -> Result<(), NoCard> {
+fn wake<H: Host>(controller: &Controller<H>, knows_condition: bool) -> Result<(), IdentifyError> {
     let end = controller.host().now() + READY_US;
     loop {
         let wished = if knows_condition {
@@ -201,16 +207,16 @@ fn wake<H: Host>(controller: &Controller<H>, knows_condition: bool) -> Result<()
         } else {
             WISHED & !IN_BLOCKS
         };
-        let answer = application_with(controller, 0, 41, wished, Answer::Plain);
-        let condition = answer.map_err(|_| NoCard::Absent)?;
+        let answer = application_with(controller, 0, 41, wished, ResponseKind::Plain);
+        let condition = answer.map_err(|_| IdentifyError::Absent)?;
         if condition[0] & READY != 0 {
             return match condition[0] & IN_BLOCKS {
-                0 => Err(NoCard::Small),
+                0 => Err(IdentifyError::Small),
                 _ => Ok(()),
             };
         }
         if controller.host().now() > end {
-            return Err(NoCard::NotReady);
+            return Err(IdentifyError::NotReady);
         }
         controller.wait(READY_STEP_US);
     }
@@ -222,8 +228,8 @@ fn application<H: Host>(
     address: u32,
     index: u32,
     argument: u32,
-) -> Result<Response, Failed> {
-    application_with(controller, address, index, argument, Answer::Short)
+) -> Result<Response, CommandError> {
+    application_with(controller, address, index, argument, ResponseKind::Short)
 }
 
 fn application_with<H: Host>(
@@ -231,9 +237,9 @@ fn application_with<H: Host>(
     address: u32,
     index: u32,
     argument: u32,
-    answer: Answer,
-) -> Result<Response, Failed> {
-    controller.command(55, address, Answer::Short)?;
+    answer: ResponseKind,
+) -> Result<Response, CommandError> {
+    controller.command(55, address, ResponseKind::Short)?;
     controller.command(index, argument, answer)
 }
 

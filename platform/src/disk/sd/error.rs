@@ -7,7 +7,7 @@ use super::{Operation, Sector};
 
 /// What went wrong, and was or was not mended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct SdError {
     pub(super) operation: Operation,
     pub(super) sector: Sector,
     pub(super) events: u32,
@@ -17,7 +17,7 @@ pub struct Trouble {
     pub count: u32,
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for SdError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.operation {
             Operation::Read => "reading",

@@ -19,14 +19,14 @@ const OPTION: &str = "hearth.line=";
 pub static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// The line.
-pub struct Pace {
+pub struct Throttle {
     /// Ticks of the counter for a byte.
     byte: u64,
     /// When the last byte will have left.
     done_at: u64,
 }
 
-impl Pace {
+impl Throttle {
     /// The one that the board's command line asks for.
     pub fn asked_for(bootargs: &str) -> Option<Self> {
         let mut options = bootargs.split_ascii_whitespace();

@@ -21,15 +21,15 @@ pub fn follow_cluster() {
     IS_AGREED.store(true, Ordering::Relaxed);
 }
 
-/// As [`tell`], by an NTP server.
-pub fn hear_server(at: Micros, unix_ms: u64) {
+/// As [`set`], by an NTP server.
+pub fn set_from_ntp(at: Micros, unix_ms: u64) {
     if !IS_AGREED.load(Ordering::Relaxed) {
-        tell(at, unix_ms);
+        set(at, unix_ms);
     }
 }
 
 /// It was `unix_ms` milliseconds after 1970 when the board's clock stood at `at`.
-pub fn tell(at: Micros, unix_ms: u64) {
+pub fn set(at: Micros, unix_ms: u64) {
     AT_ZERO.store(unix_ms.saturating_sub(at.0 / 1_000), Ordering::Relaxed);
 }
 
@@ -40,7 +40,7 @@ pub fn initialise(tree: &Tree, least: u32) {
         .clock
         .map(|region| unsafe { platform::clock::seconds(region) });
     let seconds = own.unwrap_or(0).max(least);
-    tell(now(), u64::from(seconds) * 1_000);
+    set(now(), u64::from(seconds) * 1_000);
 }
 
 /// Seconds since 1970 (UTC), modulo 2^32.

@@ -29,18 +29,18 @@ const TRANSFER: u64 = 0b10 << 4;
 
 /// What the controller reads and writes of the driver's own: the ADMA2 table, and the buffer.
 #[repr(C, align(4096))]
-pub struct Own {
+pub struct DmaMemory {
     buffer: [AtomicU64; (BUFFER_SECTORS * SECTOR_BYTES) as usize / 8],
     table: [AtomicU64; ENTRIES],
 }
 
 // SAFETY: atomics.
-unsafe impl Shared for Own {}
+unsafe impl Shared for DmaMemory {}
 
 /// The controller's way to memory.
 #[derive(Clone, Copy)]
 pub struct Dma {
-    own: &'static Own,
+    own: &'static DmaMemory,
     window: DmaWindow,
     /// Where the controller finds the table.
     pub table: u32,
@@ -48,7 +48,7 @@ pub struct Dma {
 
 /// Which way a command's data goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Direction {
     /// Between card and memory.
     Straight,
     /// By way of the buffer.
@@ -58,7 +58,7 @@ pub enum Way {
 }
 
 /// The parts of `data` in which the bytes from `skip` on lie, `bytes` of them.
-pub fn pieces(data: &[Segment], skip: u64, bytes: u64) -> impl Iterator<Item = Segment> {
+pub fn segments(data: &[Segment], skip: u64, bytes: u64) -> impl Iterator<Item = Segment> {
     let mut start = 0;
     data.iter().filter_map(move |segment| {
         let (first, end) = (start, start + u64::from(segment.bytes));
@@ -74,8 +74,8 @@ pub fn pieces(data: &[Segment], skip: u64, bytes: u64) -> impl Iterator<Item = S
 
 impl Dma {
     /// The way through `window`; `None` if the driver's own memory is not in it.
-    pub fn new(own: &'static Own, window: DmaWindow) -> Option<Self> {
-        let whole = window.bus(dma::address(own), size_of::<Own>() as u64);
+    pub fn new(own: &'static DmaMemory, window: DmaWindow) -> Option<Self> {
+        let whole = window.bus(dma::address(own), size_of::<DmaMemory>() as u64);
         let table = window.bus(dma::address(&own.table), size_of_val(&own.table) as u64);
         whole.and(table).map(|table| Self { own, window, table })
     }
@@ -91,13 +91,13 @@ impl Dma {
         data: &[Segment],
         (skip, sectors): (u64, u64),
         writes: bool,
-    ) -> (Way, u64) {
+    ) -> (Direction, u64) {
         let mut sectors = sectors.min(MOST_SECTORS);
         let mut entries = 0;
-        let mut way = Way::Straight;
-        let mut all = pieces(data, skip, sectors * SECTOR_BYTES);
+        let mut way = Direction::Straight;
+        let mut all = segments(data, skip, sectors * SECTOR_BYTES);
         if !all.all(|piece| self.enter(host, &mut entries, piece)) {
-            way = Way::Buffered;
+            way = Direction::Buffered;
             sectors = sectors.min(BUFFER_SECTORS);
             let whole = Segment {
                 address: dma::address(&self.own.buffer),
@@ -146,12 +146,12 @@ impl Dma {
     pub unsafe fn finish(
         &self,
         host: &impl Host,
-        way: Way,
+        way: Direction,
         data: &[Segment],
         (skip, bytes): (u64, u64),
     ) {
-        if way == Way::Straight {
-            for piece in pieces(data, skip, bytes) {
+        if way == Direction::Straight {
+            for piece in segments(data, skip, bytes) {
                 // SAFETY: whole lines, given in `prepare`; the caller's promise.
                 unsafe { host.invalidate(piece.address, piece.bytes.into()) };
             }
@@ -172,7 +172,7 @@ impl Dma {
 /// # Safety
 /// As [`copy`] for each piece.
 pub unsafe fn gather(data: &[Segment], skip: u64, bytes: u64, mut to: u64) {
-    for piece in pieces(data, skip, bytes) {
+    for piece in segments(data, skip, bytes) {
         // SAFETY: the caller's promise.
         unsafe { copy(piece.address, to, piece.bytes.into()) };
         to += u64::from(piece.bytes);
@@ -184,7 +184,7 @@ pub unsafe fn gather(data: &[Segment], skip: u64, bytes: u64, mut to: u64) {
 /// # Safety
 /// As [`copy`] for each piece.
 pub unsafe fn scatter(data: &[Segment], skip: u64, bytes: u64, mut from: u64) {
-    for piece in pieces(data, skip, bytes) {
+    for piece in segments(data, skip, bytes) {
         // SAFETY: the caller's promise.
         unsafe { copy(from, piece.address, piece.bytes.into()) };
         from += u64::from(piece.bytes);

@@ -31,11 +31,11 @@ const SLOW_HZ: u32 = 400_000;
 const CLOCKS_BETWEEN_WRITES: u32 = 4;
 
 /// A word of registers.
-pub type Word<R> = LocalRegisterCopy<u32, R>;
+pub type RegisterWord<R> = LocalRegisterCopy<u32, R>;
 
 /// Why a controller cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum ControllerError {
     /// It follows a version of the standard before 3.00.
     Version,
     /// It does not say how fast its clock is.
@@ -48,7 +48,7 @@ pub enum Unfit {
 
 /// How a command is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ResponseKind {
     /// Not at all.
     None,
     /// 32 bits and a checksum (R1, R6, R7).
@@ -63,7 +63,7 @@ pub enum Answer {
 
 /// A command and its answer fail by these events; none at all if nothing came in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failed(pub u32);
+pub struct CommandError(pub u32);
 
 /// The four words of a response.
 pub type Response = [u32; 4];
@@ -79,22 +79,24 @@ pub struct Controller<H> {
 
 impl<H: Host> Controller<H> {
     /// Resets the controller and gives the card power, and a clock of at most `hz`.
-    pub fn start(host: H, hz: u32) -> Result<Self, Unfit> {
-        let version: Word<VERSION::Register> = Word::new(host.read(offset::VERSION));
-        let able: Word<CAPABILITIES::Register> = Word::new(host.read(offset::CAPABILITIES));
+    pub fn start(host: H, hz: u32) -> Result<Self, ControllerError> {
+        let version: RegisterWord<VERSION::Register> =
+            RegisterWord::new(host.read(offset::VERSION));
+        let able: RegisterWord<CAPABILITIES::Register> =
+            RegisterWord::new(host.read(offset::CAPABILITIES));
         if version.read(VERSION::STANDARD) < LEAST_VERSION {
-            return Err(Unfit::Version);
+            return Err(ControllerError::Version);
         }
         let base_hz = able.read(CAPABILITIES::BASE_MHZ) * 1_000_000;
         if base_hz == 0 {
-            return Err(Unfit::Clock);
+            return Err(ControllerError::Clock);
         }
         let voltage = if able.is_set(CAPABILITIES::V3_3) {
             CONTROL::VOLTAGE::V3_3
         } else if able.is_set(CAPABILITIES::V3_0) {
             CONTROL::VOLTAGE::V3_0
         } else {
-            return Err(Unfit::Voltage);
+            return Err(ControllerError::Voltage);
         };
         let mut controller = Self {
             host,
@@ -125,8 +127,8 @@ impl<H: Host> Controller<H> {
         self.able().is_set(CAPABILITIES::HIGH_SPEED)
     }
 
-    fn able(&self) -> Word<CAPABILITIES::Register> {
-        Word::new(self.host.read(offset::CAPABILITIES))
+    fn able(&self) -> RegisterWord<CAPABILITIES::Register> {
+        RegisterWord::new(self.host.read(offset::CAPABILITIES))
     }
 
     /// Reads a register.
@@ -166,18 +168,18 @@ impl<H: Host> Controller<H> {
         }
     }
 
-    fn reset(&self, which: FieldValue<u32, CLOCK::Register>) -> Result<(), Unfit> {
-        let mut word: Word<CLOCK::Register> = Word::new(self.read(offset::CLOCK));
+    fn reset(&self, which: FieldValue<u32, CLOCK::Register>) -> Result<(), ControllerError> {
+        let mut word: RegisterWord<CLOCK::Register> = RegisterWord::new(self.read(offset::CLOCK));
         word.modify(which);
         self.write(offset::CLOCK, word.get());
         self.until(SETTLE_US, |it| {
             (it.read(offset::CLOCK) & which.mask() == 0).then_some(())
         })
-        .ok_or(Unfit::Stuck)
+        .ok_or(ControllerError::Stuck)
     }
 
     /// Has the controller forget what it was doing.
-    pub fn reset_lines(&self) -> Result<(), Unfit> {
+    pub fn reset_lines(&self) -> Result<(), ControllerError> {
         self.reset(CLOCK::RESET_COMMAND::SET)?;
         self.reset(CLOCK::RESET_DATA::SET)?;
         self.write(offset::EVENTS, !0);
@@ -193,7 +195,7 @@ impl<H: Host> Controller<H> {
 
     /// How data goes to and from the card.
     pub fn set_bus(&self, four_lines: bool, high_speed: bool) {
-        let mut word: Word<CONTROL::Register> = Word::new(0);
+        let mut word: RegisterWord<CONTROL::Register> = RegisterWord::new(0);
         word.write(self.voltage + CONTROL::POWER::SET + CONTROL::DMA::Adma2);
         if four_lines {
             word.modify(CONTROL::FOUR_LINES::SET);
@@ -221,13 +223,13 @@ impl<H: Host> Controller<H> {
     }
 
     /// Gives the card the fastest clock of at most `hz`.
-    pub fn set_clock(&mut self, hz: u32) -> Result<(), Unfit> {
+    pub fn set_clock(&mut self, hz: u32) -> Result<(), ControllerError> {
         // The clock is divided by twice this number, or by 1 for 0: 10 bits.
         let divisor = match self.base_hz.div_ceil(hz) {
             0 | 1 => 0,
             ratio => ratio.div_ceil(2).min(0x3ff),
         };
-        let mut word: Word<CLOCK::Register> = Word::new(0);
+        let mut word: RegisterWord<CLOCK::Register> = RegisterWord::new(0);
         word.write(
             CLOCK::INTERNAL::SET
                 + CLOCK::DIVISOR.val(divisor & 0xff)
@@ -236,10 +238,10 @@ impl<H: Host> Controller<H> {
         );
         self.write(offset::CLOCK, word.get());
         self.until(SETTLE_US, |it| {
-            let clock: Word<CLOCK::Register> = Word::new(it.read(offset::CLOCK));
+            let clock: RegisterWord<CLOCK::Register> = RegisterWord::new(it.read(offset::CLOCK));
             clock.is_set(CLOCK::STABLE).then_some(())
         })
-        .ok_or(Unfit::Stuck)?;
+        .ok_or(ControllerError::Stuck)?;
         word.modify(CLOCK::CARD::SET);
         self.write(offset::CLOCK, word.get());
         self.pause = if hz > SLOW_HZ {
@@ -251,7 +253,12 @@ impl<H: Host> Controller<H> {
     }
 
     /// Sends a command without data, and waits for its answer.
-    pub fn command(&self, index: u32, argument: u32, answer: Answer) -> Result<Response, Failed> {
+    pub fn command(
+        &self,
+        index: u32,
+        argument: u32,
+        answer: ResponseKind,
+    ) -> Result<Response, CommandError> {
         self.begin(
             index,
             argument,
@@ -268,14 +275,14 @@ impl<H: Host> Controller<H> {
         index: u32,
         argument: u32,
         block: &mut [u32],
-    ) -> Result<(), Failed> {
+    ) -> Result<(), CommandError> {
         let bytes = size_of_val(block) as u32;
         self.write(
             offset::BLOCK,
             (BLOCK::SIZE.val(bytes) + BLOCK::COUNT.val(1)).into(),
         );
         let data = COMMAND::DATA::SET + COMMAND::READ::SET;
-        self.begin(index, argument, Answer::Short, data)?;
+        self.begin(index, argument, ResponseKind::Short, data)?;
         self.await_event(EVENTS::READ_READY::SET, DATA_US)?;
         block.fill_with(|| self.read(offset::DATA));
         self.await_event(EVENTS::TRANSFER_DONE::SET, DATA_US)
@@ -285,9 +292,9 @@ impl<H: Host> Controller<H> {
         &self,
         index: u32,
         argument: u32,
-        answer: Answer,
+        answer: ResponseKind,
         more: FieldValue<u32, COMMAND::Register>,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), CommandError> {
         let mut inhibited = STATE::COMMAND_INHIBITED::SET;
         if more.mask() != 0 {
             // The card may still be busy with the command before.
@@ -296,7 +303,7 @@ impl<H: Host> Controller<H> {
         self.until(DATA_US, |it| {
             (it.read(offset::STATE) & inhibited.mask() == 0).then_some(())
         })
-        .ok_or(Failed(0))?;
+        .ok_or(CommandError(0))?;
         self.write(offset::EVENTS, !0);
         self.send(index, argument, answer, more);
         Ok(())
@@ -308,16 +315,16 @@ impl<H: Host> Controller<H> {
         &self,
         index: u32,
         argument: u32,
-        answer: Answer,
+        answer: ResponseKind,
         more: FieldValue<u32, COMMAND::Register>,
     ) {
         let checked = COMMAND::CHECK_SUM::SET + COMMAND::CHECK_INDEX::SET;
         let response = match answer {
-            Answer::None => COMMAND::RESPONSE::None,
-            Answer::Short => COMMAND::RESPONSE::Short + checked,
-            Answer::Busy => COMMAND::RESPONSE::Busy + checked,
-            Answer::Plain => COMMAND::RESPONSE::Short,
-            Answer::Long => COMMAND::RESPONSE::Long + COMMAND::CHECK_SUM::SET,
+            ResponseKind::None => COMMAND::RESPONSE::None,
+            ResponseKind::Short => COMMAND::RESPONSE::Short + checked,
+            ResponseKind::Busy => COMMAND::RESPONSE::Busy + checked,
+            ResponseKind::Plain => COMMAND::RESPONSE::Short,
+            ResponseKind::Long => COMMAND::RESPONSE::Long + COMMAND::CHECK_SUM::SET,
         };
         self.write(offset::ARGUMENT, argument);
         let command = COMMAND::INDEX.val(index) + response;
@@ -334,7 +341,7 @@ impl<H: Host> Controller<H> {
         &self,
         event: FieldValue<u32, EVENTS::Register>,
         microseconds: u64,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), CommandError> {
         let seen = self.until(microseconds, |it| {
             let events = it.read(offset::EVENTS);
             (events & (event.mask() | ERRORS) != 0).then_some(events)
@@ -347,7 +354,7 @@ impl<H: Host> Controller<H> {
             failed => {
                 // One that does not even reset fails at the next command.
                 let _ = self.reset_lines();
-                Err(Failed(failed.unwrap_or(0) & ERRORS))
+                Err(CommandError(failed.unwrap_or(0) & ERRORS))
             }
         }
     }

@@ -2,10 +2,10 @@
 
 use tock_registers::fields::FieldValue;
 
-use super::controller::{Answer, DATA_TIMEOUT_MS};
-use super::data::{self, Way};
+use super::controller::{DATA_TIMEOUT_MS, ResponseKind};
+use super::data::{self, Direction};
 use super::registers::{BLOCK, COMMAND, ERRORS, EVENTS, offset};
-use super::{Ended, SdCard, Step, Trouble, identify};
+use super::{Completion, SdCard, SdError, Step, identify};
 use crate::device::Host;
 use crate::disk::{Failure, Fault, Operation, SECTOR_BYTES, Sector};
 
@@ -71,7 +71,7 @@ impl<H: Host> SdCard<H> {
                 mode += COMMAND::DMA::SET;
                 way
             }
-            None => (Way::Ported(0), left.min(data::MOST_SECTORS)),
+            None => (Direction::Ported(0), left.min(data::MOST_SECTORS)),
         };
         if !writes {
             mode += COMMAND::READ::SET;
@@ -81,7 +81,8 @@ impl<H: Host> SdCard<H> {
         let first = (request.first + request.done) as u32;
         self.controller.write(offset::BLOCK, block.value);
         let index = if writes { 25 } else { 18 };
-        self.controller.send(index, first, Answer::Short, mode);
+        self.controller
+            .send(index, first, ResponseKind::Short, mode);
         self.step = Step::Data { sectors, way };
         self.look_at = self.controller.host().now() + SILENCE_US;
     }
@@ -92,7 +93,7 @@ impl<H: Host> SdCard<H> {
         self.controller.send(
             13,
             self.identity.address,
-            Answer::Short,
+            ResponseKind::Short,
             FieldValue::<u32, COMMAND::Register>::none(),
         );
         self.step = Step::Busy { sectors, since };
@@ -100,7 +101,7 @@ impl<H: Host> SdCard<H> {
     }
 
     /// Goes on as far as the controller has come. Gives a request that has ended with that.
-    pub(super) fn go_on(&mut self) -> Result<Option<Ended>, Fault> {
+    pub(super) fn run_steps(&mut self) -> Result<Option<Completion>, Fault> {
         for _ in 0..BLOCKS_AT_ONCE {
             let events = self.controller.read(offset::EVENTS);
             let is = |event: FieldValue<u32, EVENTS::Register>| events & event.mask() != 0;
@@ -112,7 +113,7 @@ impl<H: Host> SdCard<H> {
                 }
                 Step::Data {
                     sectors,
-                    way: Way::Ported(moved),
+                    way: Direction::Ported(moved),
                 } if moved < sectors && events & ERRORS == 0 => {
                     if is(EVENTS::READ_READY::SET + EVENTS::WRITE_READY::SET) {
                         self.port(sectors, moved);
@@ -189,12 +190,12 @@ impl<H: Host> SdCard<H> {
         }
         self.step = Step::Data {
             sectors,
-            way: Way::Ported(moved + 1),
+            way: Direction::Ported(moved + 1),
         };
     }
 
     /// The controller has moved all data of a command. Its event is cleared with what follows.
-    fn transferred(&mut self, sectors: u64, way: Way) -> Result<Option<Ended>, Fault> {
+    fn transferred(&mut self, sectors: u64, way: Direction) -> Result<Option<Completion>, Fault> {
         let Some(request) = self.requests.front() else {
             return Ok(None);
         };
@@ -232,7 +233,7 @@ impl<H: Host> SdCard<H> {
     }
 
     /// So many more sectors of the first request are done. Begins what comes next.
-    fn advance(&mut self, sectors: u64) -> Option<Ended> {
+    fn advance(&mut self, sectors: u64) -> Option<Completion> {
         let mut ended = None;
         if let Some(request) = self.requests.front_mut() {
             request.done += sectors;
@@ -246,12 +247,16 @@ impl<H: Host> SdCard<H> {
     }
 
     /// A command has failed: stops it, and sees whether the card is still there.
-    fn repair(&mut self, events: u32) -> Result<Option<Ended>, Fault> {
+    fn repair(&mut self, events: u32) -> Result<Option<Completion>, Fault> {
         let reset = self.controller.reset_lines().is_ok();
         // A card that has stopped already does not answer this.
-        let _ = self.controller.command(12, 0, Answer::Busy);
+        let _ = self.controller.command(12, 0, ResponseKind::Busy);
         let address = self.identity.address;
-        let answers = |_| self.controller.command(13, address, Answer::Short).is_ok();
+        let answers = |_| {
+            self.controller
+                .command(13, address, ResponseKind::Short)
+                .is_ok()
+        };
         if !reset || !(0..QUESTIONS).any(answers) {
             self.gone = true;
             self.look_at = u64::MAX;
@@ -266,7 +271,7 @@ impl<H: Host> SdCard<H> {
         request.failures += 1;
         let lost = request.failures == TRIES;
         self.troubles += 1;
-        self.trouble = Some(Trouble {
+        self.last_error = Some(SdError {
             operation: request.operation,
             sector: Sector(request.first + request.done),
             events: events & ERRORS,

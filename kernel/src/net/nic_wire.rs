@@ -5,16 +5,16 @@ use platform::nic::any::AnyTransmit;
 use platform::nic::{TRANSMIT_SLOTS, Transmit};
 
 /// The card's way out.
-pub struct CardWire(AnyTransmit);
+pub struct NicWire(AnyTransmit);
 
-impl CardWire {
+impl NicWire {
     /// Over a card that has sent nothing.
     pub fn new(transmit: AnyTransmit) -> Self {
         Self(transmit)
     }
 }
 
-impl Wire for CardWire {
+impl Wire for NicWire {
     fn slots(&self) -> usize {
         TRANSMIT_SLOTS
     }

@@ -5,7 +5,7 @@
 use heapless::Vec;
 
 use super::{MOST_SEGMENTS, SLOTS};
-use crate::disk::{NotTaken, Operation, Segment, Tag};
+use crate::disk::{Operation, Segment, SubmitError, Tag};
 
 /// A request.
 pub struct Request {
@@ -79,14 +79,14 @@ impl Requests {
         operation: Operation,
         (first, sectors): (u64, u64),
         data: &[Segment],
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), SubmitError> {
         if self.count == SLOTS {
-            return Err(NotTaken::Full);
+            return Err(SubmitError::Full);
         }
         let place = &mut self.places[(self.first + self.count) % SLOTS];
         place.data.clear();
         let copied = place.data.extend_from_slice(data);
-        copied.map_err(|_| NotTaken::Shape)?;
+        copied.map_err(|_| SubmitError::Shape)?;
         (place.tag, place.operation) = (tag, operation);
         (place.first, place.sectors) = (first, sectors);
         (place.done, place.failures) = (0, 0);

@@ -17,36 +17,36 @@
 
 mod controller;
 mod data;
+mod error;
 mod identify;
 mod registers;
 mod requests;
 mod steps;
 #[cfg(test)]
 mod tests;
-mod trouble;
 
 use super::{
-    Disk, Failure, Fault, Flush, Interrupts, NotTaken, Operation, SECTOR_BYTES, Sector, Segment,
+    Disk, Failure, Fault, Flush, Interrupts, Operation, SECTOR_BYTES, Sector, Segment, SubmitError,
     Tag,
 };
 use crate::device::{BoardHost, Host};
 use crate::dma::{Memory, PAGE_BYTES, Page};
 use crate::tree::DmaWindow;
 use controller::Controller;
-use data::{Dma, Own, Way};
-pub use identify::{Identity, NoCard};
+use data::{Direction, Dma, DmaMemory};
+pub use error::SdError;
+pub use identify::{IdentifyError, Identity};
 use requests::Requests;
-pub use trouble::Trouble;
 
 /// Requests that a card has at a time.
 pub const SLOTS: usize = 16;
 /// Most pieces of memory of a request.
 pub const MOST_SEGMENTS: usize = 32;
 /// How much memory a card needs, pages. The controller has to reach it.
-pub const PAGES: usize = size_of::<Own>().div_ceil(PAGE_BYTES);
+pub const PAGES: usize = size_of::<DmaMemory>().div_ceil(PAGE_BYTES);
 
 /// A request that has ended, and how.
-type Ended = (Tag, Result<(), Failure>);
+type Completion = (Tag, Result<(), Failure>);
 
 /// What the controller does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ enum Step {
     /// It moves so many sectors of the first request.
     Data {
         sectors: u64,
-        way: Way,
+        way: Direction,
     },
     /// It has asked for the card's status. Then so many sectors of the first request are done; none are if it failed.
     Busy {
@@ -78,7 +78,7 @@ pub struct SdCard<H = BoardHost> {
     step: Step,
     /// When to look without an interrupt, by the host's time.
     look_at: u64,
-    trouble: Option<Trouble>,
+    last_error: Option<SdError>,
     troubles: u32,
     gone: bool,
 }
@@ -87,17 +87,19 @@ pub struct SdCard<H = BoardHost> {
 /// its own once there is a card. This takes some milliseconds, or a second and a half for a card that does not get ready.
 ///
 /// # Errors
-/// [`NoCard`]; the controller never touches the memory then.
+/// [`IdentifyError`]; the controller never touches the memory then.
 pub fn open<H: Host>(
     host: H,
     window: Option<DmaWindow>,
     pages: impl FnOnce() -> &'static mut [Page],
-) -> Result<SdCard<H>, NoCard> {
+) -> Result<SdCard<H>, IdentifyError> {
     let mut controller = Controller::start(host, identify::IDENTIFY_HZ)?;
     let identity = identify::identify(&mut controller)?;
     let dma = match window.filter(|_| controller.has_dma()) {
         Some(window) => {
-            let own = Memory::new(pages()).place().map_err(|_| NoCard::Memory)?;
+            let own = Memory::new(pages())
+                .allocate()
+                .map_err(|_| IdentifyError::Memory)?;
             Dma::new(own, window)
         }
         None => None,
@@ -109,7 +111,7 @@ pub fn open<H: Host>(
         requests: Requests::new(),
         step: Step::Idle,
         look_at: u64::MAX,
-        trouble: None,
+        last_error: None,
         troubles: 0,
         gone: false,
     };
@@ -129,24 +131,24 @@ impl<H: Host> SdCard<H> {
     }
 
     /// When to look for completions even if no interrupt comes, microseconds of the host's time; `u64::MAX` for never.
-    pub fn look_at(&self) -> u64 {
+    pub fn poll_deadline(&self) -> u64 {
         self.look_at
     }
 
     /// What went wrong since this was asked last, if anything did.
-    pub fn trouble(&mut self) -> Option<Trouble> {
-        self.trouble.take()
+    pub fn take_error(&mut self) -> Option<SdError> {
+        self.last_error.take()
     }
 
     /// How many sectors `data` has.
-    fn measure(data: &[Segment]) -> Result<u64, NotTaken> {
+    fn measure(data: &[Segment]) -> Result<u64, SubmitError> {
         if data.is_empty() || data.len() > MOST_SEGMENTS || data.iter().any(|it| it.bytes == 0) {
-            return Err(NotTaken::Shape);
+            return Err(SubmitError::Shape);
         }
         let bytes: u64 = data.iter().map(|it| u64::from(it.bytes)).sum();
         match bytes % SECTOR_BYTES {
             0 => Ok(bytes / SECTOR_BYTES),
-            _ => Err(NotTaken::Shape),
+            _ => Err(SubmitError::Shape),
         }
     }
 }
@@ -174,25 +176,25 @@ impl<H: Host> Disk for SdCard<H> {
         operation: Operation,
         first: Sector,
         data: &[Segment],
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), SubmitError> {
         let sectors = Self::measure(data)?;
         let end = first.0.checked_add(sectors);
         if end.is_none_or(|end| end > self.identity.sectors.0) {
-            return Err(NotTaken::Beyond);
+            return Err(SubmitError::Beyond);
         }
         if operation == Operation::Write && self.identity.read_only {
-            return Err(NotTaken::ReadOnly);
+            return Err(SubmitError::ReadOnly);
         }
         if self.gone {
-            return Err(NotTaken::Broken(Fault::Gone));
+            return Err(SubmitError::Broken(Fault::Gone));
         }
         self.requests
             .push_back(tag, operation, (first.0, sectors), data)
     }
 
-    fn flush(&mut self, _: Tag) -> Result<Flush, NotTaken> {
+    fn flush(&mut self, _: Tag) -> Result<Flush, SubmitError> {
         match self.gone {
-            true => Err(NotTaken::Broken(Fault::Gone)),
+            true => Err(SubmitError::Broken(Fault::Gone)),
             false => Ok(Flush::Needless),
         }
     }
@@ -212,7 +214,7 @@ impl<H: Host> Disk for SdCard<H> {
             return Err(Fault::Gone);
         }
         for count in 0..budget {
-            match self.go_on()? {
+            match self.run_steps()? {
                 Some((tag, outcome)) => done(tag, outcome),
                 None => return Ok(count),
             }

@@ -3,7 +3,7 @@
 mod cards;
 mod model;
 
-use super::data::{BUFFER_SECTORS, MOST_SECTORS, pieces};
+use super::data::{BUFFER_SECTORS, MOST_SECTORS, segments};
 use super::registers::EVENTS;
 use super::*;
 use cards::{Card, Fate, USUAL};
@@ -12,7 +12,7 @@ use std::vec::Vec;
 
 type Driver = SdCard<&'static Model>;
 
-fn open(model: &'static Model) -> Result<Driver, NoCard> {
+fn open(model: &'static Model) -> Result<Driver, IdentifyError> {
     super::open(model, Some(model.window()), || model.pages(PAGES))
 }
 
@@ -23,7 +23,7 @@ fn usual(dma: bool) -> (&'static Model, Driver) {
     (model, card)
 }
 
-fn refused(card: Option<Card>) -> NoCard {
+fn refused(card: Option<Card>) -> IdentifyError {
     open(Model::new(card, true)).map(|_| ()).unwrap_err()
 }
 
@@ -79,7 +79,7 @@ fn run(
             return Ok(outcome);
         }
         if !model.line() {
-            let wait = card.look_at().checked_sub(model.now());
+            let wait = card.poll_deadline().checked_sub(model.now());
             let wait = wait.filter(|&it| it < 10_000_000);
             model.pass(wait.expect("nobody would look again"));
         }
@@ -114,27 +114,27 @@ fn cards_tell_what_they_are() {
 
 #[test]
 fn others_are_refused_with_the_reason() {
-    assert_eq!(refused(None), NoCard::Absent);
+    assert_eq!(refused(None), IdentifyError::Absent);
     assert_eq!(
         refused(Some(Card {
             in_blocks: false,
             ..USUAL
         })),
-        NoCard::Small
+        IdentifyError::Small
     );
     assert_eq!(
         refused(Some(Card {
             structure: 2,
             ..USUAL
         })),
-        NoCard::Unknown
+        IdentifyError::Unknown
     );
     assert_eq!(
         refused(Some(Card {
             lazy: u32::MAX,
             ..USUAL
         })),
-        NoCard::NotReady
+        IdentifyError::NotReady
     );
     let model = Model::new(Some(USUAL), true);
     model.capabilities(0);
@@ -182,7 +182,7 @@ fn what_is_written_is_read() {
             );
             assert!(look(data) == written, "request {n}, DMA {dma}");
         }
-        assert_eq!(card.trouble(), None);
+        assert_eq!(card.take_error(), None);
     }
 }
 
@@ -211,17 +211,17 @@ fn a_command_that_fails_is_tried_again_and_told() {
         let written = fill(&data, 7);
         assert_eq!(run(&mut card, Operation::Write, 64, &data), Ok(Ok(())));
         assert_eq!(model.sector(79), written[15 * 512..]);
-        let told = card.trouble().expect("it is told").to_string();
+        let told = card.take_error().expect("it is told").to_string();
         assert_eq!(
             told,
             "writing sector 64 failed (a wrong checksum), tried again; 1 so far"
         );
-        assert_eq!((card.trouble(), model.hz()), (None, 50_000_000));
+        assert_eq!((card.take_error(), model.hz()), (None, 50_000_000));
         // The card's own complaint counts, too; then the request is given up, and the next one is not.
         model.fates(&[wrong, Fate::Complains(1 << 21), wrong]);
         let lost = run(&mut card, Operation::Read, 64, &data);
         assert_eq!(lost, Ok(Err(Failure::Medium)));
-        assert!(card.trouble().is_some_and(|it| it.lost && it.count == 4));
+        assert!(card.take_error().is_some_and(|it| it.lost && it.count == 4));
         assert_eq!(model.hz(), 25_000_000);
         assert_eq!(run(&mut card, Operation::Read, 64, &data), Ok(Ok(())));
         assert!(look(&data) == written);
@@ -238,8 +238,8 @@ fn a_card_that_is_taken_out_is_not_used_any_more() {
     assert!(!model.line());
     // SAFETY: nothing is done with the data.
     let refused = unsafe { card.submit(Tag(0), Operation::Read, Sector(0), &data) };
-    assert_eq!(refused, Err(NotTaken::Broken(Fault::Gone)));
-    assert_eq!(card.flush(Tag(0)), Err(NotTaken::Broken(Fault::Gone)));
+    assert_eq!(refused, Err(SubmitError::Broken(Fault::Gone)));
+    assert_eq!(card.flush(Tag(0)), Err(SubmitError::Broken(Fault::Gone)));
     assert_eq!(card.listen(), Err(Fault::Gone));
 }
 
@@ -277,7 +277,10 @@ fn a_write_counts_only_if_no_answer_reports_an_error() {
             model.fates(&[fate]);
             assert_eq!(run(&mut card, Operation::Write, 64, &data), Ok(Ok(())));
             assert_eq!(model.sector(64), written[..512], "{fate:?}");
-            assert!(card.trouble().is_some_and(|it| !it.lost && it.count == 4));
+            assert!(
+                card.take_error()
+                    .is_some_and(|it| !it.lost && it.count == 4)
+            );
         }
     }
 }
@@ -308,7 +311,7 @@ fn a_lone_write_without_an_interrupt_is_retried_when_the_driver_asks_for_a_look(
     unsafe { card.submit(Tag(1), Operation::Write, Sector(0), &data) }.unwrap();
     card.kick();
     assert!(!model.line());
-    model.pass(card.look_at() - model.now());
+    model.pass(card.poll_deadline() - model.now());
     assert!(model.now() < 10_000_000);
     assert_eq!(card.completions(SLOTS, |_, _| ()), Ok(0));
     // From here on interrupts lead the way again.
@@ -318,7 +321,7 @@ fn a_lone_write_without_an_interrupt_is_retried_when_the_driver_asks_for_a_look(
         Ok(1)
     );
     assert_eq!(model.sector(0), written[..512]);
-    let told = card.trouble().expect("it is reported").to_string();
+    let told = card.take_error().expect("it is reported").to_string();
     assert!(told.contains("(no data in time), tried again"), "{told}");
 }
 
@@ -329,8 +332,8 @@ fn a_controller_that_says_nothing_is_reset() {
         let data = [segment(model.page(70), 4096)];
         model.fates(&[Fate::Silent]);
         assert_eq!(run(&mut card, Operation::Read, 0, &data), Ok(Ok(())));
-        assert!(card.trouble().is_some());
-        assert_eq!(card.look_at(), u64::MAX);
+        assert!(card.take_error().is_some());
+        assert_eq!(card.poll_deadline(), u64::MAX);
     }
 }
 
@@ -340,7 +343,7 @@ fn a_transfer_that_is_done_late_is_done() {
     let data = [segment(model.page(70), 4096)];
     model.fates(&[Fate::Late]);
     assert_eq!(run(&mut card, Operation::Write, 0, &data), Ok(Ok(())));
-    assert_eq!(card.trouble(), None);
+    assert_eq!(card.take_error(), None);
 }
 
 #[test]
@@ -352,16 +355,16 @@ fn a_card_may_complain_of_its_own_end() {
     assert_eq!(run(&mut card, Operation::Read, last, &data), Ok(Ok(())));
     model.fates(&[Fate::Complains(1 << 31)]);
     assert_eq!(run(&mut card, Operation::Write, last, &data), Ok(Ok(())));
-    assert_eq!(card.trouble(), None);
+    assert_eq!(card.take_error(), None);
     // SAFETY: it is not taken.
     let beyond = unsafe { card.submit(Tag(0), Operation::Read, Sector(last + 1), &data) };
-    assert_eq!(beyond, Err(NotTaken::Beyond));
+    assert_eq!(beyond, Err(SubmitError::Beyond));
 }
 
 #[test]
 fn pieces_are_parts_of_segments() {
     let data = [segment(100, 10), segment(200, 20), segment(300, 5)];
-    let parts = |skip, bytes| pieces(&data, skip, bytes).collect::<Vec<_>>();
+    let parts = |skip, bytes| segments(&data, skip, bytes).collect::<Vec<_>>();
     assert_eq!(parts(0, 35), data);
     assert_eq!(parts(5, 10), [segment(105, 5), segment(200, 5)]);
     assert_eq!(parts(30, 5), [segment(300, 5)]);
