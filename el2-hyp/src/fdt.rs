@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 
 use vm_fdt::{FdtWriter, FdtWriterResult as Written};
 
-use crate::image::{DEVICE_TREE_BYTES, Place};
+use crate::image::{DEVICE_TREE_BYTES, Region};
 use crate::machine::{
     self, CLOCK_BASE, CLOCK_BYTES, GENERATION_BASE, GENERATION_BYTES, GENERATION_SPI, GICC_BASE,
     GICC_BYTES, GICD_BASE, GICD_BYTES, GICR_BASE, GICR_BYTES, MAX_VCPUS, PANIC_BASE, PANIC_BYTES,
@@ -76,7 +76,7 @@ pub struct Description<'a> {
     /// What the kernel is told.
     pub command_line: &'a str,
     /// Where the initrd is.
-    pub initrd: Option<Place>,
+    pub initrd: Option<Region>,
     /// The occupied virtio slots, each below [`VIRTIO_SLOTS`].
     pub virtio: &'a [u8],
     /// Properties of the timer that name faults of the board's counter.

@@ -77,7 +77,7 @@ pub trait Host {
     /// Seconds since 1970 (UTC), modulo 2^32: as well as the board knows.
     fn time_of_day(&self) -> u32;
     /// The loaded vCPU of a guest met a fault in the guest's RAM: its stage 2 and its log of written pages see to it.
-    fn memory_fault(&self, guest: usize, fault: Fault) -> dirty::Found;
+    fn memory_fault(&self, guest: usize, fault: Fault) -> dirty::FaultOutcome;
     /// A guest's console.
     fn console(&self, guest: usize) -> Self::Console<'_>;
     /// The Ethernet that a guest's card is a port of.

@@ -267,14 +267,14 @@ pub struct Kernel {
 
 /// A part's place in the guest's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Region {
     /// Bytes from the start of the guest's memory.
     pub offset: u64,
     /// Bytes.
     pub size: u64,
 }
 
-impl Place {
+impl Region {
     /// The first offset behind it.
     pub const fn end(&self) -> u64 {
         self.offset + self.size // Cannot wrap: a layout lies within memory.
@@ -285,13 +285,13 @@ impl Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// The kernel's file; it is entered at its first byte.
-    pub kernel: Place,
+    pub kernel: Region,
     /// The kernel with the uninitialised data that it needs behind it, which must read as zero or not be read.
-    pub kernel_extent: Place,
+    pub kernel_extent: Region,
     /// The initrd.
-    pub initrd: Option<Place>,
+    pub initrd: Option<Region>,
     /// Room for the device tree, whose address goes to x0.
-    pub device_tree: Place,
+    pub device_tree: Region,
 }
 
 impl Kernel {
@@ -387,11 +387,11 @@ impl Kernel {
         };
         let (initrd, device_tree) = above?;
         Ok(Layout {
-            kernel: Place {
+            kernel: Region {
                 offset: self.offset,
                 size: self.file,
             },
-            kernel_extent: Place {
+            kernel_extent: Region {
                 offset: self.offset,
                 size: self.extent,
             },
@@ -406,13 +406,13 @@ fn lay_above(
     start: u64,
     memory: u64,
     initrd: Option<u64>,
-) -> Result<(Option<Place>, Place), ImageError> {
+) -> Result<(Option<Region>, Region), ImageError> {
     let offset = aligned(Part::Initrd, start, INITRD_ALIGN, memory)?;
     let end = within(Part::Initrd, offset, initrd.unwrap_or(0), memory)?;
-    let place = initrd.map(|size| Place { offset, size });
+    let place = initrd.map(|size| Region { offset, size });
     let offset = aligned(Part::DeviceTree, end, DEVICE_TREE_ALIGN, memory)?;
     within(Part::DeviceTree, offset, DEVICE_TREE_BYTES, memory)?;
-    let device_tree = Place {
+    let device_tree = Region {
         offset,
         size: DEVICE_TREE_BYTES,
     };

@@ -3,7 +3,7 @@
 use core::sync::atomic::{AtomicU64, Ordering};
 
 /// Says that it lasts now; the counter never gets that far.
-const LASTS: u64 = 1 << 63;
+const RUNNING: u64 = 1 << 63;
 
 /// Counts ticks. One core at a time begins and ends it.
 ///
@@ -27,9 +27,9 @@ impl Meter {
     #[inline]
     pub fn begin(&self, now: u64) {
         let total = self.0.load(Ordering::Relaxed);
-        debug_assert!(total & LASTS == 0, "it ends before it begins again");
+        debug_assert!(total & RUNNING == 0, "it ends before it begins again");
         self.0
-            .store(now.wrapping_sub(total) | LASTS, Ordering::Relaxed);
+            .store(now.wrapping_sub(total) | RUNNING, Ordering::Relaxed);
     }
 
     /// It ends.
@@ -37,16 +37,16 @@ impl Meter {
     pub fn end(&self, now: u64) {
         let since = self.0.load(Ordering::Relaxed);
         self.0
-            .store(now.wrapping_sub(since) & !LASTS, Ordering::Relaxed);
+            .store(now.wrapping_sub(since) & !RUNNING, Ordering::Relaxed);
     }
 
     /// For how many ticks it has lasted by `now`.
     pub fn total(&self, now: u64) -> u64 {
         let word = self.0.load(Ordering::Relaxed);
-        match word & LASTS {
+        match word & RUNNING {
             0 => word,
             // Another core's counter may be read a moment earlier than this one began.
-            _ => now.saturating_sub(word & !LASTS),
+            _ => now.saturating_sub(word & !RUNNING),
         }
     }
 }

@@ -8,7 +8,7 @@ mod record;
 mod tests;
 
 use crate::addr::Ipa;
-use crate::errata::spectre::Standings;
+use crate::errata::spectre::Mitigations;
 use crate::machine::Version;
 
 /// vCPUs in a guest, at most.
@@ -126,7 +126,7 @@ pub enum Outcome {
 pub struct Power {
     vcpus: heapless::Vec<VcpuPower, MAX_VCPUS>,
     machine: Version,
-    spectre: Standings,
+    spectre: Mitigations,
 }
 
 impl Power {
@@ -134,7 +134,7 @@ impl Power {
     ///
     /// # Panics
     /// If `count` is zero or more than [`MAX_VCPUS`].
-    pub fn new(count: usize, entry: Entry, machine: Version, spectre: Standings) -> Self {
+    pub fn new(count: usize, entry: Entry, machine: Version, spectre: Mitigations) -> Self {
         let mut vcpus = heapless::Vec::new();
         vcpus
             .resize(count, VcpuPower::Off)
@@ -151,7 +151,7 @@ impl Power {
     pub fn from_states(
         states: impl IntoIterator<Item = VcpuPower>,
         machine: Version,
-        spectre: Standings,
+        spectre: Mitigations,
     ) -> Self {
         Self {
             vcpus: states.into_iter().take(MAX_VCPUS).collect(),

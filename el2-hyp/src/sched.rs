@@ -23,7 +23,7 @@ mod tests;
 
 use core::ops::Range;
 
-use contention::Stay;
+use contention::Residency;
 pub use contention::{FIRST_LOOK_MICROSECONDS, GRACE_MICROSECONDS};
 pub use kicks::Kicks;
 use set::Set;
@@ -75,14 +75,14 @@ struct Entity {
     served: u64,
     weight: Weight,
     /// What is left over of the division by the weight.
-    rest: u16,
+    remainder: u16,
     last_core: CoreId,
     /// Not to have a core, whatever its state.
     held: bool,
     /// Its guest has used its budget: it is not to have a core either.
-    out: bool,
+    throttled: bool,
     /// Ticks on a core, and ticks that it waited for one.
-    had: u64,
+    run_time: u64,
     waited: u64,
     /// Since when it waits, if it does.
     waits_since: u64,
@@ -93,11 +93,11 @@ impl Entity {
         state: State::Off,
         served: 0,
         weight: Weight::DEFAULT,
-        rest: 0,
+        remainder: 0,
         last_core: CoreId(0),
         held: false,
-        out: false,
-        had: 0,
+        throttled: false,
+        run_time: 0,
         waited: 0,
         waits_since: 0,
     };
@@ -109,7 +109,7 @@ impl Entity {
 
     /// Whether it is to have no core, whatever its state.
     fn is_barred(&self) -> bool {
-        self.held || self.out
+        self.held || self.throttled
     }
 
     /// It waits no more: it has a core, or is not to have one.
@@ -135,7 +135,7 @@ pub struct Scheduler<const CORES: usize, const ENTITIES: usize, const GUESTS: us
     cores: usize,
     running: [Option<EntityId>; CORES],
     /// How what runs on each core has stayed there.
-    stays: [Stay; CORES],
+    residencies: [Residency; CORES],
     lead: u64,
     period: u64,
     /// How many guests have a cap.
@@ -171,7 +171,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
             budgets: [Budget::NONE; GUESTS],
             cores: 0,
             running: [None; CORES],
-            stays: [Stay::begun(0); CORES],
+            residencies: [Residency::begun(0); CORES],
             lead: 0,
             period: 0,
             capped: 0,
@@ -324,7 +324,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
             State::Running { since, .. } => {
                 let (more, _) = entity
                     .weight
-                    .service(now.saturating_sub(since), entity.rest);
+                    .service(now.saturating_sub(since), entity.remainder);
                 entity.served.saturating_add(more)
             }
             _ => entity.served,
@@ -354,7 +354,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         self.floor = self.floor.max(entity.served);
         self.waiting.remove(best);
         self.running[usize::from(core.0)] = Some(best);
-        self.stays[usize::from(core.0)] = Stay::begun(now);
+        self.residencies[usize::from(core.0)] = Residency::begun(now);
         Some(best)
     }
 
@@ -395,7 +395,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
     fn leave(&mut self, id: EntityId, now: u64, next: State) {
         self.charge(id, now);
         let core = self.entities[usize::from(id.0)].last_core;
-        self.put_out_if_used(Self::guest_of(id), core, now);
+        self.throttle_if_exhausted(Self::guest_of(id), core, now);
         let most = self.floor.saturating_add(MOST_OWED * self.lead);
         let entity = &mut self.entities[usize::from(id.0)];
         entity.state = next;
@@ -416,7 +416,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
             let timer = self.wake_expired(core, now, &mut kicks);
             self.earliest[usize::from(core.0)] = refill.min(timer);
         }
-        self.keep_caps(core, now, &mut kicks);
+        self.enforce_caps(core, now, &mut kicks);
         kicks.without(core)
     }
 
@@ -483,14 +483,14 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         let tick = (running && self.is_crowded()).then_some(now + self.lead);
         // One whose turn is over may stay for a moment.
         let turn = self.turn_ends(core);
-        let turn = turn.map(|end| end.max(self.stays[usize::from(core.0)].again));
+        let turn = turn.map(|end| end.max(self.residencies[usize::from(core.0)].recheck_at));
         let parked = self.earliest[usize::from(core.0)];
         let parked = (parked != NEVER).then_some(parked);
         parked
             .into_iter()
             .chain(turn.or(tick))
             .chain(self.budget_ends(core, now))
-            .chain(self.next_look(core, now))
+            .chain(self.next_spin_check(core, now))
             .min()
     }
 }

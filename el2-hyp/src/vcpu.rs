@@ -164,7 +164,7 @@ pub struct Vcpu {
     /// Somebody has changed something that this vCPU must look at before it goes on.
     attention: AtomicBool,
     /// The core on which it is loaded, plus one; zero while it is not.
-    place: AtomicU8,
+    loaded_on: AtomicU8,
     /// How long it has waited for interrupts on cores that it did not give away.
     pub rested: Meter,
 }
@@ -178,7 +178,7 @@ impl Vcpu {
         Self {
             context: Mutex::new(Context::reset(nowhere)),
             attention: AtomicBool::new(false),
-            place: AtomicU8::new(0),
+            loaded_on: AtomicU8::new(0),
             rested: Meter::new(),
         }
     }
@@ -188,9 +188,9 @@ impl Vcpu {
     /// The order matters, here and in [`take_attention`](Self::take_attention)'s callers: who asks first sets the flag and then looks for
     /// the place, who loads or parks first sets the place and then looks for the flag. So one of them sees the other.
     #[inline]
-    pub fn ask(&self) -> Option<u8> {
+    pub fn request_attention(&self) -> Option<u8> {
         self.attention.store(true, Ordering::SeqCst);
-        self.place.load(Ordering::SeqCst).checked_sub(1)
+        self.loaded_on.load(Ordering::SeqCst).checked_sub(1)
     }
 
     /// Whether somebody has asked since this was last called.
@@ -205,8 +205,8 @@ impl Vcpu {
         self.attention.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn set_place(&self, core: Option<u8>) {
-        self.place
+    pub(crate) fn set_loaded_on(&self, core: Option<u8>) {
+        self.loaded_on
             .store(core.map_or(0, |core| core + 1), Ordering::SeqCst);
     }
 }

@@ -19,12 +19,12 @@ use el2_hyp::volume::overlay::{BLOCK_BYTES, Overlay, OverlayError, OverlayMemory
 use el2_hyp::volume::pieces::ImageBytes;
 
 use crate::disk::{self, Holder, VolumeError};
-use crate::guests::places::Holdings;
-use crate::images::{Held, Source};
+use crate::guests::slots::Resources;
+use crate::images::{GuestSource, StoredImage};
 use crate::{memory, net, random, replication};
 
 /// Why a guest cannot have its devices.
-pub enum Unmade {
+pub enum DeviceError {
     /// No memory for what it writes to a disk, MiB.
     Memory(u64),
     /// A disk that makes no sense.
@@ -32,12 +32,12 @@ pub enum Unmade {
     /// A volume.
     Volume(Name, VolumeError),
     /// A network card.
-    Card(AttachError),
+    Nic(AttachError),
     /// There is no network.
     NoNetwork,
 }
 
-impl fmt::Display for Unmade {
+impl fmt::Display for DeviceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Memory(mib) => {
@@ -50,8 +50,8 @@ impl fmt::Display for Unmade {
             }
             Self::Overlay(error) => write!(f, "its disk: {error:?}"),
             Self::Volume(name, why) => write!(f, "its volume {name}: {why}"),
-            Self::Card(AttachError::Full) => write!(f, "the board's switch has no port left"),
-            Self::Card(AttachError::Address) => write!(f, "its network card's address is taken"),
+            Self::Nic(AttachError::Full) => write!(f, "the board's switch has no port left"),
+            Self::Nic(AttachError::Address) => write!(f, "its network card's address is taken"),
             Self::NoNetwork => write!(f, "the board has no network"),
         }
     }
@@ -69,12 +69,12 @@ pub enum Ports {
     Reserved,
 }
 
-impl Holdings {
+impl Resources {
     /// Puts a guest's cards on the network that were kept from it. `source` is what the guest was made from.
     ///
     /// # Errors
     /// If somebody on this board has one of their addresses.
-    pub fn join(&self, source: &Source) -> Result<(), AttachError> {
+    pub fn join(&self, source: &GuestSource) -> Result<(), AttachError> {
         let network = net::network();
         for (nic, &port) in source.guest.nics.iter().zip(&self.ports) {
             network.map_or(Ok(()), |network| network.join(port, Mac(nic.mac.octets())))?;
@@ -128,28 +128,33 @@ impl Holdings {
     }
 }
 
-/// The devices of guest number `id`. What they take of the board is added to `holdings`, also if that fails.
+/// The devices of guest number `id`. What they take of the board is added to `resources`, also if that fails.
 pub fn devices(
     id: usize,
-    source: &Source,
+    source: &GuestSource,
     ports: Ports,
-    holdings: &mut Holdings,
-) -> Result<Box<[Device]>, Unmade> {
+    resources: &mut Resources,
+) -> Result<Box<[Device]>, DeviceError> {
     let mut devices = Vec::new();
     for (disk, image) in source.guest.disks.iter().zip(&source.disks) {
         let place = (id, devices.len());
-        devices.push(Device::block(block(place, disk, image.as_ref(), holdings)?));
+        devices.push(Device::block(block(
+            place,
+            disk,
+            image.as_ref(),
+            resources,
+        )?));
     }
     for nic in &source.guest.nics {
         let mac = Mac(nic.mac.octets());
-        let network = net::network().ok_or(Unmade::NoNetwork)?;
+        let network = net::network().ok_or(DeviceError::NoNetwork)?;
         let rules = net::addresses::nic_rules(&nic.rules);
         let port = match ports {
             Ports::Attached => network.attach((id, devices.len()), mac, &rules),
             Ports::Reserved => network.reserve((id, devices.len()), &rules),
         };
-        let port = port.map_err(Unmade::Card)?;
-        holdings.ports.push(port);
+        let port = port.map_err(DeviceError::Nic)?;
+        resources.ports.push(port);
         if let Some(address) = &nic.address {
             network.set_lease(
                 port,
@@ -171,14 +176,14 @@ pub fn devices(
 fn block(
     place: (usize, usize),
     disk: &Disk,
-    image: Option<&Held>,
-    holdings: &mut Holdings,
-) -> Result<Block<'static>, Unmade> {
+    image: Option<&StoredImage>,
+    resources: &mut Resources,
+) -> Result<Block<'static>, DeviceError> {
     let serial = Serial::new(disk.serial.as_str());
     match &disk.backing {
         Backing::Local { volume } | Backing::Replicated { volume, .. } => {
-            holdings.volumes = Some(place.0);
-            let unmade = |why| Unmade::Volume(volume.clone(), why);
+            resources.volumes = Some(place.0);
+            let unmade = |why| DeviceError::Volume(volume.clone(), why);
             let own = disk::disk().ok_or_else(|| unmade(VolumeError::NoTable))?;
             let found = match disk.backing {
                 Backing::Local { .. } => own.claim(volume.as_str(), place.0),
@@ -192,8 +197,8 @@ fn block(
             let image = image.map_or_else(|| ImageBytes::of(&[]), |image| image.bytes().clone());
             let sectors = u64::from(size.sectors());
             let room = overlay.as_ref().map_or(0, |mib| u64::from(mib.get()) << 20);
-            let memory = overlay_memory(sectors, room, holdings)?;
-            let overlay = Overlay::over(image, sectors, memory).map_err(Unmade::Overlay)?;
+            let memory = overlay_memory(sectors, room, resources)?;
+            let overlay = Overlay::over(image, sectors, memory).map_err(DeviceError::Overlay)?;
             Ok(Block::ephemeral(overlay, disk.read_only, serial))
         }
     }
@@ -203,13 +208,13 @@ fn block(
 fn overlay_memory(
     sectors: u64,
     room: u64,
-    holdings: &mut Holdings,
-) -> Result<OverlayMemory, Unmade> {
+    resources: &mut Resources,
+) -> Result<OverlayMemory, DeviceError> {
     let size = (sectors * SECTOR_BYTES).next_multiple_of(BLOCK_BYTES);
-    let all = Overlay::memory_for(sectors).ok_or(Unmade::Overlay(OverlayError::Size))?;
+    let all = Overlay::memory_for(sectors).ok_or(DeviceError::Overlay(OverlayError::Size))?;
     let bytes = (all - size + room.min(size)).next_multiple_of(BLOCK_2M);
-    let blocks = memory::allocate_blocks(bytes).ok_or(Unmade::Memory(bytes >> 20))?;
-    holdings.memory.extend(&blocks);
+    let blocks = memory::allocate_blocks(bytes).ok_or(DeviceError::Memory(bytes >> 20))?;
+    resources.memory.extend(&blocks);
     // SAFETY: the blocks were just taken for this disk, and are given back when it is gone; the identity map covers them.
     Ok(unsafe { OverlayMemory::new(blocks.into_boxed_slice()) })
 }

@@ -10,7 +10,7 @@ use el2_hyp::sched::EntityId;
 
 use crate::host::CoreHost;
 use crate::work::{self, Work};
-use crate::{guests, info, operator, queue};
+use crate::{guests, info, operator, run_queue};
 
 /// A core that has long work, and has a vCPU to run as well, does both in turns of this, in microseconds.
 const TURN_US: u64 = 250;
@@ -22,13 +22,13 @@ pub fn run(host: &CoreHost) -> ! {
     let mut begun: Option<Work> = None;
     loop {
         // SAFETY: the core is here with nothing in hand but what it puts into memory.
-        unsafe { host.pass() };
+        unsafe { host.report_quiescent() };
         if host.takes_console() {
             operator::serve(host);
         }
         own.reschedule.store(false, Ordering::SeqCst);
-        host.do_duties();
-        if begun.is_none() && !host.is_resting() {
+        host.do_housekeeping();
+        if begun.is_none() && !host.is_vcpu_turn() {
             own.work_at.store(u64::MAX, Ordering::Relaxed);
             // Seldom is there any, and what may be some is long to move.
             if work::is_waiting() {
@@ -45,13 +45,13 @@ pub fn run(host: &CoreHost) -> ! {
             own.work_at
                 .store(now + turn.max(now - since), Ordering::Relaxed);
         }
-        match queue::pick(host.core()) {
+        match run_queue::pick(host.core()) {
             Some(entity) => run_entity(host, entity),
             // Nobody else wants the core.
             None if begun.is_some() || work::is_waiting() => {
                 own.work_at.store(u64::MAX, Ordering::Relaxed);
                 // What waits may be put off each time, and would have the core deaf until it is not.
-                host.look_up();
+                host.poll_interrupts();
             }
             None => idle(host),
         }
@@ -62,7 +62,7 @@ pub fn run(host: &CoreHost) -> ! {
 fn poll(host: &CoreHost, mut work: Work, end: u64) -> Option<Work> {
     loop {
         work = work.poll(host)?;
-        host.look_up();
+        host.poll_interrupts();
         if host.is_asked() || timer::now() >= end {
             return Some(work);
         }
@@ -80,33 +80,33 @@ fn note_first_entry() {
 }
 
 fn run_entity(host: &CoreHost, entity: EntityId) {
-    let (guest, vcpu) = queue::guest_and_vcpu(entity);
+    let (guest, vcpu) = run_queue::guest_and_vcpu(entity);
     let slot = guests::find(guest).expect("only vCPUs of guests are in the queue");
     let own = host.per_core();
     own.set_current(Some(entity));
-    host.mind_timer_of(Some(&slot.guest));
+    host.track_timer_of(Some(&slot.guest));
     own.shared.store(host.wants_sharing(), Ordering::Relaxed);
     host.rearm();
     note_first_entry();
     let leave = slot.guest.run(host, vcpu);
-    host.mind_timer_of(None);
+    host.track_timer_of(None);
     own.set_current(None);
     match leave {
-        Leave::Preempted => queue::preempt(entity),
-        Leave::GivesWay => queue::give_way(entity),
+        Leave::Preempted => run_queue::preempt(entity),
+        Leave::GivesWay => run_queue::give_way(entity),
         Leave::Parked(until) => {
-            queue::park(entity, until, || slot.guest.vcpus()[vcpu].has_attention());
+            run_queue::park(entity, until, || slot.guest.vcpus()[vcpu].has_attention());
         }
         Leave::Off => {
-            queue::turn_off(entity, || slot.guest.is_on_pending(vcpu));
+            run_queue::turn_off(entity, || slot.guest.is_on_pending(vcpu));
             // Its guest may have been ended meanwhile, and this have been the last to leave.
             if slot.guest.is_stopping() {
-                guests::finish(slot);
+                guests::vcpu_left(slot);
             }
         }
         Leave::Stopped => {
-            queue::turn_off_for_good(entity);
-            guests::finish(slot);
+            run_queue::turn_off_for_good(entity);
+            guests::vcpu_left(slot);
         }
     }
 }
@@ -114,6 +114,6 @@ fn run_entity(host: &CoreHost, entity: EntityId) {
 /// Waits for an interrupt and takes what has come.
 fn idle(host: &CoreHost) {
     host.rearm();
-    host.per_core().rest(&Meter::new());
+    host.per_core().wait_for_interrupt(&Meter::new());
     host.take_interrupt();
 }

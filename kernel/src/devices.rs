@@ -26,26 +26,26 @@ pub struct Opened<D, I = Interrupt> {
 }
 
 /// The network card, which may have two interrupts.
-pub type OpenedCard = Opened<AnyNic, [Option<Interrupt>; 2]>;
+pub type OpenedNic = Opened<AnyNic, [Option<Interrupt>; 2]>;
 
 /// What was found.
 #[derive(Default)]
-pub struct Found {
+pub struct Devices {
     /// The network card.
-    pub card: Option<OpenedCard>,
+    pub nic: Option<OpenedNic>,
     /// The one on the cluster's own link.
-    pub second: Option<OpenedCard>,
+    pub link_nic: Option<OpenedNic>,
     /// Network cards that were seen, also those that could not be opened.
-    cards: usize,
+    nic_count: usize,
     /// The disk.
     pub disk: Option<Opened<AnyDisk>>,
 }
 
 /// Opens the first card and the first disk; if the board `has_link`, the second card, too.
-pub fn open(tree: &Tree, has_link: bool) -> Found {
-    let mut found = Found::default();
+pub fn open(tree: &Tree, has_link: bool) -> Devices {
+    let mut found = Devices::default();
     for slot in &tree.virtio {
-        if let Err(error) = take(slot, has_link, &mut found) {
+        if let Err(error) = open_virtio(slot, has_link, &mut found) {
             alert!(
                 Hardware,
                 "the device at {:#x} is not used: {error}",
@@ -54,16 +54,16 @@ pub fn open(tree: &Tree, has_link: bool) -> Found {
         }
     }
     if let Some(genet) = &tree.genet
-        && found.card.is_none()
+        && found.nic.is_none()
     {
-        match take_genet(genet) {
-            Ok(card) => found.card = Some(card),
+        match open_genet(genet) {
+            Ok(card) => found.nic = Some(card),
             Err(error) => alert!(Nic, "the board's Ethernet is not used: {error}"),
         }
     }
     for host in &tree.card_hosts {
         if found.disk.is_none() {
-            found.disk = open_card(host);
+            found.disk = open_sd_card(host);
         }
     }
     found
@@ -71,16 +71,16 @@ pub fn open(tree: &Tree, has_link: bool) -> Found {
 
 // A driver is built on the stack, and moved several times. Inlined, all three kinds would take their share at once.
 #[inline(never)]
-fn take_genet(genet: &Genet) -> Result<OpenedCard, nic::genet::OpenError> {
+fn open_genet(genet: &Genet) -> Result<OpenedNic, nic::genet::OpenError> {
     let pages = pages(nic::genet::PAGES).ok_or(nic::genet::OpenError::Memory)?;
     Ok(Opened {
-        device: nic::genet::open(below(genet.region, false), genet, pages, wait)?.into(),
+        device: nic::genet::open(driver_host(genet.region, false), genet, pages, wait)?.into(),
         interrupt: [Some(genet.interrupt), genet.priority_interrupt],
     })
 }
 
 /// What a driver stands on whose device has these registers; there is one driver for each device of the tree.
-pub fn below(region: Region, coherent: bool) -> BoardHost {
+pub fn driver_host(region: Region, coherent: bool) -> BoardHost {
     // SAFETY: the final map holds the devices of the tree, each of which has one user. What they write to memory is for their drivers to say.
     let registers = unsafe { Mmio::new(region) };
     BoardHost::new(registers, coherent, || timer::microseconds(timer::now()))
@@ -88,10 +88,10 @@ pub fn below(region: Region, coherent: bool) -> BoardHost {
 
 /// The SD card behind a controller, if there is one that can be used.
 #[inline(never)]
-fn open_card(host: &SdHost) -> Option<Opened<AnyDisk>> {
+fn open_sd_card(host: &SdHost) -> Option<Opened<AnyDisk>> {
     let at = host.region.base();
     let interrupt = host.interrupt?;
-    let below = below(host.region, host.coherent);
+    let below = driver_host(host.region, host.coherent);
     // From the heap, which is part of the image: early Pi 4 have their controller reach the lowest GiB alone, where the loader puts it.
     let pages = || Vec::leak((0..sd::PAGES).map(|_| Page::ZERO).collect());
     match sd::open(below, host.window, pages) {
@@ -115,7 +115,7 @@ fn open_card(host: &SdHost) -> Option<Opened<AnyDisk>> {
 }
 
 #[inline(never)]
-fn take(slot: &VirtioSlot, has_link: bool, found: &mut Found) -> Result<(), OpenError> {
+fn open_virtio(slot: &VirtioSlot, has_link: bool, found: &mut Devices) -> Result<(), OpenError> {
     // SAFETY: the final map holds the slots of the tree, and this is their only user.
     let Some(device) = (unsafe { Device::probe(slot) })? else {
         return Ok(());
@@ -123,7 +123,7 @@ fn take(slot: &VirtioSlot, has_link: bool, found: &mut Found) -> Result<(), Open
     let at = slot.region.base();
     let kind = device.kind();
     // A card that fails, for whatever reason, must not have the other one take its place: guests would be on the cluster's link.
-    found.cards += usize::from(kind == Kind::Network);
+    found.nic_count += usize::from(kind == Kind::Network);
     let Some(interrupt) = slot.interrupt else {
         alert!(
             Hardware,
@@ -132,9 +132,9 @@ fn take(slot: &VirtioSlot, has_link: bool, found: &mut Found) -> Result<(), Open
         return Ok(());
     };
     let place = match has_link {
-        true if found.cards == 1 => &mut found.card,
-        true => &mut found.second,
-        false => &mut found.card,
+        true if found.nic_count == 1 => &mut found.nic,
+        true => &mut found.link_nic,
+        false => &mut found.nic,
     };
     match kind {
         Kind::Network if place.is_none() => {

@@ -30,7 +30,7 @@ use platform::disk::{Disk, Flush, Operation, Segment, SubmitError, Tag};
 use spin::Once;
 
 use crate::devices::Opened;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::volumes::snapshot;
 use crate::{alert, guests, info, smp, warn};
 use boot::{read_marks, read_now, read_sector, read_table, wait};

@@ -11,7 +11,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use crate::boot::image;
 use crate::console::emergency;
 use crate::smp::{halt, this_core};
-use crate::{interrupts, percore, power, queue};
+use crate::{interrupts, percore, power, run_queue};
 
 /// Frames of a backtrace, at most.
 const DEPTH: usize = 32;
@@ -106,7 +106,7 @@ fn begin() {
 fn backtrace(out: &mut impl Write, pc: u64, mut frame: u64) {
     match percore::of(this_core())
         .current()
-        .map(queue::guest_and_vcpu)
+        .map(run_queue::guest_and_vcpu)
     {
         Some((guest, vcpu)) => {
             let _ = writeln!(out, "hearth: guest {guest}, vCPU {vcpu} was loaded");

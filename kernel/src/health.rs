@@ -19,7 +19,7 @@ pub fn initialise(tree: &Tree) {
     let Some(mailbox) = &tree.mailbox else { return };
     // From the heap, which is part of the image: the firmware reaches the lowest GiB alone.
     let page = Vec::leak(alloc::vec![Page::ZERO]);
-    let below = devices::below(mailbox.region, mailbox.coherent);
+    let below = devices::driver_host(mailbox.region, mailbox.coherent);
     let firmware = mailbox.window.and_then(|it| Firmware::new(below, it, page));
     let Some(mut firmware) = firmware else { return };
     match firmware.speed_up() {

@@ -13,12 +13,12 @@ use platform::gic::{GicError, KICK};
 use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, PerCore};
 use crate::protection::traffic;
-use crate::{console, disk, duties, fault, guests, net, queue, smp, wall_clock, work};
+use crate::{console, disk, fault, guests, housekeeping, net, run_queue, smp, wall_clock, work};
 
 /// QEMU's GICv2 does not look at its lines when a guest ends a physical interrupt through a list register: a timer that is due again by then is told of only when something
 /// else happens at the controller, which on a board that waits may be never. So EL2's own timer comes after each interrupt of the virtual timer, in steps of this while that is
 /// active, microseconds.
-const TIMER_LOOK_US: u64 = 2_000;
+const TIMER_CHECK_US: u64 = 2_000;
 /// Where the virtual timer [misses its time](timer::VirtualTimer::misses_when_ahead), EL2's own comes at that time. A guest sets it without a trap, so it is looked at
 /// in steps of this while the vCPU runs, microseconds. One that waits leaves its core, and the queue keeps its time.
 const TIMER_PROD_US: u64 = 1_000;
@@ -51,11 +51,11 @@ impl CoreHost {
         let own = self.per_core;
         let work_at = own.work_at.load(Ordering::Relaxed);
         let mut first = own.guest_deadline.load(Ordering::Relaxed);
-        first = first.min(queue::next_event(self.core).unwrap_or(u64::MAX));
-        first = first.min(own.timer_look.load(Ordering::Relaxed));
+        first = first.min(run_queue::next_event(self.core).unwrap_or(u64::MAX));
+        first = first.min(own.timer_check_at.load(Ordering::Relaxed));
         first = first.min(work_at);
-        if self.core == duties::CORE {
-            first = first.min(duties::next_due());
+        if self.core == housekeeping::CORE {
+            first = first.min(housekeeping::next_due());
             // A core that has worked does not work again before a vCPU's turn is over, whatever is due.
             if work_at == u64::MAX {
                 first = first.min(work::next_due());
@@ -65,18 +65,18 @@ impl CoreHost {
     }
 
     /// Does what is due for the whole board, if this is the core that does it.
-    pub fn do_duties(&self) {
-        if self.core == duties::CORE {
-            duties::tend(self);
+    pub fn do_housekeeping(&self) {
+        if self.core == housekeeping::CORE {
+            housekeeping::poll(self);
         }
     }
 
     /// Between two steps of something long: takes the interrupts that wait, and does what is due for the board.
-    pub fn look_up(&self) {
+    pub fn poll_interrupts(&self) {
         while regs::interrupt_waits() {
             self.take_interrupt();
         }
-        self.do_duties();
+        self.do_housekeeping();
     }
 
     /// Whether the console line has something for this core, which sees to it now. Its interrupt stays active until then: the line stays
@@ -86,11 +86,11 @@ impl CoreHost {
         if waits && let Some(console) = self.interrupts.console {
             self.deactivate(console.id.get());
         }
-        waits || self.is_line_due()
+        waits || self.is_console_due()
     }
 
-    fn is_line_due(&self) -> bool {
-        self.core == duties::CORE && console::next_due() <= timer::now()
+    fn is_console_due(&self) -> bool {
+        self.core == housekeeping::CORE && console::next_due() <= timer::now()
     }
 
     /// Takes an interrupt while no vCPU is loaded.
@@ -103,13 +103,13 @@ impl CoreHost {
 
     /// Whether a vCPU that waits should leave this core: there are too many of them, the core has other work, or its timer would not wake it.
     pub fn wants_sharing(&self) -> bool {
-        queue::is_shared()
+        run_queue::is_shared()
             || self.per_core.work_at.load(Ordering::Relaxed) != u64::MAX
             || self.per_core.prods_timer.load(Ordering::Relaxed)
     }
 
     /// A vCPU of this guest is about to be loaded, or none is any more.
-    pub fn mind_timer_of(&self, guest: Option<&Guest>) {
+    pub fn track_timer_of(&self, guest: Option<&Guest>) {
         let prods = self.interrupts.misses_when_ahead && guest.is_some_and(Guest::is_ahead);
         self.per_core.prods_timer.store(prods, Ordering::Relaxed);
         if prods {
@@ -120,11 +120,13 @@ impl CoreHost {
     fn prod_timer_by(&self, due: Option<u64>) {
         let step = timer::now() + timer::ticks(TIMER_PROD_US);
         let look = due.map_or(step, |due| due.min(step));
-        self.per_core.timer_look.fetch_min(look, Ordering::Relaxed);
+        self.per_core
+            .timer_check_at
+            .fetch_min(look, Ordering::Relaxed);
     }
 
     /// Whether this core has just worked, and it is the turn of a vCPU.
-    pub fn is_resting(&self) -> bool {
+    pub fn is_vcpu_turn(&self) -> bool {
         let until = self.per_core.work_at.load(Ordering::Relaxed);
         until != u64::MAX && until > timer::now()
     }
@@ -133,24 +135,24 @@ impl CoreHost {
     ///
     /// # Safety
     /// That is so: the one that it keeps is a guest that it runs, or puts into memory.
-    pub unsafe fn pass(&self) {
+    pub unsafe fn report_quiescent(&self) {
         // SAFETY: this core calls. A guest is not withdrawn while a vCPU of it runs, or while a core puts it into memory.
         unsafe { percore::LAPS.pass(self.core.into()) };
     }
 
     /// Has this core look again whether the virtual timer's interrupt is active.
-    fn look_at_timer_soon(&self) {
-        let look = timer::now() + timer::ticks(TIMER_LOOK_US);
+    fn check_timer_soon(&self) {
+        let look = timer::now() + timer::ticks(TIMER_CHECK_US);
         match self.per_core.prods_timer.load(Ordering::Relaxed) {
             true => self.prod_timer_by(None),
-            false => self.per_core.timer_look.store(look, Ordering::Relaxed),
+            false => self.per_core.timer_check_at.store(look, Ordering::Relaxed),
         }
         self.rearm();
     }
 
     /// EL2's timer has come: as long as the virtual timer needs prods, or its interrupt is active, it comes again.
-    fn look_at_timer(&self) {
-        let due = &self.per_core.timer_look;
+    fn check_timer(&self) {
+        let due = &self.per_core.timer_check_at;
         if due.load(Ordering::Relaxed) <= timer::now() {
             due.store(u64::MAX, Ordering::Relaxed);
             let virtual_timer = self.interrupts.virtual_timer.get();
@@ -161,7 +163,7 @@ impl CoreHost {
             if self.interrupts.forgets_lines
                 && gic.is_active_private(self.core.into(), virtual_timer)
             {
-                self.look_at_timer_soon();
+                self.check_timer_soon();
             }
         }
     }
@@ -184,13 +186,13 @@ impl CoreHost {
             timer::arm_el2(None);
             // The hardware's count of instructions must not go round unseen.
             percore::publish_instructions();
-            self.look_at_timer();
+            self.check_timer();
             self.per_core.reschedule.store(true, Ordering::SeqCst);
         } else if Some(intid) == console {
             self.per_core.console.store(true, Ordering::SeqCst);
             self.per_core.reschedule.store(true, Ordering::SeqCst);
         } else if let Some(devices) = interrupts::devices() {
-            if devices.cards.as_flattened().contains(&Some(intid))
+            if devices.nics.as_flattened().contains(&Some(intid))
                 && let Some(network) = net::network()
             {
                 network.interrupt();
@@ -231,7 +233,7 @@ impl Host for CoreHost {
         }
         if interrupt.intid() == self.interrupts.virtual_timer.get() {
             if self.interrupts.forgets_lines {
-                self.look_at_timer_soon();
+                self.check_timer_soon();
             }
             return HostInterrupt::VirtualTimer;
         }
@@ -256,13 +258,13 @@ impl Host for CoreHost {
 
     fn should_leave(&self, may_hold_lock: bool) -> bool {
         self.per_core.reschedule.store(false, Ordering::SeqCst);
-        self.do_duties();
+        self.do_housekeeping();
         // SAFETY: a vCPU on its core asks, with nothing in hand but its guest.
-        unsafe { self.pass() };
+        unsafe { self.report_quiescent() };
         let leave = self.per_core.console.load(Ordering::SeqCst)
-            || self.is_line_due()
-            || queue::should_leave(self.core, may_hold_lock)
-            || work::is_waiting() && !self.is_resting()
+            || self.is_console_due()
+            || run_queue::should_leave(self.core, may_hold_lock)
+            || work::is_waiting() && !self.is_vcpu_turn()
             || self.per_core.work_at.load(Ordering::Relaxed) <= timer::now()
             || self.is_shared() != self.wants_sharing();
         if !leave {
@@ -291,15 +293,15 @@ impl Host for CoreHost {
     }
 
     fn rest(&self, meter: &Meter) {
-        self.per_core.rest(meter);
+        self.per_core.wait_for_interrupt(meter);
     }
 
     fn wake(&self, guest: usize, vcpu: usize) {
-        queue::wake(queue::entity(guest, vcpu));
+        run_queue::wake(run_queue::entity(guest, vcpu));
     }
 
     fn turn_on(&self, guest: usize, vcpu: usize) {
-        queue::turn_on(queue::entity(guest, vcpu));
+        run_queue::turn_on(run_queue::entity(guest, vcpu));
     }
 
     fn set_deadline(&self, deadline: Option<u64>) {
@@ -320,8 +322,8 @@ impl Host for CoreHost {
         wall_clock::seconds()
     }
 
-    fn memory_fault(&self, guest: usize, fault: Fault) -> dirty::Found {
-        guests::places::memory_fault(guest, fault)
+    fn memory_fault(&self, guest: usize, fault: Fault) -> dirty::FaultOutcome {
+        guests::slots::memory_fault(guest, fault)
     }
 
     #[inline]

@@ -1,6 +1,6 @@
 //! The images that this board has: those of its boot package, and those that were fetched from other boards or given by a tool.
 //!
-//! A fetched image lies in blocks of 2 MiB, as guests' own memory does. They are given back when the last [`Held`] of it is dropped: what a guest was started
+//! A fetched image lies in blocks of 2 MiB, as guests' own memory does. They are given back when the last [`StoredImage`] of it is dropped: what a guest was started
 //! from stays as long as that guest.
 
 use alloc::sync::Arc;
@@ -17,7 +17,7 @@ use crate::memory;
 
 /// An image that is here whole. Its clones are the same bytes.
 #[derive(Clone)]
-pub struct Held {
+pub struct StoredImage {
     /// What is known of it.
     pub image: Image,
     bytes: ImageBytes<'static>,
@@ -25,7 +25,7 @@ pub struct Held {
     blocks: Option<Arc<Blocks>>,
 }
 
-impl Held {
+impl StoredImage {
     /// Its bytes, for as long as this image is held.
     pub fn bytes(&self) -> &ImageBytes<'static> {
         &self.bytes
@@ -49,7 +49,7 @@ impl Held {
     }
 }
 
-impl From<ImageView<'static>> for Held {
+impl From<ImageView<'static>> for StoredImage {
     fn from(view: ImageView<'static>) -> Self {
         Self {
             image: view.image,
@@ -61,18 +61,18 @@ impl From<ImageView<'static>> for Held {
 
 /// A guest's description, and the images that it is started from.
 #[derive(Clone)]
-pub struct Source {
+pub struct GuestSource {
     /// Its description.
     pub guest: Guest,
     /// Its kernel.
-    pub kernel: Held,
+    pub kernel: StoredImage,
     /// Its initrd.
-    pub initrd: Option<Held>,
+    pub initrd: Option<StoredImage>,
     /// The images of its disks, in their order; none for a disk that is a volume of the board.
-    pub disks: heapless::Vec<Option<Held>, MAX_DISKS, u8>,
+    pub disks: heapless::Vec<Option<StoredImage>, MAX_DISKS, u8>,
 }
 
-impl From<GuestView<'static>> for Source {
+impl From<GuestView<'static>> for GuestSource {
     fn from(view: GuestView<'static>) -> Self {
         Self {
             guest: view.guest,
@@ -117,28 +117,28 @@ impl Drop for Blocks {
 }
 
 /// An image that is being fetched.
-struct Growing {
+struct PartialImage {
     digest: Digest,
     length: u32,
     /// CRC-32C of what has passed.
     crc: u32,
-    room: ImageBuffer<'static>,
+    buffer: ImageBuffer<'static>,
     /// What the room is made of.
     blocks: Blocks,
 }
 
 /// All of them.
-pub struct Images {
-    whole: Vec<Held>,
-    growing: Vec<Growing>,
+pub struct ImageStore {
+    complete: Vec<StoredImage>,
+    partial: Vec<PartialImage>,
 }
 
-impl Images {
+impl ImageStore {
     /// None yet.
     pub const fn new() -> Self {
         Self {
-            whole: Vec::new(),
-            growing: Vec::new(),
+            complete: Vec::new(),
+            partial: Vec::new(),
         }
     }
 
@@ -147,15 +147,17 @@ impl Images {
         for view in package.guests().filter_map(Result::ok) {
             for image in view.images() {
                 if self.find(&image.image.digest.0).is_none() {
-                    self.whole.push((*image).into());
+                    self.complete.push((*image).into());
                 }
             }
         }
     }
 
     /// An image that is here whole.
-    pub fn find(&self, digest: &Digest) -> Option<&Held> {
-        self.whole.iter().find(|one| one.image.digest.0 == *digest)
+    pub fn find(&self, digest: &Digest) -> Option<&StoredImage> {
+        self.complete
+            .iter()
+            .find(|one| one.image.digest.0 == *digest)
     }
 
     /// Whether an image is here whole in memory that was taken for it: none of the boot package is.
@@ -163,8 +165,8 @@ impl Images {
         self.find(digest).is_some_and(|one| one.blocks.is_some())
     }
 
-    fn growing(&mut self, digest: &Digest) -> Option<&mut Growing> {
-        self.growing.iter_mut().find(|one| one.digest == *digest)
+    fn partial(&mut self, digest: &Digest) -> Option<&mut PartialImage> {
+        self.partial.iter_mut().find(|one| one.digest == *digest)
     }
 
     /// Makes room for an image; whether there was some.
@@ -174,11 +176,11 @@ impl Images {
         };
         // SAFETY: once; the room, and the image that is made of it, go with the blocks.
         let pieces = unsafe { blocks.bytes() };
-        self.growing.push(Growing {
+        self.partial.push(PartialImage {
             digest: *digest,
             length,
             crc: !0,
-            room: ImageBuffer::new(pieces, length as usize),
+            buffer: ImageBuffer::new(pieces, length as usize),
             blocks,
         });
         true
@@ -186,14 +188,14 @@ impl Images {
 
     /// Puts bytes to their place.
     pub fn write(&mut self, digest: &Digest, from: u32, bytes: &[u8]) {
-        if let Some(one) = self.growing(digest) {
-            one.room.write(from as usize, bytes);
+        if let Some(one) = self.partial(digest) {
+            one.buffer.write(from as usize, bytes);
         }
     }
 
     /// The next bytes in their order.
     pub fn pass(&mut self, digest: &Digest, bytes: &[u8]) {
-        if let Some(one) = self.growing(digest) {
+        if let Some(one) = self.partial(digest) {
             one.crc = checksum::update(one.crc, bytes);
         }
     }
@@ -203,32 +205,32 @@ impl Images {
         if let Some(one) = self.find(digest) {
             return one.bytes.read(from as usize, to);
         }
-        let mut growing = self.growing.iter().filter(|one| one.digest == *digest);
-        growing.any(|one| one.room.read(from as usize, to))
+        let mut partial = self.partial.iter().filter(|one| one.digest == *digest);
+        partial.any(|one| one.buffer.read(from as usize, to))
     }
 
     /// The image that was begun is whole, or given up.
     pub fn end(&mut self, digest: &Digest, whole: bool) {
-        let Some(at) = self.growing.iter().position(|one| one.digest == *digest) else {
+        let Some(at) = self.partial.iter().position(|one| one.digest == *digest) else {
             return;
         };
-        let done = self.growing.swap_remove(at);
+        let done = self.partial.swap_remove(at);
         if whole {
-            self.whole.push(Held {
+            self.complete.push(StoredImage {
                 image: Image {
                     digest: manifest::Digest(done.digest),
                     length: done.length,
                     crc32c: !done.crc,
                 },
-                bytes: done.room.finish(),
+                bytes: done.buffer.finish(),
                 blocks: Some(Arc::new(done.blocks)),
             });
         }
     }
 
     /// Lets go of fetched images that nobody needs.
-    pub fn drop_unless(&mut self, needs: &dyn Fn(&Digest) -> bool) {
-        self.whole
+    pub fn retain(&mut self, needs: &dyn Fn(&Digest) -> bool) {
+        self.complete
             .retain(|one| one.blocks.is_none() || needs(&one.image.digest.0));
     }
 }

@@ -35,7 +35,7 @@ static INTERRUPTS: Once<Interrupts> = Once::new();
 #[derive(Default)]
 pub struct DeviceInterrupts {
     /// The network cards', each of which may have two.
-    pub cards: [[Option<u32>; 2]; 2],
+    pub nics: [[Option<u32>; 2]; 2],
     /// The disk's.
     pub disk: Option<u32>,
 }
@@ -48,26 +48,26 @@ pub fn devices() -> Option<&'static DeviceInterrupts> {
 }
 
 /// Lets core 0 take the interrupts of cards and disk.
-pub fn take_devices(cards: [[Option<Interrupt>; 2]; 2], disk: Option<Interrupt>) {
+pub fn enable_devices(nics: [[Option<Interrupt>; 2]; 2], disk: Option<Interrupt>) {
     DEVICES.call_once(|| DeviceInterrupts {
-        cards: cards.map(|card| card.map(|line| line.map(|interrupt| interrupt.id.get()))),
+        nics: nics.map(|card| card.map(|line| line.map(|interrupt| interrupt.id.get()))),
         disk: disk.map(|interrupt| interrupt.id.get()),
     });
     let gic = &INTERRUPTS.get().expect("initialised").gic;
-    for interrupt in cards.into_iter().flatten().chain([disk]).flatten() {
+    for interrupt in nics.into_iter().flatten().chain([disk]).flatten() {
         gic.enable_shared(0, interrupt);
     }
 }
 
 /// Why the board cannot run guests.
-pub enum Unfit {
+pub enum InterruptError {
     /// The device tree does not name a part.
     Missing(&'static str),
     /// The interrupt controller is not usable.
     Gic(GicError),
 }
 
-impl fmt::Display for Unfit {
+impl fmt::Display for InterruptError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Missing(part) => write!(f, "its device tree names no {part}"),
@@ -77,13 +77,16 @@ impl fmt::Display for Unfit {
 }
 
 /// Takes the interrupt controller and names the board's interrupts.
-pub fn initialise(tree: &Tree) -> Result<(), Unfit> {
-    let description = tree.gic.as_ref().ok_or(Unfit::Missing("GICv2 or GICv3"))?;
+pub fn initialise(tree: &Tree) -> Result<(), InterruptError> {
+    let description = tree
+        .gic
+        .as_ref()
+        .ok_or(InterruptError::Missing("GICv2 or GICv3"))?;
     let maintenance = match description {
         platform::tree::Gic::V2(gic) => gic.maintenance,
         platform::tree::Gic::V3(gic) => gic.maintenance,
     };
-    let timers = tree.timer.ok_or(Unfit::Missing("generic timer"))?;
+    let timers = tree.timer.ok_or(InterruptError::Missing("generic timer"))?;
     for erratum in timers.errata.iter().flatten() {
         crate::alert!(
             Hardware,
@@ -91,13 +94,15 @@ pub fn initialise(tree: &Tree) -> Result<(), Unfit> {
         );
     }
     // SAFETY: the final map holds the controller's registers; this is its only driver.
-    let gic = unsafe { Gic::new(description) }.map_err(Unfit::Gic)?;
+    let gic = unsafe { Gic::new(description) }.map_err(InterruptError::Gic)?;
     let interrupts = Interrupts {
         gic,
         virtual_timer: timers
             .virt
-            .ok_or(Unfit::Missing("virtual timer interrupt"))?,
-        el2_timer: timers.hyp.ok_or(Unfit::Missing("EL2 timer interrupt"))?,
+            .ok_or(InterruptError::Missing("virtual timer interrupt"))?,
+        el2_timer: timers
+            .hyp
+            .ok_or(InterruptError::Missing("EL2 timer interrupt"))?,
         maintenance,
         timer_errata: timers.errata,
         console: tree

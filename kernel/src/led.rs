@@ -49,7 +49,7 @@ pub enum ClusterRole {
 pub fn initialise(tree: &Tree) {
     let light = tree
         .led
-        .and_then(|led| Light::new(devices::below(led.region, true), led));
+        .and_then(|led| Light::new(devices::driver_host(led.region, true), led));
     if let Some(light) = light {
         LIGHT.call_once(|| light);
     }

@@ -3,12 +3,12 @@
 //! It decides nothing about guests or clusters. In reading order:
 //! - [`boot`]: from the loader's jump to [`kernel_main`]. - [`memory`]: EL2's map, heap and frames.
 //! - [`console`]: the board's line, shared with its guests. - [`fault`]: when EL2 itself fails.
-//! - [`smp`], [`spectre`]: the cores. - [`interrupts`], [`percore`], [`queue`]: what they share. - [`power`]: the switch and the watchdog. - [`health`]: clock and temperature. - [`led`]: how the board is, for who stands before it. - [`random`]: random numbers. - [`clock`], [`wall_clock`]: the time. - [`load`]: who has what of the cores.
-//! - [`host`]: the board as its guests need it. - [`guests`], [`assemble`], [`place`]: guests from the boot package, with their devices, into memory.
+//! - [`smp`], [`spectre`]: the cores. - [`interrupts`], [`percore`], [`run_queue`]: what they share. - [`power`]: the switch and the watchdog. - [`health`]: clock and temperature. - [`led`]: how the board is, for who stands before it. - [`random`]: random numbers. - [`clock`], [`wall_clock`]: the time. - [`usage`]: who has what of the cores.
+//! - [`host`]: the board as its guests need it. - [`guests`], [`assemble`], [`loader`]: guests from the boot package, with their devices, into memory.
 //! - [`migration`]: guests move while they run. - [`protection`]: they outlive their board. - [`standalone`]: what becomes of guests when no cluster decides.
 //! - [`devices`], [`net`], [`disk`]: the board's own card and disk, and what they are for. [`replication`]: volumes that another board has, too.
 //! - [`agent`]: the board's part in its cluster. - [`images`]: what guests are started from. - [`upgrade`]: the next image for a board that boots from a card.
-//! - [`duties`]: what core 0 does for the whole board. - [`operator`]: what is asked for at the console. - [`work`]: what takes long, in steps. - [`core_loop`]: what every core does for ever.
+//! - [`housekeeping`]: what core 0 does for the whole board. - [`operator`]: what is asked for at the console. - [`work`]: what takes long, in steps. - [`core_loop`]: what every core does for ever.
 #![no_std]
 #![no_main]
 
@@ -23,32 +23,32 @@ mod core_loop;
 mod damage;
 mod devices;
 mod disk;
-mod duties;
 mod fault;
 mod guests;
 mod health;
 mod host;
+mod housekeeping;
 mod images;
 mod interrupts;
 mod journal;
 mod led;
 mod libcalls;
-mod load;
+mod loader;
 mod memory;
 mod migration;
 mod net;
 mod operator;
 mod percore;
-mod place;
 mod power;
 mod protection;
-mod queue;
 mod random;
 mod replication;
+mod run_queue;
 mod smp;
 mod spectre;
 mod standalone;
 mod upgrade;
+mod usage;
 mod volumes;
 mod wall_clock;
 mod work;
@@ -101,7 +101,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
             tree.left_out.count
         );
     }
-    power::watch(&tree);
+    power::start_watchdog(&tree);
     if let Err(error) = interrupts::initialise(&tree) {
         warn!("this board cannot run guests: {error}");
         power::give_up();
@@ -142,7 +142,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     if let Some(package) = package.as_ref().filter(|_| member) {
         agent::initialise(package, hardware);
     }
-    queue::initialise();
+    run_queue::initialise();
     BOOTED.store(true, Ordering::Release);
     core_loop::run(&host)
 }
@@ -173,7 +173,7 @@ fn read_package(archive: &'static [u8]) -> Option<Package<'static>> {
 /// Takes the disk into use. Its driver and table are moved over the stack, in a frame that is not to lie below the
 /// opening of the devices as well.
 #[inline(never)]
-fn start_disk(found: &mut devices::Found) {
+fn start_disk(found: &mut devices::Devices) {
     disk::initialise(found.disk.take());
 }
 
@@ -185,14 +185,14 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
         links.has(BoardId(package.board_number().0))
     });
     let mut found = devices::open(tree, has_link);
-    if has_link && found.second.is_none() {
+    if has_link && found.link_nic.is_none() {
         alert!(
             Cabling,
             "this board is to be on the cluster's own link, and has no second network card that can be used"
         );
     }
-    interrupts::take_devices(
-        [&found.card, &found.second]
+    interrupts::enable_devices(
+        [&found.nic, &found.link_nic]
             .map(|card| card.as_ref().map_or([None; 2], |card| card.interrupt)),
         found.disk.as_ref().map(|disk| disk.interrupt),
     );
@@ -204,7 +204,7 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
         ipv4: board.and_then(|board| board.address),
         member: package.is_some_and(agent::is_for_member),
     };
-    net::initialise(found.card.take(), found.second.take(), addresses);
+    net::initialise(found.nic.take(), found.link_nic.take(), addresses);
     let server = package.and_then(|package| package.settings().ntp);
     if let (Some(server), Some(network)) = (server, net::network()) {
         network.set_time_server(server);
@@ -237,7 +237,7 @@ extern "C" fn secondary_main(core: usize) -> ! {
     let interface = INTERFACE.get().expect("known before a core is started");
     let host = initialise_core(core, *interface);
     // Only now: a core that is counted has to do its part, or no guest is ever taken apart.
-    smp::arrived();
+    smp::report_online();
     while !BOOTED.load(Ordering::Acquire) {
         smp::relax();
     }

@@ -79,7 +79,7 @@ pub fn double_heap() -> Option<()> {
 }
 
 /// Gives the heap so many more bytes for good, a power of two of pages. None if there is no memory for it.
-pub fn widen_heap(bytes: usize) -> Option<()> {
+pub fn grow_heap(bytes: usize) -> Option<()> {
     let start = allocate(bytes / PAGE_SIZE as usize)?.0 as usize;
     // SAFETY: the frames were just taken, are never given back, and the identity map covers them.
     unsafe { HEAP.lock().add_to_heap(start, start + bytes) };

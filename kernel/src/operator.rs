@@ -8,8 +8,8 @@ use el2_hyp::guest::Stop;
 use crate::console::{self, Command};
 use crate::host::CoreHost;
 use crate::{
-    agent, guests, health, info, load, memory, migration, net, percore, power, protection,
-    replication, standalone, warn,
+    agent, guests, health, info, memory, migration, net, percore, power, protection, replication,
+    standalone, usage, warn,
 };
 
 /// Sees to everything that has come in on the line.
@@ -36,17 +36,17 @@ pub fn serve(host: &CoreHost) {
         }
         Command::Restart { guest } => {
             if let Some(slot) = guests::find(guest) {
-                standalone::make_anew(host, slot);
+                standalone::recreate(host, slot);
             }
         }
         Command::Migrate { guest } => {
             if let Some(slot) = guests::find(guest) {
-                standalone::move_within(slot);
+                standalone::migrate_locally(slot);
             }
         }
         Command::Protect { guest } => {
             if let Some(slot) = guests::find(guest) {
-                standalone::protect_within(slot);
+                standalone::protect_locally(slot);
             }
         }
         Command::MeasureDirtyRate { guest, every_ms } => {
@@ -101,8 +101,8 @@ fn print_status() {
             slot.guest.name
         );
     }
-    load::tell_status();
-    power::tell_status();
+    usage::log_status();
+    power::log_status();
     health::print_status();
     agent::log_status();
     replication::print_status();

@@ -21,7 +21,7 @@ pub struct PerCore {
     /// When the core, which has worked, may work again, after a vCPU's turn; `u64::MAX` if it has not.
     pub work_at: AtomicU64,
     /// When to look at the virtual timer and its interrupt; `u64::MAX` for never.
-    pub timer_look: AtomicU64,
+    pub timer_check_at: AtomicU64,
     /// Whether the loaded vCPU's virtual timer would miss its time if it were left alone.
     pub prods_timer: AtomicBool,
     /// Whether waits of the loaded vCPU trap.
@@ -42,7 +42,7 @@ static CORES: [PerCore; MAX_CORES] = [const {
         console: AtomicBool::new(false),
         guest_deadline: AtomicU64::new(u64::MAX),
         work_at: AtomicU64::new(u64::MAX),
-        timer_look: AtomicU64::new(u64::MAX),
+        timer_check_at: AtomicU64::new(u64::MAX),
         prods_timer: AtomicBool::new(false),
         shared: AtomicBool::new(false),
         current: AtomicU32::new(0),
@@ -68,7 +68,7 @@ impl PerCore {
     }
 
     /// This core, which is the caller's, waits for an interrupt; it stays pending, since they are masked at EL2. `meter` counts how long, too.
-    pub fn rest(&self, meter: &Meter) {
+    pub fn wait_for_interrupt(&self, meter: &Meter) {
         // The timer may just have been set: it counts from the barrier on that reading the counter begins with.
         let now = timer::now();
         self.idle.begin(now);

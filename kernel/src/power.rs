@@ -28,7 +28,7 @@ static POWER: Once<Power> = Once::new();
 /// When core 0 has something to do here, by the counter: one moment for all, since it is looked at often.
 static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
 /// When it is to look whether all cores are well.
-static LOOK_AT: AtomicU64 = AtomicU64::new(u64::MAX);
+static CHECK_AT: AtomicU64 = AtomicU64::new(u64::MAX);
 /// Whether the watchdog runs.
 static WATCHING: AtomicBool = AtomicBool::new(false);
 /// How often all cores have passed.
@@ -42,7 +42,7 @@ pub fn initialise(tree: &Tree) {
         firmware: tree.psci,
         manager: tree
             .watchdog
-            .map(|region| PowerManager::new(devices::below(region, true))),
+            .map(|region| PowerManager::new(devices::driver_host(region, true))),
     });
 }
 
@@ -52,14 +52,14 @@ pub fn manager() -> Option<&'static PowerManager<BoardHost>> {
 }
 
 /// Starts the watchdog, if there is one that can be trusted.
-pub fn watch(tree: &Tree) {
+pub fn start_watchdog(tree: &Tree) {
     // For the LED.
     DUE.store(0, Ordering::Relaxed);
     let Some(manager) = manager() else { return };
-    LOOK_AT.store(0, Ordering::Relaxed);
+    CHECK_AT.store(0, Ordering::Relaxed);
     if tree.revision.is_some() || manager.is_watching() {
         WATCHING.store(true, Ordering::Relaxed);
-        boot_goes_on();
+        feed_watchdog();
         info!(
             "a core that hangs restarts the board after {} s",
             HANG_US / 1_000_000
@@ -68,7 +68,7 @@ pub fn watch(tree: &Tree) {
 }
 
 /// Puts the watchdog off before a part of the boot that waits: for a disk, or for another core. Each has its own limit, below a hang's, but all of them together may take longer.
-pub fn boot_goes_on() {
+pub fn feed_watchdog() {
     if let Some(manager) = manager()
         && WATCHING.load(Ordering::Relaxed)
     {
@@ -82,18 +82,18 @@ pub fn next_due() -> u64 {
 }
 
 /// Sees to the watchdog and the LED. Core 0 calls when it is due.
-pub fn tend() {
+pub fn poll() {
     if let Some(manager) = manager()
-        && LOOK_AT.load(Ordering::Relaxed) <= timer::now()
+        && CHECK_AT.load(Ordering::Relaxed) <= timer::now()
     {
-        look_at_cores(manager);
+        check_cores(manager);
     }
-    let next = led::poll().min(LOOK_AT.load(Ordering::Relaxed));
+    let next = led::poll().min(CHECK_AT.load(Ordering::Relaxed));
     DUE.store(next, Ordering::Relaxed);
 }
 
 /// Puts the watchdog off if every core has done its part.
-fn look_at_cores(manager: &PowerManager<BoardHost>) {
+fn check_cores(manager: &PowerManager<BoardHost>) {
     let mut round = ROUND.lock();
     let over = round.is_none_or(|round| round.is_over(&LAPS));
     let next = manager.feed_watchdog(over, WATCHING.load(Ordering::Relaxed));
@@ -104,11 +104,11 @@ fn look_at_cores(manager: &PowerManager<BoardHost>) {
         *round = Some(LAPS.begin_round(smp::running()));
         percore::reschedule_all();
     }
-    LOOK_AT.store(timer::now() + timer::ticks(next), Ordering::Relaxed);
+    CHECK_AT.store(timer::now() + timer::ticks(next), Ordering::Relaxed);
 }
 
 /// Tells the operator whether the cores are well.
-pub fn tell_status() {
+pub fn log_status() {
     if manager().is_some() {
         let watchdog = match WATCHING.load(Ordering::Relaxed) {
             true => "on",

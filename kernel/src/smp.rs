@@ -32,7 +32,7 @@ pub fn running() -> usize {
 }
 
 /// A secondary core tells that it is up.
-pub fn arrived() {
+pub fn report_online() {
     RUNNING.fetch_add(1, Ordering::AcqRel);
 }
 
@@ -67,13 +67,13 @@ pub fn require_kind() {
 }
 
 /// How long a started core may take to come up, in milliseconds.
-const START_PATIENCE: u64 = 1000;
+const START_TIMEOUT_MS: u64 = 1000;
 
 /// MIDR_EL1 of the boot core.
 static KIND: AtomicU64 = AtomicU64::new(0);
 
 /// How a started core came.
-enum Came {
+enum StartOutcome {
     /// It takes part.
     Up,
     /// It is of another kind, and sleeps.
@@ -97,7 +97,7 @@ pub fn start_others(tree: &Tree) {
             );
             continue;
         }
-        power::boot_goes_on();
+        power::feed_watchdog();
         let others = OTHERS.load(Ordering::Relaxed);
         core_affinities[number].store(core.affinity.get(), Ordering::Release);
         crate::memory::publish_to_uncached(&core_affinities);
@@ -113,11 +113,11 @@ pub fn start_others(tree: &Tree) {
             continue;
         }
         match wait_for(number + 1, others + 1) {
-            Came::Up => {}
-            Came::Other => crate::warn!(
+            StartOutcome::Up => {}
+            StartOutcome::Other => crate::warn!(
                 "core {name:#x} stays off: it is of another kind than the first, and guests run on one kind"
             ),
-            Came::Late => {
+            StartOutcome::Late => {
                 crate::alert!(Hardware, "core {name:#x} was started and does not come up");
                 // It may still come with this number: give it to nobody else.
                 return;
@@ -127,18 +127,18 @@ pub fn start_others(tree: &Tree) {
 }
 
 /// Until so many cores run, or so many of another kind have come.
-fn wait_for(count: usize, others: usize) -> Came {
-    let deadline = timer::now() + timer::ticks(START_PATIENCE * 1000);
+fn wait_for(count: usize, others: usize) -> StartOutcome {
+    let deadline = timer::now() + timer::ticks(START_TIMEOUT_MS * 1000);
     while timer::now() <= deadline {
         if running() >= count {
-            return Came::Up;
+            return StartOutcome::Up;
         }
         if OTHERS.load(Ordering::Acquire) >= others {
-            return Came::Other;
+            return StartOutcome::Other;
         }
         relax();
     }
-    Came::Late
+    StartOutcome::Late
 }
 
 fn aarch64_mpidr() -> u64 {

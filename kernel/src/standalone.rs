@@ -19,20 +19,20 @@ use el2_hyp::gate::{Authority, Ticks};
 use el2_hyp::host::Host;
 use el2_hyp::lock::Mutex;
 
-use crate::guests::{self, MakeError, News, Slot, Stays};
-use crate::images::Source;
+use crate::guests::{self, CopyError, CreateError, GuestEvent, GuestSlot};
+use crate::images::GuestSource;
 use crate::migration::stream::Route;
 use crate::migration::tasks::{self, StreamTask};
 use crate::migration::{Arrival, Departure, Target, events, inbox, limits, report};
 use crate::protection::{Protector, StandbyTask};
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::{console, info, net, random, warn};
 
 /// What decides over this board's guests: nothing but itself.
 static AUTHORITY: Authority = Authority::new();
 
 /// What is to be made once the guest of a place is gone.
-static NEXT: Mutex<[Option<Box<Source>>; MAX_BOARD_GUESTS]> =
+static NEXT: Mutex<[Option<Box<GuestSource>>; MAX_BOARD_GUESTS]> =
     Mutex::new([const { None }; MAX_BOARD_GUESTS]);
 
 /// Guests that start as soon as the time server has answered, or was given up: a bit for each place. Most read their clock just once, as they boot.
@@ -55,7 +55,7 @@ pub fn start_package(package: &Package<'static>) {
     }
 }
 
-fn start(source: Box<Source>) {
+fn start(source: Box<GuestSource>) {
     let name = source.guest.name.clone();
     match guests::create(source) {
         Ok(id) => {
@@ -63,7 +63,7 @@ fn start(source: Box<Source>) {
             AWAIT_TIME.fetch_or(1 << id, Ordering::Relaxed);
             start_waiting();
         }
-        Err(why @ (MakeError::Devices(_) | MakeError::Controller(_))) => {
+        Err(why @ (CreateError::Devices(_) | CreateError::Controller(_))) => {
             warn!("guest {name} does not start: {why}");
         }
         Err(why) => warn!("guest {name} does not fit: {why}"),
@@ -82,7 +82,7 @@ fn start_waiting() {
 /// Whether [`serve`] has something to do.
 pub fn is_due() -> bool {
     let starts = AWAIT_TIME.load(Ordering::Relaxed) != 0 && !net::ntp::is_awaited();
-    guests::has_news() || events::has_events() || starts
+    guests::has_event() || events::has_events() || starts
 }
 
 /// Does what follows from what became of guests and their moves. No lock is held.
@@ -91,29 +91,29 @@ pub fn serve(host: &impl Host) {
     while let Some(what) = events::take_event() {
         match what {
             Local::Ready { guest, epoch, id } => hand_over(host, StreamId { guest, epoch, id }),
-            Local::Stays { guest, .. } | Local::Unbacked { guest, .. } => call_off(guest.0.into()),
+            Local::Stays { guest, .. } | Local::Unbacked { guest, .. } => cancel(guest.0.into()),
             Local::Started { .. } | Local::Gone { .. } | Local::Backed { .. } => {}
         }
     }
-    while let Some((id, news)) = guests::take_news() {
-        if let News::Ended(_) = news {
-            call_off(id);
+    while let Some((id, news)) = guests::take_event() {
+        if let GuestEvent::Ended(_) = news {
+            cancel(id);
         }
         match news {
-            News::Ended(stop) if stop.is_reset() => guests::start(id),
-            News::Destroyed => {
+            GuestEvent::Ended(stop) if stop.is_reset() => guests::start(id),
+            GuestEvent::Destroyed => {
                 let next = NEXT.lock()[id].take();
                 if let Some(source) = next {
                     start(source);
                 }
             }
-            News::Started | News::Failed(_) | News::Ended(_) => {}
+            GuestEvent::Started | GuestEvent::Failed(_) | GuestEvent::Ended(_) => {}
         }
     }
 }
 
 /// Freezes a guest, or lets a frozen one go on.
-pub fn freeze_or_resume(slot: &Slot) {
+pub fn freeze_or_resume(slot: &GuestSlot) {
     let (id, name) = (slot.guest.id, &slot.guest.name);
     if guests::is_frozen(id) {
         info!("guest {name} goes on");
@@ -125,7 +125,7 @@ pub fn freeze_or_resume(slot: &Slot) {
 }
 
 /// Moves a guest to another place of this board, while it runs: what a move to another board costs, rehearsed without one.
-pub fn move_within(slot: &Slot) {
+pub fn migrate_locally(slot: &GuestSlot) {
     let name = &slot.guest.name;
     match begin_move(slot) {
         Ok(()) => info!("guest {name} moves"),
@@ -134,10 +134,10 @@ pub fn move_within(slot: &Slot) {
 }
 
 /// Keeps a standby of a guest in another place of this board, or no longer: what protection costs, rehearsed without another board.
-pub fn protect_within(slot: &Slot) {
+pub fn protect_locally(slot: &GuestSlot) {
     let name = &slot.guest.name;
     if inbox::checkpoint_stream(slot.guest.id).is_some() {
-        call_off(slot.guest.id);
+        cancel(slot.guest.id);
         info!("guest {name} has no backup any more");
     } else if let Err(why) = begin_standby(slot) {
         warn!("guest {name} gets no backup: {why}");
@@ -145,18 +145,18 @@ pub fn protect_within(slot: &Slot) {
 }
 
 /// Why a guest is not moved within the board.
-enum Unmoved {
+enum RehearsalError {
     /// As many move as can at the same time.
     Busy,
     /// The guest is in no state for it.
-    Stays(Stays),
+    Stays(CopyError),
     /// There is no second place for it.
-    NoPlace(MakeError),
+    NoPlace(CreateError),
     /// There is no memory for its checkpoints.
     NoMemory,
 }
 
-impl fmt::Display for Unmoved {
+impl fmt::Display for RehearsalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Busy => f.write_str("others do, and it has to wait for them"),
@@ -167,12 +167,12 @@ impl fmt::Display for Unmoved {
     }
 }
 
-fn begin_move(slot: &Slot) -> Result<(), Unmoved> {
+fn begin_move(slot: &GuestSlot) -> Result<(), RehearsalError> {
     let (leave, come) = inbox::count();
     if leave >= inbox::MAX_DEPARTURES || come >= inbox::MAX_ARRIVALS {
-        return Err(Unmoved::Busy);
+        return Err(RehearsalError::Busy);
     }
-    let (copy, [from, to]) = second_place(slot)?;
+    let (copy, [from, to]) = create_copy(slot)?;
     let board = Target::Board(BoardId(slot.source().guest.first_board().0));
     tasks::open(StreamTask::Arrival(Arrival::new(copy, to)));
     tasks::open(StreamTask::Departure(Departure::new(
@@ -183,11 +183,11 @@ fn begin_move(slot: &Slot) -> Result<(), Unmoved> {
     Ok(())
 }
 
-fn begin_standby(slot: &Slot) -> Result<(), Unmoved> {
+fn begin_standby(slot: &GuestSlot) -> Result<(), RehearsalError> {
     if inbox::arrivals().count() >= BOARD_STANDBYS {
-        return Err(Unmoved::Busy);
+        return Err(RehearsalError::Busy);
     }
-    let (copy, [from, to]) = second_place(slot)?;
+    let (copy, [from, to]) = create_copy(slot)?;
     let Some(standby) = StandbyTask::new(copy, to) else {
         return Err(no_memory(slot, copy));
     };
@@ -198,21 +198,21 @@ fn begin_standby(slot: &Slot) -> Result<(), Unmoved> {
     Ok(())
 }
 
-/// Undoes [`second_place`].
-fn no_memory(slot: &Slot, copy: &Slot) -> Unmoved {
+/// Undoes [`create_copy`].
+fn no_memory(slot: &GuestSlot, copy: &GuestSlot) -> RehearsalError {
     guests::end_copy(slot.guest.id);
     guests::arrival_failed(copy.guest.id);
-    Unmoved::NoMemory
+    RehearsalError::NoMemory
 }
 
 /// A place for a copy of a guest, and the ways of both ends: the guest is named by the place that it has.
-fn second_place(slot: &Slot) -> Result<(&'static Slot, [Route; 2]), Unmoved> {
+fn create_copy(slot: &GuestSlot) -> Result<(&'static GuestSlot, [Route; 2]), RehearsalError> {
     let from = slot.guest.id;
-    guests::begin_copy(from).map_err(Unmoved::Stays)?;
+    guests::begin_copy(from).map_err(RehearsalError::Stays)?;
     let source = Box::new(slot.source().clone());
     let to = guests::create_for_arrival(source).map_err(|why| {
         guests::end_copy(from);
-        Unmoved::NoPlace(why)
+        RehearsalError::NoPlace(why)
     })?;
     let name = StreamId {
         guest: GuestId(from as u16),
@@ -233,7 +233,7 @@ fn hand_over(host: &impl Host, name: StreamId) {
     let stands = |place: &usize| guests::is_copied(*place).is_some();
     let to = inbox::find_arrival(name).filter(|to| stands(to) && stands(&from));
     let Some((to, parts)) = to.and_then(|to| Some((to, inbox::take_complete(to, name)?))) else {
-        return call_off(from);
+        return cancel(from);
     };
     // The end of the copy that departs is another core's, which closes its lane.
     let report = inbox::report(from, name);
@@ -249,7 +249,7 @@ fn hand_over(host: &impl Host, name: StreamId) {
 }
 
 /// The guest of a place does not move on, if it did: it is what and where it is.
-fn call_off(from: usize) {
+fn cancel(from: usize) {
     let leaves = |name: &StreamId| usize::from(name.guest.0) == from;
     if let Some((to, name)) = inbox::arrivals().find(|(_, name)| leaves(name)) {
         inbox::close(to, name);
@@ -264,7 +264,7 @@ fn permit(id: usize) {
 }
 
 /// Destroys a guest, and makes and starts another like it.
-pub fn make_anew(host: &impl Host, slot: &Slot) {
+pub fn recreate(host: &impl Host, slot: &GuestSlot) {
     let id = slot.guest.id;
     info!("guest {} is destroyed and made anew", slot.guest.name);
     NEXT.lock()[id] = Some(Box::new(slot.source().clone()));

@@ -18,7 +18,7 @@ use platform::disk::Operation;
 use platform::tree::Loader;
 
 use crate::disk::{DmaBuffer, UPGRADE, disk};
-use crate::images::Held;
+use crate::images::StoredImage;
 use crate::{health, info, power, warn};
 
 /// What is written or read at once, bytes: to open so many takes less than any step of EL2's may.
@@ -28,13 +28,13 @@ const TRIAL_US: u64 = 360_000_000;
 
 /// An image that is here whole, as a cipher.
 pub struct SealedImage {
-    image: Held,
+    image: StoredImage,
     seal: (FrameKey, Seal),
 }
 
 impl SealedImage {
     /// That image, with its key.
-    pub fn new(image: Held, seal: (FrameKey, Seal)) -> Self {
+    pub fn new(image: StoredImage, seal: (FrameKey, Seal)) -> Self {
         Self { image, seal }
     }
 

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use el2_hyp::arch::timer;
 use el2_hyp::host::Host;
 
-use crate::guests::{self, Placing};
+use crate::guests::{self, LoadJob};
 use crate::migration::dirty_rate::{self, DirtyRateProbe};
 use crate::migration::packing::{self, Packing};
 use crate::migration::tasks::{self, StreamTask};
@@ -13,7 +13,7 @@ use crate::migration::tasks::{self, StreamTask};
 /// What a core has begun.
 pub enum Work {
     /// A guest is put into memory.
-    Placing(Placing),
+    Placing(LoadJob),
     /// A guest moves: it leaves, or comes.
     Carrying(StreamTask),
     /// What a guest writes is measured.
@@ -37,7 +37,7 @@ pub fn next_due() -> u64 {
 
 /// The next that waits, for this core.
 pub fn next() -> Option<Work> {
-    let placing = || guests::next_to_place().map(Work::Placing);
+    let placing = || guests::next_to_load().map(Work::Placing);
     let carrying = || tasks::next().map(Work::Carrying);
     let watching = || dirty_rate::next().map(Work::Watching);
     let packing = || packing::next().map(Work::Packing);

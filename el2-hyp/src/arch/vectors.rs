@@ -37,7 +37,7 @@ pub unsafe fn set() {
     };
 }
 
-/// Has this core, and those that come up later, make a call of firmware at each exit of a guest: [`Standings::call`](crate::errata::spectre::Standings::call).
+/// Has this core, and those that come up later, make a call of firmware at each exit of a guest: [`Mitigations::call`](crate::errata::spectre::Mitigations::call).
 /// Cores that need no call have vectors without one, so it costs them nothing.
 ///
 /// # Safety

@@ -1,8 +1,8 @@
 //! What one program learns of another's memory because a core speculates, and what firmware does against it: the calls SMCCC_ARCH_WORKAROUND_1 to 3 (Arm DEN 0028,
 //! section 7, and DEN 0070A).
 //!
-//! A board [judges](Leak::judge) each [`Leak`] once, at boot: its cores are [`Free`](Standing::Free) of it, its firmware has a call that
-//! [holds](Standing::Held) it off, or it is [`Open`](Standing::Open). Guests are [told](Standings::answer) the same.
+//! A board [judges](Leak::judge) each [`Leak`] once, at boot: its cores are [`Free`](Mitigation::Free) of it, its firmware has a call that
+//! [holds](Mitigation::Held) it off, or it is [`Open`](Mitigation::Open). Guests are [told](Mitigations::answer) the same.
 
 use super::part_of_arm;
 
@@ -16,7 +16,7 @@ pub struct Leak {
     /// MIDR_EL1.PartNum of those of Arm's cores that are free of it, though their ID registers do not say so.
     free: &'static [u16],
     /// The field of an ID register that says how a core stands to it: ID_AA64PFR0_EL1 or ID_AA64PFR1_EL1, the lowest bit, the least value that says something, and what.
-    field: (usize, u32, u64, Standing),
+    field: (usize, u32, u64, Mitigation),
 }
 
 /// Another program's branches decide where speculation goes: Spectre, variant 2.
@@ -24,7 +24,7 @@ pub const BRANCH_TARGET: Leak = Leak {
     cve: "CVE-2017-5715",
     call: 0x8000_8000,
     free: IN_ORDER,
-    field: (0, 56, 1, Standing::Free), // ID_AA64PFR0_EL1.CSV2
+    field: (0, 56, 1, Mitigation::Free), // ID_AA64PFR0_EL1.CSV2
 };
 
 /// A load overtakes a store to the same address: variant 4.
@@ -32,7 +32,7 @@ pub const STORE_BYPASS: Leak = Leak {
     cve: "CVE-2018-3639",
     call: 0x8000_7fff,
     free: IN_ORDER,
-    field: (1, 4, 1, Standing::Own), // ID_AA64PFR1_EL1.SSBS
+    field: (1, 4, 1, Mitigation::Own), // ID_AA64PFR1_EL1.SSBS
 };
 
 /// Another program's branches decide which of a branch's own targets speculation takes: Spectre-BHB.
@@ -40,7 +40,7 @@ pub const BRANCH_HISTORY: Leak = Leak {
     cve: "CVE-2022-23960",
     call: 0x8000_3fff,
     free: IN_ORDER,
-    field: (0, 56, 3, Standing::Free), // ID_AA64PFR0_EL1.CSV2
+    field: (0, 56, 3, Mitigation::Free), // ID_AA64PFR0_EL1.CSV2
 };
 
 /// Cortex-A35, A53, A55, A510 and A520, which run instructions in order.
@@ -48,7 +48,7 @@ const IN_ORDER: &[u16] = &[0xd04, 0xd03, 0xd05, 0xd46, 0xd80];
 
 /// How a board's cores stand to a leak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum Mitigation {
     /// They do not have it.
     Free,
     /// Each program can hold it off for itself, by PSTATE.SSBS.
@@ -67,18 +67,18 @@ impl Leak {
         midr: u64,
         features: [u64; 2],
         firmware: impl FnOnce(u32) -> Option<i32>,
-    ) -> Standing {
+    ) -> Mitigation {
         if part_of_arm(midr).is_some_and(|part| self.free.contains(&part)) {
-            return Standing::Free;
+            return Mitigation::Free;
         }
         let (register, shift, least, standing) = self.field;
         if features[register] >> shift & 15 >= least {
             return standing;
         }
         match firmware(self.call) {
-            Some(answer::SUCCESS) => Standing::Held,
-            Some(answer::NOT_ON_THIS_CORE | answer::NOT_REQUIRED) => Standing::Free,
-            _ => Standing::Open,
+            Some(answer::SUCCESS) => Mitigation::Held,
+            Some(answer::NOT_ON_THIS_CORE | answer::NOT_REQUIRED) => Mitigation::Free,
+            _ => Mitigation::Open,
         }
     }
 }
@@ -97,16 +97,16 @@ mod answer {
 
 /// How a board stands to each leak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standings {
+pub struct Mitigations {
     /// To [`BRANCH_TARGET`].
-    pub branch_target: Standing,
+    pub branch_target: Mitigation,
     /// To [`STORE_BYPASS`].
-    pub store_bypass: Standing,
+    pub store_bypass: Mitigation,
     /// To [`BRANCH_HISTORY`].
-    pub branch_history: Standing,
+    pub branch_history: Mitigation,
 }
 
-impl Standings {
+impl Mitigations {
     /// Of cores with this MIDR_EL1, ID_AA64PFR0_EL1 and ID_AA64PFR1_EL1. `firmware` is as for [`Leak::judge`].
     pub fn of(midr: u64, features: [u64; 2], mut firmware: impl FnMut(u32) -> Option<i32>) -> Self {
         let mut judge = |leak: &Leak| leak.judge(midr, features, &mut firmware);
@@ -119,7 +119,7 @@ impl Standings {
 
     /// The call that forgets what a guest's branches have taught a core, if one helps. The younger one does what the older does, and more.
     pub fn call(&self) -> Option<u32> {
-        let held = |standing, leak: Leak| (standing == Standing::Held).then_some(leak.call);
+        let held = |standing, leak: Leak| (standing == Mitigation::Held).then_some(leak.call);
         held(self.branch_history, BRANCH_HISTORY).or(held(self.branch_target, BRANCH_TARGET))
     }
 
@@ -131,16 +131,16 @@ impl Standings {
             // While it is held it is so for all, and guests have nothing to call.
             it if it == STORE_BYPASS.call => {
                 return Some(match self.store_bypass {
-                    Standing::Free | Standing::Held => answer::NOT_REQUIRED,
-                    Standing::Own | Standing::Open => answer::NOT_SUPPORTED,
+                    Mitigation::Free | Mitigation::Held => answer::NOT_REQUIRED,
+                    Mitigation::Own | Mitigation::Open => answer::NOT_SUPPORTED,
                 });
             }
             _ => return None,
         };
         Some(match standing {
-            Standing::Free => answer::NOT_ON_THIS_CORE,
-            Standing::Held => answer::SUCCESS,
-            Standing::Own | Standing::Open => answer::NOT_SUPPORTED,
+            Mitigation::Free => answer::NOT_ON_THIS_CORE,
+            Mitigation::Held => answer::SUCCESS,
+            Mitigation::Own | Mitigation::Open => answer::NOT_SUPPORTED,
         })
     }
 }
@@ -148,7 +148,7 @@ impl Standings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Standing::{Free, Held, Open, Own};
+    use Mitigation::{Free, Held, Open, Own};
 
     const A53: u64 = 0x410f_d034;
     const A72: u64 = 0x410f_d083;
@@ -158,7 +158,7 @@ mod tests {
     const CSV2: u64 = 1 << 56;
     const SSBS: u64 = 1 << 4;
 
-    fn standings(it: Standings) -> [Standing; 3] {
+    fn standings(it: Mitigations) -> [Mitigation; 3] {
         [it.branch_target, it.store_bypass, it.branch_history]
     }
 
@@ -173,9 +173,9 @@ mod tests {
             (A76, [3 * CSV2, 2 * SSBS], [Free, Own, Free]),
         ];
         for (midr, features, expected) in cases {
-            let found = Standings::of(midr, features, |_| None);
+            let found = Mitigations::of(midr, features, |_| None);
             assert_eq!(standings(found), expected, "{midr:x} {features:x?}");
-            let refused = Standings::of(midr, features, |_| Some(-1));
+            let refused = Mitigations::of(midr, features, |_| Some(-1));
             assert_eq!(refused, found);
         }
     }
@@ -188,7 +188,7 @@ mod tests {
                 calls.push(call);
                 Some(0)
             };
-            (standings(Standings::of(midr, features, ask)), calls)
+            (standings(Mitigations::of(midr, features, ask)), calls)
         };
         assert_eq!(asked(A53, [0, 0]), ([Free; 3], vec![]));
         let all = vec![0x8000_8000, 0x8000_7fff, 0x8000_3fff];
@@ -201,7 +201,7 @@ mod tests {
     fn the_younger_call_is_made_where_there_is_one() {
         let with = |known: &'static [u32]| {
             let ask = move |call| Some(if known.contains(&call) { 0 } else { -1 });
-            Standings::of(A72, [0, 0], ask).call()
+            Mitigations::of(A72, [0, 0], ask).call()
         };
         assert_eq!(with(&[]), None);
         assert_eq!(with(&[0x8000_7fff]), None);
@@ -212,14 +212,14 @@ mod tests {
     #[test]
     fn guests_are_told_the_same() {
         let told = |answer| {
-            let board = Standings::of(A72, [0, 0], |_| answer);
+            let board = Mitigations::of(A72, [0, 0], |_| answer);
             let calls = [0x8000_8000, 0x8000_7fff, 0x8000_3fff];
             calls.map(|call| board.answer(call).unwrap())
         };
         assert_eq!(told(Some(0)), [0, -2, 0]);
         assert_eq!(told(Some(1)), [1, -2, 1]);
         assert_eq!(told(None), [-1; 3]);
-        let board = Standings::of(A72, [0, 0], |_| Some(0));
+        let board = Mitigations::of(A72, [0, 0], |_| Some(0));
         assert_eq!(board.answer(0x8000_0000), None);
     }
 }

@@ -127,7 +127,7 @@ fn initrd_seeds_and_devices_appear_where_given() {
         kaslr: 0x1122_3344_5566_7788,
         rng: [9; 32],
     });
-    let initrd = Some(Place {
+    let initrd = Some(Region {
         offset: 128 << 20,
         size: 0x1001,
     });

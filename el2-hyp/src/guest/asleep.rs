@@ -1,10 +1,10 @@
 //! A guest that sleeps (PSCI's SYSTEM_SUSPEND), and what wakes it.
 //!
 //! The vCPU that called is parked as one that waits for an interrupt; the others are off. Whoever has something for the guest tells its vCPU as ever, which comes to a core, looks
-//! whether that wakes it ([`Guest::sleep`]), and parks again if not. Its cards deliver nothing, so that each frame for one comes by [`Guest::knock`]: a guest that is awake pays nothing for it.
+//! whether that wakes it ([`Guest::sleep`]), and parks again if not. Its cards deliver nothing, so that each frame for one comes by [`Guest::receive_while_asleep`]: a guest that is awake pays nothing for it.
 
 use crate::frame::{Frame, wake};
-use crate::guest::devices::{Card, Device};
+use crate::guest::devices::{Device, Nic};
 use crate::guest::mmio::sample_timer;
 use crate::guest::run::Leave;
 use crate::guest::{Guest, PHYSICAL_TIMER, VIRTUAL_TIMER};
@@ -24,19 +24,19 @@ impl Guest {
     pub(super) fn fall_asleep<H: Host>(&self, host: &H, vcpu: VcpuId, context: &mut Context) {
         // A timer that was turned off just before has nothing to say any more.
         self.update_physical_timer(host, vcpu, context);
-        let told = sample_timer(&mut self.vgic.lock(), vcpu, &mut self.lists(host));
-        self.tell(host, told);
-        self.set_cards_asleep(true);
+        let to_notify = sample_timer(&mut self.vgic.lock(), vcpu, &mut self.lists(host));
+        self.notify_vcpus(host, to_notify);
+        self.set_nics_asleep(true);
         if !self.is_asleep() {
             // Somebody has woken it meanwhile, before its cards slept.
-            self.set_cards_asleep(false);
+            self.set_nics_asleep(false);
         }
     }
 
-    pub(super) fn set_cards_asleep(&self, is_asleep: bool) {
+    pub(super) fn set_nics_asleep(&self, is_asleep: bool) {
         for device in &self.devices {
-            if let Device::Network(card) = device {
-                let (_, _, receive) = card.halves();
+            if let Device::Network(nic) = device {
+                let (_, _, receive) = nic.halves();
                 receive.lock().set_asleep(is_asleep);
             }
         }
@@ -79,39 +79,44 @@ impl Guest {
             return false;
         };
         for (slot, device) in self.devices.iter().enumerate() {
-            if let Device::Network(card) = device {
-                self.wake_card(host, slot, card);
+            if let Device::Network(nic) = device {
+                self.wake_nic(host, slot, nic);
             }
         }
-        self.forgive_watchdog();
+        self.restart_watchdog();
         host.watch(self.id);
-        self.tell(host, VcpuMask::one(vcpu));
+        self.notify_vcpus(host, VcpuMask::one(vcpu));
         true
     }
 
     /// If the guest has left a card on, it is to look at its queues: what happened in them last it may not have been told, should it have come to this board asleep.
-    fn wake_card<H: Host>(&self, host: &H, slot: usize, card: &Card) {
-        let (_, _, receive) = card.halves();
+    fn wake_nic<H: Host>(&self, host: &H, slot: usize, nic: &Nic) {
+        let (_, _, receive) = nic.halves();
         let mut receive = receive.lock();
         receive.set_asleep(false);
         let is_on = receive.is_running();
         drop(receive);
         if is_on {
-            card.signals().used();
-            self.update_line(host, slot, card.signals());
+            nic.signals().used();
+            self.update_line(host, slot, nic.signals());
         }
     }
 
     /// A frame has come for a card of the sleeping guest. If that wakes it, a card that it has left on takes the frame.
     #[cold]
-    pub(super) fn knock<H: Host>(&self, host: &H, card: &Card, frame: &Frame<'_>) -> Delivery {
-        let wakes = wake::wakes(frame, card.mac, &card.addresses.lock());
+    pub(super) fn receive_while_asleep<H: Host>(
+        &self,
+        host: &H,
+        nic: &Nic,
+        frame: &Frame<'_>,
+    ) -> Delivery {
+        let wakes = wake::wakes(frame, nic.mac, &nic.addresses.lock());
         if !wakes {
             return Delivery::Lost(Loss::Down);
         }
         self.wake(host);
-        let (_, _, receive) = card.halves();
+        let (_, _, receive) = nic.halves();
         let delivered = receive.lock().deliver(&self.memory, frame);
-        card.delivery(delivered)
+        nic.delivery(delivered)
     }
 }

@@ -28,7 +28,7 @@ use crate::machine;
 use crate::switch::{Delivery, Forwarded, Loss, PortId};
 use crate::vgic::{Intid, VcpuId, VcpuMask};
 
-pub use crate::guest::card::Card;
+pub use crate::guest::nic::Nic;
 
 /// Requests or frames that are served at once, before the core looks whether it is wanted.
 pub const STEP: u32 = 64;
@@ -38,7 +38,7 @@ pub enum Device {
     /// A disk.
     Block(Signals, Box<Mutex<Block<'static>>>),
     /// A network card.
-    Network(Box<Card>),
+    Network(Box<Nic>),
     /// A console besides the PL011, on the same line of the board.
     Console(Signals, Box<Mutex<Console>>),
     /// A source of random bytes.
@@ -53,7 +53,7 @@ impl Device {
 
     /// A network card with the address `mac`, behind a port of the switch, that offers these of the features that are [known](net::feature::KNOWN).
     pub fn network(mac: Mac, port: PortId, features: u64) -> Self {
-        Self::Network(Box::new(Card {
+        Self::Network(Box::new(Nic {
             mac,
             port,
             features,
@@ -96,7 +96,7 @@ impl Guest {
     /// The switch port of the device in a slot, if that is a NIC.
     pub fn nic_port(&self, slot: u8) -> Option<PortId> {
         match self.devices.get(usize::from(slot))? {
-            Device::Network(card) => Some(card.port),
+            Device::Network(nic) => Some(nic.port),
             _ => None,
         }
     }
@@ -104,7 +104,7 @@ impl Guest {
     /// For each NIC, the IP addresses that the guest has named as its own in ARP and neighbour discovery.
     pub fn learned_addresses(&self) -> impl Iterator<Item = Addresses> {
         self.devices.iter().filter_map(|device| match device {
-            Device::Network(card) => Some(card.addresses.lock().clone()),
+            Device::Network(nic) => Some(nic.addresses.lock().clone()),
             _ => None,
         })
     }
@@ -113,7 +113,7 @@ impl Guest {
     pub(super) fn slot_read(&self, slot: usize, offset: u64, width: Width) -> u64 {
         match &self.devices[slot] {
             Device::Block(signals, block) => block.lock().read(offset, width, signals),
-            Device::Network(card) => card.control.lock().read(offset, width, &card.signals),
+            Device::Network(nic) => nic.control.lock().read(offset, width, &nic.signals),
             Device::Console(signals, console) => console.lock().read(offset, width, signals),
             Device::Entropy(signals, entropy) => entropy.lock().0.read(offset, width, signals),
         }
@@ -139,12 +139,12 @@ impl Guest {
                     return Access::Again;
                 }
             }
-            Device::Network(card) => {
+            Device::Network(nic) => {
                 if transport::notified(offset, width, value) == Some(net::TRANSMIT) {
-                    self.serve_transmit(host, slot, card);
+                    self.serve_transmit(host, slot, nic);
                 } else {
-                    self.write_card(host, card, (offset, width, value));
-                    self.update_line(host, slot, &card.signals);
+                    self.write_nic(host, nic, (offset, width, value));
+                    self.update_line(host, slot, &nic.signals);
                 }
             }
             Device::Console(signals, console) => {
@@ -172,7 +172,7 @@ impl Guest {
             return;
         };
         let mut console = console.lock();
-        if self.put_off(host, slot) {
+        if self.defer_if_frozen(host, slot) {
             return;
         }
         let sink = &mut host.console(self.id);
@@ -182,7 +182,7 @@ impl Guest {
             Served::Rest => {}
             Served::More => self.defer(host, slot),
             Served::Full => {
-                self.unheard.fetch_or(1 << slot, Ordering::AcqRel);
+                self.console_blocked.fetch_or(1 << slot, Ordering::AcqRel);
                 // The line may have got room before that was to be seen.
                 if !sink.is_full() {
                     self.defer(host, slot);
@@ -198,7 +198,7 @@ impl Guest {
             return;
         };
         let (device, generator) = &mut *entropy.lock();
-        if self.put_off(host, slot) {
+        if self.defer_if_frozen(host, slot) {
             return;
         }
         let fill = |bytes: &mut [u8]| generator.fill(bytes);
@@ -211,7 +211,7 @@ impl Guest {
     /// The board's line has got further, or has turned to another guest: consoles that waited for it go on, and others wait.
     pub fn resume_consoles<H: Host>(&self, host: &H) {
         self.follow_uart(host);
-        let mut left = self.unheard.swap(0, Ordering::AcqRel);
+        let mut left = self.console_blocked.swap(0, Ordering::AcqRel);
         while left != 0 {
             let slot = left.trailing_zeros() as usize;
             left &= left - 1;
@@ -242,32 +242,27 @@ impl Guest {
     }
 
     /// A write to a card's registers that is no notification to send.
-    fn write_card<H: Host>(
-        &self,
-        host: &H,
-        card: &Card,
-        (offset, width, value): (u64, Width, u64),
-    ) {
-        let mut control = card.control.lock();
-        match control.write(&self.memory, offset, width, value, &card.signals) {
+    fn write_nic<H: Host>(&self, host: &H, nic: &Nic, (offset, width, value): (u64, Width, u64)) {
+        let mut control = nic.control.lock();
+        match control.write(&self.memory, offset, width, value, &nic.signals) {
             changed @ Written::Notify(net::CONTROL) => {
-                let (mut transmit, mut receive) = (card.transmit.lock(), card.receive.lock());
-                control.carry_out(changed, &mut transmit, &mut receive, &card.signals);
+                let (mut transmit, mut receive) = (nic.transmit.lock(), nic.receive.lock());
+                control.carry_out(changed, &mut transmit, &mut receive, &nic.signals);
             }
             Written::Nothing | Written::Notify(_) | Written::Config { .. } => {}
             changed => {
-                let (mut transmit, mut receive) = (card.transmit.lock(), card.receive.lock());
-                control.carry_out(changed, &mut transmit, &mut receive, &card.signals);
+                let (mut transmit, mut receive) = (nic.transmit.lock(), nic.receive.lock());
+                control.carry_out(changed, &mut transmit, &mut receive, &nic.signals);
                 drop((transmit, receive));
-                host.network().forget(card.port);
+                host.network().forget(nic.port);
             }
         }
     }
 
     /// Forwards a step's worth of what a card has to send.
-    fn serve_transmit<H: Host>(&self, host: &H, slot: usize, card: &Card) {
-        let mut transmit = card.transmit.lock();
-        if self.put_off(host, slot) {
+    fn serve_transmit<H: Host>(&self, host: &H, slot: usize, nic: &Nic) {
+        let mut transmit = nic.transmit.lock();
+        if self.defer_if_frozen(host, slot) {
             return;
         }
         let network = host.network();
@@ -275,9 +270,9 @@ impl Guest {
             if let Ok(frame) = frame
                 && let Some(address) = wake::claimed_address(frame)
             {
-                card.note(address);
+                nic.learn_address(address);
             }
-            match network.forward(self.id, card.port, frame) {
+            match network.forward(self.id, nic.port, frame) {
                 Forwarded::Done => Sent::Done,
                 Forwarded::Wait => Sent::Wait,
             }
@@ -291,70 +286,70 @@ impl Guest {
         match interrupts {
             Ok((progress, wanted)) => {
                 if wanted {
-                    card.signals.used();
+                    nic.signals.used();
                 }
                 if progress == Progress::More {
                     self.defer(host, slot);
                 }
             }
-            Err(error) => card.fail(error),
+            Err(error) => nic.fail(error),
         }
-        self.update_line(host, slot, &card.signals);
+        self.update_line(host, slot, &nic.signals);
     }
 
     /// There is room for frames of a card that waited.
     pub fn resume_transmit<H: Host>(&self, host: &H, slot: usize) {
-        if let Some(Device::Network(card)) = self.devices.get(slot) {
-            self.serve_transmit(host, slot, card);
+        if let Some(Device::Network(nic)) = self.devices.get(slot) {
+            self.serve_transmit(host, slot, nic);
         }
     }
 
     /// Whether the guest is to do nothing now. Then what the device in a slot would go on with is left to its vCPUs, for when they run again.
     ///
     /// The device's lock is held, so that a device does nothing any more when the guest is frozen and its lock was free once ([`set_still`](Self::set_still)).
-    pub(super) fn put_off<H: Host>(&self, host: &H, slot: usize) -> bool {
+    pub(super) fn defer_if_frozen<H: Host>(&self, host: &H, slot: usize) -> bool {
         if !self.is_frozen() && !self.is_stopping() {
             return false;
         }
         self.pending.fetch_or(1 << slot, Ordering::AcqRel);
-        self.tell(host, VcpuMask::first(self.vcpus.len()));
+        self.notify_vcpus(host, VcpuMask::first(self.vcpus.len()));
         true
     }
 
     /// Gives a card a frame, which may wake the guest. Its driver hears of it by [`finish_receive`](Self::finish_receive).
     #[inline]
     pub fn receive_frame<H: Host>(&self, host: &H, slot: usize, frame: &Frame<'_>) -> Delivery {
-        let Some(Device::Network(card)) = self.devices.get(slot) else {
+        let Some(Device::Network(nic)) = self.devices.get(slot) else {
             return Delivery::Lost(Loss::Down);
         };
-        let delivered = card.receive.lock().deliver(&self.memory, frame);
+        let delivered = nic.receive.lock().deliver(&self.memory, frame);
         match delivered {
-            Ok(Delivered::Asleep) => self.knock(host, card, frame),
-            delivered => card.delivery(delivered),
+            Ok(Delivered::Asleep) => self.receive_while_asleep(host, nic, frame),
+            delivered => nic.delivery(delivered),
         }
     }
 
     /// Whether a card has no buffer for a frame now.
-    pub fn is_card_full(&self, slot: usize) -> bool {
-        let Some(Device::Network(card)) = self.devices.get(slot) else {
+    pub fn is_nic_full(&self, slot: usize) -> bool {
+        let Some(Device::Network(nic)) = self.devices.get(slot) else {
             return false;
         };
-        let is_full = card.receive.lock().is_full(&self.memory);
-        is_full.inspect_err(|error| card.fail(*error)) == Ok(true)
+        let is_full = nic.receive.lock().is_full(&self.memory);
+        is_full.inspect_err(|error| nic.fail(*error)) == Ok(true)
     }
 
     /// A batch of frames for a card is over.
     pub fn finish_receive<H: Host>(&self, host: &H, slot: usize) {
-        let Some(Device::Network(card)) = self.devices.get(slot) else {
+        let Some(Device::Network(nic)) = self.devices.get(slot) else {
             return;
         };
-        let wanted = card.receive.lock().should_interrupt(&self.memory);
+        let wanted = nic.receive.lock().should_interrupt(&self.memory);
         match wanted {
-            Ok(true) => card.signals.used(),
+            Ok(true) => nic.signals.used(),
             Ok(false) => {}
-            Err(error) => card.fail(error),
+            Err(error) => nic.fail(error),
         }
-        self.update_line(host, slot, &card.signals);
+        self.update_line(host, slot, &nic.signals);
     }
 
     /// Goes on with what was left over, one step of each device; whether more is left. Before an entry, when the vCPU was asked to look.
@@ -384,7 +379,7 @@ impl Guest {
                 self.serve_block(host, slot, &mut block, signals);
                 self.update_line(host, slot, signals);
             }
-            Device::Network(card) => self.serve_transmit(host, slot, card),
+            Device::Network(nic) => self.serve_transmit(host, slot, nic),
             Device::Console(..) => {
                 self.serve_console(host, slot, console::RECEIVE);
                 self.serve_console(host, slot, console::TRANSMIT);
@@ -396,14 +391,14 @@ impl Guest {
     /// There is more to do in a slot: some vCPU goes on with it before it enters the guest.
     pub(super) fn defer<H: Host>(&self, host: &H, slot: usize) {
         self.pending.fetch_or(1 << slot, Ordering::AcqRel);
-        self.tell(host, VcpuMask::first(self.vcpus.len()));
+        self.notify_vcpus(host, VcpuMask::first(self.vcpus.len()));
     }
 
     /// No card gets anything any more: the guest has stopped.
-    pub fn stop_cards(&self) {
+    pub fn stop_nics(&self) {
         for device in &self.devices {
-            if let Device::Network(card) = device {
-                card.restart();
+            if let Device::Network(nic) = device {
+                nic.restart();
             }
         }
     }
@@ -412,11 +407,11 @@ impl Guest {
     pub fn reset_devices(&self) {
         self.pending.store(0, Ordering::Relaxed);
         self.stalled.store(0, Ordering::Relaxed);
-        self.unheard.store(0, Ordering::Relaxed);
+        self.console_blocked.store(0, Ordering::Relaxed);
         for device in &self.devices {
             match device {
                 Device::Block(signals, block) => block.lock().restart(signals),
-                Device::Network(card) => card.restart(),
+                Device::Network(nic) => nic.restart(),
                 Device::Console(signals, console) => {
                     *console.lock() = Console::new();
                     signals.clear();
@@ -437,11 +432,11 @@ impl Guest {
         }
         let intid = Intid::shared(machine::VIRTIO_SPI + slot as u32);
         let mut vgic = self.vgic.lock();
-        let mut told = VcpuMask::EMPTY;
+        let mut to_notify = VcpuMask::EMPTY;
         while let Some(level) = signals.take_line_change() {
-            told |= vgic.set_line(intid, VcpuId::ANY, level);
+            to_notify |= vgic.set_line(intid, VcpuId::ANY, level);
         }
         drop(vgic);
-        self.tell(host, told);
+        self.notify_vcpus(host, to_notify);
     }
 }

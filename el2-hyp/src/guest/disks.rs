@@ -20,7 +20,7 @@ impl Guest {
         block: &mut Block<'static>,
         signals: &Signals,
     ) {
-        if self.put_off(host, slot) {
+        if self.defer_if_frozen(host, slot) {
             return;
         }
         let mut disk = host.disk(self.id, slot);

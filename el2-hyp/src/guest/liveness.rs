@@ -16,7 +16,7 @@ const PANICKED: u64 = 1 << 0;
 
 /// What a look at a guest's watchdog came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Watch {
+pub enum WatchdogStatus {
     /// It is off.
     Off,
     /// It is to be looked at again then, by the physical counter.
@@ -58,9 +58,9 @@ impl Guest {
     }
 
     /// Looks at the watchdog of a guest that is not kept from running. While the guest sleeps it stands still.
-    pub fn look_at_watchdog<H: Host>(&self, host: &H) -> Watch {
+    pub fn poll_watchdog<H: Host>(&self, host: &H) -> WatchdogStatus {
         if self.is_asleep() {
-            return Watch::Off;
+            return WatchdogStatus::Off;
         }
         let mut watchdog = self.watchdog.lock();
         let now = self.now();
@@ -68,24 +68,26 @@ impl Guest {
         let due = watchdog.due();
         drop(watchdog);
         match expiry {
-            Expiry::Second => return Watch::Over,
+            Expiry::Second => return WatchdogStatus::Over,
             Expiry::First => self.set_watchdog_line(host, true),
             Expiry::Nothing => {}
         }
-        due.map_or(Watch::Off, |due| Watch::Until(now.physical(due)))
+        due.map_or(WatchdogStatus::Off, |due| {
+            WatchdogStatus::Until(now.physical(due))
+        })
     }
 
     /// The guest goes on after it was kept from running: its watchdog waits for all of its time again.
-    pub fn forgive_watchdog(&self) {
+    pub fn restart_watchdog(&self) {
         let now = self.virtual_now();
         self.watchdog.lock().begin_again(now);
     }
 
     fn set_watchdog_line<H: Host>(&self, host: &H, level: bool) {
         let mut vgic = self.vgic.lock();
-        let told = vgic.set_line(WATCHDOG_INTID, VcpuId::ANY, level);
+        let to_notify = vgic.set_line(WATCHDOG_INTID, VcpuId::ANY, level);
         drop(vgic);
-        self.tell(host, told);
+        self.notify_vcpus(host, to_notify);
     }
 
     /// Whether a driver of one of its virtio devices is up.

@@ -24,7 +24,7 @@ const VIRTIO_MAGIC: u64 = 0x7472_6976;
 const VIRTIO_VERSION: u64 = 2;
 
 /// A place that answers.
-enum Place {
+enum Region {
     Gic(Frame, u32),
     Deactivate,
     Uart(u64),
@@ -36,41 +36,41 @@ enum Place {
 
 /// What answers at an address; what is asked most comes first.
 #[inline(always)]
-fn place(ipa: Ipa, v3: bool) -> Option<Place> {
+fn decode_region(ipa: Ipa, v3: bool) -> Option<Region> {
     let within =
         |base: u64, bytes: u64| ipa.offset_from(Ipa(base)).filter(|&offset| offset < bytes);
     if let Some(offset) = within(machine::UART_BASE, machine::UART_BYTES) {
-        return Some(Place::Uart(offset));
+        return Some(Region::Uart(offset));
     }
     if let Some(offset) = within(machine::GICD_BASE, machine::GICD_BYTES) {
-        return Some(Place::Gic(Frame::Distributor, offset as u32));
+        return Some(Region::Gic(Frame::Distributor, offset as u32));
     }
     if v3 {
         let all = machine::GICR_BYTES * u64::from(machine::MAX_VCPUS);
         if let Some(offset) = within(machine::GICR_BASE, all) {
             return Frame::redistributor_at(offset)
-                .map(|(frame, offset)| Place::Gic(frame, offset));
+                .map(|(frame, offset)| Region::Gic(frame, offset));
         }
     } else if ipa.0 == GICC_DIR {
-        return Some(Place::Deactivate);
+        return Some(Region::Deactivate);
     }
     let slots = machine::VIRTIO_BYTES * u64::from(machine::VIRTIO_SLOTS);
     if let Some(offset) = within(machine::VIRTIO_BASE, slots) {
         let slot = (offset / machine::VIRTIO_BYTES) as usize;
-        return Some(Place::Slot(slot, offset % machine::VIRTIO_BYTES));
+        return Some(Region::Slot(slot, offset % machine::VIRTIO_BYTES));
     }
     for (base, frame) in [
         (machine::WATCHDOG_REFRESH_BASE, watchdog::Frame::Refresh),
         (machine::WATCHDOG_CONTROL_BASE, watchdog::Frame::Control),
     ] {
         if let Some(offset) = within(base, machine::WATCHDOG_BYTES) {
-            return Some(Place::Watchdog(frame, offset));
+            return Some(Region::Watchdog(frame, offset));
         }
     }
     if let Some(offset) = within(machine::CLOCK_BASE, machine::CLOCK_BYTES) {
-        return Some(Place::Clock(offset));
+        return Some(Region::Clock(offset));
     }
-    within(machine::PANIC_BASE, machine::PANIC_BYTES).map(Place::PanicNotice)
+    within(machine::PANIC_BASE, machine::PANIC_BYTES).map(Region::PanicNotice)
 }
 
 /// Nothing answers at that address.
@@ -114,17 +114,17 @@ impl Guest {
         ipa: Ipa,
         width: Width,
     ) -> Result<u64, NoDevice> {
-        match place(ipa, self.is_v3()).ok_or(NoDevice)? {
-            Place::Gic(frame, offset) => {
+        match decode_region(ipa, self.is_v3()).ok_or(NoDevice)? {
+            Region::Gic(frame, offset) => {
                 let mut vgic = self.vgic.lock();
                 let lists = &mut self.lists(host);
                 let sampled = sample_timer(&mut vgic, vcpu, lists);
                 let reading = vgic.read(vcpu, frame, offset, width, lists);
                 drop(vgic);
-                self.tell(host, sampled | reading.told);
+                self.notify_vcpus(host, sampled | reading.told);
                 Ok(reading.value)
             }
-            Place::Uart(offset) => {
+            Region::Uart(offset) => {
                 let console = host.console(self.id);
                 let mut uart = self.uart.lock();
                 let value = uart.read(offset, &console);
@@ -133,18 +133,18 @@ impl Guest {
                 self.set_uart_line(host, line);
                 Ok(value.into())
             }
-            Place::Deactivate => Ok(0),
-            Place::Slot(slot, offset) if slot < self.devices.len() => {
+            Region::Deactivate => Ok(0),
+            Region::Slot(slot, offset) if slot < self.devices.len() => {
                 Ok(self.slot_read(slot, offset, width))
             }
-            Place::Slot(_, offset) => Ok(match offset {
+            Region::Slot(_, offset) => Ok(match offset {
                 0 => VIRTIO_MAGIC,
                 4 => VIRTIO_VERSION,
                 _ => 0,
             }),
-            Place::Watchdog(frame, offset) => Ok(self.watchdog_read((frame, offset), width)),
-            Place::PanicNotice(offset) => Ok(liveness::read_panic_register(offset)),
-            Place::Clock(offset) => {
+            Region::Watchdog(frame, offset) => Ok(self.watchdog_read((frame, offset), width)),
+            Region::PanicNotice(offset) => Ok(liveness::read_panic_register(offset)),
+            Region::Clock(offset) => {
                 let now = host.time_of_day();
                 Ok(self.clock()?.lock().read(offset, now).into())
             }
@@ -161,15 +161,15 @@ impl Guest {
         width: Width,
         value: u64,
     ) -> Result<Access, NoDevice> {
-        match place(ipa, self.is_v3()).ok_or(NoDevice)? {
-            Place::Gic(frame, offset) => {
+        match decode_region(ipa, self.is_v3()).ok_or(NoDevice)? {
+            Region::Gic(frame, offset) => {
                 let mut vgic = self.vgic.lock();
                 let sampled = sample_timer(&mut vgic, vcpu, &mut self.lists(host));
-                let told = vgic.write(vcpu, frame, offset, width, value);
+                let to_notify = vgic.write(vcpu, frame, offset, width, value);
                 drop(vgic);
-                self.tell(host, sampled | told);
+                self.notify_vcpus(host, sampled | to_notify);
             }
-            Place::Uart(offset) => {
+            Region::Uart(offset) => {
                 let mut console = host.console(self.id);
                 let mut uart = self.uart.lock();
                 uart.write(offset, value as u32, &mut console);
@@ -177,16 +177,16 @@ impl Guest {
                 drop(uart);
                 self.set_uart_line(host, line);
             }
-            Place::Deactivate => self.deactivate(host, vcpu, value),
-            Place::Slot(slot, offset) if slot < self.devices.len() => {
+            Region::Deactivate => self.deactivate(host, vcpu, value),
+            Region::Slot(slot, offset) if slot < self.devices.len() => {
                 return Ok(self.slot_write(host, slot, (offset, width, value)));
             }
-            Place::Slot(..) => {}
-            Place::Watchdog(frame, offset) => {
+            Region::Slot(..) => {}
+            Region::Watchdog(frame, offset) => {
                 self.watchdog_write(host, (frame, offset), width, value);
             }
-            Place::PanicNotice(offset) => self.notice_panic(host, offset, value),
-            Place::Clock(offset) => {
+            Region::PanicNotice(offset) => self.notice_panic(host, offset, value),
+            Region::Clock(offset) => {
                 let now = host.time_of_day();
                 self.clock()?.lock().write(offset, value as u32, now);
             }
@@ -205,18 +205,18 @@ impl Guest {
         let Some(intid) = Intid::new(value as u32 & 0x3ff) else {
             return;
         };
-        let told = self
+        let to_notify = self
             .vgic
             .lock()
             .deactivate(vcpu, intid, &mut self.lists(host));
-        self.tell(host, told | VcpuMask::one(vcpu));
+        self.notify_vcpus(host, to_notify | VcpuMask::one(vcpu));
     }
 
     #[inline]
     fn set_uart_line<H: Host>(&self, host: &H, line: Option<bool>) {
         if let Some(level) = line {
-            let told = self.vgic.lock().set_line(UART_INTID, VcpuId::ANY, level);
-            self.tell(host, told);
+            let to_notify = self.vgic.lock().set_line(UART_INTID, VcpuId::ANY, level);
+            self.notify_vcpus(host, to_notify);
         }
     }
 
@@ -245,9 +245,9 @@ impl Guest {
 
     /// Makes vCPUs look at their interrupts: those that run are kicked, those that wait are woken.
     #[inline]
-    pub fn tell<H: Host>(&self, host: &H, vcpus: VcpuMask) {
+    pub fn notify_vcpus<H: Host>(&self, host: &H, vcpus: VcpuMask) {
         for vcpu in vcpus {
-            match self.vcpus[vcpu.index()].ask() {
+            match self.vcpus[vcpu.index()].request_attention() {
                 Some(core) if core == host.core() => {}
                 Some(core) => host.kick(core),
                 None => host.wake(self.id, vcpu.index()),

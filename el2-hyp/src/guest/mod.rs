@@ -2,19 +2,19 @@
 //!
 //! - here: what it is made of, and how it begins and ends.
 //! - [`run`]: a vCPU on a core: load, the loop of entries and exits, unload.
-//! - [`asleep`]: one that sleeps. - [`record`]: a guest as bytes. - [`traps`]: what each exit means. - [`mmio`]: where its devices are. - [`devices`], [`disks`], [`card`]: the virtio ones. - [`liveness`]: its watchdog
+//! - [`asleep`]: one that sleeps. - [`record`]: a guest as bytes. - [`traps`]: what each exit means. - [`mmio`]: where its devices are. - [`devices`], [`disks`], [`nic`]: the virtio ones. - [`liveness`]: its watchdog
 //!   and its notice of a panic.
 //!
 //! Lock order, first to last: a vCPU's context (held while it is loaded), `power`, `uart`, `watchdog` or a virtio device's, `vgic`. Calls of the
 //! [`Host`](crate::host::Host) that kick or wake take locks that are the last of all; none of `power`, `uart` and `vgic` is held over them.
 
 mod asleep;
-mod card;
 mod contention;
 pub mod devices;
 mod disks;
 mod liveness;
 mod mmio;
+mod nic;
 pub mod record;
 mod run;
 #[cfg(test)]
@@ -33,7 +33,7 @@ use crate::arch::lists::Interface;
 use crate::device::pl011::Pl011;
 use crate::device::pl031::Pl031;
 use crate::device::watchdog::Watchdog;
-use crate::errata::spectre::Standings;
+use crate::errata::spectre::Mitigations;
 use crate::idregs::IdRegisters;
 use crate::machine;
 use crate::memory::GuestMemory;
@@ -42,7 +42,7 @@ use crate::vcpu::Vcpu;
 use crate::vgic::{ConfigError, Intid, MappedInterrupt, Version, Vgic};
 
 pub use devices::Device;
-pub use liveness::Watch;
+pub use liveness::WatchdogStatus;
 pub use run::Leave;
 
 /// Why a guest stopped.
@@ -116,7 +116,7 @@ pub struct Hardware {
     /// The physical virtual timer interrupt.
     pub virtual_timer: u32,
     /// How its cores stand to Spectre.
-    pub spectre: Standings,
+    pub spectre: Mitigations,
 }
 
 impl Hardware {
@@ -175,7 +175,7 @@ pub struct Guest {
     /// Slots in which work waits for room at the board's disk, a bit each.
     stalled: AtomicU32,
     /// Slots in which output waits for room on the board's line, a bit each.
-    unheard: AtomicU32,
+    console_blocked: AtomicU32,
     /// The vCPU that each core loaded last, for [`run`]'s care of the TLB.
     last_loaded: [AtomicU8; MAX_CORES],
     /// It is to do nothing until it may go on; the board keeps its vCPUs off the cores.
@@ -233,7 +233,7 @@ impl Guest {
             devices,
             pending: AtomicU32::new(0),
             stalled: AtomicU32::new(0),
-            unheard: AtomicU32::new(0),
+            console_blocked: AtomicU32::new(0),
             last_loaded: [const { AtomicU8::new(0) }; MAX_CORES],
             frozen: AtomicBool::new(false),
             stopping: AtomicBool::new(false),

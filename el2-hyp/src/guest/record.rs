@@ -1,7 +1,7 @@
 //! A guest as bytes, and a guest made of them.
 //!
 //! **To bytes.** Pages and blocks go while the guest runs (`record::content`). Then it stops: no vCPU is loaded, none will be, and nothing is in flight at the board's
-//! disk (or that is [paused](Guest::pause)), and its cards take no frames ([`Guest::set_still`]). [`Guest::write_state`] writes the rest, a section a call.
+//! disk (or that is [paused](Guest::pause)), and its cards take no frames ([`Guest::set_quiesced`]). [`Guest::write_state`] writes the rest, a section a call.
 //!
 //! **From bytes.** A guest with the same vCPUs and devices was made, and never ran. Its memory and disks have been filled. [`Guest::can_adopt`] compares what has come with
 //! what was made, and changes nothing; [`Guest::adopt`] then cannot fail. After that each vCPU that is on is to be put on a core, as after PSCI's CPU_ON.
@@ -214,14 +214,14 @@ impl Guest {
                 device::begin(DeviceId::Block, signals, to);
                 block.lock().to_record(to);
             }
-            Device::Network(card) => {
-                let (control, transmit, receive) = card.halves();
-                device::begin(DeviceId::Network, card.signals(), to);
+            Device::Network(nic) => {
+                let (control, transmit, receive) = nic.halves();
+                device::begin(DeviceId::Network, nic.signals(), to);
                 net::record::to_record(&control.lock(), &transmit.lock(), &receive.lock(), to);
                 if self.machine() >= machine::Version::V3 {
-                    card.addresses.lock().to_record(to);
+                    nic.addresses.lock().to_record(to);
                 }
-                net::record::stations_to_record(&behind(card.port()), to);
+                net::record::stations_to_record(&behind(nic.port()), to);
             }
             Device::Console(signals, console) => {
                 device::begin(DeviceId::Console, signals, to);
@@ -255,8 +255,8 @@ impl Guest {
                 (Device::Block(_, block), device::DeviceKindState::Block(parts)) => {
                     block.lock().fits(parts).map_err(|OtherDisk| mismatch)
                 }
-                (Device::Network(card), device::DeviceKindState::Network(parts)) => {
-                    let (control, ..) = card.halves();
+                (Device::Network(nic), device::DeviceKindState::Network(parts)) => {
+                    let (control, ..) = nic.halves();
                     let same = control.lock().mac() == parts.control.mac();
                     same.then_some(()).ok_or(mismatch)
                 }
@@ -294,18 +294,18 @@ impl Guest {
         *self.watchdog.lock() = parts.watchdog;
         *self.clock.lock() = parts.clock;
         self.set_generation(parts.generation);
-        self.forgive_watchdog();
+        self.restart_watchdog();
         for (own, its) in self.devices.iter().zip(parts.devices) {
             own.adopt(its);
         }
-        self.set_cards_asleep(self.is_asleep());
+        self.set_nics_asleep(self.is_asleep());
         let all = VcpuMask::first(self.vcpus.len());
         let slots = (1_u64 << self.devices.len()) - 1;
         self.pending.store(slots as u32, Ordering::Release);
         self.stalled.store(0, Ordering::Relaxed);
-        self.unheard.store(0, Ordering::Relaxed);
+        self.console_blocked.store(0, Ordering::Relaxed);
         for vcpu in all {
-            self.vcpus[vcpu.index()].ask();
+            self.vcpus[vcpu.index()].request_attention();
         }
         *self.stop.lock() = None;
         self.stopping.store(false, Ordering::Release);
@@ -314,13 +314,13 @@ impl Guest {
 
     /// Says whether its devices do nothing for now, not even take frames: what they did between the last of its pages and their queues would be in the one and not
     /// in the other. The guest is frozen, or goes on: a core that is still serving a device has its lock, and one that comes later finds the guest frozen.
-    pub fn set_still(&self, is_still: bool) {
+    pub fn set_quiesced(&self, is_quiesced: bool) {
         for device in &self.devices {
             match device {
-                Device::Network(card) => {
-                    let (_, transmit, receive) = card.halves();
+                Device::Network(nic) => {
+                    let (_, transmit, receive) = nic.halves();
                     drop(transmit.lock());
-                    receive.lock().set_paused(is_still);
+                    receive.lock().set_paused(is_quiesced);
                 }
                 Device::Block(_, block) => drop(block.lock()),
                 Device::Console(_, console) => drop(console.lock()),
@@ -331,7 +331,7 @@ impl Guest {
 
     /// As [`set_still`](Self::set_still), for a stop that does not wait for the board's disk: what that completes is kept from the guest until it [goes on](Self::unpause).
     pub fn pause(&self) {
-        self.set_still(true);
+        self.set_quiesced(true);
         for device in &self.devices {
             if let Device::Block(_, block) = device {
                 block.lock().pause();
@@ -341,7 +341,7 @@ impl Guest {
 
     /// Ends a [pause](Self::pause).
     pub fn unpause<H: Host>(&self, host: &H) {
-        self.set_still(false);
+        self.set_quiesced(false);
         for (slot, device) in self.devices.iter().enumerate() {
             if let Device::Block(_, block) = device {
                 let kept = block.lock().unpause();
@@ -358,15 +358,15 @@ impl Guest {
             return;
         }
         for (slot, device) in self.devices.iter().enumerate() {
-            if let Device::Network(card) = device {
-                let (control, ..) = card.halves();
+            if let Device::Network(nic) = device {
+                let (control, ..) = nic.halves();
                 let mut control = control.lock();
-                control.announce(card.signals());
+                control.announce(nic.signals());
                 if control.is_running() {
-                    card.signals().used();
+                    nic.signals().used();
                 }
                 drop(control);
-                self.update_line(host, slot, card.signals());
+                self.update_line(host, slot, nic.signals());
             }
         }
     }
@@ -400,13 +400,13 @@ impl Device {
                 block.lock().adopt(*parts);
                 signals
             }
-            (Self::Network(card), device::DeviceKindState::Network(parts)) => {
-                let (control, transmit, receive) = card.halves();
+            (Self::Network(nic), device::DeviceKindState::Network(parts)) => {
+                let (control, transmit, receive) = nic.halves();
                 *control.lock() = parts.control;
                 *transmit.lock() = parts.transmit;
                 *receive.lock() = parts.receive;
-                *card.addresses.lock() = parts.addresses;
-                card.signals()
+                *nic.addresses.lock() = parts.addresses;
+                nic.signals()
             }
             (Self::Console(signals, console), device::DeviceKindState::Console(its)) => {
                 *console.lock() = *its;

@@ -56,17 +56,17 @@ impl Guest {
             Turn::Sleep => return self.sleep(host, vcpu, &context),
         }
         self.load(host, vcpu, &mut context);
-        let leave = self.turn(host, vcpu, &mut context);
+        let leave = self.run_loaded(host, vcpu, &mut context);
         self.unload(host, vcpu, &mut context);
         leave
     }
 
     /// Entries and exits until the vCPU leaves.
-    fn turn<H: Host>(&self, host: &H, vcpu: VcpuId, context: &mut Context) -> Leave {
+    fn run_loaded<H: Host>(&self, host: &H, vcpu: VcpuId, context: &mut Context) -> Leave {
         let me = &self.vcpus[vcpu.index()];
         loop {
             if host.is_asked()
-                && let Some(leave) = self.look_up(host, context)
+                && let Some(leave) = self.check_preemption(host, context)
             {
                 return leave;
             }
@@ -109,7 +109,7 @@ impl Guest {
     /// The core was asked to look: whether the loaded vCPU leaves it. Apart from the loop, which has no instruction more for it.
     #[cold]
     #[inline(never)]
-    fn look_up<H: Host>(&self, host: &H, context: &Context) -> Option<Leave> {
+    fn check_preemption<H: Host>(&self, host: &H, context: &Context) -> Option<Leave> {
         if host.should_leave(self.may_hold_lock(context)) {
             return Some(Leave::Preempted);
         }
@@ -119,8 +119,8 @@ impl Guest {
     /// Brings the list registers up to date.
     #[inline]
     fn flush<H: Host>(&self, host: &H, vcpu: VcpuId) {
-        let told = self.vgic.lock().flush(vcpu, &mut self.lists(host));
-        self.tell(host, told);
+        let to_notify = self.vgic.lock().flush(vcpu, &mut self.lists(host));
+        self.notify_vcpus(host, to_notify);
     }
 
     fn interrupt<H: Host>(&self, host: &H, vcpu: VcpuId, context: &mut Context) -> Next {
@@ -130,15 +130,15 @@ impl Guest {
                 host.deactivate(self.hardware.virtual_timer);
             }
             HostInterrupt::VirtualTimer => {
-                let told = self.vgic.lock().deliver_mapped(vcpu, &mut self.lists(host));
-                self.tell(host, told);
+                let to_notify = self.vgic.lock().deliver_mapped(vcpu, &mut self.lists(host));
+                self.notify_vcpus(host, to_notify);
             }
             HostInterrupt::Maintenance => {
                 let mut vgic = self.vgic.lock();
                 let lists = &mut self.lists(host);
-                let told = vgic.fold(vcpu, lists) | vgic.flush(vcpu, lists);
+                let to_notify = vgic.fold(vcpu, lists) | vgic.flush(vcpu, lists);
                 drop(vgic);
-                self.tell(host, told);
+                self.notify_vcpus(host, to_notify);
             }
             HostInterrupt::Other => {
                 if context.physical_timer.is_enabled() {
@@ -184,8 +184,8 @@ impl Guest {
         let line = context.physical_timer.line(now.virtual_count());
         if line != context.physical_timer_line {
             context.physical_timer_line = line;
-            let told = self.vgic.lock().set_line(PHYSICAL_TIMER, vcpu, line);
-            self.tell(host, told);
+            let to_notify = self.vgic.lock().set_line(PHYSICAL_TIMER, vcpu, line);
+            self.notify_vcpus(host, to_notify);
         }
         let due = context.physical_timer.due(now.virtual_count());
         host.set_deadline(due.map(|due| now.physical(due)));
@@ -194,9 +194,9 @@ impl Guest {
     /// Puts the vCPU's state into the machine.
     fn load<H: Host>(&self, host: &H, vcpu: VcpuId, context: &mut Context) {
         let me = &self.vcpus[vcpu.index()];
-        me.set_place(Some(host.core()));
+        me.set_loaded_on(Some(host.core()));
         // Look at everything once.
-        me.ask();
+        me.request_attention();
         let in_flight = self.vgic.lock().load(vcpu);
         if in_flight {
             host.activate(self.hardware.virtual_timer);
@@ -241,14 +241,14 @@ impl Guest {
             debug::clear();
         }
         host.set_deadline(None);
-        self.vcpus[vcpu.index()].set_place(None);
-        self.tell(host, unloaded.told);
+        self.vcpus[vcpu.index()].set_loaded_on(None);
+        self.notify_vcpus(host, unloaded.told);
     }
 
     /// WFI of a vCPU that has its core for itself: the core waits here, so that it is known how long, and the vCPU stays loaded. Its registers are saved by the time that
     /// the interrupt comes, which is served as early as if it had ended the guest's own wait.
     #[inline(never)]
-    pub(super) fn rest_alone<H: Host>(
+    pub(super) fn wait_on_core<H: Host>(
         &self,
         host: &H,
         vcpu: VcpuId,
@@ -272,14 +272,14 @@ impl Guest {
         self.update_physical_timer_at(host, vcpu, context, now);
         let mut vgic = self.vgic.lock();
         let lists = &mut self.lists(host);
-        let told = super::mmio::sample_timer(&mut vgic, vcpu, lists) | vgic.fold(vcpu, lists);
+        let to_notify = super::mmio::sample_timer(&mut vgic, vcpu, lists) | vgic.fold(vcpu, lists);
         let wanted = vgic.deliverable(vcpu);
         let timer_listed = vgic.mapped_in_flight(vcpu);
         drop(vgic);
-        self.tell(host, told);
+        self.notify_vcpus(host, to_notify);
         if wanted || self.vcpus[vcpu.index()].has_attention() {
             // A wait may end at any time; what ended it is listed before the next entry.
-            self.vcpus[vcpu.index()].ask();
+            self.vcpus[vcpu.index()].request_attention();
             return Next::Enter;
         }
         let virtual_due = timer::VirtualTimer::current()
@@ -302,6 +302,6 @@ impl Guest {
     /// Ends the guest from outside, or from one of its vCPUs: all of them leave their cores soon.
     pub fn end<H: Host>(&self, host: &H, stop: Stop) {
         self.request_stop(stop);
-        self.tell(host, crate::vgic::VcpuMask::first(self.vcpus.len()));
+        self.notify_vcpus(host, crate::vgic::VcpuMask::first(self.vcpus.len()));
     }
 }

@@ -12,7 +12,7 @@ use crate::host::Host;
 use crate::inject::{self, Exception};
 use crate::machine;
 use crate::psci::Outcome;
-use crate::stage2::dirty::Found;
+use crate::stage2::dirty::FaultOutcome;
 use crate::sysreg::{self, Action, TimerRegister, TranslationControl};
 use crate::vcpu::Context;
 use crate::vgic::{SgiKind, VcpuId};
@@ -41,14 +41,16 @@ impl Guest {
                 if host.is_shared() {
                     self.wait(host, vcpu, context)
                 } else {
-                    self.rest_alone(host, vcpu, context)
+                    self.wait_on_core(host, vcpu, context)
                 }
             }
             Trap::WaitForEvent => {
                 context.frame.skip();
                 Next::Leave(Leave::GivesWay)
             }
-            Trap::InstructionAbort(fault) if self.is_seen_to(host, &mut { fault }) => Next::Enter,
+            Trap::InstructionAbort(fault) if self.handle_ram_fault(host, &mut { fault }) => {
+                Next::Enter
+            }
             Trap::InstructionAbort(fault) => self.inject(
                 context,
                 Exception::InstructionAbort {
@@ -120,7 +122,7 @@ impl Guest {
         abort: DataAbort,
     ) -> Next {
         let mut fault = abort.fault;
-        if self.is_seen_to(host, &mut fault) {
+        if self.handle_ram_fault(host, &mut fault) {
             return Next::Enter;
         }
         if abort.maintenance && !fault.on_walk {
@@ -171,7 +173,7 @@ impl Guest {
     /// Of a permission fault that the access itself met HPFAR_EL2 says nothing (Arm ARM DDI 0487, HPFAR_EL2), so the address is looked up anew, and left in `fault`. If that fails, the guest
     /// has changed its own translation since, and the access may end otherwise.
     #[inline]
-    fn is_seen_to<H: Host>(&self, host: &H, fault: &mut exit::Fault) -> bool {
+    fn handle_ram_fault<H: Host>(&self, host: &H, fault: &mut exit::Fault) -> bool {
         let ipa = match fault.kind {
             FaultKind::Permission if !fault.on_walk => match regs::translate(fault.far) {
                 Some(ipa) => ipa,
@@ -189,7 +191,7 @@ impl Guest {
             ipa,
             va: (!fault.on_walk).then_some(fault.far),
         };
-        host.memory_fault(self.id, fault) != Found::NoRam
+        host.memory_fault(self.id, fault) != FaultOutcome::NoRam
     }
 
     fn system_register<H: Host>(
@@ -271,8 +273,8 @@ impl Guest {
 
     #[inline]
     fn send_sgi<H: Host>(&self, host: &H, vcpu: VcpuId, value: u64, kind: SgiKind) -> u64 {
-        let told = self.vgic.lock().sgi1r(vcpu, value, kind);
-        self.tell(host, told);
+        let to_notify = self.vgic.lock().sgi1r(vcpu, value, kind);
+        self.notify_vcpus(host, to_notify);
         0
     }
 

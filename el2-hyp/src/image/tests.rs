@@ -17,8 +17,8 @@ fn head(text_offset: u64, image_size: u64, flags: u64) -> [u8; HEAD_BYTES] {
     head
 }
 
-fn place(offset: u64, size: u64) -> Place {
-    Place { offset, size }
+fn place(offset: u64, size: u64) -> Region {
+    Region { offset, size }
 }
 
 #[test]

@@ -162,8 +162,8 @@ impl GuestMemory {
     /// Copies from the guest at `ipa` to `to`.
     #[inline]
     pub fn read(&self, ipa: Ipa, to: &mut [u8]) -> Result<(), OutOfRange> {
-        self.each(ipa, to.len(), |from, done, length| {
-            // SAFETY: `each` yields memory of this guest; `to` is ours and long enough.
+        self.for_each_segment(ipa, to.len(), |from, done, length| {
+            // SAFETY: `for_each_segment` yields memory of this guest; `to` is ours and long enough.
             unsafe { copy::copy(to.as_mut_ptr().add(done), from, length) }
         })
         .map(|_| ())
@@ -176,7 +176,7 @@ impl GuestMemory {
         to: &mut Page,
         mask: &mut Mask,
     ) -> Result<(), OutOfRange> {
-        let (from, _) = self.piece(self.offset(self.page(page), PAGE_SIZE)?, PAGE_SIZE);
+        let (from, _) = self.segment(self.offset(self.page(page), PAGE_SIZE)?, PAGE_SIZE);
         // SAFETY: a page of this guest lies in one block, and no reference covers it.
         unsafe { words::copy_changes(to, mask, from) };
         Ok(())
@@ -190,8 +190,8 @@ impl GuestMemory {
             return Ok(true);
         }
         let mut zero = true;
-        self.each(ipa, length, |from, _, length| {
-            // SAFETY: `each` yields memory of this guest, which no reference covers.
+        self.for_each_segment(ipa, length, |from, _, length| {
+            // SAFETY: `for_each_segment` yields memory of this guest, which no reference covers.
             zero &= unsafe { copy::is_zero(from, length) };
         })?;
         Ok(zero)
@@ -209,7 +209,7 @@ impl GuestMemory {
     /// Writes words of a page; where it lies.
     pub fn write_words(&self, page: u32, words: &Packed<'_>) -> Result<Pa, OutOfRange> {
         let at = self.offset(self.page(page), PAGE_SIZE)?;
-        let (to, _) = self.piece(at, PAGE_SIZE);
+        let (to, _) = self.segment(at, PAGE_SIZE);
         // SAFETY: a page of this guest is aligned and lies in one block, and no reference covers it.
         unsafe { words.scatter(to) };
         self.note(at, PAGE_SIZE);
@@ -231,7 +231,7 @@ impl GuestMemory {
             let mut done = 0;
             while done < length {
                 let at = source + (before + done) as u64;
-                let (from, piece) = self.piece(at, (length - done) as u64);
+                let (from, piece) = self.segment(at, (length - done) as u64);
                 // SAFETY: both are memory of guests, which no reference covers, and valid for that length.
                 unsafe { copy::copy(to.add(done), from, piece as usize) };
                 done += piece as usize;
@@ -248,7 +248,7 @@ impl GuestMemory {
         length: usize,
         body: impl FnMut(*mut u8, usize, usize),
     ) -> Result<(), OutOfRange> {
-        let at = self.each(ipa, length, body)?;
+        let at = self.for_each_segment(ipa, length, body)?;
         self.note(at, length as u64);
         Ok(())
     }
@@ -267,13 +267,13 @@ impl GuestMemory {
     pub fn physical(&self, ipa: Ipa, length: u32) -> Result<(Pa, u32), OutOfRange> {
         let length = u64::from(length.max(1));
         let at = self.offset(ipa, length)?;
-        let (address, piece) = self.piece(at, length);
+        let (address, piece) = self.segment(at, length);
         Ok((Pa(address as u64), piece as u32))
     }
 
     /// [`pieces`](Self::pieces), for reading alone; the offset in RAM.
     #[inline(always)]
-    fn each(
+    fn for_each_segment(
         &self,
         ipa: Ipa,
         length: usize,
@@ -282,7 +282,7 @@ impl GuestMemory {
         let start = self.offset(ipa, length as u64)?;
         let mut done = 0;
         while done < length {
-            let (at, piece) = self.piece(start + done as u64, (length - done) as u64);
+            let (at, piece) = self.segment(start + done as u64, (length - done) as u64);
             body(at, done, piece as usize);
             done += piece as usize;
         }
@@ -303,7 +303,7 @@ impl GuestMemory {
 
     /// The memory at offset `at`, and how much of `length` is contiguous there; both within RAM.
     #[inline(always)]
-    fn piece(&self, at: u64, length: u64) -> (*mut u8, u64) {
+    fn segment(&self, at: u64, length: u64) -> (*mut u8, u64) {
         let length = length.min(BLOCK_2M - at % BLOCK_2M);
         let at = self.blocks.touch(at, length).expect("it is within RAM");
         (at.0 as *mut u8, length)

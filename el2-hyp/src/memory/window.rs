@@ -40,8 +40,8 @@ impl Window<'_, 16> {
     /// Loads two little-endian words at `offset`, a multiple of 8, each by one access (Relaxed).
     #[inline(always)]
     pub fn load_u64_pair(&self, offset: u64) -> Result<[u64; 2], OutOfRange> {
-        let at = self.place(offset, 8, 16)?.cast::<u64>();
-        // SAFETY: `place` yields 16 bytes of this guest, aligned to 8, which no reference covers.
+        let at = self.pointer(offset, 8, 16)?.cast::<u64>();
+        // SAFETY: `pointer` yields 16 bytes of this guest, aligned to 8, which no reference covers.
         let words = unsafe { [AtomicU64::from_ptr(at), AtomicU64::from_ptr(at.add(1))] };
         Ok(words.map(|word| u64::from_le(word.load(Ordering::Relaxed))))
     }
@@ -51,9 +51,9 @@ impl Window<'_, 4> {
     /// Stores two little-endian words at `offset`, each by one access (Relaxed).
     #[inline(always)]
     pub fn store_u32_pair(&self, offset: u64, values: [u32; 2]) -> Result<(), OutOfRange> {
-        let at = self.place(offset, 4, 8)?;
+        let at = self.pointer(offset, 4, 8)?;
         for (n, value) in values.into_iter().enumerate() {
-            // SAFETY: `place` yields 8 bytes of this guest, aligned to 4, which no reference covers.
+            // SAFETY: `pointer` yields 8 bytes of this guest, aligned to 4, which no reference covers.
             let word = unsafe { AtomicU32::from_ptr(at.add(4 * n).cast()) };
             word.store(value.to_le(), Ordering::Relaxed);
         }
@@ -64,8 +64,8 @@ impl Window<'_, 4> {
     /// Stores a little-endian word at `offset` by one access (Release).
     #[inline(always)]
     pub fn store_u16_release(&self, offset: u64, value: u16) -> Result<(), OutOfRange> {
-        let at = self.place(offset, 2, 2)?;
-        // SAFETY: `place` yields 2 bytes of this guest, aligned to that, which no reference covers.
+        let at = self.pointer(offset, 2, 2)?;
+        // SAFETY: `pointer` yields 2 bytes of this guest, aligned to that, which no reference covers.
         unsafe { AtomicU16::from_ptr(at.cast()) }.store(value.to_le(), Ordering::Release);
         self.memory.note(self.at.wrapping_add(offset), 2);
         Ok(())
@@ -75,7 +75,7 @@ impl Window<'_, 4> {
 impl<const ALIGNMENT: u64> Window<'_, ALIGNMENT> {
     /// `bytes` at `offset`, a multiple of `alignment`, within the window.
     #[inline(always)]
-    fn place(&self, offset: u64, alignment: u64, bytes: u64) -> Result<*mut u8, OutOfRange> {
+    fn pointer(&self, offset: u64, alignment: u64, bytes: u64) -> Result<*mut u8, OutOfRange> {
         if offset.saturating_add(bytes) <= self.length && offset.is_multiple_of(alignment) {
             Ok(self.start.wrapping_add(offset as usize))
         } else {

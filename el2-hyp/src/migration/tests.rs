@@ -26,7 +26,7 @@ use crate::lock::Mutex;
 use crate::machine::RAM_BASE;
 use crate::record::MAX_SECTION;
 use crate::record::precopy::Limits;
-use crate::stage2::dirty::Found;
+use crate::stage2::dirty::FaultOutcome;
 use crate::stage2::{Attributes, Fault, Logged, Stage2, Table, Tables};
 use crate::switch::{PortId, Stations, Switch};
 
@@ -100,7 +100,7 @@ impl Home {
         let (guest, fault) = (&self.scene.guest, Fault { ipa, va: None });
         let log = guest.memory.dirty();
         let found = self.stage2.lock().fault(fault, log, &mut super::tlb(guest));
-        assert_ne!(found, Found::NoRam);
+        assert_ne!(found, FaultOutcome::NoRam);
         let (pa, _) = guest.memory.physical(ipa, 8).expect("RAM");
         // SAFETY: the memory is this guest's, and nothing refers to it.
         unsafe { (pa.0 as *mut u64).write(value) };

@@ -1,7 +1,7 @@
 //! PSCI's rules.
 
 use super::*;
-use crate::errata::spectre::Standing;
+use crate::errata::spectre::Mitigation;
 use proptest::prelude::*;
 
 const ENTRY: Entry = Entry {
@@ -14,11 +14,11 @@ fn power(count: usize) -> Power {
 }
 
 fn power_of(count: usize, machine: Version) -> Power {
-    power_on(count, machine, Standing::Open)
+    power_on(count, machine, Mitigation::Open)
 }
 
-fn power_on(count: usize, machine: Version, spectre: Standing) -> Power {
-    let spectre = Standings {
+fn power_on(count: usize, machine: Version, spectre: Mitigation) -> Power {
+    let spectre = Mitigations {
         branch_target: spectre,
         store_bypass: spectre,
         branch_history: spectre,
@@ -123,9 +123,9 @@ fn workarounds_are_told_of_as_the_board_has_them() {
             [function::SMCCC_ARCH_FEATURES.into(), workaround_1, 0, 0],
         )
     };
-    assert_eq!(told(Standing::Open), Outcome::Return(code::NOT_SUPPORTED));
-    assert_eq!(told(Standing::Held), Outcome::Return(code::SUCCESS));
-    assert_eq!(told(Standing::Free), Outcome::Return(1));
+    assert_eq!(told(Mitigation::Open), Outcome::Return(code::NOT_SUPPORTED));
+    assert_eq!(told(Mitigation::Held), Outcome::Return(code::SUCCESS));
+    assert_eq!(told(Mitigation::Free), Outcome::Return(1));
 }
 
 #[test]

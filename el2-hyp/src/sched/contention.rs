@@ -18,20 +18,20 @@ pub const FIRST_LOOK_MICROSECONDS: u64 = 50;
 
 /// How a vCPU has stayed on its core.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stay {
+pub(super) struct Residency {
     since: u64,
     /// Since when its turn is over, if it is still there.
     over_since: Option<u64>,
     /// It may stay until then, when the core is to look again. Zero: its turn is not over.
-    pub again: u64,
+    pub recheck_at: u64,
 }
 
-impl Stay {
+impl Residency {
     pub const fn begun(since: u64) -> Self {
         Self {
             since,
             over_since: None,
-            again: 0,
+            recheck_at: 0,
         }
     }
 }
@@ -42,17 +42,17 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
     /// Whether what runs on this core should leave it, as [`should_yield`](Self::should_yield) says; one that may hold a lock may stay for a moment.
     pub fn should_leave(&mut self, core: CoreId, now: u64, may_hold_lock: bool) -> bool {
         let is_over = self.should_yield(core, now);
-        let first_look = self.first_look();
-        let stay = &mut self.stays[usize::from(core.0)];
+        let first_spin_check = self.first_spin_check();
+        let stay = &mut self.residencies[usize::from(core.0)];
         let running = self.running[usize::from(core.0)];
         let stays = running.filter(|_| is_over && may_hold_lock);
         let Some(running) = stays else {
-            (stay.over_since, stay.again) = (None, 0);
+            (stay.over_since, stay.recheck_at) = (None, 0);
             return is_over;
         };
         let grace = self.lead * GRACE_MICROSECONDS / LEAD_MICROSECONDS;
         let since = *stay.over_since.get_or_insert(now);
-        stay.again = now + first_look;
+        stay.recheck_at = now + first_spin_check;
         self.entities[usize::from(running.0)].is_barred() || now.saturating_sub(since) >= grace
     }
 
@@ -68,16 +68,16 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         }
     }
 
-    pub(super) fn first_look(&self) -> u64 {
+    pub(super) fn first_spin_check(&self) -> u64 {
         self.lead * FIRST_LOOK_MICROSECONDS / LEAD_MICROSECONDS
     }
 
     /// When this core should look whether its vCPU spins.
-    pub(super) fn next_look(&self, core: CoreId, now: u64) -> Option<u64> {
+    pub(super) fn next_spin_check(&self, core: CoreId, now: u64) -> Option<u64> {
         let running = self.running[usize::from(core.0)]?;
         self.next_sibling(running)?;
-        let had = now.saturating_sub(self.stays[usize::from(core.0)].since);
-        Some(now + had.max(self.first_look()))
+        let had = now.saturating_sub(self.residencies[usize::from(core.0)].since);
+        Some(now + had.max(self.first_spin_check()))
     }
 
     /// The next vCPU of the same guest that waits for a core. It is another one each time, so that whoever has the lock has its turn.
@@ -85,7 +85,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         if self.waiting.is_empty() {
             return None;
         }
-        let places = Self::places(Self::guest_of(id));
+        let places = Self::entities_of(Self::guest_of(id));
         let own = usize::from(id.0);
         (own + 1..places.end)
             .chain(places.start..own)

@@ -22,16 +22,16 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         usize::from(id.0) / Self::PER_GUEST
     }
 
-    pub(super) fn places(guest: usize) -> Range<usize> {
+    pub(super) fn entities_of(guest: usize) -> Range<usize> {
         guest * Self::PER_GUEST..(guest + 1) * Self::PER_GUEST
     }
 
     /// Gives each vCPU of a guest a weight, from now on. Says which cores run one of them and should look at the queue.
     pub fn set_weight(&mut self, guest: usize, weight: Weight, now: u64) -> Kicks<CORES> {
         self.settle(now);
-        for entity in &mut self.entities[Self::places(guest)] {
+        for entity in &mut self.entities[Self::entities_of(guest)] {
             entity.weight = weight;
-            entity.rest = 0;
+            entity.remainder = 0;
         }
         self.cores_that_run(guest)
     }
@@ -48,11 +48,11 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         let mut kicks = self.cores_that_run(guest);
         let budget = &mut self.budgets[guest];
         self.capped -= usize::from(budget.is_capped());
-        let was_out = budget.out.is_some();
+        let was_out = budget.throttled_by.is_some();
         budget.set(by, cap, now, self.period);
         self.capped += usize::from(budget.is_capped());
         if was_out {
-            self.let_in(guest, now, &mut kicks);
+            self.unthrottle(guest, now, &mut kicks);
         }
         kicks
     }
@@ -62,7 +62,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
     /// # Panics
     /// If one of its vCPUs is not off.
     pub fn forget(&mut self, guest: usize) {
-        let entities = &mut self.entities[Self::places(guest)];
+        let entities = &mut self.entities[Self::entities_of(guest)];
         let are_off = entities.iter().all(|entity| entity.state == State::Off);
         assert!(are_off, "a guest that is gone wants no core");
         entities.fill(Entity::OFF);
@@ -73,8 +73,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
     /// What a guest has had of the cores until now, and what it has waited for them. The rest of a wait that an order to hold it ended is not counted.
     pub fn usage(&self, guest: usize, now: u64) -> Usage {
         let mut usage = Usage::default();
-        for entity in &self.entities[Self::places(guest)] {
-            usage.had += entity.had;
+        for entity in &self.entities[Self::entities_of(guest)] {
+            usage.had += entity.run_time;
             usage.waited += entity.waited;
             match entity.state {
                 State::Running { since, .. } => usage.had += now.saturating_sub(since),
@@ -89,8 +89,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
 
     fn cores_that_run(&self, guest: usize) -> Kicks<CORES> {
         let mut kicks = Kicks::NONE;
-        for (core, seat) in self.running.iter().enumerate() {
-            if seat.is_some_and(|id| Self::guest_of(id) == guest) {
+        for (core, running) in self.running.iter().enumerate() {
+            if running.is_some_and(|id| Self::guest_of(id) == guest) {
                 kicks.add(CoreId(core as u8));
             }
         }
@@ -114,10 +114,10 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         };
         let ticks = now.saturating_sub(*since);
         *since += ticks;
-        entity.had += ticks;
-        let (service, rest) = entity.weight.service(ticks, entity.rest);
+        entity.run_time += ticks;
+        let (service, rest) = entity.weight.service(ticks, entity.remainder);
         entity.served = entity.served.saturating_add(service);
-        entity.rest = rest;
+        entity.remainder = rest;
         let budget = &mut self.budgets[Self::guest_of(id)];
         if budget.is_capped() {
             budget.charge(ticks, now, self.period);
@@ -125,7 +125,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
     }
 
     /// Finds whose budget is used, and which cores still run one of theirs.
-    pub(super) fn keep_caps(&mut self, core: CoreId, now: u64, kicks: &mut Kicks<CORES>) {
+    pub(super) fn enforce_caps(&mut self, core: CoreId, now: u64, kicks: &mut Kicks<CORES>) {
         if self.capped == 0 {
             return;
         }
@@ -134,29 +134,29 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
             let Some(id) = self.running[other] else {
                 continue;
             };
-            self.put_out_if_used(Self::guest_of(id), core, now);
-            if self.entities[usize::from(id.0)].out {
+            self.throttle_if_exhausted(Self::guest_of(id), core, now);
+            if self.entities[usize::from(id.0)].throttled {
                 kicks.add(CoreId(other as u8));
             }
         }
     }
 
     /// Takes a guest's vCPUs out of the queue if its budget is used, until this core finds it refilled.
-    pub(super) fn put_out_if_used(&mut self, guest: usize, core: CoreId, now: u64) {
+    pub(super) fn throttle_if_exhausted(&mut self, guest: usize, core: CoreId, now: u64) {
         let budget = &mut self.budgets[guest];
-        if budget.out.is_some() || !budget.is_used() {
+        if budget.throttled_by.is_some() || !budget.is_exhausted() {
             return;
         }
-        budget.out = Some(core);
+        budget.throttled_by = Some(core);
         let earliest = &mut self.earliest[usize::from(core.0)];
         *earliest = budget.refill_at().min(*earliest);
-        for index in Self::places(guest) {
+        for index in Self::entities_of(guest) {
             let entity = &mut self.entities[index];
             if entity.is_waiting() {
                 self.waiting.remove(EntityId(index as u16));
                 entity.end_wait(now);
             }
-            entity.out = true;
+            entity.throttled = true;
         }
     }
 
@@ -168,25 +168,25 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         }
         for guest in 0..GUESTS {
             let budget = &mut self.budgets[guest];
-            if budget.out != Some(core) {
+            if budget.throttled_by != Some(core) {
                 continue;
             }
             budget.refill(now, self.period);
-            if budget.is_used() {
+            if budget.is_exhausted() {
                 next = next.min(budget.refill_at());
             } else {
-                self.let_in(guest, now, kicks);
+                self.unthrottle(guest, now, kicks);
             }
         }
         next
     }
 
-    fn let_in(&mut self, guest: usize, now: u64, kicks: &mut Kicks<CORES>) {
-        self.budgets[guest].out = None;
-        for index in Self::places(guest) {
+    fn unthrottle(&mut self, guest: usize, now: u64, kicks: &mut Kicks<CORES>) {
+        self.budgets[guest].throttled_by = None;
+        for index in Self::entities_of(guest) {
             let entity = &mut self.entities[index];
-            assert!(entity.out, "all of a guest's vCPUs are out, or none");
-            entity.out = false;
+            assert!(entity.throttled, "all of a guest's vCPUs are out, or none");
+            entity.throttled = false;
             if entity.is_waiting()
                 // It is no sleeper that has come back: with a lead in each period it would have its budget before anybody else has a turn.
                 && let Some(core) = self.enter_queue(EntityId(index as u16), now, 0)

@@ -93,7 +93,7 @@ pub(super) struct Budget {
     /// When the period ends.
     refill_at: u64,
     /// The budget was found used: none of its vCPUs is to have a core until this core finds it refilled.
-    pub(super) out: Option<CoreId>,
+    pub(super) throttled_by: Option<CoreId>,
 }
 
 impl Budget {
@@ -103,7 +103,7 @@ impl Budget {
         ticks: 0,
         left: 0,
         refill_at: 0,
-        out: None,
+        throttled_by: None,
     };
 
     /// Takes a cap, or takes it away, and begins anew. The guest is not out from here on.
@@ -147,7 +147,7 @@ impl Budget {
     }
 
     /// Whether nothing is left of it.
-    pub(super) fn is_used(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.is_capped() && self.left <= 0
     }
 

@@ -210,8 +210,8 @@ proptest! {
             prop_assert_eq!(s.budgets.iter().filter(|budget| budget.is_capped()).count(), s.capped);
             for (index, entity) in s.entities.iter().enumerate() {
                 let budget = &s.budgets[Small::guest_of(id(index as u16))];
-                prop_assert_eq!(entity.out, budget.out.is_some());
-                prop_assert!(budget.out.is_none_or(|core| s.earliest[usize::from(core.0)] <= budget.refill_at()));
+                prop_assert_eq!(entity.throttled, budget.throttled_by.is_some());
+                prop_assert!(budget.throttled_by.is_none_or(|core| s.earliest[usize::from(core.0)] <= budget.refill_at()));
             }
             for (id, entity) in (0..).map(EntityId).zip(&s.entities) {
                 let is_timed = matches!(entity.state, State::Parked { until: Some(_), .. });

@@ -90,7 +90,7 @@ pub enum Progress {
 /// What a fault was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
-pub enum Found {
+pub enum FaultOutcome {
     /// The first write to a clean page: it is logged. The access is to be made again.
     Logged,
     /// Somebody has seen to it meanwhile. The access is to be made again.
@@ -176,7 +176,7 @@ impl<T: Tables> Logged<T> {
             Phase::Off | Phase::On => Ok(Progress::Done),
             Phase::Starting(first) => {
                 let end = (first + START_STEP).min(self.blocks);
-                if let Err(error) = self.take_apart(first, end, tlb) {
+                if let Err(error) = self.split_blocks(first, end, tlb) {
                     self.end(log);
                     return Err(error);
                 }
@@ -184,7 +184,7 @@ impl<T: Tables> Logged<T> {
             }
             Phase::Ending(first) => {
                 let end = (first + END_STEP).min(self.blocks);
-                self.put_together(first, end, tlb);
+                self.merge_blocks(first, end, tlb);
                 Ok(self.advance(end, Phase::Ending(end), Phase::Off))
             }
         }
@@ -199,9 +199,14 @@ impl<T: Tables> Logged<T> {
     /// A vCPU met a fault at `fault.ipa`: a permission fault of whatever access, or a translation fault of its RAM, which is clear there. The core on which it is
     /// loaded calls.
     #[inline]
-    pub fn fault(&mut self, fault: Fault, log: &DirtyLog, tlb: &mut impl Invalidate) -> Found {
+    pub fn fault(
+        &mut self,
+        fault: Fault,
+        log: &DirtyLog,
+        tlb: &mut impl Invalidate,
+    ) -> FaultOutcome {
         let Some(page) = self.page(fault.ipa) else {
-            return Found::NoRam;
+            return FaultOutcome::NoRam;
         };
         let mut found = self.stage2.find(fault.ipa);
         if found.2 & VALID == 0 {
@@ -210,18 +215,18 @@ impl<T: Tables> Logged<T> {
         }
         let (level, at, descriptor) = found;
         if descriptor & VALID == 0 {
-            return Found::NoRam;
+            return FaultOutcome::NoRam;
         }
         if descriptor & WRITABLE != 0 {
             tlb.widened(fault);
-            return Found::Passed;
+            return FaultOutcome::Passed;
         }
         // First the bit, then the page is opened.
         log.set_page(page);
         let entry = &self.stage2.tables.table(at).0[level.index(fault.ipa)];
         entry.store(descriptor | WRITABLE, ORDER);
         tlb.widened(fault);
-        Found::Logged
+        FaultOutcome::Logged
     }
 
     /// Maps the block of `ipa`, if it is reserved.
@@ -242,7 +247,7 @@ impl<T: Tables> Logged<T> {
         }
         tlb.publish();
         if matches!(self.phase, Phase::Off | Phase::Ending(_)) {
-            self.put_gigabyte_together(ipa, tlb);
+            self.merge_gigabyte(ipa, tlb);
         }
     }
 
@@ -268,14 +273,14 @@ impl<T: Tables> Logged<T> {
             // Most words are empty, and closing one walks the tables.
             if *bits != 0 {
                 pages += bits.count_ones();
-                self.close(word as u64 * PAGES_PER_WORD, *bits, tlb);
+                self.write_protect(word as u64 * PAGES_PER_WORD, *bits, tlb);
             }
         }
         pages
     }
 
     /// Closes the pages of a word that are open.
-    fn close(&mut self, first: u64, bits: u64, tlb: &mut impl Invalidate) {
+    fn write_protect(&mut self, first: u64, bits: u64, tlb: &mut impl Invalidate) {
         let mut closed = Vec::<Ipa, BATCH>::new();
         let page = |number: usize| Ipa(self.base.0 + (first + number as u64) * PAGE_SIZE);
         let (level, at, _) = self.stage2.find(page(0));
@@ -311,7 +316,7 @@ impl<T: Tables> Logged<T> {
     }
 
     /// Makes tables of closed pages of these blocks.
-    fn take_apart(
+    fn split_blocks(
         &mut self,
         first: usize,
         end: usize,
@@ -342,7 +347,7 @@ impl<T: Tables> Logged<T> {
         if level.is_last() {
             for word in 0..WORDS_PER_BLOCK as u64 {
                 let first = (ipa.0 - self.base.0) / PAGE_SIZE + word * PAGES_PER_WORD;
-                self.close(first, u64::MAX, tlb);
+                self.write_protect(first, u64::MAX, tlb);
             }
             return Ok(None);
         }
@@ -389,7 +394,7 @@ impl<T: Tables> Logged<T> {
     }
 
     /// Makes blocks of tables whose pages lie behind one another, and opens the pages of others.
-    fn put_together(&mut self, first: usize, end: usize, tlb: &mut impl Invalidate) {
+    fn merge_blocks(&mut self, first: usize, end: usize, tlb: &mut impl Invalidate) {
         let mut broken = Vec::<(Ipa, Pa, u64), END_STEP>::new();
         for block in first..end {
             let ipa = self.block(block);
@@ -397,7 +402,7 @@ impl<T: Tables> Logged<T> {
             if !level.is_last() {
                 continue;
             }
-            if self.open_all(table) && descriptor & ADDRESS & (BLOCK_2M - 1) == 0 {
+            if self.make_writable(table) && descriptor & ADDRESS & (BLOCK_2M - 1) == 0 {
                 let whole = (descriptor | WRITABLE) & !TABLE_OR_PAGE;
                 self.set(ipa, 0);
                 let _ = broken.push((ipa, table, whole));
@@ -415,13 +420,13 @@ impl<T: Tables> Logged<T> {
         for block in first..end {
             // The last of a gigabyte.
             if self.block(block + 1).is_aligned(BLOCK_1G) {
-                self.put_gigabyte_together(self.block(block), tlb);
+                self.merge_gigabyte(self.block(block), tlb);
             }
         }
     }
 
     /// Opens the pages of a table; whether they lie behind one another. Who has one closed in its TLB meets a fault that passes.
-    fn open_all(&mut self, table: Pa) -> bool {
+    fn make_writable(&mut self, table: Pa) -> bool {
         let entries = &self.stage2.tables.table(table).0;
         let first = entries[0].load(RELAXED);
         let mut follow = true;
@@ -436,7 +441,7 @@ impl<T: Tables> Logged<T> {
     }
 
     /// Makes a block of the 512 in the gigabyte of `ipa`, if they are ones of RAM that lie behind one another.
-    fn put_gigabyte_together(&mut self, ipa: Ipa, tlb: &mut impl Invalidate) {
+    fn merge_gigabyte(&mut self, ipa: Ipa, tlb: &mut impl Invalidate) {
         let start = ipa.align_down(BLOCK_1G);
         let Some(table) = self.second_level(ipa).filter(|_| start >= self.base) else {
             return;

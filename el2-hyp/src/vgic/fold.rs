@@ -193,8 +193,8 @@ impl Vgic {
                 active != 0,
             );
         } else if returns != 0 {
-            let sender = cpu.in_service[intid.place() % 16];
-            cpu.sources[intid.place() % 16] |= VcpuMask::one(sender).0;
+            let sender = cpu.in_service[intid.bit_index() % 16];
+            cpu.sources[intid.bit_index() % 16] |= VcpuMask::one(sender).0;
         }
     }
 

@@ -81,7 +81,7 @@ impl Intid {
     }
 
     /// The place inside a word, 0 to 31.
-    pub(super) const fn place(self) -> usize {
+    pub(super) const fn bit_index(self) -> usize {
         self.0 as usize % 32
     }
 

@@ -16,7 +16,7 @@ const BANKS: usize = 16;
 /// The bank of the first SPIs.
 const SPI_BANK: usize = MAX_VCPUS;
 /// The owner of an SPI that is routed to nobody.
-pub(super) const NOBODY: u8 = 0xff;
+pub(super) const NO_OWNER: u8 = 0xff;
 /// The route of a GICv2's interrupts to the first virtual processor.
 pub(super) const ROUTE_LONE: u64 = 1;
 /// The implemented bits of GICD_IROUTER: four affinity levels and the routing mode.
@@ -105,7 +105,7 @@ impl Vgic {
             group_on: [0; 2],
             banks: [spis; BANKS],
             cpus: [Cpu::RESET; MAX_VCPUS],
-            owner: [NOBODY; INTIDS],
+            owner: [NO_OWNER; INTIDS],
             route: [0; INTIDS],
         };
         let mut vcpu = 0;
@@ -162,7 +162,7 @@ impl Vgic {
 
     /// All virtual processors.
     #[inline(always)]
-    pub(super) fn everyone(&self) -> VcpuMask {
+    pub(super) fn all_vcpus(&self) -> VcpuMask {
         VcpuMask::first(self.vcpus())
     }
 
@@ -202,7 +202,7 @@ impl Vgic {
             return self.touch(vcpu, 0, changed);
         }
         let mut told = VcpuMask::EMPTY;
-        for other in self.everyone() {
+        for other in self.all_vcpus() {
             told |= self.touch(other, word, changed);
         }
         told
@@ -215,7 +215,7 @@ impl Vgic {
             return Some(vcpu);
         }
         match self.owner[intid.index()] {
-            NOBODY => None,
+            NO_OWNER => None,
             owner => Some(VcpuId::wrap(owner as u32)),
         }
     }
@@ -248,7 +248,7 @@ impl Vgic {
     /// Sets the guest's route of an SPI.
     pub(super) fn set_route(&mut self, intid: Intid, route: u64) -> VcpuMask {
         let route = match self.version {
-            Version::V2 => route & u64::from(self.everyone().0),
+            Version::V2 => route & u64::from(self.all_vcpus().0),
             Version::V3 => route & ROUTE_BITS,
         };
         if self.route[intid.index()] == route {
@@ -271,8 +271,8 @@ impl Vgic {
 
     #[cold]
     fn any_target(&self) -> Option<VcpuId> {
-        let mut everyone = self.everyone();
-        let awake = everyone.find(|vcpu| !self.cpus[vcpu.index()].asleep);
+        let mut all_vcpus = self.all_vcpus();
+        let awake = all_vcpus.find(|vcpu| !self.cpus[vcpu.index()].asleep);
         Some(awake.unwrap_or(VcpuId::wrap(0)))
     }
 
@@ -298,7 +298,7 @@ impl Vgic {
             self.cpus[from.index()].ready[word] &= !bit;
         }
         let Some(to) = to else {
-            self.owner[intid.index()] = NOBODY;
+            self.owner[intid.index()] = NO_OWNER;
             return VcpuMask::EMPTY;
         };
         self.owner[intid.index()] = to.index() as u8;
@@ -319,7 +319,7 @@ impl Vgic {
     }
 
     /// Makes an SPI be routed and owned so, before anything is loaded.
-    pub(super) fn place_spi(&mut self, intid: Intid, route: u64, owner: u8) {
+    pub(super) fn restore_spi(&mut self, intid: Intid, route: u64, owner: u8) {
         let (word, bit) = (intid.word(), intid.bit());
         self.route[intid.index()] = route;
         self.owner[intid.index()] = owner;
@@ -394,7 +394,7 @@ impl Vgic {
     pub fn send_sgi(&mut self, source: VcpuId, targets: VcpuMask, sgi: u32) -> VcpuMask {
         let intid = Intid::wrap(sgi & 0xf);
         let mut told = VcpuMask::EMPTY;
-        for target in targets & self.everyone() {
+        for target in targets & self.all_vcpus() {
             told |= if self.version == Version::V2 {
                 self.add_sources(target, intid, VcpuMask::one(source).0)
             } else {
@@ -409,7 +409,7 @@ impl Vgic {
     pub(super) fn add_sources(&mut self, vcpu: VcpuId, sgi: Intid, senders: u8) -> VcpuMask {
         let bank = &mut self.banks[vcpu.index()];
         let cpu = &mut self.cpus[vcpu.index()];
-        let place = sgi.place() % 16;
+        let place = sgi.bit_index() % 16;
         cpu.sources[place] |= senders;
         let waits = bank.latch & sgi.bit() != 0;
         bank.latch |= sgi.bit();

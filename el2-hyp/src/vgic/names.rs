@@ -76,7 +76,7 @@ pub(super) enum Register {
 impl Register {
     /// Whether an access of `width` is one that the register takes.
     #[inline(always)]
-    pub(super) fn takes(self, width: Width) -> bool {
+    pub(super) fn accepts(self, width: Width) -> bool {
         match width {
             Width::Word => true,
             Width::Byte => matches!(

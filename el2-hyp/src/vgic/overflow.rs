@@ -3,7 +3,7 @@
 use super::ids::{FIRST_SPI, INTIDS, Intid, Priority, VcpuId, VcpuMask, WORDS};
 use super::list::{Control, ListRegisters, MAX_LIST_REGISTERS};
 use super::model::{Vgic, bank};
-use super::resident::Room;
+use super::resident::Capacity;
 
 impl Vgic {
     /// Nothing is listed and not everything fits: lists the best and says what has to be watched for the rest.
@@ -14,7 +14,7 @@ impl Vgic {
         let (ranking, length) = self.rank(vcpu, count);
         for key in ranking.into_iter().take(length) {
             let free = !u32::from(self.cpus[vcpu.index()].used);
-            self.list(vcpu, key.intid(), free, Room::Short, lists);
+            self.list(vcpu, key.intid(), free, Capacity::Short, lists);
         }
         let mut control = Control::NONE;
         for word in 0..WORDS {

@@ -7,7 +7,7 @@
 use super::ids::{
     FIRST_SPI, INTIDS, Intid, MappedInterrupt, Priority, VcpuId, VcpuMask, Version, WORDS,
 };
-use super::model::{NOBODY, ROUTE_BITS, ROUTE_LONE, Vgic, bank};
+use super::model::{NO_OWNER, ROUTE_BITS, ROUTE_LONE, Vgic, bank};
 use super::state::{Bank, READY};
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 
@@ -25,7 +25,7 @@ impl Vgic {
         for on in self.group_on {
             to.bool(on != 0);
         }
-        for vcpu in self.everyone() {
+        for vcpu in self.all_vcpus() {
             self.banks[bank(vcpu, 0)].encode(to);
             self.encode_own(vcpu, to);
         }
@@ -38,7 +38,7 @@ impl Vgic {
             to.u64(self.route(intid));
             to.u8(self
                 .owner(VcpuId::wrap(0), intid)
-                .map_or(NOBODY, |owner| owner.index() as u8));
+                .map_or(NO_OWNER, |owner| owner.index() as u8));
         }
     }
 
@@ -73,7 +73,7 @@ impl Vgic {
         for on in &mut vgic.group_on {
             *on = if from.bool("GICD_CTLR")? { u32::MAX } else { 0 };
         }
-        for vcpu in vgic.everyone() {
+        for vcpu in vgic.all_vcpus() {
             let bank = &mut vgic.banks[bank(vcpu, 0)];
             bank.decode(from)?;
             bank.edge = SGIS;
@@ -89,12 +89,12 @@ impl Vgic {
         for intid in spis() {
             vgic.decode_route(intid, from)?;
         }
-        vgic.work_out();
+        vgic.recompute_derived();
         Ok(vgic)
     }
 
     fn decode_own(&mut self, vcpu: VcpuId, from: &mut Decoder<'_>) -> Result<(), Malformed> {
-        let everyone = self.everyone();
+        let everyone = self.all_vcpus();
         let bank = &self.banks[bank(vcpu, 0)];
         let cpu = &mut self.cpus[vcpu.index()];
         cpu.mapped.pending = from.bool("the timer's pending state")?;
@@ -129,12 +129,12 @@ impl Vgic {
     fn decode_route(&mut self, intid: Intid, from: &mut Decoder<'_>) -> Result<(), Malformed> {
         let (route, owner) = (from.u64()?, from.u8()?);
         let implemented = match self.version {
-            Version::V2 => u64::from(self.everyone().0),
+            Version::V2 => u64::from(self.all_vcpus().0),
             Version::V3 => ROUTE_BITS,
         };
         require(route & !implemented == 0, "the route of an interrupt")?;
         require(
-            owner == NOBODY || usize::from(owner) < self.vcpus(),
+            owner == NO_OWNER || usize::from(owner) < self.vcpus(),
             "the owner of an interrupt",
         )?;
         // Older boards had it that nobody gets the interrupts of a lone processor with a GICv2.
@@ -143,16 +143,16 @@ impl Vgic {
         } else {
             (route, owner)
         };
-        self.place_spi(intid, route, owner);
+        self.restore_spi(intid, route, owner);
         Ok(())
     }
 
     /// What follows from the state of all interrupts.
-    fn work_out(&mut self) {
+    fn recompute_derived(&mut self) {
         for intid in spis() {
             self.settle(intid);
         }
-        for vcpu in self.everyone() {
+        for vcpu in self.all_vcpus() {
             for word in 0..WORDS {
                 self.touch(vcpu, word, u32::MAX);
             }
@@ -219,7 +219,7 @@ mod tests {
             };
             let mut vgic = Self::new(version, vcpus, mapped).unwrap();
             vgic.group_on = [0, u32::MAX];
-            for vcpu in vgic.everyone() {
+            for vcpu in vgic.all_vcpus() {
                 vgic.banks[bank(vcpu, 0)].fill(&mut number);
                 vgic.fill_own(vcpu);
             }
@@ -230,16 +230,16 @@ mod tests {
             }
             for intid in spis() {
                 // Those that are active stay with their owner; the others follow their route.
-                vgic.place_spi(intid, 0, (intid.index() % vcpus) as u8);
+                vgic.restore_spi(intid, 0, (intid.index() % vcpus) as u8);
                 vgic.set_route(intid, number().into());
             }
-            vgic.work_out();
+            vgic.recompute_derived();
             vgic
         }
 
         /// What a virtual processor has beside its bank, and what of the bank hangs together with that.
         fn fill_own(&mut self, vcpu: VcpuId) {
-            let (vcpus, everyone) = (self.vcpus(), self.everyone());
+            let (vcpus, everyone) = (self.vcpus(), self.all_vcpus());
             let timer = self.mapped.virtual_intid.bit();
             let bank = &mut self.banks[bank(vcpu, 0)];
             bank.line &= !(SGIS | timer);

@@ -59,7 +59,7 @@ impl Vgic {
             }
             _ => (vcpu, Register::Reserved),
         };
-        if register.takes(width) {
+        if register.accepts(width) {
             (subject, register)
         } else {
             (subject, Register::Reserved)
@@ -178,7 +178,7 @@ impl Vgic {
     /// The senders of an SGI that is pending, the listed one among them.
     pub(super) fn source_byte(&self, vcpu: VcpuId, intid: Intid) -> u8 {
         let cpu = &self.cpus[vcpu.index()];
-        let place = intid.place() % 16;
+        let place = intid.bit_index() % 16;
         let listed = if self.banks[bank(vcpu, 0)].listed_latch & intid.bit() != 0 {
             VcpuMask::one(cpu.in_service[place]).0
         } else {

@@ -21,7 +21,7 @@ use super::state::{Bank, Cpu, READY, STALE};
 
 /// Whether everything ready fits into the list registers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Room {
+pub(super) enum Capacity {
     Enough,
     Short,
 }
@@ -178,7 +178,7 @@ impl Vgic {
             if free == 0 {
                 return false;
             }
-            self.list(vcpu, intid, free, Room::Enough, lists);
+            self.list(vcpu, intid, free, Capacity::Enough, lists);
         }
     }
 
@@ -195,7 +195,7 @@ impl Vgic {
         vcpu: VcpuId,
         intid: Intid,
         free: u32,
-        room: Room,
+        room: Capacity,
         lists: &mut L,
     ) {
         let slot = free.trailing_zeros() as usize % MAX_LIST_REGISTERS;
@@ -234,7 +234,7 @@ impl Vgic {
                 };
             }
         } else if intid.is_sgi() {
-            let place = intid.place() % 16;
+            let place = intid.bit_index() % 16;
             let mut sources = VcpuMask(cpu.sources[place]);
             let source = sources.next().unwrap_or(VcpuId::wrap(0));
             cpu.in_service[place] = source;
@@ -260,7 +260,7 @@ impl Vgic {
         vcpu: VcpuId,
         intid: Intid,
         slot: usize,
-        room: Room,
+        room: Capacity,
         lists: &mut L,
     ) {
         let bit = intid.bit();
@@ -270,13 +270,13 @@ impl Vgic {
         let signalled = bank.signalled(group_on) & bit != 0;
         // A special one has to come back first: for its next sender, or to follow its route.
         let plain = bank.edge & !bank.special & bit != 0;
-        let together = signalled && plain && room == Room::Enough;
+        let together = signalled && plain && room == Capacity::Enough;
         if together {
             bank.listed_latch |= bit;
             bank.latch &= !bit;
         }
         let source = if self.version == Version::V2 && intid.is_sgi() {
-            cpu.in_service[intid.place() % 16]
+            cpu.in_service[intid.bit_index() % 16]
         } else {
             VcpuId::wrap(0)
         };

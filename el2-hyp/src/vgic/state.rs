@@ -52,7 +52,7 @@ impl Bank {
 
     #[inline(always)]
     pub(super) fn priority(&self, intid: Intid) -> Priority {
-        Priority::from_byte(self.priority[intid.place()])
+        Priority::from_byte(self.priority[intid.bit_index()])
     }
 
     #[inline(always)]

@@ -43,7 +43,7 @@ impl Vgic {
     pub(super) fn write_send(&mut self, sender: VcpuId, value: u32) -> VcpuMask {
         let targets = match value >> 24 & 3 {
             0 => VcpuMask((value >> 16) as u8),
-            1 => self.everyone().without(sender),
+            1 => self.all_vcpus().without(sender),
             2 => VcpuMask::one(sender),
             _ => return VcpuMask::EMPTY,
         };

@@ -91,7 +91,7 @@ impl Vgic {
     pub fn sgi1r(&mut self, sender: VcpuId, value: u64, kind: SgiKind) -> VcpuMask {
         let sgi = (value >> 24) as u32 & 0xf;
         let mut targets = if value >> 40 & 1 != 0 {
-            self.everyone().without(sender)
+            self.all_vcpus().without(sender)
         } else if value & (0xff_00ff_00ff_0000 | 0xf << 44) == 0 {
             VcpuMask(value as u8)
         } else {

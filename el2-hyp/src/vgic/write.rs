@@ -78,7 +78,7 @@ impl Vgic {
         }
         self.group_on = group_on;
         let mut told = VcpuMask::EMPTY;
-        for vcpu in self.everyone() {
+        for vcpu in self.all_vcpus() {
             for word in 0..WORDS {
                 told |= self.touch(vcpu, word, !0);
             }
@@ -178,7 +178,7 @@ impl Vgic {
     }
 
     fn set_priority(&mut self, vcpu: VcpuId, intid: Intid, byte: u8) -> VcpuMask {
-        let slot = &mut self.bank_of(vcpu, intid).priority[intid.place()];
+        let slot = &mut self.bank_of(vcpu, intid).priority[intid.bit_index()];
         let priority = Priority::from_byte(byte).byte();
         if *slot == priority {
             return VcpuMask::EMPTY;
@@ -214,7 +214,7 @@ impl Vgic {
     fn clear_sources(&mut self, vcpu: VcpuId, sgi: Intid, byte: u8) -> VcpuMask {
         let cpu = &mut self.cpus[vcpu.index()];
         let bank = &mut self.banks[vcpu.index()];
-        let place = sgi.place() % 16;
+        let place = sgi.bit_index() % 16;
         cpu.sources[place] &= !byte;
         let mut changed = 0;
         if cpu.sources[place] == 0 {

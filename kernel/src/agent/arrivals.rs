@@ -110,7 +110,9 @@ impl<H: Host> AgentHost<'_, H> {
                 Ok(())
             }
             // It asks again.
-            Err(why) if why.lacks_room() && is_freeing_slot(state) => Err(ReceiverStatus::Going),
+            Err(why) if why.is_out_of_resources() && is_freeing_slot(state) => {
+                Err(ReceiverStatus::Going)
+            }
             Err(why) => {
                 warn!("guest {name} is not let in: {why}");
                 Err(NO_ROOM)
@@ -191,5 +193,5 @@ fn is_standby(state: &BoardClusterState, name: StreamId) -> bool {
 /// Whether a place is about to be free: its guest is being taken apart, or it has a standby that the cluster state has given up.
 pub(super) fn is_freeing_slot(state: &BoardClusterState) -> bool {
     let is_given_up = |(place, name)| inbox::is_standby(place) && !is_standby(state, name);
-    guests::is_leaving() || inbox::arrivals().any(is_given_up)
+    guests::has_teardown() || inbox::arrivals().any(is_given_up)
 }

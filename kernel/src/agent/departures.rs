@@ -10,12 +10,12 @@ use el2_hyp::host::Host;
 
 use super::copy::PendingMigration;
 use super::state::AgentHost;
-use crate::guests::{self, Stays};
+use crate::guests::{self, CopyError};
 use crate::migration::stream::Route;
 use crate::migration::tasks::{self, StreamTask};
 use crate::migration::{Departure, Target, breakpoint, events, inbox, limits, progress};
 use crate::net::datagram::BULK_PORT;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::{info, warn};
 
 impl<H: Host> AgentHost<'_, H> {
@@ -72,8 +72,8 @@ impl<H: Host> AgentHost<'_, H> {
             warn!("guest {} does not move: {why}", slot.guest.name);
             // For what cannot change, a drain has the guest stopped and started elsewhere.
             return Err(match why {
-                Stays::Pinned => Reason::CannotMove,
-                Stays::NotRunning | Stays::Frozen | Stays::Copied => Reason::Busy,
+                CopyError::Pinned => Reason::CannotMove,
+                CopyError::NotRunning | CopyError::Frozen | CopyError::Copied => Reason::Busy,
             });
         }
         info!("guest {} moves to board {}", slot.guest.name, order.to);

@@ -42,10 +42,10 @@ use super::saves::save_failure;
 use super::state::AgentHost;
 use crate::boot::image;
 use crate::clock::ticks_at;
-use crate::guests::{self, News};
+use crate::guests::{self, GuestEvent};
 use crate::migration::{events, inbox, progress};
 use crate::protection::stats;
-use crate::queue;
+use crate::run_queue;
 use crate::upgrade::{self, SealedImage};
 use crate::{console, damage, health, info, journal, replication, volumes, warn};
 
@@ -66,23 +66,23 @@ impl<H: Host> AgentHost<'_, H> {
             }
         }
         loop {
-            let (place, news) = guests::take_news()?;
+            let (place, news) = guests::take_event()?;
             let Some(copy) = &mut self.state.copies[place] else {
                 continue;
             };
             let (guest, epoch) = (copy.guest, copy.epoch);
             match news {
-                News::Started => {
+                GuestEvent::Started => {
                     self.state.note_start(guest, None);
                     return Some(Local::Started { guest, epoch });
                 }
                 // What has stopped by itself is told of when nothing is left of it: then it can start anew, here too.
-                News::Failed(why) => {
+                GuestEvent::Failed(why) => {
                     copy.reason = Reason::StartFailed;
                     self.state.note_start(guest, Some(&why));
                     guests::destroy(self.host, place);
                 }
-                News::Ended(stop) => {
+                GuestEvent::Ended(stop) => {
                     match stop {
                         Stop::Ended => {}
                         Stop::Watchdog => copy.reason = Reason::Hung,
@@ -90,7 +90,7 @@ impl<H: Host> AgentHost<'_, H> {
                     }
                     guests::destroy(self.host, place);
                 }
-                News::Destroyed => {
+                GuestEvent::Destroyed => {
                     let reason = copy.reason;
                     self.state.copies[place] = None;
                     return Some(Local::Gone {
@@ -116,8 +116,8 @@ impl<H: Host> AgentHost<'_, H> {
             copy.share = *share;
             // The cluster state has checked the weight, against the same range.
             const { assert!(Weight::MAX == WEIGHT_MAX) };
-            queue::set_weight(place, Weight::new(share.weight).unwrap_or(Weight::DEFAULT));
-            queue::set_cap(place, Cap::new(share.cap));
+            run_queue::set_weight(place, Weight::new(share.weight).unwrap_or(Weight::DEFAULT));
+            run_queue::set_cap(place, Cap::new(share.cap));
         }
     }
 }
@@ -224,11 +224,11 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
                 Ok(())
             }
             // A standby may have what it needs, and is about to give way.
-            Err(why) if why.lacks_room() && is_freeing_slot(state) => Err(Reason::Busy),
+            Err(why) if why.is_out_of_resources() && is_freeing_slot(state) => Err(Reason::Busy),
             Err(why) => {
                 warn!("guest {name} cannot be started: {why}");
                 self.state.note_start(guest, Some(&why));
-                Err(match why.lacks_volume() {
+                Err(match why.is_volume_missing() {
                     true => Reason::NoVolume,
                     false => Reason::StartFailed,
                 })
@@ -518,7 +518,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn drop_images(&mut self, needs: &dyn Fn(&Digest) -> bool) {
-        self.state.images.drop_unless(needs);
+        self.state.images.retain(needs);
     }
 
     fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {

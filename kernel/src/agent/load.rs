@@ -9,7 +9,7 @@ use el2_hyp::switch::{Loss, PortId, Snapshot};
 use el2_hyp::volume::SECTOR_BYTES;
 
 use super::state::AgentHost;
-use crate::load::{idle, times};
+use crate::usage::{idle, times};
 use crate::{disk, guests, memory, smp};
 
 const _: () = assert!(LOSSES <= REASONS, "each reason can be told");

@@ -48,7 +48,7 @@ use crate::clock::{now, ticks_at};
 use crate::migration::{events, pending};
 use crate::net;
 use crate::net::datagram::FRAME_BYTES;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::{alert, guests, info, journal, led, memory, random, smp, upgrade, wall_clock, warn};
 use state::{AgentHost, State};
 
@@ -255,7 +255,7 @@ pub fn is_due() -> bool {
         return false;
     }
     let datagram = || net::network().is_some_and(net::Network::has_datagram);
-    guests::has_news()
+    guests::has_event()
         || journal::has_progress()
         || events::has_events()
         || pending::has_pending()

@@ -66,10 +66,10 @@ impl<H: Host> AgentHost<'_, H> {
             standbys::replace_standby(place);
         }
         guests::begin_copy_with_volumes(place).map_err(|why| match why {
-            guests::Stays::NotRunning => SaveRefusal::NotHere,
-            guests::Stays::Frozen => SaveRefusal::Frozen,
-            guests::Stays::Copied => SaveRefusal::Busy,
-            guests::Stays::Pinned => SaveRefusal::Pinned,
+            guests::CopyError::NotRunning => SaveRefusal::NotHere,
+            guests::CopyError::Frozen => SaveRefusal::Frozen,
+            guests::CopyError::Copied => SaveRefusal::Busy,
+            guests::CopyError::Pinned => SaveRefusal::Pinned,
         })?;
         info!(
             "guest {} is saved to a file at {}",

@@ -20,7 +20,7 @@ use heapless::Vec;
 use super::state::AgentHost;
 use super::{BoardAgent, BoardClusterState};
 use crate::clock::{now, ticks_at};
-use crate::guests::{self, Slot};
+use crate::guests::{self, GuestSlot};
 use crate::{alert, memory, random};
 
 const _: () = {
@@ -78,9 +78,7 @@ impl BalancerSync {
     #[cold]
     fn enable(&mut self, balancer: &Balancer) {
         let missing = HEAP_BLOCKS[self.heap_blocks..].iter();
-        self.heap_blocks += missing
-            .map_while(|bytes| memory::widen_heap(*bytes))
-            .count();
+        self.heap_blocks += missing.map_while(|bytes| memory::grow_heap(*bytes)).count();
         let seed = u64::from_le_bytes(random::draw());
         self.is_enabled = self.heap_blocks == HEAP_BLOCKS.len()
             && balancer.enable(seed, milliseconds(now())).is_ok();
@@ -266,7 +264,7 @@ fn describe_service(
     })
 }
 
-fn describe_nics(balancer: &Balancer, state: &BoardClusterState, guest: GuestId, slot: &Slot) {
+fn describe_nics(balancer: &Balancer, state: &BoardClusterState, guest: GuestId, slot: &GuestSlot) {
     let nics = slot
         .source()
         .guest

@@ -7,15 +7,15 @@ use cluster_proto::package::Package;
 use cluster_proto::state::types::{Digest, NO_IMAGE};
 
 use super::BoardClusterState;
-use crate::images::{Images, Source};
+use crate::images::{GuestSource, ImageStore};
 
 /// The guest `id` of the cluster state; none if no board could run it, or an image of it is not here.
 pub fn find(
     package: &Package<'static>,
-    images: &Images,
+    images: &ImageStore,
     state: &BoardClusterState,
     id: GuestId,
-) -> Option<Source> {
+) -> Option<GuestSource> {
     let digest = |number: ImageNumber| {
         let image = package.manifest().images().nth(usize::from(number.0))?;
         Some(image.digest.0)
@@ -41,7 +41,7 @@ pub fn find(
         };
         disks.push(image).ok()?;
     }
-    Some(Source {
+    Some(GuestSource {
         guest: described.guest,
         kernel,
         initrd,

@@ -9,13 +9,13 @@ use el2_hyp::host::Host;
 use super::copy::PendingStandby;
 use super::state::AgentHost;
 use crate::clock::now;
-use crate::guests::{self, Stays};
+use crate::guests::{self, CopyError};
 use crate::migration::stream::Route;
 use crate::migration::tasks::{self, StreamTask};
 use crate::migration::{events, inbox};
 use crate::net::datagram::BULK_PORT;
 use crate::protection::Protector;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::{info, warn};
 
 impl<H: Host> AgentHost<'_, H> {
@@ -29,7 +29,7 @@ impl<H: Host> AgentHost<'_, H> {
                 continue;
             };
             let marked = match guests::begin_copy(place) {
-                Err(Stays::Copied | Stays::Frozen | Stays::NotRunning) => continue,
+                Err(CopyError::Copied | CopyError::Frozen | CopyError::NotRunning) => continue,
                 marked => marked.map_err(|_| Reason::CannotMove),
             };
             copy.standby = None;

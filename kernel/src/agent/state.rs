@@ -19,10 +19,10 @@ use el2_hyp::record::intake::GuestState;
 use super::copy::GuestCopy;
 use super::services::BalancerSync;
 use super::{BoardClusterState, source};
-use crate::images::{Images, Source};
+use crate::images::{GuestSource, ImageStore};
 use crate::net::Network;
 use crate::net::ports::Batch;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 
 /// For what the switch was told last.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,7 @@ const _: () = assert!(
 /// What lasts from one look to the next.
 pub struct State {
     pub(super) package: Option<Package<'static>>,
-    pub(super) images: Images,
+    pub(super) images: ImageStore,
     /// The copies, by the place that they have among the board's guests.
     pub(super) copies: [Option<GuestCopy>; MAX_BOARD_GUESTS],
     /// Guests that have come and are to go on, by place; their copies are there.
@@ -78,7 +78,7 @@ impl State {
     pub const fn new() -> Self {
         Self {
             package: None,
-            images: Images::new(),
+            images: ImageStore::new(),
             copies: [None; MAX_BOARD_GUESTS],
             arrived: [const { None }; MAX_BOARD_GUESTS],
             start_errors: Vec::new(),
@@ -117,7 +117,7 @@ impl State {
         &self,
         state: &BoardClusterState,
         guest: GuestId,
-    ) -> Option<Box<Source>> {
+    ) -> Option<Box<GuestSource>> {
         let found = source::find(self.package.as_ref()?, &self.images, state, guest)?;
         Some(Box::new(found))
     }
@@ -127,10 +127,10 @@ impl State {
         &mut self,
         state: &BoardClusterState,
         guest: GuestId,
-    ) -> Option<Box<Source>> {
+    ) -> Option<Box<GuestSource>> {
         let board = BoardId(self.package.as_ref()?.board_number().0);
         let needed = |digest: &Digest| !state.is_spare(digest, board);
-        self.images.drop_unless(&needed);
+        self.images.retain(&needed);
         self.source_of(state, guest)
     }
 

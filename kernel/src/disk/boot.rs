@@ -203,7 +203,7 @@ pub fn wait(device: &mut AnyDisk) -> Result<bool, &'static str> {
     let deadline = timer::now() + timer::ticks(TIMEOUT_MS * 1000);
     let mut result = None;
     while result.is_none() {
-        power::boot_goes_on();
+        power::feed_watchdog();
         device
             .completions(1, |_, done| result = Some(done))
             .map_err(|_| "it is broken")?;

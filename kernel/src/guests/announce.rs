@@ -10,21 +10,21 @@ use el2_hyp::frame::vlan::HeaderBuffer;
 use el2_hyp::frame::{self, Frame, Mac, Vlan};
 use el2_hyp::host::{Host, Network as _};
 
-use super::places::Slot;
+use super::slots::GuestSlot;
 use crate::net;
 
 /// When announcements go out, milliseconds after the guest has come.
 const ANNOUNCE_AT_MS: [u64; 5] = [0, 50, 150, 250, 350];
 
 /// Which announcement is next.
-pub struct Announcing {
+pub struct Announcements {
     since: u64,
     next: usize,
 }
 
-impl Announcing {
+impl Announcements {
     /// None.
-    pub const NOT: Self = Self {
+    pub const NONE: Self = Self {
         since: 0,
         next: ANNOUNCE_AT_MS.len(),
     };
@@ -44,15 +44,15 @@ impl Announcing {
     }
 
     /// The next has gone, or was not to go.
-    pub fn pass(&mut self) {
+    pub fn advance(&mut self) {
         self.next += 1;
     }
 }
 
 /// Sends a frame from each of a guest's addresses, and from each station behind its cards. What finds no room is lost, as frames are.
-pub fn announce(host: &impl Host, slot: &Slot) {
+pub fn announce(host: &impl Host, slot: &GuestSlot) {
     let network = host.network();
-    for (nic, &port) in slot.source.guest.nics.iter().zip(&slot.holdings.ports) {
+    for (nic, &port) in slot.source.guest.nics.iter().zip(&slot.resources.ports) {
         let own = Mac(nic.mac.octets());
         for station in iter::once(own.into()).chain(net::learned_stations(port)) {
             let bytes = frame::announcement(station.mac);

@@ -11,15 +11,15 @@ use el2_hyp::psci::VcpuPower;
 use el2_hyp::record::intake::GuestState;
 
 use super::calls::call;
-use super::life::{self, LIVES, Stage, begin_announcing};
-use super::places::{Slot, find};
+use super::lifecycle::{self, LIFECYCLES, Stage, begin_announcing};
 use super::silence::Listening;
+use super::slots::{GuestSlot, find};
 use crate::disk::{Holder, disk};
 use crate::warn;
 
 /// Why a guest is not copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stays {
+pub enum CopyError {
     /// It does not run.
     NotRunning,
     /// It is frozen.
@@ -30,7 +30,7 @@ pub enum Stays {
     Pinned,
 }
 
-impl fmt::Display for Stays {
+impl fmt::Display for CopyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NotRunning => "it does not run",
@@ -44,10 +44,10 @@ impl fmt::Display for Stays {
 /// A guest that runs is to be copied.
 ///
 /// # Errors
-/// [`Stays`].
-pub fn begin_copy(id: usize) -> Result<(), Stays> {
+/// [`CopyError`].
+pub fn begin_copy(id: usize) -> Result<(), CopyError> {
     if disk().is_some_and(|disk| disk.holders().has(Holder::Guest(id))) {
-        return Err(Stays::Pinned);
+        return Err(CopyError::Pinned);
     }
     begin_copy_with_volumes(id)
 }
@@ -55,26 +55,26 @@ pub fn begin_copy(id: usize) -> Result<(), Stays> {
 /// The same, by somebody who sees to its local volumes.
 ///
 /// # Errors
-/// [`Stays`].
-pub fn begin_copy_with_volumes(id: usize) -> Result<(), Stays> {
-    let mut life = LIVES[id].lock();
-    let slot = find(id).ok_or(Stays::NotRunning)?;
+/// [`CopyError`].
+pub fn begin_copy_with_volumes(id: usize) -> Result<(), CopyError> {
+    let mut life = LIFECYCLES[id].lock();
+    let slot = find(id).ok_or(CopyError::NotRunning)?;
     if life.copied {
-        return Err(Stays::Copied);
+        return Err(CopyError::Copied);
     }
     if life.frozen {
-        return Err(Stays::Frozen);
+        return Err(CopyError::Frozen);
     }
     if life.doomed || !matches!(life.stage, Stage::Running) || slot.guest.is_stopping() {
-        return Err(Stays::NotRunning);
+        return Err(CopyError::NotRunning);
     }
     life.copied = true;
     Ok(())
 }
 
 /// A guest that is copied, as long as nobody has ordered otherwise.
-pub fn is_copied(id: usize) -> Option<&'static Slot> {
-    let life = LIVES[id].lock();
+pub fn is_copied(id: usize) -> Option<&'static GuestSlot> {
+    let life = LIFECYCLES[id].lock();
     let slot = find(id).filter(|slot| !slot.guest.is_stopping());
     let stands = matches!(life.stage, Stage::Running | Stage::Arriving) && !life.doomed;
     slot.filter(|_| life.copied && stands)
@@ -82,9 +82,9 @@ pub fn is_copied(id: usize) -> Option<&'static Slot> {
 
 /// A guest is not copied any more, and stays what and where it is.
 pub fn end_copy(id: usize) {
-    let mut life = LIVES[id].lock();
+    let mut life = LIFECYCLES[id].lock();
     life.copied = false;
-    if matches!(life.stage, Stage::Leaving(_)) {
+    if matches!(life.stage, Stage::Teardown(_)) {
         call(id);
     }
 }
@@ -92,10 +92,10 @@ pub fn end_copy(id: usize) {
 /// A guest goes on elsewhere: this copy has no effects from here on, and once it is not copied any more its place is free. It is stopped.
 pub fn depart(host: &impl Host, id: usize) {
     if let Some(slot) = find(id) {
-        slot.holdings.detach();
+        slot.resources.detach();
     }
-    LIVES[id].lock().departed = true;
-    life::destroy(host, id);
+    LIFECYCLES[id].lock().departed = true;
+    lifecycle::destroy(host, id);
 }
 
 /// All of a guest has come, and goes on here, if nobody has ordered otherwise. Its gate is the caller's to open.
@@ -103,21 +103,21 @@ pub fn depart(host: &impl Host, id: usize) {
 /// # Panics
 /// If `parts` are [not its own](el2_hyp::guest::Guest::can_adopt).
 pub fn arrive(host: &impl Host, id: usize, parts: GuestState) {
-    let mut life = LIVES[id].lock();
+    let mut life = LIFECYCLES[id].lock();
     life.copied = false;
     let Some(slot) = find(id) else { return };
     if life.doomed || !matches!(life.stage, Stage::Arriving) {
         return call(id);
     }
-    if slot.holdings.join(&slot.source).is_err() {
+    if slot.resources.join(&slot.source).is_err() {
         warn!(
             "guest {}: somebody on this board has the address of one of its cards",
             slot.guest.name
         );
     }
-    slot.holdings.bring_stations(&parts);
+    slot.resources.bring_stations(&parts);
     slot.guest.adopt(parts);
-    slot.show_generation();
+    slot.publish_generation();
     slot.starts.fetch_add(1, Ordering::Relaxed);
     life.stage = Stage::Running;
     life.listening = Some(Listening::to_one_that_came());
@@ -128,18 +128,18 @@ pub fn arrive(host: &impl Host, id: usize, parts: GuestState) {
     }
     slot.guest.announce(host);
     life.news.started = true;
-    life::tell();
+    lifecycle::tell();
     begin_announcing(id, &mut life);
 }
 
 /// What should have come does not: the place is given up.
 pub fn arrival_failed(id: usize) {
-    let mut life = LIVES[id].lock();
+    let mut life = LIFECYCLES[id].lock();
     life.copied = false;
     life.doomed = true;
-    if matches!(life.stage, Stage::Leaving(_)) {
+    if matches!(life.stage, Stage::Teardown(_)) {
         call(id);
     } else if let Some(slot) = find(id) {
-        life::leave_if_doomed(slot, &mut life);
+        lifecycle::leave_if_doomed(slot, &mut life);
     }
 }

@@ -2,8 +2,8 @@
 
 use el2_hyp::host::Host;
 
-use super::life::LIVES;
-use super::places::find;
+use super::lifecycle::LIFECYCLES;
+use super::slots::find;
 
 /// Gives a guest as many of these bytes as its console has space for, and returns how many that is.
 ///
@@ -11,8 +11,8 @@ use super::places::find;
 /// reset, or may have been copied already.
 pub fn offer_input(host: &impl Host, id: usize, bytes: &[u8]) -> usize {
     let is_taken = |byte: &&u8| {
-        let life = LIVES[id].lock();
-        life.is_lively() && find(id).is_some_and(|slot| slot.guest.receive(host, **byte).is_ok())
+        let life = LIFECYCLES[id].lock();
+        life.is_active() && find(id).is_some_and(|slot| slot.guest.receive(host, **byte).is_ok())
     };
     bytes.iter().take_while(is_taken).count()
 }

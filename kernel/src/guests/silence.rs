@@ -4,7 +4,7 @@
 
 use el2_hyp::arch::timer;
 
-use super::places::Slot;
+use super::slots::GuestSlot;
 use crate::{console, info};
 
 /// So long may a guest run without a sign, seconds.
@@ -44,13 +44,13 @@ impl Listening {
         self.since = timer::now();
     }
 
-    fn has_sign(&self, slot: &Slot) -> bool {
+    fn has_sign(&self, slot: &GuestSlot) -> bool {
         console::output_position(slot.guest.id) > self.said || slot.guest.has_driver()
     }
 }
 
 /// Listens to a guest that runs; when next.
-pub fn listen(slot: &Slot, to: &mut Option<Listening>) -> Option<u64> {
+pub fn listen(slot: &GuestSlot, to: &mut Option<Listening>) -> Option<u64> {
     let listening = to.as_mut()?;
     if listening.has_sign(slot) {
         *to = None;
@@ -71,7 +71,7 @@ pub fn listen(slot: &Slot, to: &mut Option<Listening>) -> Option<u64> {
 }
 
 /// For how many seconds a guest has run without a sign, if that is too long.
-pub fn silent_for(slot: &Slot, to: &mut Option<Listening>) -> Option<u32> {
+pub fn silent_for(slot: &GuestSlot, to: &mut Option<Listening>) -> Option<u32> {
     let listening = (*to)?;
     if listening.has_sign(slot) {
         *to = None;

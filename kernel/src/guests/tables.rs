@@ -7,10 +7,10 @@ use el2_hyp::stage2::{Invalidate, Table, Tables};
 use crate::memory;
 
 /// Tables of stage 2 in frames of the board.
-pub struct Frames;
+pub struct TableFrames;
 
 // SAFETY: a frame is the tables' alone from `allocate` to `free`, and the identity map makes its address a pointer.
-unsafe impl Tables for Frames {
+unsafe impl Tables for TableFrames {
     fn allocate(&mut self) -> Option<Pa> {
         let frame = memory::allocate(1)?;
         // SAFETY: the frame was just given to us.
@@ -27,9 +27,9 @@ unsafe impl Tables for Frames {
 }
 
 /// The TLB of a guest that has never run: nothing is cached.
-pub(super) struct Fresh;
+pub(super) struct EmptyTlb;
 
-impl Invalidate for Fresh {
+impl Invalidate for EmptyTlb {
     fn ipa(&mut self, _: Ipa) {
         unreachable!("a fresh translation only grows");
     }
@@ -40,9 +40,9 @@ impl Invalidate for Fresh {
 }
 
 /// The TLB of a guest that will not run again, by its VTTBR_EL2.
-pub(super) struct Last(pub u64);
+pub(super) struct RetiredTlb(pub u64);
 
-impl Invalidate for Last {
+impl Invalidate for RetiredTlb {
     fn ipa(&mut self, ipa: Ipa) {
         maintenance::invalidate_ipa(self.0, ipa);
     }

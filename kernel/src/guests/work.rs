@@ -2,38 +2,38 @@
 
 use el2_hyp::host::Host;
 
-use super::life;
-use super::places::Slot;
-use crate::place::{PlaceError, Placed, Plan};
+use super::lifecycle;
+use super::slots::GuestSlot;
+use crate::loader::{EntryPoint, LoadError, Loader};
 
 /// A guest that a core is about to put into memory. While it does, the guest stays.
-pub struct Placing {
-    slot: &'static Slot,
+pub struct LoadJob {
+    slot: &'static GuestSlot,
     /// None before the guest is as new.
-    plan: Option<Plan>,
+    plan: Option<Loader>,
 }
 
 /// The next guest that waits for a core, for this core.
-pub fn next_to_place() -> Option<Placing> {
-    let slot = life::next_waiting()?;
-    Some(Placing { slot, plan: None })
+pub fn next_to_load() -> Option<LoadJob> {
+    let slot = lifecycle::next_waiting()?;
+    Some(LoadJob { slot, plan: None })
 }
 
-impl Placing {
+impl LoadJob {
     /// Goes on by a step. None when there is no more to do.
     pub fn poll(mut self, host: &impl Host) -> Option<Self> {
-        if life::is_abandoned(self.slot) {
+        if lifecycle::is_abandoned(self.slot) {
             return None;
         }
         match self.step() {
             Ok(None) => return Some(self),
-            Ok(Some(placed)) => life::placed(host, self.slot, &placed),
-            Err(why) => life::placing_failed(self.slot, why),
+            Ok(Some(placed)) => lifecycle::placed(host, self.slot, &placed),
+            Err(why) => lifecycle::placing_failed(self.slot, why),
         }
         None
     }
 
-    fn step(&mut self) -> Result<Option<Placed>, PlaceError> {
+    fn step(&mut self) -> Result<Option<EntryPoint>, LoadError> {
         let guest = &self.slot.guest;
         if let Some(plan) = &mut self.plan {
             return plan.step(guest, &self.slot.source);
@@ -43,7 +43,7 @@ impl Placing {
             crate::smp::relax();
         } else {
             guest.reset_devices();
-            self.plan = Some(Plan::new(guest, &self.slot.source)?);
+            self.plan = Some(Loader::new(guest, &self.slot.source)?);
         }
         Ok(None)
     }

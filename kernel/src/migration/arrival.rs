@@ -15,7 +15,7 @@ use super::breakpoint::{self, Step};
 use super::inbox::{self, Poll};
 use super::stream::{Route, StreamReceiver};
 use super::{progress, receiver, room};
-use crate::guests::{self, Slot};
+use crate::guests::{self, GuestSlot};
 use crate::warn;
 
 /// How long a tool that brings a guest may be silent, microseconds. Of a board's silence the cluster state judges.
@@ -32,7 +32,7 @@ pub struct Arrival {
 
 impl Arrival {
     /// A guest is to come to the place `slot`.
-    pub fn new(slot: &Slot, way: Route) -> Box<Self> {
+    pub fn new(slot: &GuestSlot, way: Route) -> Box<Self> {
         Box::new(Self {
             inlet: StreamReceiver::new(way),
             receiver: Receiver::new(&slot.guest),
@@ -86,7 +86,7 @@ impl Arrival {
     }
 
     /// Takes a batch of chunks in.
-    fn take(&mut self, slot: &Slot) -> Result<(), ReceiveError> {
+    fn take(&mut self, slot: &GuestSlot) -> Result<(), ReceiveError> {
         let (receiver, section, have) = (&mut self.receiver, &mut self.section, &mut self.have);
         let mut is_whole = false;
         self.inlet.take(|bytes| {

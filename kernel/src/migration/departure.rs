@@ -27,7 +27,7 @@ use super::sender::{Sender, Step as Sent};
 use super::stream::{Route, StreamSender, TIMEOUT};
 use super::{events, progress, report, room};
 use crate::clock::now;
-use crate::guests::{self, Slot};
+use crate::guests::{self, GuestSlot};
 use crate::net;
 use crate::volumes::snapshot;
 use crate::{info, warn};
@@ -343,7 +343,7 @@ impl Departure {
         Poll::Over
     }
 
-    fn slot(&self) -> &'static Slot {
+    fn slot(&self) -> &'static GuestSlot {
         guests::find(self.place).expect("a guest that is copied stays")
     }
 }

@@ -11,8 +11,8 @@ use el2_hyp::migration::log::DirtyLogging;
 use el2_hyp::stage2::dirty::HARVEST_WORDS;
 use heapless::Vec;
 
-use crate::guests::{self, Slot, Stays};
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::guests::{self, CopyError, GuestSlot};
+use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::{info, percore, warn};
 
 /// How often pages are taken.
@@ -60,7 +60,7 @@ fn note_due(parked: &[Box<DirtyRateProbe>]) {
 ///
 /// # Errors
 /// Why it is not.
-pub fn begin(slot: &Slot, every_ms: u64) -> Result<(), Stays> {
+pub fn begin(slot: &GuestSlot, every_ms: u64) -> Result<(), CopyError> {
     guests::begin_copy(slot.guest.id)?;
     park(Box::new(DirtyRateProbe {
         id: slot.guest.id,
@@ -78,7 +78,7 @@ pub fn begin(slot: &Slot, every_ms: u64) -> Result<(), Stays> {
 pub struct DirtyRateProbe {
     id: usize,
     every_ms: u64,
-    log: DirtyLogging<Slot>,
+    log: DirtyLogging<GuestSlot>,
     /// The next word of the log that is to be taken.
     word: usize,
     /// When it goes on, by the counter.
@@ -121,7 +121,7 @@ impl DirtyRateProbe {
         false
     }
 
-    fn take(&mut self, slot: &Slot) {
+    fn take(&mut self, slot: &GuestSlot) {
         let (stage2, log, mut tlb) = slot.log();
         let count = HARVEST_WORDS.min(log.words() - self.word);
         let mut words = [0; HARVEST_WORDS];
@@ -139,7 +139,7 @@ impl DirtyRateProbe {
         }
     }
 
-    fn end(&mut self, slot: &Slot) -> bool {
+    fn end(&mut self, slot: &GuestSlot) -> bool {
         let over = self.log.end(slot);
         if over {
             let milliseconds = u64::from(self.taken.saturating_sub(1)) * self.every_ms;

@@ -9,7 +9,7 @@ use el2_hyp::lock::Mutex;
 use heapless::Deque;
 
 use crate::percore;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 
 /// What [`publish`] was told and nobody has heard yet.
 static NEWS: Mutex<Deque<Local, { 4 * MAX_BOARD_GUESTS }>> = Mutex::new(Deque::new());

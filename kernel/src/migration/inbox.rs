@@ -17,7 +17,7 @@ use el2_hyp::record::intake::GuestState;
 
 use super::pending;
 use crate::percore;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 
 /// Frames that wait for a guest that comes, at most: a window of them.
 const WAITING: usize = cluster_proto::bulk::MAX_RING;

@@ -21,7 +21,7 @@ use el2_hyp::record::{MAX_SECTION, Writer};
 
 use super::room;
 use super::stream::BATCH;
-use crate::guests::{self, Slot, Stays};
+use crate::guests::{self, CopyError, GuestSlot};
 use crate::net::datagram::FrameBuffer;
 use crate::{info, net, percore};
 
@@ -57,7 +57,7 @@ pub fn next() -> Option<Box<Packing>> {
 ///
 /// # Errors
 /// Why they are not.
-pub fn begin(slot: &Slot) -> Result<(), Stays> {
+pub fn begin(slot: &GuestSlot) -> Result<(), CopyError> {
     guests::begin_copy(slot.guest.id)?;
     let name = StreamId {
         guest: GuestId(0),
@@ -125,7 +125,13 @@ impl Packing {
     }
 
     /// Writes and sends these pages.
-    fn measure(&mut self, host: &impl Host, slot: &Slot, (from, to): (u32, u32), is_packed: bool) {
+    fn measure(
+        &mut self,
+        host: &impl Host,
+        slot: &GuestSlot,
+        (from, to): (u32, u32),
+        is_packed: bool,
+    ) {
         let mut pages = from..to;
         let packer = is_packed.then_some(&mut *self.packer);
         let begun = instructions();

@@ -8,27 +8,28 @@ use el2_hyp::published::Round;
 use el2_hyp::stage2::Logged;
 use el2_hyp::switch::{PortId, Stations};
 
-use crate::guests::places::Frames;
-use crate::guests::{self, Slot};
-use crate::images::Held;
+use crate::guests::slots::TableFrames;
+use crate::guests::{self, GuestSlot};
+use crate::images::StoredImage;
 use crate::percore::{self, LAPS};
 use crate::smp::{self, MAX_CORES};
-use crate::{console, info, net, queue};
+use crate::{console, info, net, run_queue};
 
-impl Migratable for Slot {
-    type Tables = Frames;
+impl Migratable for GuestSlot {
+    type Tables = TableFrames;
     type Lap = Round<MAX_CORES>;
 
     fn guest(&self) -> &Guest {
         &self.guest
     }
 
-    fn stage2(&self) -> &Mutex<Logged<Frames>> {
+    fn stage2(&self) -> &Mutex<Logged<TableFrames>> {
         self.stage2()
     }
 
     fn images(&self) -> Images {
-        let digest = |image: Option<&Held>| image.map_or([0; 32], |image| image.image.digest.0);
+        let digest =
+            |image: Option<&StoredImage>| image.map_or([0; 32], |image| image.image.digest.0);
         let source = self.source();
         let own = [digest(Some(&source.kernel)), digest(source.initrd.as_ref())];
         let disks = source.disks.iter().map(|disk| digest(disk.as_ref()));
@@ -47,19 +48,19 @@ impl Migratable for Slot {
     }
 
     fn stop(&self) {
-        guests::stop_for_move(self.guest.id);
+        guests::stop_for_migration(self.guest.id);
     }
 
     fn go_on(&self) {
-        guests::go_on_after_move(self.guest.id);
+        guests::resume_after_migration(self.guest.id);
     }
 
     fn is_at_rest(&self) -> bool {
-        guests::is_at_rest(self.guest.id)
+        guests::is_quiescent(self.guest.id)
     }
 
     fn slow(&self, speed: Option<u8>) {
-        queue::slow(self.guest.id, self.guest.vcpus().len(), speed);
+        run_queue::throttle(self.guest.id, self.guest.vcpus().len(), speed);
         if let Some(speed) = speed {
             info!("guest {} is slowed to {speed} %", self.guest.name);
         }

@@ -10,7 +10,7 @@ use el2_hyp::record::precopy::Limits;
 use super::breakpoint;
 use super::history::History;
 use super::progress::saturate;
-use crate::guests::Slot;
+use crate::guests::GuestSlot;
 use crate::info;
 
 pub use sender::Step;
@@ -20,12 +20,12 @@ const FIRST_BYTES: u64 = 1 << 20;
 
 /// A guest that is sent.
 pub struct Sender {
-    it: sender::Sender<Slot>,
+    it: sender::Sender<GuestSlot>,
     course: History,
 }
 
 impl Deref for Sender {
-    type Target = sender::Sender<Slot>;
+    type Target = sender::Sender<GuestSlot>;
     fn deref(&self) -> &Self::Target {
         &self.it
     }
@@ -44,7 +44,7 @@ impl Sender {
     ///
     /// # Errors
     /// [`Stopped`]: the caller [gives up](Self::give_up).
-    pub fn step(&mut self, slot: &Slot, buffer: &mut [u8]) -> Result<Step, SendError> {
+    pub fn step(&mut self, slot: &GuestSlot, buffer: &mut [u8]) -> Result<Step, SendError> {
         let before = *self.report();
         let step = self.it.step(slot, buffer)?;
         let now = *self.it.report();
@@ -82,7 +82,7 @@ impl Sender {
     }
 
     /// See [`sender::Sender::give_up`].
-    pub fn give_up(&mut self, slot: &Slot) {
+    pub fn give_up(&mut self, slot: &GuestSlot) {
         self.it.abort(slot);
     }
 

@@ -16,7 +16,7 @@ use super::stream::Route;
 use super::{Arrival, Departure};
 use crate::percore;
 use crate::protection::{Protector, StandbyTask};
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 
 /// How long an end keeps its core while another waits for one, microseconds.
 const SHARE_US: u64 = 2_000;

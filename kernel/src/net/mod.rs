@@ -46,7 +46,7 @@ use platform::nic::any::{AnyControl, AnyReceive};
 use platform::nic::{self, Control, Receive};
 use spin::Once;
 
-use crate::devices::OpenedCard;
+use crate::devices::OpenedNic;
 use crate::migration::inbox;
 use crate::{alert, guests, info, led, percore, random, replication, warn};
 use link::ClusterLink;
@@ -113,7 +113,7 @@ pub struct Addresses {
 }
 
 /// Puts the network together: with the board's card, and its second one, if that is on the cluster's own link. Without a card guests still reach one another.
-pub fn initialise(card: Option<OpenedCard>, second: Option<OpenedCard>, addresses: Addresses) {
+pub fn initialise(card: Option<OpenedNic>, second: Option<OpenedNic>, addresses: Addresses) {
     let own = card.as_ref().map(|card| Mac(card.device.control.mac().0));
     let link = card.as_ref().map(|card| card.device.control.link());
     led::set_carrier(link == Some(nic::Link::Up));
@@ -157,7 +157,7 @@ fn make_switch(mac: Mac, member: bool) -> Box<Switch> {
 }
 
 #[inline(never)]
-fn make_wire(card: OpenedCard) -> Box<Nic> {
+fn make_wire(card: OpenedNic) -> Box<Nic> {
     Box::new(Nic {
         control: Mutex::new(card.device.control),
         receive: Mutex::new(card.device.receive),

@@ -12,7 +12,7 @@ use el2_hyp::host::{self, Host};
 use el2_hyp::switch::{Delivery, Forwarded, Loss, MAX_GUEST_NICS, OwnFrame, PortId, Ports};
 
 use super::{Network, datagram, now, station};
-use crate::guests::{self, Slot};
+use crate::guests::{self, GuestSlot};
 use crate::migration::inbox;
 use crate::protection::traffic;
 
@@ -138,12 +138,12 @@ impl<'a, H: Host> Batch<'a, H> {
     /// Whether that is a guest's port whose card has no buffer now.
     pub fn is_full(&self, port: PortId) -> bool {
         let card = self.touch(port);
-        card.is_some_and(|(found, slot)| found.guest.is_card_full(slot))
+        card.is_some_and(|(found, slot)| found.guest.is_nic_full(slot))
     }
 
     /// The guest and the slot of a port's card, which is looked at when the batch is over.
     #[inline(always)]
-    fn touch(&self, port: PortId) -> Option<(&'static Slot, usize)> {
+    fn touch(&self, port: PortId) -> Option<(&'static GuestSlot, usize)> {
         let (guest, slot) = self.network.cards.find(port)?;
         self.touched
             .set(self.touched.get() | 1 << port.nic_index()?);

@@ -20,11 +20,11 @@ use el2_hyp::migration::sender::SendError;
 
 use super::stats::{self, Sums};
 use super::{Buffer, traffic};
-use crate::guests::{self, Slot};
+use crate::guests::{self, GuestSlot};
 use crate::migration::events;
 use crate::migration::inbox::{self, Poll};
 use crate::migration::stream::{Route, StreamSender, TIMEOUT};
-use crate::{info, load, memory, warn};
+use crate::{info, memory, usage, warn};
 
 /// How often it is looked how much the guest has written.
 const LOOK_EVERY: Span = Span::millis(20);
@@ -57,7 +57,7 @@ struct Underway {
 /// A guest that is protected.
 pub struct Protector {
     outlet: StreamSender,
-    primary: Primary<Slot, Buffer>,
+    primary: Primary<GuestSlot, Buffer>,
     holds_output: bool,
     /// How long the standby may be silent.
     timeout: Span,
@@ -82,7 +82,7 @@ pub struct Protector {
 
 impl Protector {
     /// For the guest in `slot`, which is marked as copied; none if the board has no memory for it.
-    pub fn new(slot: &Slot, way: Route, kind: Protection, pace: Timing) -> Option<Box<Self>> {
+    pub fn new(slot: &GuestSlot, way: Route, kind: Protection, pace: Timing) -> Option<Box<Self>> {
         memory::double_heap()?;
         let traffic = traffic::Memory::new()?;
         let primary = Primary::new(slot, memory::frames().1 / BOARD_SHARE)?;
@@ -143,7 +143,7 @@ impl Protector {
     }
 
     /// A step of the checkpoints; when the next is due, by the counter.
-    fn keep_up(&mut self, host: &impl Host, slot: &Slot) -> u64 {
+    fn keep_up(&mut self, host: &impl Host, slot: &GuestSlot) -> u64 {
         let step = match self.primary.step(slot) {
             Err(why @ SendError::Diverges(_)) => {
                 return self.give_up(host, slot, Reason::NotConverged, &why);
@@ -210,7 +210,7 @@ impl Protector {
     }
 
     /// When the guest is to stop next, or that is to be looked at again, by the counter.
-    fn next_stop(&mut self, slot: &Slot, now: u64) -> u64 {
+    fn next_stop(&mut self, slot: &GuestSlot, now: u64) -> u64 {
         let Some((at, still)) = self.last.filter(|_| self.paused_at.is_none()) else {
             return 0;
         };
@@ -230,14 +230,14 @@ impl Protector {
     }
 
     /// Whether the guest has hardly wanted cores since this was asked last.
-    fn is_idle(&mut self, slot: &Slot, now: u64) -> bool {
+    fn is_idle(&mut self, slot: &GuestSlot, now: u64) -> bool {
         let passed = microseconds(now - self.load.0);
-        let (used, waited) = load::times(slot, now);
+        let (used, waited) = usage::times(slot, now);
         let (_, before) = core::mem::replace(&mut self.load, (now, used + waited));
         (used + waited).saturating_sub(before) * IDLE_SHARE < passed
     }
 
-    fn pause(&mut self, slot: &Slot) {
+    fn pause(&mut self, slot: &GuestSlot) {
         if self.paused_at.is_none() {
             self.paused_at = Some(timer::now());
             traffic::divert(slot.guest.id);
@@ -247,10 +247,10 @@ impl Protector {
     }
 
     /// Lets the guest go on; since when it stood still, if it did.
-    fn unpause(&mut self, host: &impl Host, slot: &Slot) -> Option<u64> {
+    fn unpause(&mut self, host: &impl Host, slot: &GuestSlot) -> Option<u64> {
         let since = self.paused_at.take()?;
         if timer::now() - since >= ticks(LONG_STOP_US) {
-            slot.guest.forgive_watchdog();
+            slot.guest.restart_watchdog();
         }
         slot.guest.unpause(host);
         traffic::deliver(slot.guest.id);
@@ -259,7 +259,7 @@ impl Protector {
     }
 
     /// The guest was copied aside, and goes on.
-    fn taken(&mut self, host: &impl Host, slot: &Slot, pages: u32) -> u64 {
+    fn taken(&mut self, host: &impl Host, slot: &GuestSlot, pages: u32) -> u64 {
         let place = slot.guest.id;
         let wanted_at = traffic::take_waiting(place);
         let number = self.holds_output.then(|| guests::gate(place).checkpoint());
@@ -279,7 +279,7 @@ impl Protector {
         0
     }
 
-    fn note_safe(&mut self, host: &impl Host, slot: &Slot, checkpoint: Underway) {
+    fn note_safe(&mut self, host: &impl Host, slot: &GuestSlot, checkpoint: Underway) {
         if let Some(number) = checkpoint.number {
             traffic::clear(host, slot, number, self.primary.console_position());
         }
@@ -299,7 +299,13 @@ impl Protector {
     }
 
     #[cold]
-    fn give_up(&mut self, host: &impl Host, slot: &Slot, reason: Reason, why: &dyn Display) -> u64 {
+    fn give_up(
+        &mut self,
+        host: &impl Host,
+        slot: &GuestSlot,
+        reason: Reason,
+        why: &dyn Display,
+    ) -> u64 {
         warn!("guest {} gives its backup up: {why}", slot.guest.name);
         events::standby_lost(self.way().key.name(), reason);
         self.unpause(host, slot);
@@ -309,7 +315,7 @@ impl Protector {
 
     /// The guest has no standby any more, or `is_gone`.
     #[cold]
-    fn end(&mut self, host: &impl Host, slot: &Slot, is_gone: bool) -> Poll {
+    fn end(&mut self, host: &impl Host, slot: &GuestSlot, is_gone: bool) -> Poll {
         self.unpause(host, slot);
         self.has_ended = true;
         // A copy within the board never goes on, and the guest may start anew in the same place.

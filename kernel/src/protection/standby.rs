@@ -12,7 +12,7 @@ use el2_hyp::checkpoint::standby::{StageError, Standby};
 use el2_hyp::host::Host;
 
 use super::{Buffer, stats};
-use crate::guests::{self, Slot};
+use crate::guests::{self, GuestSlot};
 use crate::migration::inbox::{self, Poll};
 use crate::migration::stream::{Route, StreamReceiver};
 use crate::migration::{events, receiver};
@@ -27,7 +27,7 @@ pub struct StandbyTask {
 
 impl StandbyTask {
     /// In the place `slot`, which was made for it; none if the board has no memory for checkpoints.
-    pub fn new(slot: &Slot, way: Route) -> Option<Box<Self>> {
+    pub fn new(slot: &GuestSlot, way: Route) -> Option<Box<Self>> {
         memory::double_heap()?;
         Some(Box::new(Self {
             standby: Some(Standby::new(&slot.guest)?),
@@ -51,7 +51,7 @@ impl StandbyTask {
         pause
     }
 
-    fn step(&mut self, host: &impl Host, slot: &Slot, name: StreamId) -> Poll {
+    fn step(&mut self, host: &impl Host, slot: &GuestSlot, name: StreamId) -> Poll {
         let place = slot.guest.id;
         if let Some(standby) = self.standby.as_mut().filter(|it| it.is_behind()) {
             if let Err(why) = standby.apply(slot) {

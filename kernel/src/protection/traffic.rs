@@ -14,11 +14,11 @@ use el2_hyp::host::{Host, Network as _};
 use el2_hyp::lock::Mutex;
 use el2_hyp::switch::{Delivery, Forwarded, Loss, PortId};
 
-use crate::guests::{self, Slot};
+use crate::guests::{self, GuestSlot};
 use crate::memory::Owned;
 use crate::migration::inbox;
 use crate::net::ports::Batch;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::{console, net, replication};
 
 /// Frames that go on in one step.
@@ -167,7 +167,7 @@ pub(super) fn deliver(place: usize) {
 }
 
 /// A checkpoint is safe, by which the guest had `said` so many bytes: what waited for it leaves, frames as they [flow].
-pub(super) fn clear(host: &impl Host, slot: &Slot, checkpoint: u64, said: u64) {
+pub(super) fn clear(host: &impl Host, slot: &GuestSlot, checkpoint: u64, said: u64) {
     let gate = guests::gate(slot.guest.id);
     gate.note_acknowledged(checkpoint);
     if let Some(cleared) = gate.clear_before(checkpoint) {
@@ -217,7 +217,7 @@ impl Queue {
 }
 
 /// Lets a batch of the frames go on that may, in each direction. When there is more to do, by the counter.
-pub(super) fn flow(host: &impl Host, slot: &Slot) -> u64 {
+pub(super) fn flow(host: &impl Host, slot: &GuestSlot) -> u64 {
     let Some(network) = net::network() else {
         return u64::MAX;
     };
@@ -254,12 +254,12 @@ pub(super) fn flow(host: &impl Host, slot: &Slot) -> u64 {
     due
 }
 
-fn resume_cards(host: &impl Host, slot: &Slot) {
+fn resume_cards(host: &impl Host, slot: &GuestSlot) {
     (0..slot.guest.slots()).for_each(|card| slot.guest.resume_transmit(host, card.into()));
 }
 
 /// The guest has no standby any more: all that waits goes on, by a step. Whether nothing does any more.
-pub(super) fn release(host: &impl Host, slot: &Slot) -> bool {
+pub(super) fn release(host: &impl Host, slot: &GuestSlot) -> bool {
     let place = slot.guest.id;
     let (traffic, gate) = (&TRAFFIC[place], guests::gate(place));
     clear(host, slot, gate.awaited(), u64::MAX);
@@ -285,7 +285,7 @@ pub(super) fn release(host: &impl Host, slot: &Slot) -> bool {
 }
 
 /// The guest is gone, and what waits never leaves. But the last words of one that has ended by itself tell why.
-pub(super) fn discard(slot: &Slot) {
+pub(super) fn discard(slot: &GuestSlot) {
     let traffic = &TRAFFIC[slot.guest.id];
     traffic.outbound.lock().take();
     traffic.inbound.lock().take();

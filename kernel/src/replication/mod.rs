@@ -33,7 +33,7 @@ use el2_hyp::volume::{Extent, Sector};
 use crate::agent::BoardClusterState;
 use crate::clock::{now, ticks_at};
 use crate::disk::{self, Holder, ReplicaIo, VolumeError};
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::{guests, memory, net, percore, warn};
 use group::conversion::{self, Conversion};
 use group::{ClusterView, ReplicaGroup};
@@ -342,7 +342,7 @@ pub fn prepare(
     }
     let index = free.ok_or(VolumeError::TooManyReplicas)?;
     if index == groups().len() {
-        memory::widen_heap(GROUP_HEAP_BYTES).ok_or(VolumeError::Memory)?;
+        memory::grow_heap(GROUP_HEAP_BYTES).ok_or(VolumeError::Memory)?;
         SLOTS_USED.store(index + 1, Ordering::SeqCst);
     }
     let has_them =

@@ -147,9 +147,9 @@ impl Host for Board {
     fn time_of_day(&self) -> u32 {
         0
     }
-    fn memory_fault(&self, _: usize, fault: Fault) -> dirty::Found {
+    fn memory_fault(&self, _: usize, fault: Fault) -> dirty::FaultOutcome {
         self.faults.borrow_mut().push(fault);
-        dirty::Found::Logged
+        dirty::FaultOutcome::Logged
     }
     fn console(&self, _: usize) -> Console<'_> {
         Console(self)

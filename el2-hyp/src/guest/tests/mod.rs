@@ -1,13 +1,13 @@
 //! A whole guest on cores that are made up.
 //!
 //! - `board`: what the guest's vCPUs need of a board. - `exits`: what a guest does that brings it back to EL2.
-//! - `traps`: what each exit leads to. - `turns`: a vCPU comes to a core and goes. - `life`: a guest is frozen, ends and begins anew.
+//! - `traps`: what each exit leads to. - `turns`: a vCPU comes to a core and goes. - `lifecycle`: a guest is frozen, ends and begins anew.
 //! - `order`: all of it in any order, on several cores at once. - `generation`: its VM generation ID.
 
 pub(crate) mod board;
 mod exits;
 mod generation;
-mod life;
+mod lifecycle;
 mod order;
 mod traps;
 mod turns;
@@ -22,7 +22,7 @@ use crate::addr::{BLOCK_2M, Ipa, Pa};
 use crate::arch::enter::Frame;
 use crate::arch::lists::Interface;
 use crate::arch::model::{self, Exit};
-use crate::errata::spectre::{Standing, Standings};
+use crate::errata::spectre::{Mitigation, Mitigations};
 use crate::exit::Width;
 use crate::guest::{Device, Guest, Hardware, Leave};
 use crate::machine::{GICD_BASE, GICR_BASE, GICR_BYTES, RAM_BASE, UART_BASE, UART_SPI};
@@ -89,10 +89,10 @@ impl Scene {
             interface: Interface::V3,
             list_registers: model::LIST_REGISTERS,
             virtual_timer: TIMER,
-            spectre: Standings {
-                branch_target: Standing::Free,
-                store_bypass: Standing::Free,
-                branch_history: Standing::Free,
+            spectre: Mitigations {
+                branch_target: Mitigation::Free,
+                store_bypass: Mitigation::Free,
+                branch_history: Mitigation::Free,
             },
         };
         let guest = Guest::new(

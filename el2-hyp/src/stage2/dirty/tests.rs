@@ -177,7 +177,10 @@ impl Machine {
     fn fault(&mut self, core: usize, ipa: Ipa) {
         let fault = Fault { ipa, va: None };
         let mut tlb = Tlb(self.cores.clone(), core);
-        assert_ne!(self.logged.fault(fault, &self.log, &mut tlb), Found::NoRam);
+        assert_ne!(
+            self.logged.fault(fault, &self.log, &mut tlb),
+            FaultOutcome::NoRam
+        );
     }
 
     /// EL2 writes for the guest; that is noted a little later.
@@ -426,10 +429,16 @@ fn a_fault_elsewhere_is_not_ours() {
             ipa: Ipa(ipa),
             va: None,
         };
-        assert_eq!(m.logged.fault(fault, &m.log, &mut m.tlb), Found::NoRam);
+        assert_eq!(
+            m.logged.fault(fault, &m.log, &mut m.tlb),
+            FaultOutcome::NoRam
+        );
     }
     let fault = Fault { ipa: RAM, va: None };
-    assert_eq!(m.logged.fault(fault, &m.log, &mut m.tlb), Found::Passed);
+    assert_eq!(
+        m.logged.fault(fault, &m.log, &mut m.tlb),
+        FaultOutcome::Passed
+    );
 }
 
 /// A guest that writes before, during and after a start, a harvest and an end.

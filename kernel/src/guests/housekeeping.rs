@@ -5,25 +5,25 @@
 
 use alloc::boxed::Box;
 use el2_hyp::arch::timer;
-use el2_hyp::guest::{Stop, Watch};
+use el2_hyp::guest::{Stop, WatchdogStatus};
 use el2_hyp::host::Host;
 use el2_hyp::lock::MutexGuard;
 
 use super::announce::announce;
-use super::life::{self, LIVES, Leaving, Life, Stage};
-use super::places::{self, Holdings, Slot, find};
-use super::tables::Last;
+use super::lifecycle::{self, LIFECYCLES, Lifecycle, Stage, Teardown};
+use super::slots::{self, GuestSlot, Resources, find};
+use super::tables::RetiredTlb;
 use super::{calls, silence};
 use crate::percore::{self, LAPS};
-use crate::{console, queue};
+use crate::{console, run_queue};
 
 /// Nothing is left of it.
 struct Gone;
 
 /// While something has to be waited for, it is looked at so often, microseconds.
-const LOOK_EVERY_US: u64 = 100;
+const POLL_INTERVAL_US: u64 = 100;
 /// The same for the end of a stop for a checkpoint.
-const PAUSED_LOOK_US: u64 = 1_000;
+const PAUSED_POLL_US: u64 = 1_000;
 
 /// Core 0 does what is due, in short. It has no guest in hand but one that it runs or places.
 pub fn tend(host: &impl Host) {
@@ -31,24 +31,24 @@ pub fn tend(host: &impl Host) {
     while left != 0 {
         let id = left.trailing_zeros() as usize;
         left &= left - 1;
-        if let Some(next) = tend_place(host, id) {
+        if let Some(next) = tend_slot(host, id) {
             calls::look_again(id, next);
         }
     }
 }
 
 /// Does what is due for one place; when it is to be looked at again, if it is.
-fn tend_place(host: &impl Host, id: usize) -> Option<u64> {
-    let mut life = LIVES[id].lock();
+fn tend_slot(host: &impl Host, id: usize) -> Option<u64> {
+    let mut life = LIFECYCLES[id].lock();
     let leaving = match core::mem::replace(&mut life.stage, Stage::Free) {
-        Stage::Leaving(leaving) => leaving,
+        Stage::Teardown(leaving) => leaving,
         stage => {
             life.stage = stage;
             let slot = find(id)?;
             // One that is kept from running shows no signs of life. It is looked at again when it goes on.
-            let (watched, listened) = if life.is_lively() {
+            let (watched, listened) = if life.is_active() {
                 let listened = silence::listen(slot, &mut life.listening);
-                (look_at_watchdog(host, slot, &mut life), listened)
+                (check_watchdog(host, slot, &mut life), listened)
             } else {
                 (None, None)
             };
@@ -59,16 +59,16 @@ fn tend_place(host: &impl Host, id: usize) -> Option<u64> {
     };
     if life.copied {
         // Whoever copies it lets go soon, and calls.
-        life.stage = Stage::Leaving(leaving);
+        life.stage = Stage::Teardown(leaving);
         return None;
     }
-    match take_apart(id, leaving) {
+    match tear_down(id, leaving) {
         Ok(leaving) => {
-            life.stage = Stage::Leaving(leaving);
-            Some(timer::now() + timer::ticks(LOOK_EVERY_US))
+            life.stage = Stage::Teardown(leaving);
+            Some(timer::now() + timer::ticks(POLL_INTERVAL_US))
         }
         Err(Gone) => {
-            queue::forget(id);
+            run_queue::forget(id);
             life.end();
             None
         }
@@ -76,16 +76,16 @@ fn tend_place(host: &impl Host, id: usize) -> Option<u64> {
 }
 
 /// When a guest's watchdog is to be looked at again, if it is on.
-fn look_at_watchdog(host: &impl Host, slot: &'static Slot, life: &mut Life) -> Option<u64> {
+fn check_watchdog(host: &impl Host, slot: &'static GuestSlot, life: &mut Lifecycle) -> Option<u64> {
     if life.paused {
         // If that lasts, the guest is forgiven.
-        return Some(timer::now() + timer::ticks(PAUSED_LOOK_US));
+        return Some(timer::now() + timer::ticks(PAUSED_POLL_US));
     }
-    match slot.guest.look_at_watchdog(host) {
-        Watch::Off => None,
-        Watch::Until(due) => Some(due),
-        Watch::Over => {
-            life::end_running(host, slot, life, Stop::Watchdog);
+    match slot.guest.poll_watchdog(host) {
+        WatchdogStatus::Off => None,
+        WatchdogStatus::Until(due) => Some(due),
+        WatchdogStatus::Over => {
+            lifecycle::end_running(host, slot, life, Stop::Watchdog);
             None
         }
     }
@@ -94,15 +94,15 @@ fn look_at_watchdog(host: &impl Host, slot: &'static Slot, life: &mut Life) -> O
 /// Announces a guest if that is due; when next.
 fn announce_when_due(
     host: &impl Host,
-    slot: &'static Slot,
-    mut life: MutexGuard<'_, Life>,
+    slot: &'static GuestSlot,
+    mut life: MutexGuard<'_, Lifecycle>,
 ) -> Option<u64> {
     let next = life.announcing.due()?;
     if next > timer::now() {
         return Some(next);
     }
-    life.announcing.pass();
-    let (speaks, next) = (life.is_lively(), life.announcing.due());
+    life.announcing.advance();
+    let (speaks, next) = (life.is_active(), life.announcing.due());
     drop(life);
     if speaks {
         announce(host, slot);
@@ -111,36 +111,36 @@ fn announce_when_due(
 }
 
 /// Goes on with taking a guest apart, by as much as can be done at once.
-fn take_apart(id: usize, leaving: Leaving) -> Result<Leaving, Gone> {
+fn tear_down(id: usize, leaving: Teardown) -> Result<Teardown, Gone> {
     match leaving {
-        Leaving::Draining => {
+        Teardown::Draining => {
             let slot = find(id).expect("it is withdrawn only now");
             if slot.guest.in_flight() > 0 {
-                return Ok(Leaving::Draining);
+                return Ok(Teardown::Draining);
             }
-            slot.holdings.detach();
+            slot.resources.detach();
             console::remove_guest(id);
-            let withdrawn = places::withdraw(id);
+            let withdrawn = slots::withdraw(id);
             percore::reschedule_all();
-            Ok(Leaving::Withdrawn(withdrawn.expect("it was found")))
+            Ok(Teardown::Withdrawn(withdrawn.expect("it was found")))
         }
-        Leaving::Withdrawn(withdrawn) => match withdrawn.take(&LAPS) {
-            Ok(slot) => Ok(Leaving::GivingBack(dissolve(slot))),
-            Err(withdrawn) => Ok(Leaving::Withdrawn(withdrawn)),
+        Teardown::Withdrawn(withdrawn) => match withdrawn.take(&LAPS) {
+            Ok(slot) => Ok(Teardown::Releasing(dissolve(slot))),
+            Err(withdrawn) => Ok(Teardown::Withdrawn(withdrawn)),
         },
-        Leaving::GivingBack(mut holdings) => {
+        Teardown::Releasing(mut holdings) => {
             if holdings.give_back() {
                 Err(Gone)
             } else {
-                Ok(Leaving::GivingBack(holdings))
+                Ok(Teardown::Releasing(holdings))
             }
         }
     }
 }
 
 /// Nobody else has the guest: nothing of it stays but what it had of the board.
-fn dissolve(slot: Box<Slot>) -> Holdings {
+fn dissolve(slot: Box<GuestSlot>) -> Resources {
     let stage2 = slot.stage2.into_inner().into_stage2();
-    stage2.destroy(&mut Last(slot.guest.vttbr()));
-    slot.holdings
+    stage2.destroy(&mut RetiredTlb(slot.guest.vttbr()));
+    slot.resources
 }

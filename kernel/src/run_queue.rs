@@ -40,7 +40,7 @@ pub fn guest_and_vcpu(entity: EntityId) -> (usize, usize) {
 }
 
 /// The places of a guest's vCPUs.
-fn places(guest: usize) -> Range<u16> {
+fn entities(guest: usize) -> Range<u16> {
     entity(guest, 0).0..entity(guest + 1, 0).0
 }
 
@@ -145,13 +145,13 @@ pub fn turn_off_for_good(entity: EntityId) {
 
 /// Whether all vCPUs of a guest are off.
 pub fn are_all_off(guest: usize) -> bool {
-    QUEUE.lock().all_off(places(guest))
+    QUEUE.lock().all_off(entities(guest))
 }
 
 /// Takes a guest's vCPUs off the cores, soon, and keeps them off.
 pub fn hold(guest: usize) {
     let mut queue = QUEUE.lock();
-    let kicks = queue.hold(places(guest));
+    let kicks = queue.hold(entities(guest));
     update_shared(&queue);
     drop(queue);
     kick(kicks);
@@ -160,15 +160,15 @@ pub fn hold(guest: usize) {
 /// Lets a guest's vCPUs have cores again.
 pub fn release(guest: usize) {
     let mut queue = QUEUE.lock();
-    let kicks = queue.release(places(guest), timer::now());
+    let kicks = queue.release(entities(guest), timer::now());
     update_shared(&queue);
     drop(queue);
     kick(kicks);
 }
 
 /// Whether no core runs a vCPU of a guest.
-pub fn is_at_rest(guest: usize) -> bool {
-    QUEUE.lock().is_at_rest(places(guest))
+pub fn is_quiescent(guest: usize) -> bool {
+    QUEUE.lock().is_at_rest(entities(guest))
 }
 
 /// Each vCPU of a guest counts so much beside others from now on.
@@ -182,7 +182,7 @@ pub fn set_cap(guest: usize, cap: Option<Cap>) {
 }
 
 /// A guest has no more than so many percent of the speed that this board has for it, for the sake of its move; none for as much as it may.
-pub fn slow(guest: usize, vcpus: usize, speed: Option<u8>) {
+pub fn throttle(guest: usize, vcpus: usize, speed: Option<u8>) {
     let cores = vcpus.min(smp::running()) as u16;
     let cap = speed.and_then(|speed| Cap::new(cores * u16::from(speed)));
     cap_by(Capper::Move, guest, cap);

@@ -12,7 +12,7 @@ use crate::lock::Mutex;
 use crate::switch::{Delivery, Loss, PortId};
 
 /// A network card.
-pub struct Card {
+pub struct Nic {
     pub(super) mac: Mac,
     pub(super) port: PortId,
     /// What it offers to each driver that begins anew.
@@ -25,7 +25,7 @@ pub struct Card {
     pub(super) addresses: Mutex<Addresses>,
 }
 
-impl Card {
+impl Nic {
     /// Its port of the switch.
     pub(super) fn port(&self) -> PortId {
         self.port
@@ -75,7 +75,7 @@ impl Card {
 
     /// The guest has told that this address is its own.
     #[cold]
-    pub(super) fn note(&self, address: Ipv6Addr) {
+    pub(super) fn learn_address(&self, address: Ipv6Addr) {
         self.addresses.lock().note(address);
     }
 

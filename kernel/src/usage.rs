@@ -1,13 +1,13 @@
-//! How long guests have run on the board's cores, and waited for them. It is counted where vCPUs come and go ([`crate::queue`]), and put together here when somebody asks.
+//! How long guests have run on the board's cores, and waited for them. It is counted where vCPUs come and go ([`crate::run_queue`]), and put together here when somebody asks.
 
 use el2_hyp::arch::timer::{self, microseconds};
 
-use crate::guests::{self, Slot};
-use crate::{info, percore, queue};
+use crate::guests::{self, GuestSlot};
+use crate::{info, percore, run_queue};
 
 /// How long a guest's vCPUs have run here, and how long they have waited for cores, microseconds. Where they waited for interrupts they did not run.
-pub fn times(slot: &Slot, now: u64) -> (u64, u64) {
-    let usage = queue::usage(slot.guest.id, now);
+pub fn times(slot: &GuestSlot, now: u64) -> (u64, u64) {
+    let usage = run_queue::usage(slot.guest.id, now);
     let vcpus = slot.guest.vcpus().iter();
     let rested: u64 = vcpus.map(|vcpu| vcpu.rested.total(now)).sum();
     let used = usage.had.saturating_sub(rested);
@@ -20,7 +20,7 @@ pub fn idle(now: u64) -> u64 {
 }
 
 /// Tells the operator who has had what of the cores.
-pub fn tell_status() {
+pub fn log_status() {
     let now = timer::now();
     info!(
         "status: load: the cores have had nothing to do for {} ms",

@@ -25,7 +25,7 @@ pub fn next_due() -> u64 {
 }
 
 /// Does what is due, but for the console's. No lock is held.
-pub fn tend(host: &impl Host) {
+pub fn poll(host: &impl Host) {
     if let Some(disk) = disk::disk()
         && disk.is_due()
     {
@@ -44,7 +44,7 @@ pub fn tend(host: &impl Host) {
         guests::tend(host);
     }
     if power::next_due() <= now {
-        power::tend();
+        power::poll();
     }
     if agent::is_member() {
         if agent::is_due() {

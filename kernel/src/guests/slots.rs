@@ -18,17 +18,17 @@ use el2_hyp::published::{Published, Withdrawn};
 use el2_hyp::stage2::{Fault, Logged, dirty};
 use el2_hyp::switch::PortId;
 
-pub use super::tables::Frames;
-use super::tables::Fresh;
-use crate::images::Source;
+use super::tables::EmptyTlb;
+pub use super::tables::TableFrames;
+use crate::images::GuestSource;
 use crate::percore::LAPS;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::smp::{self, MAX_CORES};
 use crate::{memory, random};
 
 /// What of the board a guest has for itself. (What is done with it: `assemble`.)
 #[derive(Default)]
-pub struct Holdings {
+pub struct Resources {
     /// Memory, in blocks of 2 MiB.
     pub memory: Vec<Pa>,
     /// Ports of the switch.
@@ -61,34 +61,34 @@ impl Drop for GenerationPage {
 }
 
 /// A guest with what it is started from.
-pub struct Slot {
+pub struct GuestSlot {
     /// The guest.
     pub guest: Guest,
     /// How often it has been started.
     pub starts: AtomicU32,
     /// Dropped behind the guest, whose disks read from it.
-    pub(super) source: Box<Source>,
-    pub(super) holdings: Holdings,
-    pub(super) stage2: Mutex<Logged<Frames>>,
+    pub(super) source: Box<GuestSource>,
+    pub(super) resources: Resources,
+    pub(super) stage2: Mutex<Logged<TableFrames>>,
     /// Dropped when stage 2 has been destroyed.
     pub(super) generation: GenerationPage,
 }
 
-impl Slot {
+impl GuestSlot {
     /// Its stage 2 with the log of what it writes.
-    pub fn stage2(&self) -> &Mutex<Logged<Frames>> {
+    pub fn stage2(&self) -> &Mutex<Logged<TableFrames>> {
         &self.stage2
     }
 
     /// The same, the log itself, and its TLB.
-    pub fn log(&self) -> (&Mutex<Logged<Frames>>, &DirtyLog, GuestTlb) {
+    pub fn log(&self) -> (&Mutex<Logged<TableFrames>>, &DirtyLog, GuestTlb) {
         let tlb = GuestTlb(self.guest.vttbr());
         (&self.stage2, self.guest.memory.dirty(), tlb)
     }
 
     /// Lets the guest read its VM generation ID, if its machine has one. It does not run.
     #[inline(never)]
-    pub(super) fn show_generation(&self) {
+    pub(super) fn publish_generation(&self) {
         let Some(id) = self.guest.generation() else {
             return;
         };
@@ -98,23 +98,23 @@ impl Slot {
         // The guest may read it past the caches.
         maintenance::clean_to_coherency(at.cast(), id.len());
         let logged = self.stage2.lock();
-        logged.stage2().reveal(Ipa(GENERATION_BASE), &mut Fresh);
+        logged.stage2().reveal(Ipa(GENERATION_BASE), &mut EmptyTlb);
     }
 
     /// What it is started from.
-    pub fn source(&self) -> &Source {
+    pub fn source(&self) -> &GuestSource {
         &self.source
     }
 
     /// The ports of its cards, in their order.
     pub fn ports(&self) -> &[PortId] {
-        &self.holdings.ports
+        &self.resources.ports
     }
 }
 
 /// Room for a guest.
 struct Place {
-    slot: Published<Slot>,
+    slot: Published<GuestSlot>,
     gate: Gate,
 }
 
@@ -126,25 +126,25 @@ static PLACES: [Place; MAX_BOARD_GUESTS] = [const {
 }; MAX_BOARD_GUESTS];
 
 /// All guests.
-pub fn all() -> impl Iterator<Item = &'static Slot> {
+pub fn all() -> impl Iterator<Item = &'static GuestSlot> {
     PLACES.iter().filter_map(|place| place.slot.find())
 }
 
 /// All cores find a guest from now on, whose gate is shut.
-pub(super) fn publish(id: usize, slot: Box<Slot>) {
+pub(super) fn publish(id: usize, slot: Box<GuestSlot>) {
     PLACES[id].gate.close();
     PLACES[id].gate.stop_holding();
     PLACES[id].slot.publish(slot);
 }
 
 /// No core finds the guest of a place any more; some may still have it in hand.
-pub(super) fn withdraw(id: usize) -> Option<Withdrawn<Slot, MAX_CORES>> {
+pub(super) fn withdraw(id: usize) -> Option<Withdrawn<GuestSlot, MAX_CORES>> {
     PLACES[id].slot.withdraw(&LAPS, smp::running())
 }
 
-/// A guest by its place. It is not kept beyond the core's next [`pass`](crate::host::CoreHost::pass).
+/// A guest by its place. It is not kept beyond the core's next [`pass`](crate::host::CoreHost::report_quiescent).
 #[inline]
-pub fn find(id: usize) -> Option<&'static Slot> {
+pub fn find(id: usize) -> Option<&'static GuestSlot> {
     PLACES.get(id)?.slot.find()
 }
 
@@ -152,7 +152,7 @@ pub fn find(id: usize) -> Option<&'static Slot> {
 pub fn draw_generation(id: usize) {
     if let Some(slot) = find(id) {
         slot.guest.set_generation(random::draw());
-        slot.show_generation();
+        slot.publish_generation();
     }
 }
 
@@ -165,11 +165,11 @@ pub fn gate(id: usize) -> &'static Gate {
 /// The loaded vCPU of a guest met a fault in the guest's RAM.
 // Within the exit's path it would make accesses to devices save registers for it.
 #[inline(never)]
-pub fn memory_fault(id: usize, fault: Fault) -> dirty::Found {
+pub fn memory_fault(id: usize, fault: Fault) -> dirty::FaultOutcome {
     let slot = find(id).expect("a vCPU of it is loaded");
     if !slot.guest.memory.prepare(fault.ipa, 1) {
         // The vCPU comes again; what else waits for this core comes first.
-        return dirty::Found::Passed;
+        return dirty::FaultOutcome::Passed;
     }
     let (stage2, log, mut tlb) = slot.log();
     stage2.lock().fault(fault, log, &mut tlb)

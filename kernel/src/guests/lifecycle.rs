@@ -24,12 +24,12 @@ use el2_hyp::host::Host;
 use el2_hyp::lock::Mutex;
 use el2_hyp::published::Withdrawn;
 
-use super::announce::Announcing;
+use super::announce::Announcements;
 use super::calls::call;
-use super::places::{Holdings, Slot, find, gate};
 use super::silence::{self, Listening};
-use crate::place::PlaceError;
-use crate::queue::{self, MAX_BOARD_GUESTS};
+use super::slots::{GuestSlot, Resources, find, gate};
+use crate::loader::LoadError;
+use crate::run_queue::{self, MAX_BOARD_GUESTS};
 use crate::smp::MAX_CORES;
 use crate::{info, percore, warn};
 
@@ -38,33 +38,33 @@ pub(super) enum Stage {
     /// The place has none.
     Free,
     /// It has never been started.
-    Made,
+    Created,
     /// It is to become a guest that comes from elsewhere.
     Arriving,
     /// Some core is to put it into memory.
     Waiting,
     /// A core does.
-    Placing,
+    Loading,
     /// Its vCPUs are in the queue.
     Running,
     /// They have all left.
     Stopped,
     /// It is being taken apart, by core 0.
-    Leaving(Leaving),
+    Teardown(Teardown),
 }
 
 /// How far a guest has been taken apart.
-pub(super) enum Leaving {
+pub(super) enum Teardown {
     /// The board's disk may still have its memory.
     Draining,
     /// Cores may still have it in hand.
-    Withdrawn(Withdrawn<Slot, MAX_CORES>),
+    Withdrawn(Withdrawn<GuestSlot, MAX_CORES>),
     /// It is gone; what it had of the board is given back.
-    GivingBack(Holdings),
+    Releasing(Resources),
 }
 
 /// A place's.
-pub(super) struct Life {
+pub(super) struct Lifecycle {
     pub stage: Stage,
     /// It is frozen by order; it is stopped for its move. While either is so the queue holds its vCPUs.
     pub frozen: bool,
@@ -79,21 +79,21 @@ pub(super) struct Life {
     pub copied: bool,
     /// It goes on elsewhere.
     pub departed: bool,
-    pub announcing: Announcing,
+    pub announcing: Announcements,
     /// It has given no sign of life yet.
     pub listening: Option<Listening>,
-    pub news: Untold,
+    pub news: PendingEvents,
 }
 
 /// What the agent has not heard yet. There is room for all that can happen to one guest.
-pub(super) struct Untold {
+pub(super) struct PendingEvents {
     pub started: bool,
-    failed: Option<PlaceError>,
+    failed: Option<LoadError>,
     ended: Option<Stop>,
     destroyed: bool,
 }
 
-impl Untold {
+impl PendingEvents {
     const NOTHING: Self = Self {
         started: false,
         failed: None,
@@ -102,7 +102,7 @@ impl Untold {
     };
 }
 
-impl Life {
+impl Lifecycle {
     pub const fn new() -> Self {
         Self {
             stage: Stage::Free,
@@ -113,9 +113,9 @@ impl Life {
             doomed: false,
             copied: false,
             departed: false,
-            announcing: Announcing::NOT,
+            announcing: Announcements::NONE,
             listening: None,
-            news: Untold::NOTHING,
+            news: PendingEvents::NOTHING,
         }
     }
 
@@ -138,23 +138,23 @@ impl Life {
     }
 
     /// Keeps its vCPUs off the cores and its devices quiet, or no longer, as is wanted now.
-    fn enforce(&self, slot: &Slot) {
+    fn enforce(&self, slot: &GuestSlot) {
         let rests = self.is_held() || self.paused;
         if rests != slot.guest.is_frozen() {
             slot.guest.set_frozen(rests);
             match rests {
-                true => queue::hold(slot.guest.id),
-                false => queue::release(slot.guest.id),
+                true => run_queue::hold(slot.guest.id),
+                false => run_queue::release(slot.guest.id),
             }
         }
     }
 
     /// Whether it runs, and is not frozen.
-    pub fn is_lively(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         matches!(self.stage, Stage::Running) && !self.is_held()
     }
 
-    fn start_failed(&mut self, slot: &Slot, why: PlaceError) {
+    fn start_failed(&mut self, slot: &GuestSlot, why: LoadError) {
         warn!("guest {} does not start: {why}", slot.guest.name);
         self.stage = Stage::Stopped;
         self.news.failed = Some(why);
@@ -163,7 +163,7 @@ impl Life {
 
     fn stopped(&mut self, reason: Stop) {
         self.stage = Stage::Stopped;
-        self.announcing = Announcing::NOT;
+        self.announcing = Announcements::NONE;
         self.listening = None;
         self.news.ended = Some(reason);
         tell();
@@ -171,15 +171,15 @@ impl Life {
 }
 
 /// What became of the guest of each place.
-pub(super) static LIVES: [Mutex<Life>; MAX_BOARD_GUESTS] =
-    [const { Mutex::new(Life::new()) }; MAX_BOARD_GUESTS];
+pub(super) static LIFECYCLES: [Mutex<Lifecycle>; MAX_BOARD_GUESTS] =
+    [const { Mutex::new(Lifecycle::new()) }; MAX_BOARD_GUESTS];
 
 /// What became of a guest.
-pub enum News {
+pub enum GuestEvent {
     /// Its first vCPU is on.
     Started,
     /// It could not be put into memory.
-    Failed(PlaceError),
+    Failed(LoadError),
     /// It has stopped, and no vCPU of it runs any more.
     Ended(Stop),
     /// Nothing is left of it, and its place is free.
@@ -194,26 +194,26 @@ pub(super) fn tell() {
     percore::reschedule(0);
 }
 
-/// Whether [`take_news`] has something.
-pub fn has_news() -> bool {
+/// Whether [`take_event`] has something.
+pub fn has_event() -> bool {
     UNTOLD.load(Ordering::Acquire)
 }
 
 /// The next of what became of guests: the place, and what it was. What became of one guest comes in its order. Core 0 is asked to look when there is something.
-pub fn take_news() -> Option<(usize, News)> {
+pub fn take_event() -> Option<(usize, GuestEvent)> {
     if !UNTOLD.swap(false, Ordering::AcqRel) {
         return None;
     }
-    for (id, life) in LIVES.iter().enumerate() {
+    for (id, life) in LIFECYCLES.iter().enumerate() {
         let news = &mut life.lock().news;
         let next = if core::mem::take(&mut news.started) {
-            News::Started
+            GuestEvent::Started
         } else if let Some(why) = news.failed.take() {
-            News::Failed(why)
+            GuestEvent::Failed(why)
         } else if let Some(reason) = news.ended.take() {
-            News::Ended(reason)
+            GuestEvent::Ended(reason)
         } else if core::mem::take(&mut news.destroyed) {
-            News::Destroyed
+            GuestEvent::Destroyed
         } else {
             continue;
         };
@@ -234,7 +234,7 @@ pub fn is_work_waiting() -> bool {
 }
 
 /// The next guest that waits for a core, for this one. Several cores place several guests side by side.
-pub(super) fn next_waiting() -> Option<&'static Slot> {
+pub(super) fn next_waiting() -> Option<&'static GuestSlot> {
     loop {
         let waiting = WAITING.load(Ordering::SeqCst);
         if waiting == 0 {
@@ -251,8 +251,8 @@ pub(super) fn next_waiting() -> Option<&'static Slot> {
 
 /// Starts a guest that has never run or has stopped: the next core that is free puts it into memory. If it is anything else, nothing happens.
 pub fn start(id: usize) {
-    let mut life = LIVES[id].lock();
-    if matches!(life.stage, Stage::Made | Stage::Stopped) && !life.doomed {
+    let mut life = LIFECYCLES[id].lock();
+    if matches!(life.stage, Stage::Created | Stage::Stopped) && !life.doomed {
         life.stage = Stage::Waiting;
         life.abandoned = false;
         WAITING.fetch_or(1 << id, Ordering::SeqCst);
@@ -261,18 +261,18 @@ pub fn start(id: usize) {
 }
 
 /// A core is free to place a guest; whether it still wants that.
-fn begin_placing(id: usize) -> Option<&'static Slot> {
-    let mut life = LIVES[id].lock();
+fn begin_placing(id: usize) -> Option<&'static GuestSlot> {
+    let mut life = LIFECYCLES[id].lock();
     if !matches!(life.stage, Stage::Waiting) {
         return None;
     }
-    life.stage = Stage::Placing;
+    life.stage = Stage::Loading;
     find(id)
 }
 
 /// The core that places a guest looks whether it should give up. Then it has no more to do with it.
-pub(super) fn is_abandoned(slot: &'static Slot) -> bool {
-    let mut life = LIVES[slot.guest.id].lock();
+pub(super) fn is_abandoned(slot: &'static GuestSlot) -> bool {
+    let mut life = LIFECYCLES[slot.guest.id].lock();
     if life.abandoned {
         settle(slot, &mut life, Stop::Ended);
     }
@@ -280,16 +280,20 @@ pub(super) fn is_abandoned(slot: &'static Slot) -> bool {
 }
 
 /// A guest could not be placed.
-pub(super) fn placing_failed(slot: &'static Slot, why: PlaceError) {
-    let mut life = LIVES[slot.guest.id].lock();
+pub(super) fn placing_failed(slot: &'static GuestSlot, why: LoadError) {
+    let mut life = LIFECYCLES[slot.guest.id].lock();
     life.start_failed(slot, why);
     leave_if_doomed(slot, &mut life);
 }
 
 /// A guest lies in memory: its first vCPU is turned on.
-pub(super) fn placed(host: &impl Host, slot: &'static Slot, placed: &crate::place::Placed) {
+pub(super) fn placed(
+    host: &impl Host,
+    slot: &'static GuestSlot,
+    placed: &crate::loader::EntryPoint,
+) {
     let id = slot.guest.id;
-    let mut life = LIVES[id].lock();
+    let mut life = LIFECYCLES[id].lock();
     if life.abandoned {
         return settle(slot, &mut life, Stop::Ended);
     }
@@ -311,8 +315,8 @@ pub(super) fn placed(host: &impl Host, slot: &'static Slot, placed: &crate::plac
 }
 
 /// Makes a guest known to the network, now and a few times more.
-pub(super) fn begin_announcing(id: usize, life: &mut Life) {
-    life.announcing = Announcing::now();
+pub(super) fn begin_announcing(id: usize, life: &mut Lifecycle) {
+    life.announcing = Announcements::now();
     call(id);
 }
 
@@ -321,8 +325,8 @@ pub fn freeze(id: usize) {
     hold(id, |life| life.frozen = true);
 }
 
-/// As [`freeze`], for a guest that moves, until [`go_on_after_move`]; and its cards take no frames.
-pub fn stop_for_move(id: usize) {
+/// As [`freeze`], for a guest that moves, until [`resume_after_migration`]; and its cards take no frames.
+pub fn stop_for_migration(id: usize) {
     hold(id, |life| life.still = true);
 }
 
@@ -332,14 +336,14 @@ pub fn pause(id: usize) {
 }
 
 /// Ends a [`pause`].
-pub fn unpause(slot: &Slot) {
-    let mut life = LIVES[slot.guest.id].lock();
+pub fn unpause(slot: &GuestSlot) {
+    let mut life = LIFECYCLES[slot.guest.id].lock();
     life.paused = false;
     life.enforce(slot);
 }
 
-fn hold(id: usize, note: impl FnOnce(&mut Life)) {
-    let mut life = LIVES[id].lock();
+fn hold(id: usize, note: impl FnOnce(&mut Lifecycle)) {
+    let mut life = LIFECYCLES[id].lock();
     let Some(slot) = find(id) else { return };
     if life.doomed || slot.guest.is_stopping() && matches!(life.stage, Stage::Running) {
         return;
@@ -347,7 +351,7 @@ fn hold(id: usize, note: impl FnOnce(&mut Life)) {
     note(&mut life);
     life.enforce(slot);
     if life.still {
-        slot.guest.set_still(true);
+        slot.guest.set_quiesced(true);
     }
 }
 
@@ -357,15 +361,15 @@ pub fn resume(id: usize) {
 }
 
 /// Lets a guest go on that was stopped for its move, unless it is frozen.
-pub fn go_on_after_move(id: usize) {
+pub fn resume_after_migration(id: usize) {
     release(id, |slot, life| {
         life.still = false;
-        slot.guest.set_still(false);
+        slot.guest.set_quiesced(false);
     });
 }
 
-fn release(id: usize, note: impl FnOnce(&Slot, &mut Life)) {
-    let mut life = LIVES[id].lock();
+fn release(id: usize, note: impl FnOnce(&GuestSlot, &mut Lifecycle)) {
+    let mut life = LIFECYCLES[id].lock();
     let Some(slot) = find(id) else { return };
     let was_held = life.is_held();
     note(slot, &mut life);
@@ -373,7 +377,7 @@ fn release(id: usize, note: impl FnOnce(&Slot, &mut Life)) {
         return;
     }
     if was_held {
-        slot.guest.forgive_watchdog();
+        slot.guest.restart_watchdog();
         if let Some(listening) = &mut life.listening {
             listening.begin_again();
         }
@@ -384,9 +388,9 @@ fn release(id: usize, note: impl FnOnce(&Slot, &mut Life)) {
     }
 }
 
-fn let_go(slot: &Slot, life: &mut Life) {
+fn let_go(slot: &GuestSlot, life: &mut Lifecycle) {
     if life.still {
-        slot.guest.set_still(false);
+        slot.guest.set_quiesced(false);
     }
     (life.frozen, life.still, life.paused) = (false, false, false);
     life.enforce(slot);
@@ -394,37 +398,37 @@ fn let_go(slot: &Slot, life: &mut Life) {
 
 /// Whether a guest was frozen and not resumed.
 pub fn is_frozen(id: usize) -> bool {
-    LIVES[id].lock().frozen
+    LIFECYCLES[id].lock().frozen
 }
 
 /// Whether a guest is frozen, paused, or stopped for its move, and no core runs a vCPU of it any more.
-pub fn is_at_rest(id: usize) -> bool {
-    let life = LIVES[id].lock();
-    (life.is_held() || life.paused) && queue::is_at_rest(id)
+pub fn is_quiescent(id: usize) -> bool {
+    let life = LIFECYCLES[id].lock();
+    (life.is_held() || life.paused) && run_queue::is_quiescent(id)
 }
 
 /// Whether some guest is being taken apart: what it has of the board is free soon.
-pub fn is_leaving() -> bool {
-    LIVES.iter().any(|life| life.lock().doomed)
+pub fn has_teardown() -> bool {
+    LIFECYCLES.iter().any(|life| life.lock().doomed)
 }
 
 /// Whether a guest has begun, and has not stopped.
 pub fn is_running(id: usize) -> bool {
-    matches!(LIVES[id].lock().stage, Stage::Running)
+    matches!(LIFECYCLES[id].lock().stage, Stage::Running)
 }
 
 /// For how many seconds a guest has run without a sign of life, if that is too long.
 pub fn silent_for(id: usize) -> Option<u32> {
-    let mut life = LIVES[id].lock();
+    let mut life = LIFECYCLES[id].lock();
     let silent = silence::silent_for(find(id)?, &mut life.listening);
-    silent.filter(|_| life.is_lively())
+    silent.filter(|_| life.is_active())
 }
 
 /// Destroys a guest, whatever it does: it has no effects from now on, and soon its place, memory and devices are free.
 pub fn destroy(host: &impl Host, id: usize) {
     gate(id).close();
-    let mut life = LIVES[id].lock();
-    if matches!(life.stage, Stage::Free | Stage::Leaving(_)) {
+    let mut life = LIFECYCLES[id].lock();
+    if matches!(life.stage, Stage::Free | Stage::Teardown(_)) {
         return;
     }
     life.doomed = true;
@@ -435,17 +439,22 @@ pub fn destroy(host: &impl Host, id: usize) {
 }
 
 /// Makes a guest stop, if it has begun to start.
-fn stop(host: &impl Host, slot: &'static Slot, life: &mut Life) {
+fn stop(host: &impl Host, slot: &'static GuestSlot, life: &mut Lifecycle) {
     match life.stage {
         Stage::Waiting => life.stopped(Stop::Ended),
-        Stage::Placing => life.abandoned = true,
+        Stage::Loading => life.abandoned = true,
         Stage::Running => end_running(host, slot, life, Stop::Ended),
-        Stage::Free | Stage::Made | Stage::Arriving | Stage::Stopped | Stage::Leaving(_) => {}
+        Stage::Free | Stage::Created | Stage::Arriving | Stage::Stopped | Stage::Teardown(_) => {}
     }
 }
 
 /// Makes a guest stop that runs.
-pub(super) fn end_running(host: &impl Host, slot: &'static Slot, life: &mut Life, reason: Stop) {
+pub(super) fn end_running(
+    host: &impl Host,
+    slot: &'static GuestSlot,
+    life: &mut Lifecycle,
+    reason: Stop,
+) {
     slot.guest.end(host, reason);
     // None of its vCPUs enters the guest again; each must come to a core to leave.
     let_go(slot, life);
@@ -454,17 +463,19 @@ pub(super) fn end_running(host: &impl Host, slot: &'static Slot, life: &mut Life
 }
 
 /// A vCPU of a guest that is to stop has left its core; perhaps it was the last.
-pub fn finish(slot: &'static Slot) {
-    settle_if_off(slot, &mut LIVES[slot.guest.id].lock());
+pub fn vcpu_left(slot: &'static GuestSlot) {
+    settle_if_off(slot, &mut LIFECYCLES[slot.guest.id].lock());
 }
 
-fn settle_if_off(slot: &'static Slot, life: &mut Life) {
+fn settle_if_off(slot: &'static GuestSlot, life: &mut Lifecycle) {
     let id = slot.guest.id;
-    if !matches!(life.stage, Stage::Running) || !slot.guest.is_stopping() || !queue::are_all_off(id)
+    if !matches!(life.stage, Stage::Running)
+        || !slot.guest.is_stopping()
+        || !run_queue::are_all_off(id)
     {
         return;
     }
-    slot.guest.stop_cards();
+    slot.guest.stop_nics();
     let name = &slot.guest.name;
     let reason = slot.guest.stop_reason().unwrap_or(Stop::Ended);
     match reason {
@@ -476,15 +487,20 @@ fn settle_if_off(slot: &'static Slot, life: &mut Life) {
 }
 
 /// A guest has stopped.
-fn settle(slot: &'static Slot, life: &mut Life, reason: Stop) {
+fn settle(slot: &'static GuestSlot, life: &mut Lifecycle, reason: Stop) {
     life.stopped(reason);
     let_go(slot, life);
     leave_if_doomed(slot, life);
 }
 
-pub(super) fn leave_if_doomed(slot: &'static Slot, life: &mut Life) {
-    if life.doomed && matches!(life.stage, Stage::Made | Stage::Arriving | Stage::Stopped) {
-        life.stage = Stage::Leaving(Leaving::Draining);
+pub(super) fn leave_if_doomed(slot: &'static GuestSlot, life: &mut Lifecycle) {
+    if life.doomed
+        && matches!(
+            life.stage,
+            Stage::Created | Stage::Arriving | Stage::Stopped
+        )
+    {
+        life.stage = Stage::Teardown(Teardown::Draining);
         call(slot.guest.id);
     }
 }

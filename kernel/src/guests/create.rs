@@ -13,14 +13,14 @@ use el2_hyp::memory::GuestMemory;
 use el2_hyp::stage2::{Attributes, Logged, Stage2};
 use spin::Once;
 
-use super::life::{LIVES, Stage};
-use super::places::{self, GenerationPage, Holdings, Slot};
-use super::tables::{Frames, Fresh};
-use crate::assemble::{self, Ports, Unmade};
+use super::lifecycle::{LIFECYCLES, Stage};
+use super::slots::{self, GenerationPage, GuestSlot, Resources};
+use super::tables::{EmptyTlb, TableFrames};
+use crate::assemble::{self, DeviceError, Ports};
 use crate::console;
-use crate::images::Source;
+use crate::images::GuestSource;
 use crate::memory;
-use crate::queue::MAX_BOARD_GUESTS;
+use crate::run_queue::MAX_BOARD_GUESTS;
 
 /// What the board has that guests are made of.
 #[derive(Clone, Copy)]
@@ -38,35 +38,35 @@ pub fn initialise(hardware: Hardware, gicv: Option<Pa>) {
 }
 
 /// Why a guest cannot be made.
-pub enum MakeError {
+pub enum CreateError {
     /// All places are taken.
-    NoPlace,
+    NoSlot,
     /// It wants so much memory, MiB.
     Memory(u64),
     /// No frames are left for its translation.
     Translation,
     /// Its devices.
-    Devices(Unmade),
+    Devices(DeviceError),
     /// Its interrupt controller.
     Controller(el2_hyp::vgic::ConfigError),
 }
 
-impl MakeError {
+impl CreateError {
     /// Whether others may have what it needs: a place, memory, a port or a volume.
-    pub fn lacks_room(&self) -> bool {
-        !self.lacks_volume() && !matches!(self, Self::Controller(_))
+    pub fn is_out_of_resources(&self) -> bool {
+        !self.is_volume_missing() && !matches!(self, Self::Controller(_))
     }
 
     /// Whether the board's disk does not have a volume for it.
-    pub fn lacks_volume(&self) -> bool {
-        matches!(self, Self::Devices(Unmade::Volume(_, why)) if why.is_absent())
+    pub fn is_volume_missing(&self) -> bool {
+        matches!(self, Self::Devices(DeviceError::Volume(_, why)) if why.is_absent())
     }
 }
 
-impl fmt::Display for MakeError {
+impl fmt::Display for CreateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoPlace => write!(f, "a board runs {MAX_BOARD_GUESTS} guests at most"),
+            Self::NoSlot => write!(f, "a board runs {MAX_BOARD_GUESTS} guests at most"),
             Self::Memory(mib) => {
                 let (free, _) = memory::frames();
                 write!(f, "it wants {mib} MiB, and {} are free", free >> 8)
@@ -81,8 +81,8 @@ impl fmt::Display for MakeError {
 /// Makes a guest in a free place, by whose number it is known from then on. Its gate is shut, and it does not run yet.
 ///
 /// # Errors
-/// [`MakeError`]: then nothing is left of it.
-pub fn create(source: Box<Source>) -> Result<usize, MakeError> {
+/// [`CreateError`]: then nothing is left of it.
+pub fn create(source: Box<GuestSource>) -> Result<usize, CreateError> {
     create_as(source, Ports::Attached)
 }
 
@@ -90,13 +90,13 @@ pub fn create(source: Box<Source>) -> Result<usize, MakeError> {
 /// [arrived](super::arrive).
 ///
 /// # Errors
-/// [`MakeError`]: then nothing is left of it.
-pub fn create_for_arrival(source: Box<Source>) -> Result<usize, MakeError> {
+/// [`CreateError`]: then nothing is left of it.
+pub fn create_for_arrival(source: Box<GuestSource>) -> Result<usize, CreateError> {
     create_as(source, Ports::Reserved)
 }
 
-fn create_as(source: Box<Source>, ports: Ports) -> Result<usize, MakeError> {
-    for (id, life) in LIVES.iter().enumerate() {
+fn create_as(source: Box<GuestSource>, ports: Ports) -> Result<usize, CreateError> {
+    for (id, life) in LIFECYCLES.iter().enumerate() {
         let mut life = life.lock();
         if !matches!(life.stage, Stage::Free) {
             continue;
@@ -104,27 +104,31 @@ fn create_as(source: Box<Source>, ports: Ports) -> Result<usize, MakeError> {
         let slot = make_slot(id, source, ports)?;
         console::add_guest(id, &slot.guest.name);
         life.begin(match ports {
-            Ports::Attached => Stage::Made,
+            Ports::Attached => Stage::Created,
             Ports::Reserved => Stage::Arriving,
         });
-        places::publish(id, slot);
+        slots::publish(id, slot);
         return Ok(id);
     }
-    Err(MakeError::NoPlace)
+    Err(CreateError::NoSlot)
 }
 
-fn make_slot(id: usize, source: Box<Source>, ports: Ports) -> Result<Box<Slot>, MakeError> {
-    let generation = GenerationPage::new().ok_or(MakeError::Translation)?;
-    let mut holdings = Holdings::default();
+fn make_slot(
+    id: usize,
+    source: Box<GuestSource>,
+    ports: Ports,
+) -> Result<Box<GuestSlot>, CreateError> {
+    let generation = GenerationPage::new().ok_or(CreateError::Translation)?;
+    let mut holdings = Resources::default();
     match make_guest(id, &source, ports, generation.frame(), &mut holdings) {
         Ok((guest, stage2)) => {
             let (base, blocks) = (guest.memory.base(), guest.memory.blocks().count());
-            Ok(Box::new(Slot {
+            Ok(Box::new(GuestSlot {
                 guest,
                 starts: AtomicU32::new(0),
                 source,
                 stage2: Mutex::new(Logged::new(stage2, base, blocks)),
-                holdings,
+                resources: holdings,
                 generation,
             }))
         }
@@ -138,17 +142,17 @@ fn make_slot(id: usize, source: Box<Source>, ports: Ports) -> Result<Box<Slot>, 
 /// A guest and its translation. What it takes of the board is added to `holdings`, also if that fails.
 fn make_guest(
     id: usize,
-    source: &Source,
+    source: &GuestSource,
     ports: Ports,
     generation: Pa,
-    holdings: &mut Holdings,
-) -> Result<(Guest, Stage2<Frames>), MakeError> {
+    holdings: &mut Resources,
+) -> Result<(Guest, Stage2<TableFrames>), CreateError> {
     let board = BOARD.get().expect("guests are made after `initialise`");
     let size = u64::from(source.guest.memory.get()) << 20;
-    let blocks = memory::allocate_blocks(size).ok_or(MakeError::Memory(size >> 20))?;
+    let blocks = memory::allocate_blocks(size).ok_or(CreateError::Memory(size >> 20))?;
     holdings.memory.extend(&blocks);
-    let devices = assemble::devices(id, source, ports, holdings).map_err(MakeError::Devices)?;
-    let stage2 = translation(&blocks, generation, board.gicv).ok_or(MakeError::Translation)?;
+    let devices = assemble::devices(id, source, ports, holdings).map_err(CreateError::Devices)?;
+    let stage2 = translation(&blocks, generation, board.gicv).ok_or(CreateError::Translation)?;
     // SAFETY: the blocks were just taken for this guest, and are given back when it is gone; the identity map covers them.
     let ram =
         unsafe { GuestMemory::untouched(Ipa(machine::RAM_BASE), blocks.into_boxed_slice(), clear) };
@@ -166,8 +170,8 @@ fn make_guest(
     match guest {
         Ok(guest) => Ok((guest, stage2)),
         Err(why) => {
-            stage2.destroy(&mut Fresh);
-            Err(MakeError::Controller(why))
+            stage2.destroy(&mut EmptyTlb);
+            Err(CreateError::Controller(why))
         }
     }
 }
@@ -182,8 +186,8 @@ unsafe fn clear(at: *mut u8, length: usize) {
 }
 
 /// Reserves a guest's RAM, of which nothing is mapped before it is touched, and the page of its generation ID. Maps on a GICv2 the hardware's virtual CPU interface.
-fn translation(blocks: &[Pa], generation: Pa, gicv: Option<Pa>) -> Option<Stage2<Frames>> {
-    let mut stage2 = Stage2::new(Frames)?;
+fn translation(blocks: &[Pa], generation: Pa, gicv: Option<Pa>) -> Option<Stage2<TableFrames>> {
+    let mut stage2 = Stage2::new(TableFrames)?;
     let mut reserve =
         |(block, &pa): (u64, &Pa)| stage2.reserve(Ipa(machine::RAM_BASE + block * BLOCK_2M), pa);
     let mut mapped = (0..).zip(blocks).try_for_each(&mut reserve);
@@ -194,11 +198,11 @@ fn translation(blocks: &[Pa], generation: Pa, gicv: Option<Pa>) -> Option<Stage2
             gicv,
             PAGE_SIZE,
             Attributes::Device,
-            &mut Fresh,
+            &mut EmptyTlb,
         ));
     }
     if mapped.is_err() {
-        stage2.destroy(&mut Fresh);
+        stage2.destroy(&mut EmptyTlb);
         return None;
     }
     Some(stage2)

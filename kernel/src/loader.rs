@@ -16,12 +16,12 @@ use el2_hyp::vgic::Version;
 use el2_hyp::volume::pieces::PIECE_BYTES;
 use platform::tree::TIMER_ERRATA;
 
-use crate::guests::places;
-use crate::images::{Held, Source};
+use crate::guests::slots;
+use crate::images::{GuestSource, StoredImage};
 use crate::{interrupts, random};
 
 /// Where a placed guest begins.
-pub struct Placed {
+pub struct EntryPoint {
     /// Its first instruction.
     pub entry: Ipa,
     /// x0: its device tree.
@@ -29,7 +29,7 @@ pub struct Placed {
 }
 
 /// Why a guest cannot be placed.
-pub enum PlaceError {
+pub enum LoadError {
     /// An image has changed since it was packed.
     Damaged(cluster_proto::package::EntryName, Fault),
     /// The kernel cannot be started, or does not fit.
@@ -40,7 +40,7 @@ pub enum PlaceError {
     OutOfRange,
 }
 
-impl fmt::Display for PlaceError {
+impl fmt::Display for LoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Damaged(entry, fault) => write!(f, "entry {entry} of the boot package: {fault}"),
@@ -51,7 +51,7 @@ impl fmt::Display for PlaceError {
     }
 }
 
-impl From<OutOfRange> for PlaceError {
+impl From<OutOfRange> for LoadError {
     fn from(_: OutOfRange) -> Self {
         Self::OutOfRange
     }
@@ -82,7 +82,7 @@ enum Phase {
 
 /// The filling of a guest's memory, step by step: images and device tree in their places, zero everywhere else. The guest begins with its caches off, so all
 /// of it is written back at once.
-pub struct Plan {
+pub struct Loader {
     layout: Layout,
     tree: Vec<u8>,
     phase: Phase,
@@ -92,9 +92,9 @@ pub struct Plan {
     crc: u32,
 }
 
-impl Plan {
+impl Loader {
     /// What goes where. Nothing is written yet.
-    pub fn new(guest: &Guest, source: &Source) -> Result<Self, PlaceError> {
+    pub fn new(guest: &Guest, source: &GuestSource) -> Result<Self, LoadError> {
         let kernel = source.kernel.bytes();
         let head = kernel.rest(0);
         let head = &head[..head.len().min(HEAD_BYTES)];
@@ -103,7 +103,7 @@ impl Plan {
         let layout = Kernel::new(head, kernel.len() as u64)
             .and_then(|kernel| kernel.on_core(guest.id_registers().mmfr0()))
             .and_then(|kernel| kernel.layout(guest.memory.size(), initrd_size))
-            .map_err(PlaceError::Kernel)?;
+            .map_err(LoadError::Kernel)?;
         let slots: heapless::Vec<u8, { VIRTIO_SLOTS as usize }> = (0..guest.slots()).collect();
         let timer_errata: heapless::Vec<_, { TIMER_ERRATA.len() }> =
             interrupts::timer_errata().collect();
@@ -124,7 +124,7 @@ impl Plan {
                 rng: random::draw(),
             }),
         })
-        .map_err(PlaceError::DeviceTree)?;
+        .map_err(LoadError::DeviceTree)?;
         Ok(Self {
             layout,
             tree,
@@ -135,7 +135,11 @@ impl Plan {
     }
 
     /// Goes on by at most [`STEP`]. Where the guest begins, once all is done.
-    pub fn step(&mut self, guest: &Guest, source: &Source) -> Result<Option<Placed>, PlaceError> {
+    pub fn step(
+        &mut self,
+        guest: &Guest,
+        source: &GuestSource,
+    ) -> Result<Option<EntryPoint>, LoadError> {
         let base = guest.memory.base().0;
         match self.phase {
             Phase::Zero => match self.next_touched(guest) {
@@ -144,7 +148,7 @@ impl Plan {
                     unsafe { maintenance::zero_to_coherency(at as *mut u8, STEP as usize) };
                     self.done += STEP;
                 }
-                None => self.go_on_to(Phase::Ahead),
+                None => self.enter_phase(Phase::Ahead),
             },
             Phase::Ahead => {
                 let size = guest.memory.size();
@@ -152,7 +156,7 @@ impl Plan {
                 let is_clear = guest.memory.prepare(Ipa(base), low)
                     && guest.memory.prepare(Ipa(base + size - high), high);
                 if is_clear {
-                    self.go_on_to(Phase::Kernel);
+                    self.enter_phase(Phase::Kernel);
                 }
             }
             Phase::Kernel => {
@@ -179,8 +183,8 @@ impl Plan {
                             maintenance::clean_to_coherency(target, length);
                         })?;
                     maintenance::invalidate_instructions();
-                    places::draw_generation(guest.id);
-                    return Ok(Some(Placed {
+                    slots::draw_generation(guest.id);
+                    return Ok(Some(EntryPoint {
                         entry: Ipa(base + self.layout.kernel.offset),
                         argument: to.0,
                     }));
@@ -203,7 +207,7 @@ impl Plan {
         None
     }
 
-    fn go_on_to(&mut self, next: Phase) {
+    fn enter_phase(&mut self, next: Phase) {
         (self.done, self.crc, self.phase) = (0, !0, next);
     }
 
@@ -212,9 +216,9 @@ impl Plan {
         &mut self,
         guest: &Guest,
         to: u64,
-        image: &Held,
+        image: &StoredImage,
         next: Phase,
-    ) -> Result<(), PlaceError> {
+    ) -> Result<(), LoadError> {
         let all = image.bytes().len() as u64;
         let length = STEP.min(all - self.done);
         if !guest.memory.prepare(Ipa(to + self.done), length) {
@@ -234,12 +238,12 @@ impl Plan {
             })?;
         self.crc = crc;
         if self.done + length == all {
-            let damaged = |fault| PlaceError::Damaged(image.entry(), fault);
+            let damaged = |fault| LoadError::Damaged(image.entry(), fault);
             image.check(!crc).map_err(damaged)?;
         }
         self.done += length;
         if self.done >= all {
-            self.go_on_to(next);
+            self.enter_phase(next);
         }
         Ok(())
     }
