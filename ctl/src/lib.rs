@@ -1,9 +1,9 @@
 //! `hearth`, the operator's tool: all of it but the program, which calls [`main`].
 //!
-//! One verb a module, each with its clap arguments and a `run`: [`pack`] makes a board's boot package,
+//! One command a module, each with its clap arguments and a `run`: [`pack`] makes a board's boot package,
 //! [`show`] looks into one, [`flash`] makes the card that a board boots from, [`symbolize`] puts names to a board's backtrace, [`volume`] makes the volumes on a board's disk, and
 //! [`lab`] runs boards under QEMU, [`drill`] judges what a client of theirs saw;
-//! [`cluster`] has the verbs that speak with boards, and [`witness`] votes among them. [`image`] is what boards run, [`manual`] prints what a package of the tool has for shells and
+//! [`cluster`] has the commands that speak with boards, and [`witness`] votes among them. [`image`] is what boards run, [`manual`] prints what a package of the tool has for shells and
 //! `man`. What they share is [`hearth_common`].
 
 mod cluster;
@@ -30,12 +30,12 @@ struct Arguments {
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
-    verb: Verb,
+    verb: Command,
 }
 
 /// What to do.
 #[derive(Subcommand)]
-enum Verb {
+enum Command {
     Apply(cluster::apply::Arguments),
     /// Turn failover on, for a board or everywhere.
     Arm(cluster::maintain::Arming),
@@ -79,43 +79,45 @@ pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let json = arguments.json;
     let outcome = match &arguments.verb {
-        Verb::Apply(verb) => cluster::apply::run(verb),
-        Verb::Arm(verb) => cluster::maintain::arming(verb, false),
-        Verb::Balance(verb) => cluster::balance::run(verb),
-        Verb::Board(verb) => cluster::board::run(verb, json),
-        Verb::Key(verb) => cluster::key::run(verb),
-        Verb::Completions(verb) => {
-            verb.print(Arguments::command());
+        Command::Apply(command) => cluster::apply::run(command),
+        Command::Arm(command) => cluster::maintain::arming(command, false),
+        Command::Balance(command) => cluster::balance::run(command),
+        Command::Board(command) => cluster::board::run(command, json),
+        Command::Key(command) => cluster::key::run(command),
+        Command::Completions(command) => {
+            command.print(Arguments::command());
             return ExitCode::SUCCESS;
         }
-        Verb::Disarm(verb) => cluster::maintain::arming(verb, true),
-        Verb::Down(verb) => cluster::up::down(verb),
-        Verb::Drain(verb) => cluster::maintain::drain(verb),
-        Verb::Events(verb) => cluster::events::run(verb, json),
-        Verb::Flash(verb) => flash::run(verb).map(report::Answer::from),
-        Verb::Group(verb) => cluster::group::run(verb),
-        Verb::Guest(verb) => cluster::guest::run(verb, json),
-        Verb::Metrics(verb) => cluster::metrics::run(verb),
-        Verb::Migrate(verb) => cluster::migrate::run(verb),
-        Verb::New(verb) => cluster::new::run(verb),
-        Verb::Protect(verb) => cluster::protect::run(verb),
-        Verb::Scale(verb) => cluster::scale::run(verb),
-        Verb::Reform(verb) => cluster::maintain::reform(verb),
-        Verb::Service(verb) => cluster::service::run(verb),
-        Verb::Status(verb) => cluster::status::run(verb, json),
-        Verb::Top(verb) => cluster::top::run(verb, json),
-        Verb::Undrain(verb) => cluster::maintain::undrain(verb),
-        Verb::Up(verb) => cluster::up::up(verb),
-        Verb::Upgrade(verb) => cluster::upgrade::run(verb),
-        Verb::Why(verb) => cluster::why::run(verb),
-        Verb::Witness(verb) => witness::run(verb, json),
-        Verb::Drill(verb) => drill::run(verb, json),
-        Verb::Lab(verb) => lab::run(verb),
-        Verb::Manual(verb) => verb.write(Arguments::command()).map(report::Answer::from),
-        Verb::Pack(verb) => pack::run(verb).map(report::Answer::from),
-        Verb::Show(verb) => show::run(verb).map(report::Answer::from),
-        Verb::Symbolize(verb) => symbolize::run(verb).map(report::Answer::from),
-        Verb::Volume(verb) => volume::run(verb),
+        Command::Disarm(command) => cluster::maintain::arming(command, true),
+        Command::Down(command) => cluster::up::down(command),
+        Command::Drain(command) => cluster::maintain::drain(command),
+        Command::Events(command) => cluster::events::run(command, json),
+        Command::Flash(command) => flash::run(command).map(report::Answer::from),
+        Command::Group(command) => cluster::group::run(command),
+        Command::Guest(command) => cluster::guest::run(command, json),
+        Command::Metrics(command) => cluster::metrics::run(command),
+        Command::Migrate(command) => cluster::migrate::run(command),
+        Command::New(command) => cluster::new::run(command),
+        Command::Protect(command) => cluster::protect::run(command),
+        Command::Scale(command) => cluster::scale::run(command),
+        Command::Reform(command) => cluster::maintain::reform(command),
+        Command::Service(command) => cluster::service::run(command),
+        Command::Status(command) => cluster::status::run(command, json),
+        Command::Top(command) => cluster::top::run(command, json),
+        Command::Undrain(command) => cluster::maintain::undrain(command),
+        Command::Up(command) => cluster::up::up(command),
+        Command::Upgrade(command) => cluster::upgrade::run(command),
+        Command::Why(command) => cluster::why::run(command),
+        Command::Witness(command) => witness::run(command, json),
+        Command::Drill(command) => drill::run(command, json),
+        Command::Lab(command) => lab::run(command),
+        Command::Manual(command) => command
+            .write(Arguments::command())
+            .map(report::Answer::from),
+        Command::Pack(command) => pack::run(command).map(report::Answer::from),
+        Command::Show(command) => show::run(command).map(report::Answer::from),
+        Command::Symbolize(command) => symbolize::run(command).map(report::Answer::from),
+        Command::Volume(command) => volume::run(command),
     };
     report::print(outcome, json)
 }

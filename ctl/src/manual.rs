@@ -1,4 +1,4 @@
-//! The verbs `completions` and `manual`: what a package of this tool has for shells and for `man`, made from its own help.
+//! The commands `completions` and `manual`: what a package of this tool has for shells and for `man`, made from its own help.
 
 use std::fmt;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
-/// Print what completes this tool's verbs and options in a shell.
+/// Print what completes this tool's commands and options in a shell.
 #[derive(clap::Args)]
 pub struct Completions {
     /// The shell: put what is printed where it looks for completions.
@@ -21,7 +21,7 @@ impl Completions {
     }
 }
 
-/// Write this tool's manual pages, one for each verb.
+/// Write this tool's manual pages, one for each command.
 #[derive(clap::Args)]
 pub struct Pages {
     /// The folder for them, made if need be: ~/.local/share/man/man1 is where `man hearth` looks.

@@ -62,14 +62,14 @@ impl Labs {
         command
     }
 
-    /// Runs a verb of a lab; its answer.
+    /// Runs a command of a lab; its answer.
     fn lab(&self, lab: &str, words: &[&str]) -> Value {
         let output = self.command(lab, words).output().unwrap();
         serde_json::from_slice(&output.stdout)
             .unwrap_or_else(|error| panic!("{words:?}: {error}: {output:?}"))
     }
 
-    /// Runs a verb that must succeed.
+    /// Runs a command that must succeed.
     #[track_caller]
     fn good(&self, lab: &str, words: &[&str]) -> Value {
         let answer = self.lab(lab, words);
@@ -77,7 +77,7 @@ impl Labs {
         answer
     }
 
-    /// Runs a verb that must fail; why it did.
+    /// Runs a command that must fail; why it did.
     #[track_caller]
     fn bad(&self, lab: &str, words: &[&str]) -> String {
         let answer = self.lab(lab, words);

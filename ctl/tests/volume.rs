@@ -26,7 +26,7 @@ fn hearth(folder: &Path, arguments: &[&str]) -> Output {
         .expect("hearth starts")
 }
 
-/// Runs a verb that must succeed; its answer.
+/// Runs a command that must succeed; its answer.
 fn done(folder: &Path, arguments: &[&str]) -> Value {
     let output = hearth(folder, &[arguments, &["--json"]].concat());
     let answer: Value = serde_json::from_slice(&output.stdout).expect("one JSON object");
@@ -35,7 +35,7 @@ fn done(folder: &Path, arguments: &[&str]) -> Value {
     answer
 }
 
-/// Runs a verb that must be refused with this exit code; what it says.
+/// Runs a command that must be refused with this exit code; what it says.
 fn refused(folder: &Path, arguments: &[&str], code: i32) -> String {
     let output = hearth(folder, arguments);
     assert!(output.stdout.is_empty());
@@ -132,8 +132,8 @@ fn volumes_live_in_a_partition_of_their_own() {
     record[454..462].copy_from_slice(&[0, 8, 0, 0, 0, 0x38, 0, 0]);
     card.write_all_at(&record, 0).unwrap();
     card.write_all_at(&pattern(7 * MIB), MIB).unwrap();
-    for verb in [&["init", "card.img"][..], &["list", "card.img"]] {
-        let why = refused(folder.path(), verb, 3);
+    for command in [&["init", "card.img"][..], &["list", "card.img"]] {
+        let why = refused(folder.path(), command, 3);
         assert!(
             why.contains("none of type da") && why.contains("init --force"),
             "{why}"

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::moment::real;
+use super::instant::real;
 use super::pace::Pace;
 use super::shared::Shared;
 use super::threads::{self, Threads};
@@ -57,7 +57,7 @@ impl Clock {
     /// # Errors
     /// If the system has no memory for it.
     pub fn new(pace: Pace) -> io::Result<Self> {
-        let pace = if threads::are_told() {
+        let pace = if threads::has_schedstat() {
             pace
         } else {
             Pace::Real
@@ -67,7 +67,7 @@ impl Clock {
         let epoch = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        page.begin(pace.course(now, now), nanos(epoch).wrapping_sub(now));
+        page.begin(pace.timebase(now, now), nanos(epoch).wrapping_sub(now));
         Ok(Self {
             file,
             page,
@@ -86,7 +86,7 @@ impl Clock {
 
     /// The lab's time since it began.
     pub fn now(&self) -> Duration {
-        Duration::from_nanos(self.page.course().at(real()) - self.began)
+        Duration::from_nanos(self.page.timebase().at(real()) - self.began)
     }
 
     /// When the lab began, after the Unix epoch.
@@ -125,8 +125,8 @@ impl Clock {
         self.pace = Pace::Real;
         self.threads.clear();
         let now = real();
-        let lab = self.page.course().at(now);
-        self.page.publish(self.pace.course(now, lab));
+        let lab = self.page.timebase().at(now);
+        self.page.publish(self.pace.timebase(now, lab));
     }
 
     /// Changes whenever waits that were reckoned before have to be reckoned anew.
@@ -137,12 +137,16 @@ impl Clock {
     /// How long to wait, of this machine's time, until the lab's is `due`, or until the next look, which may change that.
     pub fn wait(&self, due: Duration) -> Duration {
         let now = real();
-        let course = self.page.course();
+        let timebase = self.page.timebase();
         let left = self
             .began
             .saturating_add(nanos(due))
-            .saturating_sub(course.at(now));
-        let wait = if left == 0 { 0 } else { course.wait(now, left) };
+            .saturating_sub(timebase.at(now));
+        let wait = if left == 0 {
+            0
+        } else {
+            timebase.wait(now, left)
+        };
         Duration::from_nanos(match self.pace {
             Pace::Real => wait,
             Pace::Served { .. } => wait.min(self.look_due.saturating_sub(now)),
@@ -157,9 +161,9 @@ impl Clock {
         }
         self.look_due = now + nanos(LOOK);
         self.looks += 1;
-        let before = self.page.course();
+        let before = self.page.timebase();
         let lab = before.at(now);
-        let mut course = self.pace.course(now, lab);
+        let mut timebase = self.pace.timebase(now, lab);
         if matches!(self.pace, Pace::Served { .. }) {
             let mut known = std::mem::take(&mut self.threads);
             for Served { process, may_stop } in served {
@@ -168,12 +172,14 @@ impl Clock {
                     continue;
                 }
                 let mut threads = known.remove(&process).unwrap_or_default();
-                course.limit = course.limit.min(threads.look(process, now, lab, may_stop));
+                timebase.limit = timebase
+                    .limit
+                    .min(threads.sample(process, now, lab, may_stop));
                 self.threads.insert(process, threads);
             }
             // Somebody may have seen that time already.
-            course.limit = course.limit.max(before.limit);
-            self.page.publish(course);
+            timebase.limit = timebase.limit.max(before.limit);
+            self.page.publish(timebase);
         }
         self.speed.turn(now, lab);
     }

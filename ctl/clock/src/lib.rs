@@ -9,11 +9,11 @@
 //!   │ writes
 //!   ▼
 //! page of memory ([`page`], [`shared`]) ◄── read ── QEMU, by a library that stands in for the C library's clock (`preload.rs`, [`start`])
-//!                                       ◄── read ── tools ([`moment`])
+//!                                       ◄── read ── tools ([`instant`])
 //! ```
 
 mod clock;
-pub mod moment;
+pub mod instant;
 mod pace;
 mod page;
 mod service;
@@ -22,5 +22,5 @@ pub mod start;
 mod threads;
 
 pub use clock::{Clock, Served};
-pub use moment::{Instant, Reader};
+pub use instant::{Instant, Reader};
 pub use pace::Pace;

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::page::{Course, FULL_PACE};
+use super::page::{FULL_PACE, Timebase};
 use super::service::AHEAD;
 
 /// This machine's pace, in the parts that a lab's is told in.
@@ -40,8 +40,8 @@ impl Pace {
     }
 
     /// How the lab's time goes on from that moment of this machine's clock and of its own, if nobody waits for a core.
-    pub fn course(self, real: u64, lab: u64) -> Course {
-        Course {
+    pub fn timebase(self, real: u64, lab: u64) -> Timebase {
+        Timebase {
             real,
             lab,
             limit: match self {

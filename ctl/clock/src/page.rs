@@ -18,7 +18,7 @@ const STILL: u64 = 500_000;
 
 /// How the lab's time goes from one moment of this machine's monotonic clock on. Nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Course {
+pub struct Timebase {
     /// The moment, by this machine's clock.
     pub real: u64,
     /// The lab's time at that moment.
@@ -29,7 +29,7 @@ pub struct Course {
     pub pace: u64,
 }
 
-impl Course {
+impl Timebase {
     /// The lab's time at a moment of this machine's clock. A moment from before the course counts as its beginning, so that nobody sees time go back.
     pub fn at(&self, real: u64) -> u64 {
         let passed = (u128::from(real.saturating_sub(self.real)) * u128::from(self.pace)) >> 32;
@@ -66,9 +66,9 @@ pub struct Page {
 
 impl Page {
     /// Makes it a lab's clock; `wall` is what is to be added for the time since the Unix epoch.
-    pub fn begin(&self, course: Course, wall: u64) {
+    pub fn begin(&self, timebase: Timebase, wall: u64) {
         self.wall.store(wall, Ordering::Relaxed);
-        self.publish(course);
+        self.publish(timebase);
         self.kind.store(KIND, Ordering::Release);
     }
 
@@ -78,9 +78,9 @@ impl Page {
     }
 
     /// Lets the time go on like this. Only one thread may do so.
-    pub fn publish(&self, course: Course) {
+    pub fn publish(&self, timebase: Timebase) {
         let turn = self.turn.load(Ordering::Relaxed).wrapping_add(1);
-        let words = [course.real, course.lab, course.limit, course.pace];
+        let words = [timebase.real, timebase.lab, timebase.limit, timebase.pace];
         // Readers are at the other place, or see that the turn has changed.
         fence(Ordering::Release);
         for (place, word) in self.courses[(turn & 1) as usize].iter().zip(words) {
@@ -90,7 +90,7 @@ impl Page {
     }
 
     /// How the time goes.
-    pub fn course(&self) -> Course {
+    pub fn timebase(&self) -> Timebase {
         loop {
             let turn = self.turn.load(Ordering::Acquire);
             let [real, lab, limit, pace] = self.courses[(turn & 1) as usize]
@@ -98,7 +98,7 @@ impl Page {
                 .map(|word| word.load(Ordering::Relaxed));
             fence(Ordering::Acquire);
             if self.turn.load(Ordering::Relaxed) == turn {
-                return Course {
+                return Timebase {
                     real,
                     lab,
                     limit,

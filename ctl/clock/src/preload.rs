@@ -163,7 +163,7 @@ fn real() -> u64 {
 pub unsafe extern "C" fn clock_gettime(which: c_int, time: *mut Timespec) -> c_int {
     match clock() {
         Clock::Page(page) if STEADY.contains(&which) && !time.is_null() => {
-            let lab = page.course().at(real());
+            let lab = page.timebase().at(real());
             // SAFETY: the caller's promise.
             unsafe {
                 time.write(Timespec {
@@ -200,7 +200,7 @@ pub unsafe extern "C" fn ppoll(
             let wanted = (asked.seconds as u64)
                 .saturating_mul(NANOS)
                 .saturating_add(asked.nanos as u64);
-            let wait = page.course().wait(real(), wanted).max(1);
+            let wait = page.timebase().wait(real(), wanted).max(1);
             Some(Timespec {
                 seconds: (wait / NANOS) as c_long,
                 nanos: (wait % NANOS) as c_long,

@@ -11,7 +11,7 @@ pub const AHEAD: u64 = MOST_LOST / 2;
 
 /// What was seen of a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ThreadSample {
     /// It has run since the last look, or wants no core. In all its life it has waited for one for so long, ns.
     Served(u64),
     /// It wants a core, and there is no sign that it has had one since the last look.
@@ -36,8 +36,8 @@ impl Service {
     }
 
     /// Takes in what was seen. The lab's time may go up to what this gives, or stands still if it has come that far.
-    pub fn look(&mut self, real: u64, lab: u64, seen: Seen) -> u64 {
-        if let Seen::Served(waited) = seen {
+    pub fn observe(&mut self, real: u64, lab: u64, seen: ThreadSample) -> u64 {
+        if let ThreadSample::Served(waited) = seen {
             // It becomes less again if the thread began to wait right after it had run, and nobody had seen that yet.
             let served = served(real, waited);
             self.horizon += served - self.served;
@@ -120,10 +120,10 @@ mod tests {
                 let (real, lab) = (self.real, self.lab);
                 let horizons = self.threads.iter_mut().map(|thread| {
                     let seen = match std::mem::take(&mut thread.has_run) {
-                        true => Seen::Served(thread.waited),
-                        false => Seen::Waiting,
+                        true => ThreadSample::Served(thread.waited),
+                        false => ThreadSample::Waiting,
                     };
-                    thread.service.look(real, lab, seen)
+                    thread.service.observe(real, lab, seen)
                 });
                 self.limit = horizons.min().expect("a thread");
             }
@@ -181,11 +181,14 @@ mod tests {
         let mut service = Service::new(0, 0, 0);
         // Nobody looked for an hour, since nobody ran; the thread has waited for nothing.
         let hour = 3_600_000 * MS;
-        assert_eq!(service.look(hour, AHEAD, Seen::Served(0)), 2 * AHEAD);
+        assert_eq!(
+            service.observe(hour, AHEAD, ThreadSample::Served(0)),
+            2 * AHEAD
+        );
         // It was seen to run before it was seen that it had waited for all of that time.
         let mut lab = 2 * AHEAD;
         for look in 1..10 {
-            lab = service.look(hour + look * LOOK, lab, Seen::Served(hour));
+            lab = service.observe(hour + look * LOOK, lab, ThreadSample::Served(hour));
         }
         assert!(lab > 3 * AHEAD, "it goes on");
     }

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-use super::service::{AHEAD, Seen, Service};
+use super::service::{AHEAD, Service, ThreadSample};
 
 /// New threads are looked for once in so many looks, but for the first ones, while a process starts its threads.
 const SEARCH: u32 = 16;
@@ -14,7 +14,7 @@ const FIRST: u32 = 256;
 const LENGTH: usize = 256;
 
 /// Whether this system tells how it serves threads: some kernels and containers do not, or tell zeros.
-pub fn are_told() -> bool {
+pub fn has_schedstat() -> bool {
     let told = File::open("/proc/thread-self/schedstat").and_then(|file| read_account(&file));
     told.is_ok_and(|account| account.turns > 0)
 }
@@ -48,7 +48,7 @@ pub struct Threads {
 impl Threads {
     /// Looks at all threads of the process, at that moment of this machine's clock and that time of the lab's. How far the lab's time may go for them; `may_stop` says whether
     /// somebody may have stopped them on purpose, so that nobody waits for them.
-    pub fn look(&mut self, process: u32, real: u64, lab: u64, may_stop: bool) -> u64 {
+    pub fn sample(&mut self, process: u32, real: u64, lab: u64, may_stop: bool) -> u64 {
         if self.looks < FIRST || self.looks.is_multiple_of(SEARCH) {
             self.search(process, real, lab);
         }
@@ -56,10 +56,10 @@ impl Threads {
         let mut limit = lab + AHEAD;
         self.known.retain(|_, thread| {
             // One that has ended cannot be read.
-            let Ok(seen) = thread.look(may_stop) else {
+            let Ok(seen) = thread.sample(may_stop) else {
                 return false;
             };
-            limit = limit.min(thread.service.look(real, lab, seen));
+            limit = limit.min(thread.service.observe(real, lab, seen));
             true
         });
         limit
@@ -94,9 +94,9 @@ impl Thread {
         })
     }
 
-    fn look(&mut self, may_stop: bool) -> io::Result<Seen> {
+    fn sample(&mut self, may_stop: bool) -> io::Result<ThreadSample> {
         let account = read_account(&self.account)?;
-        let served = Seen::Served(account.waited);
+        let served = ThreadSample::Served(account.waited);
         if account != self.before {
             self.before = account;
             return Ok(served);
@@ -105,8 +105,8 @@ impl Thread {
         let length = self.state.read_at(&mut text, 0)?;
         Ok(match state(&text[..length]) {
             // Running or waiting for a core (proc_pid_stat(5)).
-            Some(b'R') => Seen::Waiting,
-            Some(b'T' | b't') if !may_stop => Seen::Waiting,
+            Some(b'R') => ThreadSample::Waiting,
+            Some(b'T' | b't') if !may_stop => ThreadSample::Waiting,
             _ => served,
         })
     }
@@ -171,7 +171,7 @@ mod tests {
         let (mut real, mut lab) = (0, 0);
         let mut look = |may_stop| {
             real += AHEAD / 2;
-            let limit = threads.look(process, real, lab, may_stop);
+            let limit = threads.sample(process, real, lab, may_stop);
             // Also if it goes right up to the limit: after a wait for a core it may do so for ever.
             let goes_on = limit > lab;
             lab = limit.min(lab + AHEAD / 2);

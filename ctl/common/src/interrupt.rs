@@ -1,4 +1,4 @@
-//! Ctrl-C as an event, for verbs that have something to say or to put in order before they end.
+//! Ctrl-C as an event, for commands that have something to say or to put in order before they end.
 
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::time::{Duration, Instant};
@@ -34,7 +34,7 @@ impl Interrupt {
         Self::of(&[Signal::SIGINT, Signal::SIGTERM]).map_err(Failure::Trouble)
     }
 
-    /// From now on, and whatever else asks this program to end: for verbs that must put the terminal back.
+    /// From now on, and whatever else asks this program to end: for commands that must put the terminal back.
     ///
     /// # Errors
     /// What the system says.

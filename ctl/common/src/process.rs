@@ -1,4 +1,4 @@
-//! A process of this program's own, which goes on when the verb that began it has returned: the lab's, a drill's watch.
+//! A process of this program's own, which goes on when the command that began it has returned: the lab's, a drill's watch.
 //!
 //! It is given its order as one line of JSON on its standard input, tells by one line on its standard output how the beginning went, and complains in a file.
 
@@ -10,33 +10,33 @@ use std::process::{Command, Stdio};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Starts this program with the words `verb`, which are to [`take_order`]. What it tells of its beginning; nothing, if it ended before.
+/// Starts this program with the words `verb`, which are to [`read_request`]. What it tells of its beginning; nothing, if it ended before.
 ///
 /// # Errors
 /// What the system says.
-pub fn begin(verb: &[&str], order: &impl Serialize, log: &Path) -> io::Result<String> {
+pub fn spawn(command: &[&str], request: &impl Serialize, log: &Path) -> io::Result<String> {
     let mut child = Command::new(std::env::current_exe()?)
-        .args(verb)
+        .args(command)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(File::create(log)?)
         .spawn()?;
-    let line = serde_json::to_string(order)?;
+    let line = serde_json::to_string(request)?;
     if let Some(mut input) = child.stdin.take() {
         writeln!(input, "{line}")?;
     }
-    let mut told = String::new();
+    let mut reply = String::new();
     if let Some(output) = child.stdout.take() {
-        BufReader::new(output).read_line(&mut told)?;
+        BufReader::new(output).read_line(&mut reply)?;
     }
-    Ok(told.trim_end().into())
+    Ok(reply.trim_end().into())
 }
 
 /// Leaves the terminal, and takes the order.
 ///
 /// # Errors
 /// What comes is none.
-pub fn take_order<T: DeserializeOwned>() -> Result<T, String> {
+pub fn read_request<T: DeserializeOwned>() -> Result<T, String> {
     // Whoever closes the terminal, or interrupts a script, does not mean this process. It fails only for a leader, which this is not.
     let _ = nix::unistd::setsid();
     let mut line = String::new();
@@ -47,7 +47,7 @@ pub fn take_order<T: DeserializeOwned>() -> Result<T, String> {
 }
 
 /// Tells whoever began this process, if he is still there, how the beginning went; whether he was.
-pub fn tell(line: &str) -> bool {
+pub fn report_start(line: &str) -> bool {
     let mut out = io::stdout();
     writeln!(out, "{line}").and_then(|()| out.flush()).is_ok()
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::size::Size;
 
 /// Between two times that a line is written. What takes no longer shows nothing.
-const GAP: Duration = Duration::from_millis(200);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A line on standard error that is written anew as something goes on, if that is a terminal, and leaves nothing behind.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl Default for Line {
 impl Line {
     /// Writes what `text` gives, unless the last was a moment ago. Nobody may be reading, so what cannot be written is not.
     pub fn show<T: fmt::Display>(&self, text: impl FnOnce() -> T) {
-        if self.is_terminal && self.written.get().elapsed() >= GAP {
+        if self.is_terminal && self.written.get().elapsed() >= REDRAW_INTERVAL {
             self.written.set(Instant::now());
             self.is_shown.set(true);
             let _ = write!(stderr(), "\r{}\x1b[K", text());
@@ -51,7 +51,7 @@ impl Drop for Line {
 #[derive(Debug)]
 pub struct Bar {
     what: String,
-    begun: Instant,
+    started: Instant,
     line: Line,
 }
 
@@ -60,7 +60,7 @@ impl Bar {
     pub fn new(what: impl Into<String>) -> Self {
         Self {
             what: what.into(),
-            begun: Instant::now(),
+            started: Instant::now(),
             line: Line::default(),
         }
     }
@@ -76,7 +76,7 @@ impl Bar {
             let percent = percent.min(100);
             let filled = "#".repeat((percent / 4) as usize);
             let (what, size) = (&self.what, Size(bytes));
-            let pace = pace(self.begun.elapsed().as_secs(), percent, bytes);
+            let pace = pace(self.started.elapsed().as_secs(), percent, bytes);
             format!("{what} [{filled:25}] {percent:3} %  {size}{pace}")
         });
     }

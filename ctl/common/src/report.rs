@@ -1,4 +1,4 @@
-//! How a verb ends: its answer, or what was wrong, for people or as JSON, and the exit code.
+//! How a command ends: its answer, or what was wrong, for people or as JSON, and the exit code.
 
 use std::fmt;
 use std::io::{IsTerminal, Write as _, stderr, stdout};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::source::{Problem, Source};
 
-/// For every verb's help.
+/// For every command's help.
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  done
@@ -22,7 +22,7 @@ Exit codes:
 const MISTAKES: u8 = 1;
 const TROUBLE: u8 = 3;
 
-/// What a verb says when it has done its work.
+/// What a command says when it has done its work.
 #[derive(Debug)]
 pub struct Answer {
     text: String,
@@ -39,7 +39,7 @@ impl<T: fmt::Display + Serialize> From<T> for Answer {
 }
 
 impl Answer {
-    /// The answer as one JSON object, for verbs that print several.
+    /// The answer as one JSON object, for commands that print several.
     pub fn json(self) -> String {
         with_ok(self.json, true)
     }
@@ -59,14 +59,14 @@ impl Answer {
     }
 }
 
-/// Why a verb has not done its work.
+/// Why a command has not done its work.
 #[derive(Debug)]
 pub enum Failure {
     /// Mistakes in the operator's file, at least one.
     Mistakes(Source, Vec<Problem>),
     /// A file cannot be read or written, or is damaged.
     Trouble(String),
-    /// The verb has done its work, and found what may not be.
+    /// The command has done its work, and found what may not be.
     Found(Answer),
 }
 
@@ -77,7 +77,7 @@ impl Failure {
     }
 }
 
-/// Prints how a verb ended, and gives the exit code.
+/// Prints how a command ended, and gives the exit code.
 pub fn print(outcome: Result<Answer, Failure>, as_json: bool) -> ExitCode {
     let code = match &outcome {
         Ok(_) => 0,

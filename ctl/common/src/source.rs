@@ -20,7 +20,7 @@ pub struct Source {
 }
 
 /// What some editors put in front of a text.
-const MARK: char = '\u{feff}';
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The text of a file, which may begin with a byte-order mark, and be in UTF-16 then: some editors of Windows save it so.
 ///
@@ -56,7 +56,7 @@ fn decode(bytes: Vec<u8>) -> Option<String> {
         Some([0xfe, 0xff]) => u16::from_be_bytes,
         _ => {
             let mut text = String::from_utf8(bytes).ok()?;
-            if text.starts_with(MARK) {
+            if text.starts_with(BYTE_ORDER_MARK) {
                 text.remove(0);
             }
             return Some(text);
@@ -139,12 +139,12 @@ impl Source {
     /// `problem` with its place.
     pub fn locate<'a>(&'a self, problem: &'a Problem) -> Located<'a> {
         let start = problem.span.as_ref().map(|span| span.start);
-        let place = start.map(|start| self.position(start));
+        let position = start.map(|start| self.position(start));
         Located {
             file: start.map(|_| self.path.as_path()),
-            line: place.map(|(line, _)| line),
-            column: place.map(|(_, column)| column),
-            quoted: place.and_then(|(line, _)| self.text.lines().nth(line - 1)),
+            line: position.map(|(line, _)| line),
+            column: position.map(|(_, column)| column),
+            quoted: position.and_then(|(line, _)| self.text.lines().nth(line - 1)),
             message: &problem.message,
             help: &problem.help,
         }
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn texts_are_read_as_editors_save_them() {
         let text = "name = \"hütte\" # 𝄞\n";
-        let marked = format!("{MARK}{text}");
+        let marked = format!("{BYTE_ORDER_MARK}{text}");
         let wide = |order: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(order).collect();
         let saved = [
             text.as_bytes().to_vec(),

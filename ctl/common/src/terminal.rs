@@ -113,7 +113,7 @@ impl Raw {
         // A panic ends this program without dropping anything.
         let hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            put_back(before, last);
+            restore(before, last);
             hook(info);
         }));
         tcsetattr(stdin().as_fd(), SetArg::TCSANOW, &raw).ok()?;
@@ -123,11 +123,11 @@ impl Raw {
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        put_back(self.before, self.last);
+        restore(self.before, self.last);
     }
 }
 
-fn put_back(before: termios, last: &str) {
+fn restore(before: termios, last: &str) {
     let _ = write!(stdout(), "{last}").and_then(|()| stdout().flush());
     // There is nobody to tell if it fails.
     let _ = tcsetattr(stdin().as_fd(), SetArg::TCSANOW, &before.into());
@@ -154,7 +154,7 @@ struct Keys {
 }
 
 impl Keys {
-    fn sort(&mut self, key: u8) -> Key {
+    fn classify(&mut self, key: u8) -> Key {
         let EscapeKey(escape) = self.escape;
         match (std::mem::take(&mut self.escaped), key) {
             (false, key) if key == escape => {
@@ -181,7 +181,7 @@ pub fn type_keys(escape: EscapeKey, mut pass: impl FnMut(Vec<u8>) -> bool) -> bo
         let (mut passed, mut left) = (Vec::with_capacity(length), false);
         for key in &chunk[..length] {
             let sorted = if terminal {
-                keys.sort(*key)
+                keys.classify(*key)
             } else {
                 Key::Pass(*key)
             };
@@ -211,7 +211,7 @@ mod tests {
         let escape = escape.parse().unwrap();
         let escaped = false;
         let mut keys = Keys { escape, escaped };
-        typed.iter().map(|key| keys.sort(*key)).collect()
+        typed.iter().map(|key| keys.classify(*key)).collect()
     }
 
     #[test]

@@ -13,16 +13,16 @@ pub fn write_whole<T>(
     path: &Path,
     write: impl FnOnce(&Path) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(format!(".{}.part", std::process::id()));
-    let beside = PathBuf::from(beside);
-    let written = write(&beside).and_then(|written| {
-        let renamed = fs::rename(&beside, path);
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{}.part", std::process::id()));
+    let temporary = PathBuf::from(temporary);
+    let written = write(&temporary).and_then(|written| {
+        let renamed = fs::rename(&temporary, path);
         renamed.map_err(|error| Failure::file("write", path, error))?;
         Ok(written)
     });
     if written.is_err() {
-        let _ = fs::remove_file(&beside); // It may not even be there.
+        let _ = fs::remove_file(&temporary); // It may not even be there.
     }
     written
 }
@@ -31,7 +31,7 @@ pub fn write_whole<T>(
 ///
 /// # Errors
 /// There is one, and it is not to be replaced.
-pub fn not_there(path: &Path, force: bool) -> Result<(), Failure> {
+pub fn refuse_existing(path: &Path, force: bool) -> Result<(), Failure> {
     match path.exists() && !force {
         true => Err(Failure::Trouble(format!(
             "{} exists; --force replaces it",

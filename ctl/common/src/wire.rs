@@ -15,7 +15,7 @@ pub const GROUP: Ipv4Addr = Ipv4Addr::new(239, 72, 69, 65);
 /// The longest datagram that is received whole; a frame of the protocol is shorter.
 const MAX_DATAGRAM: usize = 2_048;
 /// The system takes no shorter patience.
-const LEAST_PATIENCE: Duration = Duration::from_micros(100);
+const MIN_TIMEOUT: Duration = Duration::from_micros(100);
 
 /// What carries datagrams to boards and theirs back. Any of them may be lost, doubled, or come late.
 pub trait Wire {
@@ -91,7 +91,7 @@ impl Wire for UdpWire {
 
     fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
         self.socket
-            .set_read_timeout(Some(timeout.max(LEAST_PATIENCE)))?;
+            .set_read_timeout(Some(timeout.max(MIN_TIMEOUT)))?;
         let mut buffer = vec![0; MAX_DATAGRAM];
         match self.socket.recv_from(&mut buffer) {
             Ok((length, SocketAddr::V4(from))) => {

@@ -15,7 +15,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, setsockopt, socketpair, sockopt};
 use nix::unistd::Pid;
 
-use super::plan::{BoardPlan, Emulated, What, Witness};
+use super::plan::{BoardKind, BoardPlan, Emulated, Witness};
 use super::protocol::{BoardState, Condition};
 use super::scrollback::Scrollback;
 use super::spawn::spawn;
@@ -133,13 +133,13 @@ impl Board {
         let complaints = OpenOptions::new().append(true).open(&self.complaints);
         let complaints = complaints.map_err(|error| cannot_start(&self.plan.name, error))?;
         let (process, network) = match &self.plan.what {
-            What::Emulated(board) => {
+            BoardKind::Emulated(board) => {
                 let (process, network) = start_qemu(qemu, &self.plan, board, complaints, clock)
                     .map_err(|error| cannot_start(&qemu.display().to_string(), error))?;
                 self.condition = Condition::Starting;
                 (process, Some(network))
             }
-            What::Witness(witness) => {
+            BoardKind::Witness(witness) => {
                 let process =
                     start_witness(witness).map_err(|error| cannot_start(&self.plan.name, error))?;
                 // It does not greet.
@@ -199,11 +199,11 @@ impl Board {
             // A full disk costs the log, not the lab.
             let _ = self.log.write_all(bytes);
         }
-        self.hear_lines(bytes);
+        self.collect_lines(bytes);
     }
 
     /// Keeps the lines that are the board's own.
-    fn hear_lines(&mut self, bytes: &[u8]) {
+    fn collect_lines(&mut self, bytes: &[u8]) {
         for byte in bytes {
             match byte {
                 b'\n' => {
@@ -284,7 +284,7 @@ impl Board {
     /// How long this machine has kept it from a core since somebody asked, if that is worth telling.
     pub fn take_starved(&mut self) -> Option<Duration> {
         let process = self.process.as_ref()?;
-        self.starved.look(process.child.id())
+        self.starved.sample(process.child.id())
     }
 
     /// Says that the board does not run, and what helps.

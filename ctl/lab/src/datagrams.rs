@@ -10,7 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use hearth_common::wire::Wire;
-use lab_clock::{Instant, moment};
+use lab_clock::{Instant, instant};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
@@ -77,7 +77,7 @@ impl LabWire {
         let answered = client::ask(lab, request)?;
         let opened = serde_json::from_value::<Opened>(answered.answer)
             .map_err(|error| format!("lab {lab} answers something else: {error}"))?;
-        moment::follow(&opened.clock)
+        instant::follow(&opened.clock)
             .map_err(|error| format!("cannot read the clock of lab {lab}: {error}"))?;
         // Datagrams may have come right behind the answer.
         let read = answered.reader.buffer().to_vec();
@@ -106,7 +106,7 @@ impl LabWire {
             }
             match self.stream.read(&mut chunk) {
                 Ok(0) => {
-                    moment::leave();
+                    instant::leave();
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
                 Ok(length) => self.read.extend(&chunk[..length]),

@@ -1,10 +1,10 @@
 //! `hearth lab`: boards under QEMU on one machine, on an Ethernet that can be made to misbehave.
 //!
-//! A lab is one process. `up` starts it; every other verb is a request to it over a socket.
+//! A lab is one process. `up` starts it; every other command is a request to it over a socket.
 //!
 //! ```text
 //! hearth lab VERB ── client ──► supervisor ── board ──► QEMU, one a board
-//!   (verbs, up, attach)             │ ports ◄──frames──┘
+//!   (commands, up, attach)             │ ports ◄──frames──┘
 //!                                   ├─ switch      who gets a frame, when, and what is wrong with it
 //!                                   ├─ forwarder   a TCP of its own, for clients of this machine
 //!                                   └─ station     datagrams, for tools that speak with boards
@@ -14,7 +14,7 @@
 //!
 //! Read [`switch`] first, which is pure logic; then [`ports`], [`forward`] and [`station`], what lies behind its ports; [`background`], [`plan`], [`spawn`], [`scrollback`], [`starved`] and
 //! [`board`]; [`supervisor`], which has them all; [`protocol`], [`client`], [`datagrams`] and [`frames`]; [`describe`],
-//! [`emulator`], [`mod@up`], [`misbehave`], [`attach`] and [`verbs`], the operator's side. [`carried`] is what boards
+//! [`emulator`], [`mod@up`], [`misbehave`], [`attach`] and [`commands`], the operator's side. [`carried`] is what boards
 //! run unless told otherwise, and
 //! [`drill`] judges what a client of theirs saw.
 
@@ -24,8 +24,9 @@ mod background;
 mod board;
 pub mod carried;
 mod client;
+mod commands;
+mod configuration;
 mod datagrams;
-mod describe;
 pub mod drill;
 mod emulator;
 mod forward;
@@ -43,16 +44,15 @@ mod station;
 mod supervisor;
 mod switch;
 mod up;
-mod verbs;
 
 use hearth_common::report::{Answer, Failure};
 
 pub use client::{choose, labs};
+pub use commands::{Arguments, run};
 pub use datagrams::LabWire;
-pub use protocol::{Ask, Happening, Journal, PAUSED, STARVED};
+pub use protocol::{Ask, Journal, LabEventKind, PAUSED, STARVED};
 pub use switch::faults::duration;
 pub use up::{Arguments as UpArguments, check_free};
-pub use verbs::{Arguments, run};
 
 /// What has happened to a lab, from this number on.
 ///
@@ -69,10 +69,10 @@ pub fn events(lab: &str, after: u64) -> Result<Journal, String> {
 pub fn up(
     name: Option<&str>,
     arguments: &UpArguments,
-    description: &std::path::Path,
+    configuration: &std::path::Path,
 ) -> Result<Answer, Failure> {
     let mut arguments = arguments.clone();
-    arguments.description = Some(description.to_path_buf());
+    arguments.description = Some(configuration.to_path_buf());
     up::run(name, &arguments)
 }
 
@@ -80,8 +80,8 @@ pub fn up(
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn cluster_of(description: &std::path::Path) -> Result<Option<std::path::PathBuf>, Failure> {
-    describe::describe(Some(description)).map(|(_, cluster, _)| cluster)
+pub fn cluster_of(configuration: &std::path::Path) -> Result<Option<std::path::PathBuf>, Failure> {
+    configuration::describe(Some(configuration)).map(|(_, cluster, _)| cluster)
 }
 
 /// Checks that the emulator is there which `arguments` name; what there is to say if it is too old.

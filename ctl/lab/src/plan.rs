@@ -29,19 +29,19 @@ pub struct BoardPlan {
     #[serde(default)]
     pub link: Option<[u8; 6]>,
     /// What it is.
-    pub what: What,
+    pub what: BoardKind,
 }
 
 /// What runs as a board.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum What {
+pub enum BoardKind {
     /// QEMU.
     Emulated(Emulated),
     /// This program, as a witness.
     Witness(Witness),
 }
 
-impl What {
+impl BoardKind {
     /// Has it start from another image or boot package from now on, where they are given.
     ///
     /// # Errors
@@ -196,8 +196,8 @@ impl BoardPlan {
     /// The witness, if it is one.
     pub fn witness(&self) -> Option<&Witness> {
         match &self.what {
-            What::Emulated(_) => None,
-            What::Witness(witness) => Some(witness),
+            BoardKind::Emulated(_) => None,
+            BoardKind::Witness(witness) => Some(witness),
         }
     }
 }

@@ -14,7 +14,7 @@ use nix::sys::socket::{MsgFlags, MultiHeaders, recvmmsg, send};
 use super::pcap::{Capture, CaptureState};
 use super::switch::pipe::Time;
 use super::switch::stations::MAX_STATIONS;
-use super::switch::{MAX_FRAME, Mac, Place, PortId, Wire};
+use super::switch::{MAX_FRAME, Mac, PortId, TapPoint, Wire};
 
 /// Frames that may wait for a board that is slow, beyond what its socket holds.
 const MAX_BACKLOG: usize = 1024;
@@ -274,14 +274,14 @@ impl Wire for Ports {
         entry.backlog.push_back(Self::keep(&mut self.spare, frame));
     }
 
-    fn look(&mut self, at: Time, place: Place, port: PortId, frame: &[u8]) {
-        if place == Place::Switched && frame[12..14] == ARP {
+    fn look(&mut self, at: Time, place: TapPoint, port: PortId, frame: &[u8]) {
+        if place == TapPoint::Switched && frame[12..14] == ARP {
             self.overhear(frame);
         }
         for running in &mut self.captures {
             let wanted = match running.port {
-                None => place == Place::Switched,
-                Some(link) => place != Place::Switched && link == port,
+                None => place == TapPoint::Switched,
+                Some(link) => place != TapPoint::Switched && link == port,
             };
             if wanted {
                 let at = self.began + Duration::from_nanos(at.0);

@@ -394,14 +394,14 @@ pub struct Found {
 
 /// The answer to [`Request::Log`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Said {
+pub struct ConsoleLog {
     /// What was said.
     pub text: String,
     /// The place behind it.
     pub at: u64,
 }
 
-/// What happens to a board that gets power, in the words of [`Happening::Lab`].
+/// What happens to a board that gets power, in the words of [`LabEventKind::Lab`].
 pub const STARTS: &str = "starts";
 /// What happens to a board that loses its power, in the same words.
 pub const KILLED: &str = "is killed";
@@ -412,18 +412,18 @@ pub const STARVED: &str = "was kept from a core by this machine for";
 
 /// Something that happened to a lab.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Happened {
+pub struct LabEvent {
     /// When, microseconds after the Unix epoch.
     pub at_us: u64,
     /// What.
     #[serde(flatten)]
-    pub what: Happening,
+    pub what: LabEventKind,
 }
 
 /// What can happen to a lab.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Happening {
+pub enum LabEventKind {
     /// Faults, and starts and ends of boards, in words.
     Lab(String),
     /// A board said a line of its own, not one of its guests.
@@ -449,7 +449,7 @@ pub enum Happening {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Journal {
     /// What happened, in the order in which it did.
-    pub happened: Vec<Happened>,
+    pub happened: Vec<LabEvent>,
     /// What to ask for next.
     pub next: u64,
     /// Entries from before that are not kept any more.

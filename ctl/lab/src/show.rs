@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::pcap::CaptureState;
 use super::protocol::{
-    BoardState, Condition, DirectionState, Done, Echo, Found, Happened, Happening, Journal,
-    LabState, LinksState, Said,
+    BoardState, Condition, ConsoleLog, DirectionState, Done, Echo, Found, Journal, LabEvent,
+    LabEventKind, LabState, LinksState,
 };
 
 impl fmt::Display for Done {
@@ -208,14 +208,14 @@ impl fmt::Display for Echoed {
 
 impl fmt::Display for Journal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Happened { at_us, what } in &self.happened {
+        for LabEvent { at_us, what } in &self.happened {
             let (seconds, micros) = (at_us / 1_000_000, at_us % 1_000_000);
             match what {
-                Happening::Lab(what) => writeln!(f, "{seconds}.{micros:06} {what}")?,
-                Happening::Said { board, line } => {
+                LabEventKind::Lab(what) => writeln!(f, "{seconds}.{micros:06} {what}")?,
+                LabEventKind::Said { board, line } => {
                     writeln!(f, "{seconds}.{micros:06} {board} says: {line}")?;
                 }
-                Happening::Heard { guest, link, .. } => {
+                LabEventKind::Heard { guest, link, .. } => {
                     writeln!(
                         f,
                         "{seconds}.{micros:06} guest {guest} is heard on link {link}"
@@ -245,7 +245,7 @@ impl fmt::Display for Answered {
 /// What a board said.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Log(Said);
+pub struct Log(ConsoleLog);
 
 impl fmt::Display for Log {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -20,7 +20,7 @@ pub struct Starved {
 
 impl Starved {
     /// The longest wait for a core that a thread of the process has had since the last look, if there was one that is worth telling.
-    pub fn look(&mut self, process: u32) -> Option<Duration> {
+    pub fn sample(&mut self, process: u32) -> Option<Duration> {
         let now = Instant::now();
         let waits = waits(process);
         let longest = self.before.as_ref().and_then(|(looked, before)| {
@@ -72,7 +72,7 @@ mod tests {
     fn this_process_has_threads_and_waits() {
         let waits = waits(std::process::id());
         assert!(!waits.is_empty());
-        assert!(Starved::default().look(std::process::id()).is_none());
+        assert!(Starved::default().sample(std::process::id()).is_none());
         // A process that has ended has none.
         assert!(super::waits(u32::MAX).is_empty());
     }

@@ -16,10 +16,12 @@ use lab_clock::Pace;
 use serde_json::Value;
 
 use super::address::{network, parse_mac};
-use super::describe::{
+use super::configuration::{
     BoardTable, Cluster, ClusterBoard, FORMAT, LabTable, describe, read_cluster, tables,
 };
-use super::plan::{BoardPlan, Emulated, GuestPlan, Machine, Plan, What, Witness, mac, second_mac};
+use super::plan::{
+    BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
+};
 use super::protocol::{Done, LabState, Request, check_name};
 use super::supervisor;
 use super::switch::faults::{Faults, Mtu};
@@ -158,7 +160,7 @@ fn foreground(plan: Plan) -> Result<Done, String> {
 fn background(plan: &Plan) -> Result<LabState, String> {
     let trouble = |error: std::io::Error| format!("cannot start the lab's process: {error}");
     let log = plan.folder.join("lab.log");
-    let told = process::begin(&["lab", "supervise"], plan, &log).map_err(trouble)?;
+    let told = process::spawn(&["lab", "supervise"], plan, &log).map_err(trouble)?;
     let answer: Value = serde_json::from_str(&told).map_err(|_| {
         format!(
             "the lab's process ended before its boards ran; {} may say why",
@@ -176,20 +178,20 @@ fn background(plan: &Plan) -> Result<LabState, String> {
 /// # Errors
 /// Why the lab could not run; whoever began it has been told.
 pub fn supervise() -> Result<(), String> {
-    supervisor::run(process::take_order()?, |result| {
+    supervisor::run(process::read_request()?, |result| {
         let answer = match result {
             Ok(state) => super::value(state),
             Err(trouble) => serde_json::json!({ "trouble": trouble }),
         };
-        process::tell(&answer.to_string())
+        process::report_start(&answer.to_string())
     })
 }
 
 /// Makes the plan, and the packages that it needs.
 fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
     let trouble = Failure::Trouble;
-    let (description, cluster, base) = describe(arguments.description.as_deref())?;
-    let lab = &description.lab;
+    let (configuration, cluster, base) = describe(arguments.description.as_deref())?;
+    let lab = &configuration.lab;
     let named = match &cluster {
         Some(cluster) => read_cluster(cluster)?,
         None => Cluster::default(),
@@ -215,7 +217,7 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         (None, None) => None,
     };
 
-    let tables = tables(&description.board, &named.boards, arguments.boards).map_err(trouble)?;
+    let tables = tables(&configuration.board, &named.boards, arguments.boards).map_err(trouble)?;
     let mut making = Making {
         name: &name,
         arguments,
@@ -290,8 +292,8 @@ impl Making<'_> {
             mac: own_mac.unwrap_or(mac(place)),
             link: listed.filter(|board| board.link).map(|_| second_mac(place)),
             what: match listed {
-                Some(board) if board.witness => What::Witness(self.witness(board)?),
-                _ => What::Emulated(self.emulated(table)?),
+                Some(board) if board.witness => BoardKind::Witness(self.witness(board)?),
+                _ => BoardKind::Emulated(self.emulated(table)?),
             },
         })
     }
@@ -423,7 +425,7 @@ impl Making<'_> {
         })?;
         // Every package describes all guests.
         if self.guests.is_empty() {
-            pack::tell(packed.notes());
+            pack::print_notes(packed.notes());
             self.guests = guests(&super::value(packed), board);
         }
         Ok(Some(output))

@@ -45,17 +45,17 @@ fn owner_only(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-/// A new file, in which nothing is written where it holds zeros: disks are mostly empty. [`Holey::finish`] gives it its length.
-struct Holey(File);
+/// A new file, in which nothing is written where it holds zeros: disks are mostly empty. [`SparseFile::finish`] gives it its length.
+struct SparseFile(File);
 
-impl Holey {
+impl SparseFile {
     fn finish(mut self) -> io::Result<()> {
         let length = self.0.stream_position()?;
         self.0.set_len(length)
     }
 }
 
-impl Write for Holey {
+impl Write for SparseFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let is_zero = |part: &[u8]| part.iter().all(|byte| *byte == 0);
         let mut parts = bytes.chunks(HOLE_BYTES);
@@ -79,7 +79,7 @@ impl Write for Holey {
 /// given no images. Who can read the package has the key, so only its owner can.
 fn write_beside(path: &Path, plan: &Plan, key: &[u8; KEY_BYTES]) -> io::Result<()> {
     let manifest = plan.manifest(Some(crc32c(key))).map_err(io::Error::other)?;
-    let mut out = BufWriter::with_capacity(BUFFER_BYTES, Holey(owner_only(path)?));
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, SparseFile(owner_only(path)?));
     let entry = |name: &str, number: u32| {
         cpio::newc::Builder::new(name)
             .ino(number)

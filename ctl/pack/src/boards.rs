@@ -7,9 +7,9 @@ use cluster_proto::manifest::{Board, BoardNumber, MAX_BOARDS, MemoryMib, Name};
 use hearth_common::source::Problem;
 use toml::de::DeTable;
 
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 use super::lock::Lock;
-use super::network::{EXAMPLE_ADDRESS, Macs, read_mac, read_place};
+use super::network::{EXAMPLE_ADDRESS, Macs, read_ipv4_settings, read_mac};
 use super::values::{limit, note_twice, read_memory, read_name};
 
 /// The name of the only board of a cluster that lists none.
@@ -29,7 +29,7 @@ pub struct ReadBoard {
     /// Its name.
     pub name: Option<Name>,
     /// Its memory.
-    pub memory: Option<Placed<MemoryMib>>,
+    pub memory: Option<Located<MemoryMib>>,
     /// Where it says that it has a card on the cluster's own link, if it does.
     pub link: Option<std::ops::Range<usize>>,
 }
@@ -44,8 +44,8 @@ struct Taken {
 /// Notes where there are more witnesses than make sense: they break ties between boards, and are no cluster by themselves.
 pub fn limit_witnesses(
     keys: &mut Keys<'_, '_, '_>,
-    boards: &[Placed<&DeTable<'_>>],
-    witnesses: &[Placed<&DeTable<'_>>],
+    boards: &[Located<&DeTable<'_>>],
+    witnesses: &[Located<&DeTable<'_>>],
 ) {
     let most = boards
         .len()
@@ -109,8 +109,8 @@ pub fn in_order(boards: impl IntoIterator<Item = ReadBoard>) -> Option<Vec<Board
 
 /// Reads the tables of boards and those of witnesses.
 pub fn read_boards(
-    boards: &[Placed<&DeTable<'_>>],
-    witnesses: &[Placed<&DeTable<'_>>],
+    boards: &[Located<&DeTable<'_>>],
+    witnesses: &[Located<&DeTable<'_>>],
     macs: &mut Macs,
     problems: &mut Vec<Problem>,
 ) -> (Vec<ReadBoard>, Vec<ReadBoard>) {
@@ -150,7 +150,7 @@ fn lone_board() -> ReadBoard {
 
 /// Reads a `[[board]]`; where there are several, boards find each other by their addresses.
 fn read_board(
-    table: &Placed<&DeTable<'_>>,
+    table: &Located<&DeTable<'_>>,
     several: bool,
     taken: &mut Taken,
     macs: &mut Macs,
@@ -162,7 +162,7 @@ fn read_board(
         note_twice(&mut keys, name, &mut taken.names, "board");
     }
     let memory = read_memory(&mut keys, "memory", "memory = \"2G\"");
-    let address = read_place(&mut keys, &mut taken.addresses);
+    let address = read_ipv4_settings(&mut keys, &mut taken.addresses);
     if several && !keys.has("address") && !keys.has("gateway") {
         keys.problem(
             table.span.clone(),
@@ -211,7 +211,7 @@ pub fn read_links(boards: &[ReadBoard], problems: &mut Vec<Problem>) -> BoardSet
 
 /// Reads a `[[witness]]`.
 fn read_witness(
-    table: &Placed<&DeTable<'_>>,
+    table: &Located<&DeTable<'_>>,
     taken: &mut Taken,
     problems: &mut Vec<Problem>,
 ) -> ReadBoard {
@@ -220,7 +220,7 @@ fn read_witness(
     if let Some(name) = &name {
         note_twice(&mut keys, name, &mut taken.names, "board or witness");
     }
-    let address = read_place(&mut keys, &mut taken.addresses);
+    let address = read_ipv4_settings(&mut keys, &mut taken.addresses);
     keys.finish();
     let name = name.map(|name| name.value);
     let board = name.clone().map(|name| Board {

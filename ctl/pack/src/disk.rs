@@ -25,7 +25,7 @@ pub enum Access {
 
 /// What of a disk is for volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Room {
+pub enum VolumeRegion {
     /// All of it, or the partition that is made for them.
     Found,
     /// The partition that is made for them; without one all of it, whatever partitions it has.
@@ -43,7 +43,7 @@ pub struct Disk {
 
 impl Disk {
     /// The disk at `path`, which exists.
-    pub fn open(path: &Path, access: Access, room: Room) -> Result<Self, Failure> {
+    pub fn open(path: &Path, access: Access, room: VolumeRegion) -> Result<Self, Failure> {
         let write = access == Access::Write;
         let opened = OpenOptions::new().read(true).write(write).open(path);
         let file = opened.map_err(|error| Failure::file("open", path, error))?;
@@ -79,10 +79,15 @@ impl Disk {
                 let _ = std::fs::remove_file(path); // What matters is why it could not be made.
                 Failure::file("make", path, error)
             })?;
-        Self::new(file, path, Access::Write, Room::Whole)
+        Self::new(file, path, Access::Write, VolumeRegion::Whole)
     }
 
-    fn new(mut file: File, path: &Path, access: Access, room: Room) -> Result<Self, Failure> {
+    fn new(
+        mut file: File,
+        path: &Path,
+        access: Access,
+        room: VolumeRegion,
+    ) -> Result<Self, Failure> {
         // The locks of an emulator that has the disk conflict with this one, and so do those of another `hearth`.
         if access == Access::Write
             && fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
@@ -96,7 +101,7 @@ impl Disk {
         // Also tells the size of a block device, of which the metadata knows none.
         let end = file.seek(SeekFrom::End(0));
         let bytes = end.map_err(|error| Failure::file("read", path, error))?;
-        let place = find_place(&file, path, bytes / SECTOR_BYTES, room)?;
+        let place = find_volume_region(&file, path, bytes / SECTOR_BYTES, room)?;
         Ok(Self {
             file,
             path: path.to_path_buf(),
@@ -178,7 +183,7 @@ impl Disk {
         let mut start = vec![0; length as usize];
         self.read(0, &mut start)?;
         match not_raw(&start, &self.path) {
-            Some(why) => Err(why.told(&self.path)),
+            Some(why) => Err(why.into_failure(&self.path)),
             None => Ok(()),
         }
     }
@@ -230,9 +235,14 @@ impl Disk {
 }
 
 /// Where the volumes of a disk of `sectors` are.
-fn find_place(file: &File, path: &Path, sectors: u64, room: Room) -> Result<Extent, Failure> {
+fn find_volume_region(
+    file: &File,
+    path: &Path,
+    sectors: u64,
+    room: VolumeRegion,
+) -> Result<Extent, Failure> {
     let mut first = [0; SECTOR_BYTES as usize];
-    if room != Room::Whole && sectors > 0 {
+    if room != VolumeRegion::Whole && sectors > 0 {
         let read = file.read_exact_at(&mut first, 0);
         if let Err(error) = read {
             // Without partitions this sector is part of the table's first copy, and the second may serve.
@@ -243,7 +253,7 @@ fn find_place(file: &File, path: &Path, sectors: u64, room: Room) -> Result<Exte
     }
     let found = match partition::find(&first, sectors) {
         // As on a disk without partitions.
-        Err(PartitionError::NoPartition) if room == Room::Forced => {
+        Err(PartitionError::NoPartition) if room == VolumeRegion::Forced => {
             partition::find(&[0; _], sectors)
         }
         found => found,

@@ -20,7 +20,7 @@ impl DiskImage {
     /// # Errors
     /// It cannot be read, is no disk, or is empty.
     pub fn open(path: &Path) -> Result<Self, Failure> {
-        let content = Content::open(path, Use::Disk).map_err(|why| why.told(path))?;
+        let content = Content::open(path, Use::Disk).map_err(|why| why.into_failure(path))?;
         if content.length() == 0 {
             let what = format!("{} is empty; give the image that you meant", path.display());
             return Err(Failure::Trouble(what));

@@ -14,9 +14,9 @@ use toml::de::DeTable;
 
 use super::content::Use;
 use super::images::{Images, disk_length};
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 use super::planned::NewVolume;
-use super::replica_rules::Said;
+use super::replica_rules::DeclaredRules;
 use super::role::Role;
 use super::values::{limit, read_memory};
 
@@ -71,7 +71,7 @@ pub struct Owner<'o> {
 pub fn disk_tables<'a, 'i>(
     keys: &mut Keys<'_, 'a, 'i>,
     role: Role,
-) -> Vec<Placed<&'a DeTable<'i>>> {
+) -> Vec<Located<&'a DeTable<'i>>> {
     let tables = keys.tables("disk", role.disk_heading());
     limit(keys, &tables, MAX_DISKS, ("a guest", "disks"));
     tables
@@ -79,13 +79,13 @@ pub fn disk_tables<'a, 'i>(
 
 /// The disks of a guest, if all are sound.
 pub fn read_disks(
-    tables: &[Placed<&DeTable<'_>>],
+    tables: &[Located<&DeTable<'_>>],
     owner: &Owner<'_>,
     (images, volumes): (&mut Images, &mut Volumes),
     problems: &mut Vec<Problem>,
 ) -> Option<Vec<PlannedDisk>> {
     let mut names = HashSet::new();
-    let (mut disks, mut said) = (Vec::new(), Said::default());
+    let (mut disks, mut said) = (Vec::new(), DeclaredRules::default());
     for table in tables.iter().take(MAX_DISKS) {
         let mut keys = Keys::new(
             table.value,
@@ -130,7 +130,7 @@ fn copies_of(planned: &PlannedDisk) -> Option<u8> {
 
 /// Notes a volume on fewer boards than another: it would keep the guest on those, and the other's further copies would be of no use.
 fn check_copies(
-    tables: &[Placed<&DeTable<'_>>],
+    tables: &[Located<&DeTable<'_>>],
     disks: &[PlannedDisk],
     problems: &mut Vec<Problem>,
 ) {
@@ -241,9 +241,9 @@ fn read_disk(
 fn read_new_volume(
     keys: &mut Keys<'_, '_, '_>,
     folder: &Path,
-    image: &Placed<&str>,
-    volume: &Option<Placed<&str>>,
-    size: Option<Placed<u32>>,
+    image: &Located<&str>,
+    volume: &Option<Located<&str>>,
+    size: Option<Located<u32>>,
 ) -> Option<NewVolume> {
     let length = disk_length(keys, folder, image)?;
     let bytes = match &size {
@@ -261,7 +261,7 @@ fn read_new_volume(
 }
 
 /// A disk's `size` in bytes, if an image of `length` bytes fits.
-fn holding(keys: &mut Keys<'_, '_, '_>, length: u64, size: &Placed<u32>) -> Option<u64> {
+fn holding(keys: &mut Keys<'_, '_, '_>, length: u64, size: &Located<u32>) -> Option<u64> {
     let bytes = u64::from(size.value) << 20;
     if bytes < length {
         let message = format!("the image is larger, {} MiB", length.div_ceil(1 << 20));
@@ -275,8 +275,8 @@ fn holding(keys: &mut Keys<'_, '_, '_>, length: u64, size: &Placed<u32>) -> Opti
 /// What the disk is called in its guest: as given, else as its file or volume, made a label.
 fn disk_name(
     keys: &mut Keys<'_, '_, '_>,
-    given: Option<Placed<&str>>,
-    source: Option<&Placed<&str>>,
+    given: Option<Located<&str>>,
+    source: Option<&Located<&str>>,
     names: &mut HashSet<String>,
 ) -> Option<String> {
     let name = match &given {
@@ -334,8 +334,8 @@ fn read_image(
     keys: &mut Keys<'_, '_, '_>,
     owner: &Owner<'_>,
     images: &mut Images,
-    path: &Placed<&str>,
-    (size, overlay, read_only): (Option<Placed<u32>>, Option<Placed<MemoryMib>>, bool),
+    path: &Located<&str>,
+    (size, overlay, read_only): (Option<Located<u32>>, Option<Located<MemoryMib>>, bool),
 ) -> Option<Backing> {
     let image = images.add(keys, owner.folder, (path, Use::Disk))?;
     let length = u64::from(images.image(image).length);
@@ -382,8 +382,8 @@ fn read_volume(
     keys: &mut Keys<'_, '_, '_>,
     owner: &Owner<'_>,
     volumes: &mut Volumes,
-    text: &Placed<&str>,
-    (read_only, copies): (bool, Option<Placed<u32>>),
+    text: &Located<&str>,
+    (read_only, copies): (bool, Option<Located<u32>>),
 ) -> Option<Backing> {
     let volume = match Name::new(text.value) {
         Ok(volume) => volume,

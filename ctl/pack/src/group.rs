@@ -11,7 +11,7 @@ use toml::de::DeTable;
 
 use super::address_map::Claim;
 use super::guest::{PlannedGuest, ReadGuest, Shared, read_machine};
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 use super::parse::{self, GroupSize, Ipv4Range};
 use super::role::Role;
 use super::values::{note_twice, read_name};
@@ -57,7 +57,7 @@ pub fn is_member_name(group: &str, name: &str) -> bool {
 
 /// Reads all groups. The guests have been read.
 pub fn read_groups(
-    tables: &[Placed<&DeTable<'_>>],
+    tables: &[Located<&DeTable<'_>>],
     shared: &mut Shared<'_>,
     problems: &mut Vec<Problem>,
 ) -> Vec<ReadGroup> {
@@ -88,7 +88,7 @@ pub fn read_groups(
 }
 
 fn read_group(
-    table: &Placed<&DeTable<'_>>,
+    table: &Located<&DeTable<'_>>,
     names: &mut HashMap<Name, Range<usize>>,
     shared: &mut Shared<'_>,
     problems: &mut Vec<Problem>,
@@ -124,7 +124,7 @@ fn read_group(
         let (name, size) = (template.name.as_ref()?.as_str(), size?);
         let nic = template.planned.as_mut()?.guest.nics.first_mut();
         let addresses = match &range {
-            Some(Placed { value, span }) => {
+            Some(Located { value, span }) => {
                 let claimed = claim_range(name, *value, size, nic, shared);
                 Some(keys.checked(span.clone(), claimed)?)
             }
@@ -146,7 +146,7 @@ fn read_group(
 }
 
 /// Notes a name from which members' names cannot be made.
-fn check_name(keys: &mut Keys<'_, '_, '_>, name: &Placed<Name>, shared: &Shared<'_>) {
+fn check_name(keys: &mut Keys<'_, '_, '_>, name: &Located<Name>, shared: &Shared<'_>) {
     let group = name.value.as_str();
     if group.len() > GROUP_NAME_BYTES {
         let help = format!("shorten it to {GROUP_NAME_BYTES} characters");

@@ -18,7 +18,7 @@ use super::boards::ReadBoard;
 use super::content::Use;
 use super::disks::{Owner, PlannedDisk, Volumes, disk_tables, read_disks};
 use super::images::Images;
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 use super::lock::Lock;
 use super::network::{Macs, Seed, nic_tables, read_nics};
 use super::nic_address::DhcpOptions;
@@ -73,7 +73,7 @@ pub struct ReadGuest {
     /// The guest, if all of it is sound.
     pub planned: Option<PlannedGuest>,
     /// Its memory.
-    pub memory: Option<Placed<MemoryMib>>,
+    pub memory: Option<Located<MemoryMib>>,
     /// The board, by its place, that it cannot leave or shall start on.
     pub board: Option<usize>,
 }
@@ -137,7 +137,7 @@ impl<'s> Shared<'s> {
 
 /// Reads a `[[guest]]`.
 pub fn read_guest(
-    table: &Placed<&DeTable<'_>>,
+    table: &Located<&DeTable<'_>>,
     shared: &mut Shared<'_>,
     problems: &mut Vec<Problem>,
 ) -> ReadGuest {
@@ -275,7 +275,7 @@ pub fn read_machine(
 }
 
 /// Whether a guest can address all of its memory. Notes it if not.
-fn can_be_used(keys: &mut Keys<'_, '_, '_>, memory: &Placed<MemoryMib>) -> bool {
+fn can_be_used(keys: &mut Keys<'_, '_, '_>, memory: &Located<MemoryMib>) -> bool {
     let fits = memory.value.bytes() <= MAX_MEMORY;
     if !fits {
         let message = format!("a guest cannot use {} MiB of memory", memory.value.get());
@@ -310,7 +310,7 @@ fn read_board(keys: &mut Keys<'_, '_, '_>, boards: &[ReadBoard]) -> Option<Optio
 /// The board called `text`; noted if there is none.
 fn find_board(
     keys: &mut Keys<'_, '_, '_>,
-    text: &Placed<&str>,
+    text: &Located<&str>,
     boards: &[ReadBoard],
 ) -> Option<BoardNumber> {
     let names = || {
@@ -405,12 +405,12 @@ struct Start {
 fn read_start(
     keys: &mut Keys<'_, '_, '_>,
     shared: &mut Shared<'_>,
-    memory: Option<&Placed<MemoryMib>>,
+    memory: Option<&Located<MemoryMib>>,
 ) -> Option<Start> {
     keys.require("kernel", EXAMPLE_KERNEL);
     let kernel_text = keys.text("kernel", EXAMPLE_KERNEL);
     let initrd_text = keys.text("initrd", EXAMPLE_INITRD);
-    let mut add = |text: &Placed<&str>, used| shared.images.add(keys, shared.folder, (text, used));
+    let mut add = |text: &Located<&str>, used| shared.images.add(keys, shared.folder, (text, used));
     let kernel = kernel_text.as_ref().and_then(|text| add(text, Use::Kernel));
     let initrd = initrd_text.as_ref().map(|text| add(text, Use::Initrd));
 
@@ -438,7 +438,7 @@ fn read_start(
             kernel_text.value
         ));
     }
-    let path = |text: Placed<&str>| resolve(shared.folder, text.value);
+    let path = |text: Located<&str>| resolve(shared.folder, text.value);
     Some(Start {
         kernel,
         kind: view.kind(),
@@ -449,7 +449,7 @@ fn read_start(
 }
 
 /// Notes why a file is no kernel.
-fn note_kernel(keys: &mut Keys<'_, '_, '_>, path: &Placed<&str>, error: &ImageError) {
+fn note_kernel(keys: &mut Keys<'_, '_, '_>, path: &Located<&str>, error: &ImageError) {
     let help = match error {
         ImageError::Foreign(foreign) => foreign.advice(),
         _ => "give an arm64 Linux Image, or a flat binary for QEMU's virt machine",

@@ -15,7 +15,7 @@ use hearth_common::source::resolve;
 use sha2::{Digest as _, Sha256};
 
 use super::content::{Content, Unusable, Use};
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 use super::progress::Progress;
 
 /// How much of a file is read at once.
@@ -73,8 +73,8 @@ impl FoundImage {
 }
 
 impl Unusable {
-    /// The same of the file at `path`, as a verb's failure.
-    pub fn told(self, path: &Path) -> Failure {
+    /// The same of the file at `path`, as a command's failure.
+    pub fn into_failure(self, path: &Path) -> Failure {
         match self {
             Self::Io(error) => Failure::file("read", path, error),
             Self::Refused { what, help } => {
@@ -107,7 +107,7 @@ impl Images {
         &mut self,
         keys: &mut Keys<'_, '_, '_>,
         folder: &Path,
-        (path, used): (&Placed<&str>, Use),
+        (path, used): (&Located<&str>, Use),
     ) -> Option<ImageNumber> {
         let file = resolve(folder, path.value);
         let known = (file, used);
@@ -239,7 +239,11 @@ impl Images {
 }
 
 /// How many bytes the disk has that is in the file at `path`, which is not for the package. Notes why there is none.
-pub fn disk_length(keys: &mut Keys<'_, '_, '_>, folder: &Path, path: &Placed<&str>) -> Option<u64> {
+pub fn disk_length(
+    keys: &mut Keys<'_, '_, '_>,
+    folder: &Path,
+    path: &Located<&str>,
+) -> Option<u64> {
     let file = resolve(folder, path.value);
     match Content::open(&file, Use::Disk) {
         Ok(content) if content.length() > 0 => return Some(content.length()),
@@ -254,7 +258,7 @@ fn empty() -> Unusable {
 }
 
 /// Notes why the file at `path` cannot be used.
-fn note_unusable(keys: &mut Keys<'_, '_, '_>, path: &Placed<&str>, file: &Path, why: Unusable) {
+fn note_unusable(keys: &mut Keys<'_, '_, '_>, path: &Located<&str>, file: &Path, why: Unusable) {
     let (message, help) = match why {
         Unusable::Refused { what, help } => (format!("{} {what}", path.value), help),
         Unusable::Io(error) => (

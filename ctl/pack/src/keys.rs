@@ -18,7 +18,7 @@ type Parser<T> = fn(&str) -> Result<T, String>;
 
 /// A value and where it stands.
 #[derive(Clone, Debug)]
-pub struct Placed<T> {
+pub struct Located<T> {
     /// The value.
     pub value: T,
     /// Its bytes in the source.
@@ -94,10 +94,10 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     }
 
     /// The text of `key`.
-    pub fn text(&mut self, key: &'static str, example: &str) -> Option<Placed<&'a str>> {
+    pub fn text(&mut self, key: &'static str, example: &str) -> Option<Located<&'a str>> {
         let value = self.get(key)?;
         match value.get_ref().as_str() {
-            Some(text) => Some(Placed {
+            Some(text) => Some(Located {
                 value: text,
                 span: value.span(),
             }),
@@ -109,13 +109,13 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     }
 
     /// The texts of `key`, which is a list of them; none if it is not there.
-    pub fn texts(&mut self, key: &'static str, example: &str) -> Option<Vec<Placed<&'a str>>> {
+    pub fn texts(&mut self, key: &'static str, example: &str) -> Option<Vec<Located<&'a str>>> {
         let Some(value) = self.get(key) else {
             return Some(Vec::new());
         };
         let items = value.get_ref().as_array().map(|array| array.iter());
         let text = |item: &'a Spanned<DeValue<'i>>| {
-            Some(Placed {
+            Some(Located {
                 value: item.get_ref().as_str()?,
                 span: item.span(),
             })
@@ -133,7 +133,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         key: &'static str,
         example: &str,
         parse: Parser<T>,
-    ) -> Option<Placed<T>> {
+    ) -> Option<Located<T>> {
         let value = self.get(key)?;
         self.parse_item(value, key, example, parse)
     }
@@ -144,7 +144,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         key: &'static str,
         example: &str,
         parse: Parser<T>,
-    ) -> Option<Vec<Placed<T>>> {
+    ) -> Option<Vec<Located<T>>> {
         let value = self.get(key)?;
         let items = match value.get_ref().as_array() {
             Some(array) => array.iter().collect(),
@@ -162,7 +162,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         key: &str,
         example: &str,
         parse: Parser<T>,
-    ) -> Option<Placed<T>> {
+    ) -> Option<Located<T>> {
         let parsed = match item.get_ref() {
             DeValue::String(text) => parse(text),
             DeValue::Integer(number) => parse(&number.to_string()),
@@ -173,7 +173,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         };
         let span = item.span();
         let value = self.checked(span.clone(), parsed)?;
-        Some(Placed { value, span })
+        Some(Located { value, span })
     }
 
     /// The value of `result`. An error, of the form "what is wrong: what to do", is noted at `span`.
@@ -206,7 +206,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         key: &'static str,
         range: RangeInclusive<u32>,
         example: &str,
-    ) -> Option<Placed<u32>> {
+    ) -> Option<Located<u32>> {
         let value = self.get(key)?;
         let Some(integer) = value.get_ref().as_integer() else {
             self.wrong_type(value, key, "a whole number without quotes", example);
@@ -223,7 +223,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         unit: Unit,
         range: RangeInclusive<u32>,
         example: &str,
-    ) -> Option<Placed<u32>> {
+    ) -> Option<Located<u32>> {
         let value = self.get(key)?;
         let number = match value.get_ref() {
             DeValue::Integer(bare) => u64::from_str_radix(bare.as_str(), bare.radix()).ok(),
@@ -251,10 +251,10 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         number: Option<u64>,
         range: RangeInclusive<u32>,
         suffix: &str,
-    ) -> Option<Placed<u32>> {
+    ) -> Option<Located<u32>> {
         let number = number.and_then(|number| u32::try_from(number).ok());
         if let Some(value) = number.filter(|it| range.contains(it)) {
-            return Some(Placed { value, span });
+            return Some(Located { value, span });
         }
         let (low, high) = range.into_inner();
         let help = format!("give a number from {low} to {high}{suffix}");
@@ -263,9 +263,9 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     }
 
     /// The truth value of `key`; `otherwise` if it is not there.
-    pub fn truth(&mut self, key: &'static str, otherwise: bool) -> Option<Placed<bool>> {
+    pub fn truth(&mut self, key: &'static str, otherwise: bool) -> Option<Located<bool>> {
         let Some(value) = self.get(key) else {
-            return Some(Placed {
+            return Some(Located {
                 value: otherwise,
                 span: self.span.clone(),
             });
@@ -275,7 +275,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
             let example = format!("{key} = {}", !otherwise);
             self.wrong_type(value, key, "true or false", &example);
         }
-        found.map(|truth| Placed {
+        found.map(|truth| Located {
             value: truth,
             span: value.span(),
         })
@@ -287,10 +287,10 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     }
 
     /// The table of `key`.
-    pub fn table(&mut self, key: &'static str, example: &str) -> Option<Placed<&'a DeTable<'i>>> {
+    pub fn table(&mut self, key: &'static str, example: &str) -> Option<Located<&'a DeTable<'i>>> {
         let value = self.get(key)?;
         match value.get_ref().as_table() {
-            Some(table) => Some(Placed {
+            Some(table) => Some(Located {
                 value: table,
                 span: value.span(),
             }),
@@ -302,7 +302,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     }
 
     /// The tables of `key`; none if it is not there.
-    pub fn tables(&mut self, key: &'static str, example: &str) -> Vec<Placed<&'a DeTable<'i>>> {
+    pub fn tables(&mut self, key: &'static str, example: &str) -> Vec<Located<&'a DeTable<'i>>> {
         let Some(value) = self.get(key) else {
             return Vec::new();
         };
@@ -313,7 +313,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         let mut tables = Vec::new();
         for item in array.iter() {
             match item.get_ref().as_table() {
-                Some(table) => tables.push(Placed {
+                Some(table) => tables.push(Located {
                     value: table,
                     span: item.span(),
                 }),

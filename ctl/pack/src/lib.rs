@@ -1,7 +1,7 @@
 //! `hearth pack`: from `cluster.toml` to a board's boot package.
 //!
 //! [`plan`] reads and checks the text with [`keys`]: [`boards`], each [`guest`] with its [`disks`] and [`network`] cards and how to [`protect`] it,
-//! what its [`lock`] keeps, their [`images`] with the [`content`] of files, and whether there is [`room`] for them, in memory and in the cluster's [`ledger`]. The cluster's key is [`secret`]'s. [`archive`] writes it out, and reads it back the way a board does.
+//! what its [`lock`] keeps, their [`images`] with the [`content`] of files, and whether there is [`capacity`] for them, in memory and in the cluster's [`state`]. The cluster's key is [`secret`]'s. [`archive`] writes it out, and reads it back the way a board does.
 //! What is then said of a guest's [`devices`] is what `hearth show` says, too. [`disk`] is a board's disk on this machine.
 //!
 //! Each [`group`] and [`service`] is read after the guests; [`parse`] shares their values with the command line.
@@ -11,6 +11,7 @@ mod address_map;
 mod archive;
 mod balancing;
 mod boards;
+mod capacity;
 pub mod content;
 mod devices;
 pub mod disk;
@@ -20,7 +21,6 @@ mod group;
 mod guest;
 mod images;
 mod keys;
-mod ledger;
 mod lock;
 mod network;
 mod nic;
@@ -32,9 +32,9 @@ mod progress;
 pub mod protect;
 mod replica_rules;
 mod role;
-mod room;
 pub mod secret;
 mod service;
+mod state;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -55,11 +55,11 @@ pub use disk_image::DiskImage;
 pub use group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use hearth_common::size::Size;
 pub use images::{FoundImage, crc32c, digest};
-pub use ledger::FullClusterState;
 pub use lock::Lock;
 pub use nic_address::{DhcpOptions, address_text, options_text};
-pub use plan::{Outline, one_guest, outline, tell};
+pub use plan::{Outline, one_guest, outline, print_notes};
 pub use service::has_port;
+pub use state::FullClusterState;
 
 use content::Use;
 use guest::PlannedGuest;
@@ -376,9 +376,9 @@ pub fn run(arguments: &Arguments) -> Result<Packed, Failure> {
 ///
 /// # Errors
 /// All mistakes in the description.
-pub fn manifest(description: &Path, board: &str) -> Result<Vec<u8>, Failure> {
-    let source = Source::read(description)?;
-    let lock = Lock::read(description)?.unwrap_or_default();
+pub fn manifest(configuration: &Path, board: &str) -> Result<Vec<u8>, Failure> {
+    let source = Source::read(configuration)?;
+    let lock = Lock::read(configuration)?.unwrap_or_default();
     match plan::plan(&source, Some(board), &lock) {
         Ok(plan) => plan.manifest(None).map_err(Failure::Trouble),
         Err(problems) => Err(Failure::Mistakes(source, problems)),
@@ -389,24 +389,24 @@ pub fn manifest(description: &Path, board: &str) -> Result<Vec<u8>, Failure> {
 ///
 /// # Errors
 /// All mistakes in the description.
-pub fn whole(description: &Path) -> Result<(Plan, Lock), Failure> {
-    let source = Source::read(description)?;
-    let lock = Lock::read(description)?.unwrap_or_default();
+pub fn whole(configuration: &Path) -> Result<(Plan, Lock), Failure> {
+    let source = Source::read(configuration)?;
+    let lock = Lock::read(configuration)?.unwrap_or_default();
     let mistakes = |problems| Failure::Mistakes(source.clone(), problems);
     let outline = plan::outline(&source).map_err(mistakes)?;
     let first = outline.used().next().map(|board| board.name.to_string());
     let plan = plan::plan(&source, first.as_deref(), &lock);
     let plan = plan.map_err(mistakes)?;
-    tell(plan.images.notes());
+    print_notes(plan.images.notes());
     Ok((plan, lock))
 }
 
 /// Where the key of the cluster that `description` describes is: where the command line says, or else the description.
-pub fn key_path(description: &Path, given: Option<&Path>, named: Option<&Path>) -> PathBuf {
+pub fn key_path(configuration: &Path, given: Option<&Path>, named: Option<&Path>) -> PathBuf {
     match given {
         Some(given) => given.to_path_buf(),
         None => resolve(
-            &description.with_file_name(""),
+            &configuration.with_file_name(""),
             named.unwrap_or(Path::new(secret::KEY_FILE)),
         ),
     }

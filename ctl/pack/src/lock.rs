@@ -51,8 +51,8 @@ pub struct Lock {
 }
 
 /// Where the lock of `description` is.
-pub fn path_of(description: &Path) -> PathBuf {
-    description.with_extension("lock")
+pub fn path_of(configuration: &Path) -> PathBuf {
+    configuration.with_extension("lock")
 }
 
 impl Lock {
@@ -71,8 +71,8 @@ impl Lock {
     ///
     /// # Errors
     /// It cannot be read, or was edited.
-    pub fn read(description: &Path) -> Result<Option<Self>, Failure> {
-        let path = path_of(description);
+    pub fn read(configuration: &Path) -> Result<Option<Self>, Failure> {
+        let path = path_of(configuration);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -103,25 +103,25 @@ impl Lock {
     ///
     /// # Errors
     /// It cannot be written.
-    pub fn write(&self, description: &Path) -> Result<(), Failure> {
-        self.put(description, false).map(|_| ())
+    pub fn write(&self, configuration: &Path) -> Result<(), Failure> {
+        self.put(configuration, false).map(|_| ())
     }
 
     /// Writes it where there is none, and gives the one that is there then.
     ///
     /// # Errors
     /// It can be neither written nor read.
-    pub fn make(self, description: &Path) -> Result<Self, Failure> {
-        match self.put(description, true)? {
+    pub fn make(self, configuration: &Path) -> Result<Self, Failure> {
+        match self.put(configuration, true)? {
             true => Ok(self),
             // Somebody else made it meanwhile: theirs is the cluster's.
-            false => Ok(Self::read(description)?.unwrap_or(self)),
+            false => Ok(Self::read(configuration)?.unwrap_or(self)),
         }
     }
 
     /// Whether it was written: with `new`, only where there is none.
-    fn put(&self, description: &Path, new: bool) -> Result<bool, Failure> {
-        let path = path_of(description);
+    fn put(&self, configuration: &Path, new: bool) -> Result<bool, Failure> {
+        let path = path_of(configuration);
         let folder = match path.parent() {
             Some(folder) if folder != Path::new("") => folder,
             _ => Path::new("."),
@@ -276,10 +276,10 @@ mod tests {
     #[test]
     fn a_lock_is_read_as_it_was_written_and_made_once() {
         let folder = tempfile::tempdir().unwrap();
-        let description = folder.path().join("cluster.toml");
-        assert_eq!(Lock::read(&description).unwrap(), None);
-        let mut lock = Lock::new().unwrap().make(&description).unwrap();
-        let other = Lock::new().unwrap().make(&description).unwrap();
+        let configuration = folder.path().join("cluster.toml");
+        assert_eq!(Lock::read(&configuration).unwrap(), None);
+        let mut lock = Lock::new().unwrap().make(&configuration).unwrap();
+        let other = Lock::new().unwrap().make(&configuration).unwrap();
         assert_eq!(other, lock, "the first one counts");
         assert!(lock.follow("12ab".into(), vec!["alpha".into(), String::new()]));
         assert!(!lock.follow("12ab".into(), lock.boards.clone()));
@@ -288,28 +288,28 @@ mod tests {
         lock.allow(Timing::new(900).unwrap());
         lock.allow(Timing::DEFAULT);
         assert_eq!(lock.pace().milliseconds(), 900);
-        lock.write(&description).unwrap();
-        assert_eq!(Lock::read(&description).unwrap(), Some(lock.clone()));
+        lock.write(&configuration).unwrap();
+        assert_eq!(Lock::read(&configuration).unwrap(), Some(lock.clone()));
         // What a later tool has added outlives this one.
-        let path = path_of(&description);
+        let path = path_of(&configuration);
         let later = format!("shape = {{ sides = 3 }}\nage = 7\n{}", lock.text());
         fs::write(&path, later).unwrap();
-        Lock::read(&description)
+        Lock::read(&configuration)
             .unwrap()
             .unwrap()
-            .write(&description)
+            .write(&configuration)
             .unwrap();
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains("\nage = 7\n") && text.contains("shape = { sides = 3 }"));
-        lock.write(&description).unwrap();
+        lock.write(&configuration).unwrap();
         assert_eq!(
             (lock.edition, lock.seed("shop"), lock.seed("db")),
             (1, "web", "db")
         );
-        fs::write(path_of(&description), "edition = \"many\"\n").unwrap();
-        assert!(Lock::read(&description).is_err());
-        fs::write(path_of(&description), "addresses.db = [\"02:00\"]\n").unwrap();
-        assert!(Lock::read(&description).is_err());
+        fs::write(path_of(&configuration), "edition = \"many\"\n").unwrap();
+        assert!(Lock::read(&configuration).is_err());
+        fs::write(path_of(&configuration), "addresses.db = [\"02:00\"]\n").unwrap();
+        assert!(Lock::read(&configuration).is_err());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use toml::de::DeTable;
 
 use super::address_map::Claim;
 use super::guest::Shared;
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 use super::lock::Lock;
 use super::nic::{Listed, read_rules};
 use super::nic_address::read_settings;
@@ -24,7 +24,7 @@ const EXAMPLE_GATEWAY: &str = "gateway = \"10.7.0.254\"";
 const EXAMPLE_MAC: &str = "mac = \"02:00:5e:10:20:30\"";
 
 /// The `address` and `gateway` of a board, if it has any that are sound.
-pub fn read_place(
+pub fn read_ipv4_settings(
     keys: &mut Keys<'_, '_, '_>,
     seen: &mut HashMap<Ipv4Addr, Range<usize>>,
 ) -> Option<Ipv4Cidr> {
@@ -37,7 +37,7 @@ pub fn read_place(
         }
         return None;
     };
-    let wrong = |keys: &mut Keys<'_, '_, '_>, text: Placed<&str>, rule: OutOfRange| {
+    let wrong = |keys: &mut Keys<'_, '_, '_>, text: Located<&str>, rule: OutOfRange| {
         let message = format!("\"{}\" cannot be used here", text.value);
         keys.problem(text.span, message, rule.to_string());
     };
@@ -73,10 +73,10 @@ pub fn read_place(
 }
 
 /// The `mac` of a table, if it has a sound one.
-pub fn read_mac(keys: &mut Keys<'_, '_, '_>) -> Option<Placed<Mac>> {
+pub fn read_mac(keys: &mut Keys<'_, '_, '_>) -> Option<Located<Mac>> {
     let text = keys.text("mac", EXAMPLE_MAC)?;
     match text.value.parse() {
-        Ok(value) => Some(Placed {
+        Ok(value) => Some(Located {
             value,
             span: text.span,
         }),
@@ -99,7 +99,7 @@ pub struct Macs {
 
 impl Macs {
     /// Takes `mac`, unless someone has it; notes that. One that is made from a guest's name may be that of a guest that had the name before.
-    pub fn take(&mut self, keys: &mut Keys<'_, '_, '_>, mac: &Placed<Mac>, is_made: bool) -> bool {
+    pub fn take(&mut self, keys: &mut Keys<'_, '_, '_>, mac: &Located<Mac>, is_made: bool) -> bool {
         let free = self.owned.insert(mac.value, mac.span.clone()).is_none();
         if !free {
             let message = format!("{} is another network card's address already", mac.value);
@@ -186,7 +186,7 @@ impl Seed {
 
 /// The network cards of a guest, if all are sound. Those without a seed are only read.
 pub fn read_nics(
-    tables: &[Placed<&DeTable<'_>>],
+    tables: &[Located<&DeTable<'_>>],
     guest: &str,
     role: Role,
     seed: &Seed,
@@ -205,7 +205,7 @@ pub fn read_nics(
             keys.refuse("mac", "remove it; the cluster gives each member its own");
         }
         let mac = match read_mac(&mut keys) {
-            None if !keys.has("mac") => seed.mac(index).map(|value| Placed {
+            None if !keys.has("mac") => seed.mac(index).map(|value| Located {
                 value,
                 span: table.span.clone(),
             }),
@@ -234,7 +234,10 @@ pub fn read_nics(
 }
 
 /// The tables of a guest's network cards.
-pub fn nic_tables<'a, 'i>(keys: &mut Keys<'_, 'a, 'i>, role: Role) -> Vec<Placed<&'a DeTable<'i>>> {
+pub fn nic_tables<'a, 'i>(
+    keys: &mut Keys<'_, 'a, 'i>,
+    role: Role,
+) -> Vec<Located<&'a DeTable<'i>>> {
     let tables = keys.tables("nic", role.nic_heading());
     limit(keys, &tables, MAX_NICS, ("a guest", "network cards"));
     tables

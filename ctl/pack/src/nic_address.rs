@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use cluster_proto::limits::DNS_SERVERS;
 use cluster_proto::manifest::{Ipv4Cidr, NicAddress};
 
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 use super::parse;
 use super::role::Role;
 
@@ -16,7 +16,7 @@ const EXAMPLE_DNS: &str = "dns = [\"10.7.0.254\"]";
 /// The `gateway` and `dns` of `[cluster]` or of a NIC.
 #[derive(Clone, Debug, Default)]
 pub struct DhcpOptions {
-    gateway: Option<Placed<Ipv4Addr>>,
+    gateway: Option<Located<Ipv4Addr>>,
     /// An empty list on a NIC overrides the cluster's.
     dns: Option<Vec<Ipv4Addr>>,
 }
@@ -61,7 +61,7 @@ pub fn read_settings(
     role: Role,
     index: usize,
     defaults: &DhcpOptions,
-) -> Option<Placed<NicAddress>> {
+) -> Option<Located<NicAddress>> {
     let (address, lacks) = match role {
         Role::Guest => (
             keys.parsed("address", EXAMPLE_ADDRESS, parse::cidr),
@@ -75,7 +75,7 @@ pub fn read_settings(
             let first = range.and_then(|it| Ipv4Cidr::new(it.first, it.prefix, None).ok());
             let span = keys.span.clone();
             (
-                first.map(|value| Placed { value, span }),
+                first.map(|value| Located { value, span }),
                 (!has_range || index > 0)
                     .then_some("it is for the first NIC of a group with `addresses`"),
             )
@@ -87,7 +87,7 @@ pub fn read_settings(
         keys.refuse("dns", help);
         return None;
     }
-    let Placed {
+    let Located {
         value: address,
         span,
     } = address?;
@@ -108,7 +108,7 @@ pub fn read_settings(
             "name another host of the NIC's subnet",
         );
     }
-    Some(Placed { value, span })
+    Some(Located { value, span })
 }
 
 /// A NIC's settings in words.

@@ -21,17 +21,17 @@ use super::address_map::AddressMap;
 use super::boards::{
     ReadBoard, choose_board, in_order, limit_witnesses, number_boards, read_boards, read_links,
 };
+use super::capacity::check_memory;
 use super::group::{ReadGroup, read_groups};
 use super::guest::{Shared, read_guest};
 use super::images::Images;
-use super::keys::{Keys, Placed};
-use super::ledger::check_cluster_state;
+use super::keys::{Keys, Located};
 use super::lock::Lock;
 use super::network::{Macs, check_listed};
 use super::nic_address::DhcpOptions;
 use super::planned::{GuestFiles, Plan};
-use super::room::check_memory;
 use super::service::{read_services, service_mac};
+use super::state::check_cluster_state;
 use super::values::{limit, read_name};
 
 const EXAMPLE_CLUSTER: &str = "[cluster]";
@@ -193,7 +193,7 @@ pub fn one_guest(
     let read = tables
         .first()
         .map(|table| read_guest(table, &mut shared, &mut problems));
-    tell(shared.images.notes());
+    print_notes(shared.images.notes());
     match read.and_then(|read| read.planned) {
         Some(planned) if problems.is_empty() => Ok(GuestFiles {
             guest: planned.guest,
@@ -205,7 +205,7 @@ pub fn one_guest(
 }
 
 /// Tells the operator what he should know of the files, where the answer has no place for it.
-pub fn tell(notes: impl IntoIterator<Item: AsRef<str>>) {
+pub fn print_notes(notes: impl IntoIterator<Item: AsRef<str>>) {
     for note in notes {
         let note = note.as_ref();
         // Nobody may be reading.
@@ -354,7 +354,7 @@ fn cluster_tables<'a, 'i>(
     key: &'static str,
     most: usize,
     is_lone: bool,
-) -> Vec<Placed<&'a DeTable<'i>>> {
+) -> Vec<Located<&'a DeTable<'i>>> {
     let tables = keys.tables(key, &format!("[[{key}]]"));
     limit(keys, &tables, most, ("a cluster", &format!("{key}s")));
     if let Some(first) = tables.first().filter(|_| is_lone) {
@@ -383,15 +383,15 @@ struct ReadCluster {
     dhcp: DhcpOptions,
 }
 
-fn read_cluster(table: &Placed<&DeTable<'_>>, problems: &mut Vec<Problem>) -> ReadCluster {
+fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) -> ReadCluster {
     let mut keys = Keys::new(table.value, table.span.clone(), "[cluster]", problems);
     let name = read_name(&mut keys, "name = \"home\"").map(|name| name.value);
     let console = match keys.text("console", "console = \"focus\"") {
         None if table.value.contains_key("console") => None,
         None => Some(ConsoleMode::default()),
-        Some(Placed { value: "focus", .. }) => Some(ConsoleMode::Focus),
-        Some(Placed { value: "all", .. }) => Some(ConsoleMode::All),
-        Some(Placed { value, span }) => {
+        Some(Located { value: "focus", .. }) => Some(ConsoleMode::Focus),
+        Some(Located { value: "all", .. }) => Some(ConsoleMode::All),
+        Some(Located { value, span }) => {
             let help = "write \"focus\" for one guest at a time, or \"all\" for every guest's lines behind its name";
             keys.problem(span, format!("there is no console mode \"{value}\""), help);
             None

@@ -3,7 +3,7 @@
 use cluster_proto::manifest::{Backing, Guest, Protection};
 use hearth_common::source::Problem;
 
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 
 /// All kinds of protection.
 pub const KINDS: [Protection; 3] = [Protection::Memory, Protection::Snapshot, Protection::None];
@@ -37,19 +37,19 @@ pub fn against(
 }
 
 /// Reads the key, if it is there and sound.
-pub(crate) fn read(keys: &mut Keys<'_, '_, '_>) -> Option<Placed<Protection>> {
-    let Placed { value, span } = keys.text("protect", "protect = \"memory\"")?;
+pub(crate) fn read(keys: &mut Keys<'_, '_, '_>) -> Option<Located<Protection>> {
+    let Located { value, span } = keys.text("protect", "protect = \"memory\"")?;
     let Some(value) = KINDS.into_iter().find(|kind| name(*kind) == value) else {
         let message = format!("there is no protection called \"{value}\"");
         let help = "write \"memory\" (the guest loses nothing with its board), \"snapshot\" (it loses some seconds) or \"none\" (it boots anew)";
         keys.problem(span, message, help);
         return None;
     };
-    Some(Placed { value, span })
+    Some(Located { value, span })
 }
 
 /// What keeps a guest of a cluster with so many boards from being protected as its key says.
-pub(crate) fn check(key: Placed<Protection>, guest: &Guest, boards: usize) -> Option<Problem> {
+pub(crate) fn check(key: Located<Protection>, guest: &Guest, boards: usize) -> Option<Problem> {
     let backings = || guest.disks.iter().map(|disk| &disk.backing);
     let has_local = backings().any(|it| matches!(it, Backing::Local { .. }));
     let has_replicated = backings().any(|it| matches!(it, Backing::Replicated { .. }));

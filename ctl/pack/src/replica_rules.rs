@@ -30,9 +30,9 @@ const KEYS: [(&str, Option<Unit>, u32, u32, &str); 3] = [
 
 /// What a guest's disks have said so far, in the order of the keys.
 #[derive(Default)]
-pub struct Said([Option<u32>; KEYS.len()]);
+pub struct DeclaredRules([Option<u32>; KEYS.len()]);
 
-impl Said {
+impl DeclaredRules {
     /// Reads the keys of one more disk, which has so many copies.
     pub fn read(&mut self, keys: &mut Keys<'_, '_, '_>, copies: u8) {
         for ((key, unit, least, most, example), said) in KEYS.into_iter().zip(&mut self.0) {

@@ -1,6 +1,6 @@
 //! The cluster's key: 32 random bytes, as 64 hexadecimal digits in a file that only its owner reads.
 //!
-//! Who has it commands the cluster. It is made by the first `hearth pack`, goes into every board's package, and is what the operator's verbs
+//! Who has it commands the cluster. It is made by the first `hearth pack`, goes into every board's package, and is what the operator's commands
 //! prove themselves with.
 
 use std::fmt::Write as _;

@@ -17,7 +17,7 @@ use toml::de::DeTable;
 use super::address_map::Claim;
 use super::group::{ReadGroup, is_member_name};
 use super::guest::{ReadGuest, Shared};
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 use super::lock::Lock;
 use super::nic::read_vlan;
 use super::parse::{self, Endpoint, port_text};
@@ -49,7 +49,7 @@ pub fn service_mac(lock: &Lock, cluster: &Name, address: Ipv4Addr, vlan: Option<
 
 /// Reads all services, and returns the valid ones. Their back ends are positions in `guests` and `groups`.
 pub fn read_services(
-    tables: &[Placed<&DeTable<'_>>],
+    tables: &[Located<&DeTable<'_>>],
     guests: &[ReadGuest],
     groups: &[ReadGroup],
     shared: &mut Shared<'_>,
@@ -147,7 +147,7 @@ impl ServiceReader<'_> {
     fn backends(
         &self,
         keys: &mut Keys<'_, '_, '_>,
-        to: &[Placed<String>],
+        to: &[Located<String>],
         vlan: Option<u16>,
     ) -> Option<Backends> {
         if to.is_empty() {
@@ -221,13 +221,13 @@ pub fn has_port(ports: &[ServicePort], port: &ServicePort) -> bool {
 /// The port behind the address, and those of `ports`.
 fn read_ports(
     keys: &mut Keys<'_, '_, '_>,
-    endpoint: Option<&Placed<Endpoint>>,
-) -> Vec<Placed<ServicePort>> {
+    endpoint: Option<&Located<Endpoint>>,
+) -> Vec<Located<ServicePort>> {
     let listed = keys.parsed_list("ports", EXAMPLE_PORTS, parse::port);
     let is_reported = endpoint.is_none() || (listed.is_none() && keys.has("ports"));
     let first = endpoint.and_then(|it| {
         let (value, span) = (it.value.port?, it.span.clone());
-        Some(Placed { value, span })
+        Some(Located { value, span })
     });
     let ports: Vec<_> = first
         .into_iter()
@@ -244,7 +244,7 @@ fn read_ports(
         keys.problem(extra.span.clone(), format!("{} ports", ports.len()), help);
     }
     let mut seen = Vec::new();
-    for Placed { value, span } in &ports {
+    for Located { value, span } in &ports {
         if has_port(&seen, value) {
             let message = format!("port {} is given twice", port_text(value));
             keys.problem(span.clone(), message, "remove one");

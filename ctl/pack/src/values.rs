@@ -7,14 +7,14 @@ use cluster_proto::manifest::{MemoryMib, Name};
 use hearth_common::units::Unit;
 use toml::de::DeTable;
 
-use super::keys::{Keys, Placed};
+use super::keys::{Keys, Located};
 
 /// The `name` of a table, which it must have.
-pub fn read_name(keys: &mut Keys<'_, '_, '_>, example: &str) -> Option<Placed<Name>> {
+pub fn read_name(keys: &mut Keys<'_, '_, '_>, example: &str) -> Option<Located<Name>> {
     keys.require("name", example);
     let text = keys.text("name", example)?;
     match Name::new(text.value) {
-        Ok(value) => Some(Placed {
+        Ok(value) => Some(Located {
             value,
             span: text.span,
         }),
@@ -32,7 +32,7 @@ pub fn read_name(keys: &mut Keys<'_, '_, '_>, example: &str) -> Option<Placed<Na
 /// Notes a name that another table of the same kind has already.
 pub fn note_twice(
     keys: &mut Keys<'_, '_, '_>,
-    name: &Placed<Name>,
+    name: &Located<Name>,
     seen: &mut HashMap<Name, Range<usize>>,
     what: &str,
 ) {
@@ -51,10 +51,10 @@ pub fn read_memory(
     keys: &mut Keys<'_, '_, '_>,
     key: &'static str,
     example: &str,
-) -> Option<Placed<MemoryMib>> {
+) -> Option<Located<MemoryMib>> {
     let number = keys.amount(key, Unit::MIB, MemoryMib::MIN..=MemoryMib::MAX, example)?;
     match MemoryMib::new(number.value) {
-        Ok(value) => Some(Placed {
+        Ok(value) => Some(Located {
             value,
             span: number.span,
         }),
@@ -72,7 +72,7 @@ pub fn read_memory(
 /// Notes the first of more tables than there may be.
 pub fn limit(
     keys: &mut Keys<'_, '_, '_>,
-    tables: &[Placed<&DeTable<'_>>],
+    tables: &[Located<&DeTable<'_>>],
     most: usize,
     (whose, what): (&str, &str),
 ) {

@@ -12,7 +12,7 @@ use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
-use super::session::{Look, Session};
+use super::session::{ClusterView, Session};
 
 /// How often a board is asked. A missing answer would let a clash of addresses pass unnoticed.
 const ATTEMPTS: usize = 5;
@@ -20,7 +20,7 @@ const ATTEMPTS: usize = 5;
 /// How an address is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Source {
+pub enum AddressSource {
     /// The board hands it out by DHCP.
     Configured,
     /// The guest was seen using it.
@@ -37,7 +37,7 @@ pub struct GuestAddress {
     /// The length of the subnet prefix, for a configured address.
     pub prefix: Option<u8>,
     /// How it is known.
-    pub source: Source,
+    pub source: AddressSource,
 }
 
 impl fmt::Display for GuestAddress {
@@ -68,22 +68,22 @@ pub fn cell(addresses: &[GuestAddress]) -> String {
 
 /// The addresses that boards have learned. The default has none.
 #[derive(Debug, Default)]
-pub struct Learned(Vec<(GuestId, LearnedAddresses)>);
+pub struct LearnedAddressTable(Vec<(GuestId, LearnedAddresses)>);
 
-impl Learned {
+impl LearnedAddressTable {
     /// Asks the board of each guest that has a NIC. Boards of earlier releases learn nothing.
     ///
     /// # Errors
     /// The network is broken.
-    pub fn ask(session: &mut Session, look: &Look) -> Result<Self, Failure> {
+    pub fn ask(client: &mut Session, view: &ClusterView) -> Result<Self, Failure> {
         let (mut learned, mut silent) = (Vec::new(), BoardSet(0));
-        for (guest, _, state) in look.ledger.guests() {
-            let has_nic = look.ledger.nics(guest).next().is_some();
-            let answers = look.speaks(state.owner, SERVICES_SINCE) && !silent.has(state.owner);
-            if !has_nic || !look.is_owned(guest) || !answers {
+        for (guest, _, state) in view.state.guests() {
+            let has_nic = view.state.nics(guest).next().is_some();
+            let answers = view.supports(state.owner, SERVICES_SINCE) && !silent.has(state.owner);
+            if !has_nic || !view.is_owned(guest) || !answers {
                 continue;
             }
-            let answer = ask_owner(session, state.owner, guest)?;
+            let answer = ask_owner(client, state.owner, guest)?;
             silent.set(state.owner, answer.is_none());
             learned.extend(answer.map(|addresses| (guest, addresses)));
         }
@@ -91,14 +91,14 @@ impl Learned {
     }
 
     /// A guest's configured addresses, followed by the other ones that it uses.
-    pub fn addresses(&self, look: &Look, guest: GuestId) -> Vec<GuestAddress> {
-        let configured = look.ledger.nic_addresses(guest).iter().enumerate();
+    pub fn addresses(&self, view: &ClusterView, guest: GuestId) -> Vec<GuestAddress> {
+        let configured = view.state.nic_addresses(guest).iter().enumerate();
         let configured = configured.filter_map(|(nic, it)| {
             it.as_ref().map(|it| GuestAddress {
                 nic,
                 address: it.address.into(),
                 prefix: Some(it.prefix),
-                source: Source::Configured,
+                source: AddressSource::Configured,
             })
         });
         let mut all: Vec<_> = configured.collect();
@@ -114,7 +114,7 @@ impl Learned {
                         nic,
                         address,
                         prefix: None,
-                        source: Source::Learned,
+                        source: AddressSource::Learned,
                     });
                 }
             }
@@ -123,8 +123,8 @@ impl Learned {
     }
 
     /// The first IPv4 address of a guest's NIC.
-    pub fn ipv4(&self, look: &Look, guest: GuestId, nic: usize) -> Option<Ipv4Addr> {
-        self.addresses(look, guest)
+    pub fn ipv4(&self, view: &ClusterView, guest: GuestId, nic: usize) -> Option<Ipv4Addr> {
+        self.addresses(view, guest)
             .iter()
             .find_map(|it| match it.address {
                 IpAddr::V4(address) if it.nic == nic => Some(address),
@@ -138,19 +138,19 @@ impl Learned {
     /// Names the guest and the address.
     pub fn check_unused(
         &self,
-        look: &Look,
+        view: &ClusterView,
         range: RangeInclusive<Ipv4Addr>,
         vlan: Option<u16>,
         except: GuestSet,
     ) -> Result<(), String> {
         for guest in self.0.iter().map(|it| it.0).filter(|it| !except.has(*it)) {
-            for used in self.addresses(look, guest) {
-                let in_vlan = look
-                    .ledger
+            for used in self.addresses(view, guest) {
+                let in_vlan = view
+                    .state
                     .nics(guest)
                     .any(|it| it.index == used.nic && it.vlan == vlan);
                 if in_vlan && matches!(used.address, IpAddr::V4(it) if range.contains(&it)) {
-                    let (name, address) = (look.guest_name(guest), used.address);
+                    let (name, address) = (view.guest_name(guest), used.address);
                     return Err(format!(
                         "guest {name} already uses {address}: choose another address"
                     ));
@@ -162,12 +162,12 @@ impl Learned {
 }
 
 fn ask_owner(
-    session: &mut Session,
+    client: &mut Session,
     owner: BoardId,
     guest: GuestId,
 ) -> Result<Option<LearnedAddresses>, Failure> {
     for _ in 0..ATTEMPTS {
-        let answer = session.told(
+        let answer = client.query(
             owner,
             &ServiceMessage::AskAddresses { guest },
             |it| match it {

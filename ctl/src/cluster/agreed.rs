@@ -7,11 +7,11 @@ use hearth_common::report::Failure;
 
 /// What is asked.
 #[derive(Clone, Copy)]
-pub struct Question {
+pub struct Prompt {
     /// Whether to do it.
-    pub asks: &'static str,
+    pub question: &'static str,
     /// What to do where nobody can be asked.
-    pub nobody: &'static str,
+    pub unattended: &'static str,
 }
 
 /// Prints a plan to standard error, a line each.
@@ -27,7 +27,7 @@ pub fn show(plan: &[impl Display]) {
 ///
 /// # Errors
 /// Nobody is there to ask.
-pub fn confirmed(plan: &[impl Display], question: Question, yes: bool) -> Result<bool, Failure> {
+pub fn confirmed(plan: &[impl Display], prompt: Prompt, yes: bool) -> Result<bool, Failure> {
     show(plan);
     if yes {
         return Ok(true);
@@ -36,10 +36,10 @@ pub fn confirmed(plan: &[impl Display], question: Question, yes: bool) -> Result
     if !stdin().is_terminal() {
         return Err(Failure::Trouble(format!(
             "nobody is there to ask: {}",
-            question.nobody
+            prompt.unattended
         )));
     }
-    let _ = write!(out, "{} [y/N] ", question.asks);
+    let _ = write!(out, "{} [y/N] ", prompt.question);
     let mut answer = String::new();
     let read = stdin().read_line(&mut answer);
     read.map_err(|error| Failure::Trouble(format!("no answer: {error}")))?;

@@ -10,8 +10,8 @@ use hearth_common::report::Failure;
 use serde::Serialize;
 
 use super::clock::own_ms;
-use super::session::{Look, Session};
-use super::view::View;
+use super::session::{ClusterView, Session};
+use super::view::ClusterStatus;
 use super::when;
 
 /// An alert of a board.
@@ -30,15 +30,15 @@ pub struct Alert {
     pub board: String,
     /// When it began.
     #[serde(skip)]
-    pub raised: Timestamp,
+    pub raised: BoardTimestamp,
     /// When it ended, if it has.
     #[serde(skip)]
-    pub cleared: Option<Timestamp>,
+    pub cleared: Option<BoardTimestamp>,
 }
 
 /// A moment that a board reports.
 #[derive(Clone, Copy, Debug)]
-pub struct Timestamp {
+pub struct BoardTimestamp {
     /// By the board's clock, which gives the same value whenever it is asked.
     pub on_board: Micros,
     /// By this machine's, in milliseconds since 1970.
@@ -47,7 +47,7 @@ pub struct Timestamp {
 
 impl Alert {
     fn new(board: String, alert: &alerts::Alert, now: Micros) -> Self {
-        let timestamp = |on_board| Timestamp {
+        let timestamp = |on_board| BoardTimestamp {
             on_board,
             unix_ms: own_ms().saturating_sub(now.since(on_board).0 / 1_000),
         };
@@ -74,13 +74,13 @@ impl fmt::Display for Alert {
 ///
 /// # Errors
 /// The network is broken.
-pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<Alert>, Failure> {
-    let boards = look.ledger.boards().map(|(board, _)| board);
-    let boards: Vec<BoardId> = boards.filter(|it| look.report(*it).is_some()).collect();
+pub fn ask_all(client: &mut Session, view: &ClusterView) -> Result<Vec<Alert>, Failure> {
+    let boards = view.state.boards().map(|(board, _)| board);
+    let boards: Vec<BoardId> = boards.filter(|it| view.report(*it).is_some()).collect();
     let mut all = Vec::new();
     for board in boards {
         for index in 0..=u8::MAX {
-            let page = session.told(board, &ServiceMessage::AskAlert { index }, |it| match it {
+            let page = client.query(board, &ServiceMessage::AskAlert { index }, |it| match it {
                 ServiceMessage::Alert { index: of, page } if of == index => {
                     whole::<AlertPage>(page).ok()
                 }
@@ -89,19 +89,19 @@ pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<Alert>, Failure
             let Some((alert, now)) = page.and_then(|it| Some((it.alert?, it.now))) else {
                 break;
             };
-            all.push(Alert::new(look.board_name(board), &alert, now));
+            all.push(Alert::new(view.board_name(board), &alert, now));
         }
     }
     Ok(all)
 }
 
-impl View {
+impl ClusterStatus {
     /// Adds the alerts that last: failures as troubles, the others as notes.
     ///
     /// # Errors
     /// The network is broken.
-    pub fn ask_alerts(&mut self, session: &mut Session, look: &Look) -> Result<(), Failure> {
-        let all = ask_all(session, look)?;
+    pub fn ask_alerts(&mut self, client: &mut Session, view: &ClusterView) -> Result<(), Failure> {
+        let all = ask_all(client, view)?;
         for alert in all.into_iter().filter(|it| it.cleared.is_none()) {
             self.well &= !alert.failure;
             match alert.failure {

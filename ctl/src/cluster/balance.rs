@@ -17,9 +17,9 @@ use serde::Serialize;
 use super::clock::own_ms;
 use super::events::happened_at;
 use super::links::Links;
-use super::orders::{Done, order};
-use super::reach::Reach;
-use super::session::{Look, Session};
+use super::orders::{Done, submit};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
 use super::survey::quorum;
 use super::{load, migrate, words};
 
@@ -47,23 +47,23 @@ pub struct Arguments {
     #[arg(long, group = "what")]
     dry_run: bool,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// What there is to say of it.
 #[derive(Debug, Serialize)]
-struct Balance {
+struct BalanceStatus {
     /// Whether guests leave busy boards by themselves.
     on: bool,
     /// Whose move would help most now, if one would.
-    would_move: Option<Advice>,
+    would_move: Option<SuggestedMigration>,
     /// Why nobody would be moved, if it is not that nobody waits.
     held_back: Option<&'static str>,
 }
 
 /// A move that would help.
 #[derive(Debug, Serialize)]
-struct Advice {
+struct SuggestedMigration {
     guest: String,
     from: String,
     to: String,
@@ -73,7 +73,7 @@ struct Advice {
     relief: Rebalancing,
 }
 
-impl fmt::Display for Balance {
+impl fmt::Display for BalanceStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.on {
             true => writeln!(f, "guests leave busy boards by themselves")?,
@@ -81,7 +81,7 @@ impl fmt::Display for Balance {
         }
         match (&self.would_move, self.held_back) {
             (_, Some(why)) => writeln!(f, "  none would be moved now: {why}"),
-            (Some(Advice { guest, to, why, .. }), _) => {
+            (Some(SuggestedMigration { guest, to, why, .. }), _) => {
                 writeln!(f, "  it would help now to move {guest} to {to}: {why}")
             }
             (None, None) => writeln!(f, "  no move would help now"),
@@ -96,8 +96,8 @@ impl fmt::Display for Balance {
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     if arguments.on || arguments.off {
         let on = arguments.on;
-        return arguments.reach.order(|session| {
-            order(session, Operation::Balance { on })?;
+        return arguments.reach.order(|client| {
+            submit(client, Operation::Balance { on })?;
             let done = match on {
                 true => "guests leave busy boards by themselves from now on",
                 false => "guests stay where they are from now on",
@@ -108,17 +108,17 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     if arguments.now {
         return arguments.reach.order(balance_now);
     }
-    let mut session = arguments.reach.open()?;
-    let look = session.look()?;
-    let loads = load::ask_all(&mut session, &look)?;
-    Ok(Balance::of(&look, &loads).into())
+    let mut client = arguments.reach.connect()?;
+    let view = client.view()?;
+    let loads = load::ask_all(&mut client, &view)?;
+    Ok(BalanceStatus::of(&view, &loads).into())
 }
 
-fn balance_now(session: &mut Session) -> Result<Answer, Failure> {
-    let look = session.look()?;
-    let loads = load::ask_all(session, &look)?;
-    let balance = Balance::of(&look, &loads);
-    let Some(Advice { relief, .. }) = balance.would_move else {
+fn balance_now(client: &mut Session) -> Result<Answer, Failure> {
+    let view = client.view()?;
+    let loads = load::ask_all(client, &view)?;
+    let balance = BalanceStatus::of(&view, &loads);
+    let Some(SuggestedMigration { relief, .. }) = balance.would_move else {
         let why = balance.held_back.unwrap_or("no move would help");
         return Ok(Done::new(format!("nobody is moved: {why}")).into());
     };
@@ -128,37 +128,40 @@ fn balance_now(session: &mut Session) -> Result<Answer, Failure> {
         to: Some(relief.to),
         downtime: None,
     };
-    migrate::follow(session, &look, order, (&interrupt, None))
+    migrate::follow(client, &view, order, (&interrupt, None))
 }
 
 /// Why nothing is moved by itself while the cluster has other things to do.
 const HELD_BACK: &str = "a board or voter is away, drained, disarmed or without a lease, two boards do not hear each other, a volume is not in step, or a guest is on its way (`hearth status`)";
 /// For so long a shortage is taken to last when it is asked whether a move would ever pay.
-const LASTING: Span = Span::millis(3_600_000);
+const LONG_OVERLOAD: Span = Span::millis(3_600_000);
 
-impl Balance {
-    fn of(look: &Look, loads: &[(BoardId, BoardLoad)]) -> Self {
-        let calm = is_well(look);
+impl BalanceStatus {
+    fn of(view: &ClusterView, loads: &[(BoardId, BoardLoad)]) -> Self {
+        let calm = is_settled(view);
         Self {
-            on: look.ledger.terms.balances,
-            would_move: advise(look, loads, SHORTAGE_DURATION).filter(|_| calm),
+            on: view.state.terms.balances,
+            would_move: advise(view, loads, SHORTAGE_DURATION).filter(|_| calm),
             held_back: (!calm).then_some(HELD_BACK),
         }
     }
 }
 
 /// Whether the cluster has nothing more important to do.
-fn is_well(look: &Look) -> bool {
-    let quorum = quorum(look);
-    let mut told = look.reports.iter().flatten().map(|it| &it.status);
-    is_calm(&look.ledger)
+fn is_settled(view: &ClusterView) -> bool {
+    let quorum = quorum(view);
+    let mut reported = view.reports.iter().flatten().map(|it| &it.status);
+    is_calm(&view.state)
         && quorum.present == quorum.voters
-        && told.all(|it| it.tenure.0 == 0 || it.leaseless_ms == 0)
-        && Links::of(look).faults.is_empty()
+        && reported.all(|it| it.tenure.0 == 0 || it.leaseless_ms == 0)
+        && Links::of(view).faults.is_empty()
 }
 
 /// What is known if things had been for so long as they are now, and when that is.
-fn heard(loads: &[(BoardId, BoardLoad)], lasted: Span) -> (Box<Balancer<BOARDS, GUESTS>>, Micros) {
+fn replay_loads(
+    loads: &[(BoardId, BoardLoad)],
+    lasted: Span,
+) -> (Box<Balancer<BOARDS, GUESTS>>, Micros) {
     let mut balancer = Box::new(Balancer::NEW);
     let mut now = Micros(0);
     while now.0 <= lasted.0 + PERIOD.0 {
@@ -171,27 +174,35 @@ fn heard(loads: &[(BoardId, BoardLoad)], lasted: Span) -> (Box<Balancer<BOARDS, 
 }
 
 /// The move that would help most if things had been for so long as they are now.
-fn advise(look: &Look, loads: &[(BoardId, BoardLoad)], lasted: Span) -> Option<Advice> {
-    let (balancer, now) = heard(loads, lasted);
-    let relief = balancer.best_migration(now, &look.ledger)?;
-    let from = look.ledger.guest(relief.guest)?.owner;
-    Some(Advice {
-        guest: look.guest_name(relief.guest),
-        from: look.board_name(from),
-        to: look.board_name(relief.to),
-        why: strained(look, relief.guest, &balancer.overload(from, relief.guest))?,
+fn advise(
+    view: &ClusterView,
+    loads: &[(BoardId, BoardLoad)],
+    lasted: Span,
+) -> Option<SuggestedMigration> {
+    let (balancer, now) = replay_loads(loads, lasted);
+    let relief = balancer.best_migration(now, &view.state)?;
+    let from = view.state.guest(relief.guest)?.owner;
+    Some(SuggestedMigration {
+        guest: view.guest_name(relief.guest),
+        from: view.board_name(from),
+        to: view.board_name(relief.to),
+        why: strain_text(view, relief.guest, &balancer.overload(from, relief.guest))?,
         relief,
     })
 }
 
 /// Why a guest is left on its board although it waits for a core there; nothing if it does not wait there, or is to stay.
-pub(super) fn kept(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> Option<String> {
-    let guest = look.ledger.guest(id)?;
+pub(super) fn why_not_moved(
+    view: &ClusterView,
+    loads: &[(BoardId, BoardLoad)],
+    id: GuestId,
+) -> Option<String> {
+    let guest = view.state.guest(id)?;
     let load = &loads.iter().find(|it| it.0 == guest.owner)?.1;
     let waited = load.guest(id)?.waited;
     let busy = load.busy();
     let waits = guest.phase == Phase::Running && busy >= BUSY && waited >= WAITS;
-    if !waits || guest.moving.is_some() || look.ledger.is_to_stay(id) {
+    if !waits || guest.moving.is_some() || view.state.is_to_stay(id) {
         return None;
     }
     let strain = Overload {
@@ -199,52 +210,56 @@ pub(super) fn kept(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> 
         busy,
         waited,
     };
-    let would_move = |lasted| advise(look, loads, lasted);
-    let rest = rest(look, id);
+    let would_move = |lasted| advise(view, loads, lasted);
+    let rest = cooldown(view, id);
     let unless = match rest {
-        Rest::Undated => {
+        Cooldown::Undated => {
             ". Its last move has no date: it is left alone for half an hour after that"
         }
-        Rest::Lasts | Rest::Over => "",
+        Cooldown::Active | Cooldown::Over => "",
     };
-    let why = if look.ledger.is_protected(id) {
+    let why = if view.state.is_protected(id) {
         "it is to be protected, and is not during a move: `hearth migrate` moves it".into()
-    } else if !look.ledger.terms.balances {
+    } else if !view.state.terms.balances {
         "guests stay where they are: `hearth balance --on`".into()
-    } else if !is_well(look) {
+    } else if !is_settled(view) {
         format!("nobody is moved now: {HELD_BACK}")
-    } else if rest == Rest::Lasts {
+    } else if rest == Cooldown::Active {
         "it was moved or was to be less than half an hour ago, and is left alone for so long".into()
-    } else if let Some(Advice { guest, to, .. }) = would_move(SHORTAGE_DURATION) {
+    } else if let Some(SuggestedMigration { guest, to, .. }) = would_move(SHORTAGE_DURATION) {
         format!("if that lasts for a minute, {guest} moves to {to}{unless}")
-    } else if let Some(Advice { guest, to, .. }) = would_move(LASTING) {
+    } else if let Some(SuggestedMigration { guest, to, .. }) = would_move(LONG_OVERLOAD) {
         format!(
             "if that lasts for longer, {guest} moves to {to}: its memory takes time to copy{unless}"
         )
     } else {
         "no move would help: no board that can take a guest from there has cores to spare".into()
     };
-    Some(format!("{}; {why}", strained(look, id, &strain)?))
+    Some(format!("{}; {why}", strain_text(view, id, &strain)?))
 }
 
 /// Who has the rest of its board's cores, if the cap of a guest follows its need and cannot grow there.
-pub(super) fn limited(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) -> Option<String> {
-    let (guest, limits) = (look.ledger.guest(id)?, look.ledger.limits(id)?);
+pub(super) fn why_capped(
+    view: &ClusterView,
+    loads: &[(BoardId, BoardLoad)],
+    id: GuestId,
+) -> Option<String> {
+    let (guest, limits) = (view.state.guest(id)?, view.state.limits(id)?);
     if guest.phase != Phase::Running {
         return None;
     }
     let (cap, owner) = (guest.share.cap, guest.owner);
     let load = &loads.iter().find(|it| it.0 == owner)?.1;
-    let (balancer, now) = heard(loads, PERIOD);
+    let (balancer, now) = replay_loads(loads, PERIOD);
     let more = limits.most.min(cap + cap.div_ceil(2));
-    if more <= cap || balancer.has_headroom(now, &look.ledger, (id, more), owner) {
+    if more <= cap || balancer.has_headroom(now, &view.state, (id, more), owner) {
         return None;
     }
-    let others = look.ledger.bound_to(owner).filter(|other| other.0 != id);
+    let others = view.state.bound_to(owner).filter(|other| other.0 != id);
     let others = others.map(|(other, _, guest)| {
         let used = load.guest(other).map_or(0, |it| it.used.div_ceil(10));
         // What an operator promised one guest is no other's, whether it is used or not.
-        let promised = match look.ledger.limits(other) {
+        let promised = match view.state.limits(other) {
             Some(limits) => limits.least,
             None => guest.share.cap,
         };
@@ -257,7 +272,7 @@ pub(super) fn limited(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) 
         format!("{name} {how} {percent} %")
     });
     let others: Vec<_> = others.collect();
-    let board = look.board_name(owner);
+    let board = view.board_name(owner);
     Some(match load.cores {
         cores if !others.is_empty() => format!(
             "{board} has no more for it: of {}, {}",
@@ -270,30 +285,30 @@ pub(super) fn limited(look: &Look, loads: &[(BoardId, BoardLoad)], id: GuestId) 
 
 /// Whether a guest was moved, or was to be, so lately that the cluster leaves it alone.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Rest {
-    Lasts,
+enum Cooldown {
+    Active,
     /// Or it never moved.
     Over,
     /// Nobody had told the boards the time then. The leader counts by its own clock, which it does not tell.
     Undated,
 }
 
-fn rest(look: &Look, id: GuestId) -> Rest {
-    let events = look.ledger.events.iter();
+fn cooldown(view: &ClusterView, id: GuestId) -> Cooldown {
+    let events = view.state.events.iter();
     let moves = events.filter(|it| it.guest == Some(id) && it.what == EventKind::Moving);
-    match moves.last().map(|it| happened_at(look, it.index)) {
-        Some(Some(at)) if own_ms().saturating_sub(at) < COOLDOWN.0 / 1_000 => Rest::Lasts,
-        Some(None) => Rest::Undated,
-        Some(Some(_)) | None => Rest::Over,
+    match moves.last().map(|it| happened_at(view, it.index)) {
+        Some(Some(at)) if own_ms().saturating_sub(at) < COOLDOWN.0 / 1_000 => Cooldown::Active,
+        Some(None) => Cooldown::Undated,
+        Some(Some(_)) | None => Cooldown::Over,
     }
 }
 
 /// How things were for a guest, in words.
-pub(super) fn strained(look: &Look, id: GuestId, strain: &Overload) -> Option<String> {
-    let guest = look.ledger.guest(id)?;
+pub(super) fn strain_text(view: &ClusterView, id: GuestId, strain: &Overload) -> Option<String> {
+    let guest = view.state.guest(id)?;
     Some(words::strain(
         strain,
-        &look.board_name(strain.board),
+        &view.board_name(strain.board),
         (&guest.spec.name, guest.spec.vcpus),
     ))
 }
@@ -340,17 +355,17 @@ mod tests {
     fn a_guest_that_waits_and_is_not_moved_says_why() {
         let (mut scene, loads) = scene();
         let why = |scene: &Scene| {
-            let said = kept(&scene.0, &loads, WEB).expect("it waits");
+            let text = why_not_moved(&scene.0, &loads, WEB).expect("it waits");
             let how = "alpha was 100 % busy, and web waited for a core 50 % of the time; ";
-            said.strip_prefix(how).expect("how it is").to_owned()
+            text.strip_prefix(how).expect("how it is").to_owned()
         };
         assert_eq!(
             why(&scene),
             "guests stay where they are: `hearth balance --on`"
         );
-        scene.order(Operation::Balance { on: true });
+        scene.submit(Operation::Balance { on: true });
         assert_eq!(why(&scene), "if that lasts for a minute, job moves to beta");
-        scene.0.ledger.outfits[JOB.at()].stay = true;
+        scene.0.state.outfits[JOB.at()].stay = true;
         assert_eq!(why(&scene), "if that lasts for a minute, web moves to beta");
         for board in [BETA, GAMMA] {
             scene.board(board).capacity.memory_mib = 100;
@@ -358,8 +373,12 @@ mod tests {
         assert!(why(&scene).starts_with("no move would help"));
         scene.board(GAMMA).drained = true;
         assert!(why(&scene).starts_with("nobody is moved now"));
-        assert_eq!(kept(&scene.0, &loads[1..], WEB), None, "nobody knows");
-        assert_eq!(kept(&scene.0, &loads, JOB), None, "it is to stay");
+        assert_eq!(
+            why_not_moved(&scene.0, &loads[1..], WEB),
+            None,
+            "nobody knows"
+        );
+        assert_eq!(why_not_moved(&scene.0, &loads, JOB), None, "it is to stay");
     }
 
     #[test]
@@ -371,28 +390,28 @@ mod tests {
             (own_ms() - half_hour, "job moves to beta"),
         ] {
             let (mut scene, loads) = scene();
-            scene.order(Operation::Balance { on: true });
+            scene.submit(Operation::Balance { on: true });
             scene.migrate(GAMMA);
-            scene.give_up(Reason::DestinationLost);
-            scene.decree(Command::Clock { at });
-            let said = kept(&scene.0, &loads, WEB).expect("it waits");
-            assert!(said.ends_with(end), "{said}");
-            scene.order(Operation::Balance { on: false });
-            let said = kept(&scene.0, &loads, WEB).expect("it waits");
-            assert!(said.ends_with("`hearth balance --on`"), "{said}");
+            scene.abort_migration(Reason::DestinationLost);
+            scene.apply(Command::Clock { at });
+            let text = why_not_moved(&scene.0, &loads, WEB).expect("it waits");
+            assert!(text.ends_with(end), "{text}");
+            scene.submit(Operation::Balance { on: false });
+            let text = why_not_moved(&scene.0, &loads, WEB).expect("it waits");
+            assert!(text.ends_with("`hearth balance --on`"), "{text}");
         }
     }
 
     #[test]
     fn a_guest_that_cannot_have_more_says_who_has_the_rest() {
         let (mut scene, loads) = scene();
-        let said = |scene: &Scene, loads: &[_]| limited(&scene.0, loads, WEB);
-        assert_eq!(said(&scene, &loads), None, "its cap follows nothing");
+        let text = |scene: &Scene, loads: &[_]| why_capped(&scene.0, loads, WEB);
+        assert_eq!(text(&scene, &loads), None, "its cap follows nothing");
         let (least, most) = (50, 100);
         let limits = Some(CapLimits { least, most });
-        scene.order(Operation::Limit { guest: WEB, limits });
+        scene.submit(Operation::Limit { guest: WEB, limits });
         assert_eq!(
-            said(&scene, &loads).as_deref(),
+            text(&scene, &loads).as_deref(),
             Some("alpha has no more for it: of 1 core, job uses 50 %")
         );
         // One that wants nothing is in nobody's way, unless it was promised something.
@@ -402,32 +421,32 @@ mod tests {
             used: 10,
             waited: 0,
         };
-        assert_eq!(said(&scene, &idle), None);
+        assert_eq!(text(&scene, &idle), None);
         let (guest, weight, cap) = (JOB, None, Some(60));
-        scene.order(Operation::Scale { guest, weight, cap });
+        scene.submit(Operation::Scale { guest, weight, cap });
         assert_eq!(
-            said(&scene, &idle).as_deref(),
+            text(&scene, &idle).as_deref(),
             Some("alpha has no more for it: of 1 core, job is promised 60 %")
         );
-        assert_eq!(said(&scene, &loads[1..]), None, "nobody knows");
+        assert_eq!(text(&scene, &loads[1..]), None, "nobody knows");
     }
 
     #[test]
     fn the_guest_is_named_whose_move_would_help() {
         let (mut scene, loads) = scene();
-        let said = Balance::of(&scene.0, &loads).to_string();
+        let text = BalanceStatus::of(&scene.0, &loads).to_string();
         assert_eq!(
-            said,
+            text,
             "guests stay where they are: `hearth balance --on`\n  it would help now to move job to beta: alpha was 100 % busy, and job waited for a core 50 % of the time\n"
         );
-        scene.order(Operation::Balance { on: true });
-        let calm = Balance::of(&scene.0, &loads[1..]).to_string();
+        scene.submit(Operation::Balance { on: true });
+        let calm = BalanceStatus::of(&scene.0, &loads[1..]).to_string();
         assert_eq!(
             calm,
             "guests leave busy boards by themselves\n  no move would help now\n"
         );
         scene.board(GAMMA).drained = true;
-        let balance = Balance::of(&scene.0, &loads);
+        let balance = BalanceStatus::of(&scene.0, &loads);
         assert!(balance.would_move.is_none() && balance.held_back.is_some());
     }
 }

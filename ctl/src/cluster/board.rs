@@ -6,17 +6,17 @@ use hearth_common::report::{Answer, Failure};
 use hearth_pack::Lock;
 
 use super::apply;
-use super::reach::Reach;
+use super::reach::Target;
 
 /// Look after the boards themselves.
 #[derive(clap::Args)]
 pub struct Arguments {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Command,
 }
 
 #[derive(clap::Subcommand)]
-enum Verb {
+enum Command {
     Log(log::Arguments),
     /// Give a board's name to new hardware
     ///
@@ -27,7 +27,7 @@ enum Verb {
         /// The board.
         name: String,
         #[command(flatten)]
-        reach: Reach,
+        reach: Target,
     },
 }
 
@@ -37,28 +37,31 @@ enum Verb {
 /// The board whose log is wanted does not answer, the one to be replaced does, or the cluster refuses.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     match &arguments.verb {
-        Verb::Log(arguments) => log::run(arguments, json),
-        Verb::Replace { name, reach } => replace(name, reach),
+        Command::Log(arguments) => log::run(arguments, json),
+        Command::Replace {
+            name,
+            reach: target,
+        } => replace(name, target),
     }
 }
 
-fn replace(name: &str, reach: &Reach) -> Result<Answer, Failure> {
-    let mut session = reach.open()?;
-    let board = session.board(name)?;
-    if session.peers(board)?.is_some() {
+fn replace(name: &str, target: &Target) -> Result<Answer, Failure> {
+    let mut client = target.connect()?;
+    let board = client.board(name)?;
+    if client.peers(board)?.is_some() {
         return Err(Failure::Trouble(format!(
             "{name} answers: switch it off first; its guests go elsewhere by themselves, and by `hearth drain {name} --wait` without a pause"
         )));
     }
-    let before = apply::lock::kept_or_rebuilt(&reach.cluster, &session.look()?)?;
-    drop(session);
+    let before = apply::lock::read_or_rebuild(&target.cluster, &client.view()?)?;
+    drop(client);
     let mut lock = before.clone();
     lock.renumber(name).map_err(Failure::Trouble)?;
-    lock.write(&reach.cluster)?;
-    let answer = apply::run(&apply::Arguments::replacing(reach, board));
+    lock.write(&target.cluster)?;
+    let answer = apply::run(&apply::Arguments::replacing(target, board));
     // `apply` writes the lock before its first change, so an untouched lock means that it has refused.
-    if answer.is_err() && Lock::read(&reach.cluster)? == Some(lock) {
-        before.write(&reach.cluster)?;
+    if answer.is_err() && Lock::read(&target.cluster)? == Some(lock) {
+        before.write(&target.cluster)?;
     }
     answer
 }

@@ -8,23 +8,23 @@ use hearth_common::report::Failure;
 use hearth_pack::written;
 use serde::Serialize;
 
-use super::clock::SPOKEN_SINCE;
-use super::session::{Look, Session};
+use super::clock::QUERIES_SINCE;
+use super::session::{ClusterView, Session};
 
 /// The frames of one network card since its guest came to its board.
 #[derive(Debug, Serialize)]
-pub struct Card {
+pub struct NicStats {
     mac: String,
     sent: u64,
     received: u64,
-    dropped: Vec<Dropped>,
+    dropped: Vec<DroppedFrames>,
     /// Lost on their way to the guest, which had no room for them.
     unread: u64,
 }
 
 /// Frames that a rule kept back.
 #[derive(Debug, Serialize)]
-struct Dropped {
+struct DroppedFrames {
     frames: u64,
     why: &'static str,
     /// The last address from which they came, where that is the reason.
@@ -37,12 +37,16 @@ struct Dropped {
 ///
 /// # Errors
 /// The way there is broken.
-pub fn ask(session: &mut Session, look: &Look, guest: GuestId) -> Result<Vec<Card>, Failure> {
-    let owner = look.ledger.guest(guest).map(|guest| guest.owner);
-    let Some(owner) = owner.filter(|owner| look.speaks(*owner, SPOKEN_SINCE)) else {
+pub fn ask(
+    client: &mut Session,
+    view: &ClusterView,
+    guest: GuestId,
+) -> Result<Vec<NicStats>, Failure> {
+    let owner = view.state.guest(guest).map(|guest| guest.owner);
+    let Some(owner) = owner.filter(|owner| view.supports(*owner, QUERIES_SINCE)) else {
         return Ok(Vec::new());
     };
-    let counted = session.told(
+    let counted = client.query(
         owner,
         &ServiceMessage::AskCards { guest },
         |message| match message {
@@ -52,19 +56,19 @@ pub fn ask(session: &mut Session, look: &Look, guest: GuestId) -> Result<Vec<Car
             _ => None,
         },
     );
-    Ok(counted?.iter().flatten().map(Card::of).collect())
+    Ok(counted?.iter().flatten().map(NicStats::of).collect())
 }
 
-impl Card {
-    fn of(seen: &NicCounters) -> Self {
-        let last = written(&seen.refused);
-        let by_source = |frames, why, key| Dropped {
+impl NicStats {
+    fn of(counts: &NicCounters) -> Self {
+        let last = written(&counts.refused);
+        let by_source = |frames, why, key| DroppedFrames {
             frames,
             why,
             from: Some(last.clone()),
             key,
         };
-        let others = |frames, why, key: Option<&str>| Dropped {
+        let others = |frames, why, key: Option<&str>| DroppedFrames {
             frames,
             why,
             from: None,
@@ -72,43 +76,43 @@ impl Card {
         };
         let dropped = [
             by_source(
-                seen.source,
+                counts.source,
                 "came from an address that the card may not send from",
                 Some(format!("macs = \"any\", or macs = [\"{last}\"]")),
             ),
             by_source(
-                seen.taken,
+                counts.taken,
                 "came from an address that is another card's or a board's",
                 None,
             ),
             by_source(
-                seen.crowd,
+                counts.crowd,
                 "came from more stations than there can be behind one card",
                 None,
             ),
             others(
-                seen.storm,
+                counts.storm,
                 "went to groups or unknown stations, more than the card may send a second",
                 Some("multicast = 5000"),
             ),
-            others(seen.reserved, "could have been the cluster's own", None),
+            others(counts.reserved, "could have been the cluster's own", None),
             others(
-                seen.hidden,
+                counts.hidden,
                 "had headers that could not be followed to their end",
                 None,
             ),
             others(
-                seen.tag,
+                counts.tag,
                 "had the tag of a VLAN that is not for the card to send",
                 Some("trunk = true"),
             ),
         ];
         Self {
-            mac: written(&seen.mac),
-            sent: seen.sent,
-            received: seen.received,
+            mac: written(&counts.mac),
+            sent: counts.sent,
+            received: counts.received,
             dropped: dropped.into_iter().filter(|it| it.frames > 0).collect(),
-            unread: seen.unread,
+            unread: counts.unread,
         }
     }
 
@@ -151,7 +155,7 @@ mod tests {
             tag: 0,
             unread: 7,
         };
-        assert_eq!(Card::of(&quiet).notes().count(), 0);
+        assert_eq!(NicStats::of(&quiet).notes().count(), 0);
         let refused = NicCounters {
             source: 1204,
             refused: [2, 0x42, 0xac, 0x11, 0, 2],
@@ -160,8 +164,8 @@ mod tests {
             tag: 3,
             ..quiet
         };
-        let card = Card::of(&refused);
-        let notes: Vec<_> = card.notes().collect();
+        let nic = NicStats::of(&refused);
+        let notes: Vec<_> = nic.notes().collect();
         let expected = [
             "its network card 02:00:5e:10:20:31: 1204 frames dropped that came from an address that the card may not send from, the last from 02:42:ac:11:00:02 (`macs = \"any\", or macs = [\"02:42:ac:11:00:02\"]` under its [[guest.nic]] allows that)",
             "its network card 02:00:5e:10:20:31: 1 frame dropped that went to groups or unknown stations, more than the card may send a second (`multicast = 5000` under its [[guest.nic]] allows that)",
@@ -169,7 +173,7 @@ mod tests {
             "its network card 02:00:5e:10:20:31: 3 frames dropped that had the tag of a VLAN that is not for the card to send (`trunk = true` under its [[guest.nic]] allows that)",
         ];
         assert_eq!(notes, expected);
-        let json = serde_json::to_value(&card).unwrap();
+        let json = serde_json::to_value(&nic).unwrap();
         assert_eq!(json["dropped"][0]["frames"], 1204);
         assert_eq!(json["unread"], 7);
     }

@@ -6,17 +6,17 @@ use cluster_proto::ids::{BoardId, Span};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::time::{Source, TimeOfDay, is_time};
 use hearth_common::report::Failure;
-use lab_clock::{Instant, moment};
+use lab_clock::{Instant, instant};
 use serde::{Serialize, Serializer};
 
-use super::session::{Report, Session};
+use super::session::{BoardReport, Session};
 
 /// The first version of the protocol in which boards know the time of day.
-pub const SPOKEN_SINCE: u8 = 6;
+pub const QUERIES_SINCE: u8 = 6;
 /// How long a board is waited for that is asked.
 const TIMEOUT: Duration = Duration::from_millis(300);
 /// Between two questions.
-const AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the cluster takes the time for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -40,7 +40,7 @@ fn code<S: Serializer>(source: &Option<Source>, to: S) -> Result<S::Ok, S::Error
 
 /// What this machine's clock says, milliseconds since 1970.
 pub fn own_ms() -> u64 {
-    u64::try_from(moment::since_epoch().as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(instant::since_epoch().as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Session {
@@ -48,7 +48,7 @@ impl Session {
     ///
     /// # Errors
     /// The way there is broken.
-    pub fn tell_time(&mut self, reports: &[Option<Report>]) -> Result<(), Failure> {
+    pub fn send_time(&mut self, reports: &[Option<BoardReport>]) -> Result<(), Failure> {
         let (unix_ms, source, age) = (own_ms(), Source::Tool, Span(0));
         if !is_time(unix_ms) {
             return Ok(());
@@ -60,9 +60,9 @@ impl Session {
         });
         for (at, report) in reports.iter().enumerate() {
             let speaks = report.as_ref().map_or(0, |report| report.status.speaks);
-            if speaks >= SPOKEN_SINCE {
+            if speaks >= QUERIES_SINCE {
                 // A description has at most 16.
-                self.post(BoardId(at as u8), &ServiceMessage::Time { time })?;
+                self.send(BoardId(at as u8), &ServiceMessage::Time { time })?;
             }
         }
         Ok(())
@@ -75,11 +75,11 @@ impl Session {
     pub fn cluster_time(&mut self, board: BoardId) -> Result<Option<ClusterTime>, Failure> {
         let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
-            self.post(board, &ServiceMessage::AskTime {})?;
-            let again = Instant::now() + AGAIN;
+            self.send(board, &ServiceMessage::AskTime {})?;
+            let again = Instant::now() + POLL_INTERVAL;
             while Instant::now() < again {
                 let left = again.saturating_duration_since(Instant::now());
-                let Some((from, bytes)) = self.parcel(left)? else {
+                let Some((from, bytes)) = self.receive(left)? else {
                     continue;
                 };
                 if let Ok(ServiceMessage::Time { time }) = ServiceMessage::get(&bytes)

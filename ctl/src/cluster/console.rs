@@ -17,16 +17,16 @@ use lab_clock::Instant;
 use serde::Serialize;
 
 use super::orders::Done;
-use super::reach::Reach;
+use super::reach::Target;
 use super::session::Session;
 use input::Input;
 
 /// Between two questions for what was said since, while nothing is.
-const AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The same just after something was typed or said.
-const SOON: Duration = Duration::from_millis(10);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long an answer is waited for before the cluster is asked where the guest is now.
-const SILENCE: Duration = Duration::from_millis(400);
+const LOCATE_AFTER: Duration = Duration::from_millis(400);
 /// How long it is waited for by who only prints what is kept; and how long input gets to arrive when the operator
 /// leaves.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,12 +47,12 @@ pub struct Arguments {
     #[command(flatten)]
     escape: Escape,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// What was said.
 #[derive(Debug, Serialize)]
-struct Heard {
+struct ConsoleOutput {
     guest: String,
     board: String,
     /// The position behind the last byte.
@@ -60,15 +60,15 @@ struct Heard {
     said: String,
 }
 
-impl std::fmt::Display for Heard {
+impl std::fmt::Display for ConsoleOutput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.said)
     }
 }
 
 /// Where a console is listened to.
-struct Listening {
-    session: Session,
+struct Console {
+    client: Session,
     guest: GuestId,
     board: BoardId,
     epoch: Epoch,
@@ -77,8 +77,8 @@ struct Listening {
 }
 
 /// What a board answered.
-enum Answered {
-    Said(Vec<u8>),
+enum Reply {
+    Output(Vec<u8>),
     Elsewhere,
     Nothing,
 }
@@ -89,23 +89,23 @@ enum Answered {
 /// The guest does not run, or nobody answers.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     let name = &arguments.guest;
-    let session = arguments.reach.open()?;
-    let mut listening = Listening::begin(session, name)?;
+    let client = arguments.reach.connect()?;
+    let mut console = Console::begin(client, name)?;
     if json || arguments.once {
-        let said = listening.all()?;
-        let board = listening.session.name(listening.board);
-        return Ok(Heard {
+        let text = console.all()?;
+        let board = console.client.board_name(console.board);
+        return Ok(ConsoleOutput {
             guest: name.clone(),
             board,
-            position: listening.position,
-            said: String::from_utf8_lossy(&said).into_owned(),
+            position: console.position,
+            said: String::from_utf8_lossy(&text).into_owned(),
         }
         .into());
     }
     let interrupt = Interrupt::catch_all().map_err(Failure::Trouble)?;
     let _raw = Raw::console_of(name, arguments.escape.key);
-    listening.join(&interrupt, name, arguments.escape.key)?;
-    let unsent = match listening.input.pending() {
+    console.join(&interrupt, name, arguments.escape.key)?;
+    let unsent = match console.input.pending() {
         0 => String::new(),
         bytes => format!("; it had not taken the last {bytes} bytes of input"),
     };
@@ -129,11 +129,11 @@ fn keyboard(to: SyncSender<Typed>, escape: EscapeKey) {
     });
 }
 
-impl Listening {
-    fn begin(mut session: Session, name: &str) -> Result<Self, Failure> {
-        let look = session.look()?;
-        let guest = look.guest_called(name)?;
-        let now = look.ledger.guest(guest);
+impl Console {
+    fn begin(mut client: Session, name: &str) -> Result<Self, Failure> {
+        let view = client.view()?;
+        let guest = view.guest_named(name)?;
+        let now = view.state.guest(guest);
         let owner = now.filter(|guest| guest.phase != Phase::Unowned);
         let board = owner.map(|guest| guest.owner).ok_or_else(|| {
             Failure::Trouble(format!(
@@ -141,10 +141,10 @@ impl Listening {
             ))
         })?;
         Ok(Self {
-            session,
+            client,
             guest,
             board,
-            epoch: look.ledger.epoch(guest),
+            epoch: view.state.epoch(guest),
             position: 0,
             input: Input::new(secret::random_number().map_err(Failure::Trouble)?),
         })
@@ -179,8 +179,8 @@ impl Listening {
                 }
             }
             let pending = self.input.pending();
-            match self.more()? {
-                Answered::Said(bytes) => {
+            match self.exchange()? {
+                Reply::Output(bytes) => {
                     heard_at = Instant::now();
                     self.type_at_old_board()?;
                     let has_typed = self.input.pending() < pending || self.input.is_probing();
@@ -189,15 +189,15 @@ impl Listening {
                         break;
                     }
                     pause = if bytes.is_empty() && !has_typed {
-                        (2 * pause).clamp(SOON, AGAIN)
+                        (2 * pause).clamp(MIN_POLL_INTERVAL, POLL_INTERVAL)
                     } else {
                         Duration::ZERO
                     };
                 }
-                Answered::Nothing if heard_at.elapsed() < SILENCE => {}
-                Answered::Elsewhere | Answered::Nothing => {
-                    self.find_again(name);
-                    (heard_at, pause) = (Instant::now(), AGAIN);
+                Reply::Nothing if heard_at.elapsed() < LOCATE_AFTER => {}
+                Reply::Elsewhere | Reply::Nothing => {
+                    self.locate(name);
+                    (heard_at, pause) = (Instant::now(), POLL_INTERVAL);
                 }
             }
         }
@@ -205,27 +205,27 @@ impl Listening {
     }
 
     /// Looks where the guest is now. A copy that goes on there goes on with what it said, too; another is read from the start.
-    fn find_again(&mut self, name: &str) {
-        let Ok(look) = self.session.look() else {
+    fn locate(&mut self, name: &str) {
+        let Ok(view) = self.client.view() else {
             return;
         };
-        let now = look.guest_called(name).ok();
-        let Some((id, guest)) = now.and_then(|id| Some((id, look.ledger.guest(id)?))) else {
+        let now = view.guest_named(name).ok();
+        let Some((id, guest)) = now.and_then(|id| Some((id, view.state.guest(id)?))) else {
             return;
         };
-        let epoch = look.ledger.epoch(id);
+        let epoch = view.state.epoch(id);
         if guest.phase == Phase::Unowned || (guest.owner, epoch) == (self.board, self.epoch) {
             return;
         }
         self.settle_input();
-        let goes_on = matches!(guest.origin, Origin::Arrived { .. } | Origin::Kept {});
+        let has_resumed = matches!(guest.origin, Origin::Arrived { .. } | Origin::Kept {});
         // A snapshot has said less than was read here.
-        let went_back = look.has_survived(id)
-            && look.ledger.protection_state(id).wanted == Protection::Snapshot;
+        let went_back = view.has_failed_over(id)
+            && view.state.protection_state(id).wanted == Protection::Snapshot;
         if went_back {
             eprint!("\r\n[{name} goes on from its snapshot; this is what it had said by then]\r\n");
         }
-        if went_back || !(goes_on && epoch.0 == self.epoch.0 + 1) {
+        if went_back || !(has_resumed && epoch.0 == self.epoch.0 + 1) {
             self.position = 0;
             let dropped = self.input.discard();
             if dropped > 0 {
@@ -238,10 +238,10 @@ impl Listening {
     /// Asks the board that the guest has left what it took last, so that the next board is not sent that again.
     fn settle_input(&mut self) {
         // Acknowledgements that have come already may be out of date.
-        while self.session.next_parcel().is_some() {}
+        while self.client.try_receive().is_some() {}
         if self.input.may_be_in_flight() {
             let probe = self.input.probe(self.guest);
-            let ack = self.session.told(self.board, &probe, |it| match it {
+            let ack = self.client.query(self.board, &probe, |it| match it {
                 ServiceMessage::InputAck { stream, next } => Some((stream, next)),
                 _ => None,
             });
@@ -257,27 +257,27 @@ impl Listening {
     fn type_at_old_board(&mut self) -> Result<(), Failure> {
         for bytes in self.input.take_for_old_board().chunks(CONSOLE_BYTES) {
             let guest = self.guest;
-            self.session
-                .post(self.board, &ServiceMessage::Type { guest, bytes })?;
+            self.client
+                .send(self.board, &ServiceMessage::Type { guest, bytes })?;
         }
         Ok(())
     }
 
     /// Offers pending input, asks for what was said since, and waits a moment for that.
-    fn more(&mut self) -> Result<Answered, Failure> {
+    fn exchange(&mut self) -> Result<Reply, Failure> {
         let (guest, from) = (self.guest, self.position);
         if let Some(request) = self.input.request(guest) {
-            self.session.post(self.board, &request)?;
+            self.client.send(self.board, &request)?;
         }
-        self.session
-            .post(self.board, &ServiceMessage::Listen { guest, from })?;
-        let until = Instant::now() + AGAIN;
+        self.client
+            .send(self.board, &ServiceMessage::Listen { guest, from })?;
+        let until = Instant::now() + POLL_INTERVAL;
         loop {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Ok(Answered::Nothing);
+                return Ok(Reply::Nothing);
             }
-            let Some((board, bytes)) = self.session.parcel(left)? else {
+            let Some((board, bytes)) = self.client.receive(left)? else {
                 continue;
             };
             match ServiceMessage::get(&bytes) {
@@ -285,7 +285,7 @@ impl Listening {
                     if guest == self.guest && board == self.board && from >= self.position =>
                 {
                     self.position = from + bytes.len() as u64;
-                    return Ok(Answered::Said(bytes.to_vec()));
+                    return Ok(Reply::Output(bytes.to_vec()));
                 }
                 Ok(ServiceMessage::InputAck { stream, next }) if board == self.board => {
                     self.input.acknowledge(stream, next);
@@ -293,7 +293,7 @@ impl Listening {
                 Ok(ServiceMessage::Elsewhere { guest })
                     if guest == self.guest && board == self.board =>
                 {
-                    return Ok(Answered::Elsewhere);
+                    return Ok(Reply::Elsewhere);
                 }
                 _ => {}
             }
@@ -305,15 +305,15 @@ impl Listening {
         let mut all = Vec::new();
         let mut heard_at = Instant::now();
         loop {
-            match self.more()? {
-                Answered::Said(bytes) if bytes.is_empty() => return Ok(all),
-                Answered::Said(bytes) => {
+            match self.exchange()? {
+                Reply::Output(bytes) if bytes.is_empty() => return Ok(all),
+                Reply::Output(bytes) => {
                     all.extend(bytes);
                     heard_at = Instant::now();
                 }
-                Answered::Nothing if heard_at.elapsed() < TIMEOUT => {}
-                Answered::Elsewhere | Answered::Nothing => {
-                    let board = self.session.name(self.board);
+                Reply::Nothing if heard_at.elapsed() < TIMEOUT => {}
+                Reply::Elsewhere | Reply::Nothing => {
+                    let board = self.client.board_name(self.board);
                     return Err(Failure::Trouble(format!(
                         "{board} does not tell what the guest says: it may just be leaving; try again"
                     )));

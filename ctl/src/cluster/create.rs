@@ -16,28 +16,29 @@ use cluster_proto::state::types::{
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_common::source::Source;
 use hearth_pack::{
-    self as pack, AddressMap, Claim, FoundImage, FullClusterState, GuestFiles, is_member_name, tell,
+    self as pack, AddressMap, Claim, FoundImage, FullClusterState, GuestFiles, is_member_name,
+    print_notes,
 };
 use lab_clock::Instant;
 use serde::Serialize;
 
 use super::agreed::show;
 use super::apply::successor_name;
-use super::orders::{order, rehearse};
-use super::reach::Reach;
+use super::orders::{rehearse, submit};
+use super::reach::Target;
 use super::release::require_services;
-use super::session::{Look, Session};
+use super::session::{ClusterView, Session};
 use super::upload::upload;
 use super::volumes::from_images;
 use super::volumes::provision::{Configured, Growth, Provision, Scope, refusal, survey};
-use super::why::{self, Explained};
+use super::why::{self, GuestExplanation};
 
 /// How long it may take until the cluster knows who has an image.
-const KNOWN_PATIENCE: Duration = Duration::from_secs(10);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it may take until the cluster has chosen a board.
-const PLACED_PATIENCE: Duration = Duration::from_secs(5);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two looks.
-const AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What of a guest's configuration boards of earlier releases do not know.
 pub const GUEST_KEYS: &str = "guests' addresses and `prefer_apart`";
@@ -92,7 +93,7 @@ pub struct Arguments {
     #[arg(long)]
     stopped: bool,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 impl Arguments {
@@ -152,17 +153,17 @@ pub enum Purpose {
 
 /// A guest that was made.
 #[derive(Debug, Serialize)]
-struct Made {
+struct Created {
     /// In words.
     done: String,
     /// Its place in the cluster state.
     number: u16,
     /// Where it is, and why; nothing if nobody tells.
     #[serde(flatten)]
-    explained: Option<Explained>,
+    explained: Option<GuestExplanation>,
 }
 
-impl fmt::Display for Made {
+impl fmt::Display for Created {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.done)?;
         self.explained.iter().try_for_each(|why| why.fmt(f))
@@ -174,35 +175,35 @@ impl fmt::Display for Made {
 /// # Errors
 /// What is wrong with its description, that a board does not take its images, or that the cluster refuses.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    arguments.reach.order(|session| create(session, arguments))
+    arguments.reach.order(|client| create(client, arguments))
 }
 
-fn create(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
+fn create(client: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
     let source = arguments.source()?;
     let folder = match &arguments.file {
         Some(file) => file.parent().unwrap_or(Path::new("")).to_path_buf(),
         None => PathBuf::new(),
     };
-    let files = match pack::one_guest(&source, &folder, &session.outline) {
+    let files = match pack::one_guest(&source, &folder, &client.outline) {
         Ok(files) => files,
         Err(problems) => return Err(Failure::Mistakes(source, problems)),
     };
     let name = &files.guest.name;
-    let look = session.look()?;
-    check_name(&look.ledger, name.as_str()).map_err(refusal)?;
+    let view = client.view()?;
+    check_name(&view.state, name.as_str()).map_err(refusal)?;
     let same = |it: &GuestSpec| it.name == name.as_str();
-    if look.ledger.guests().any(|it| same(&it.2.spec)) {
+    if view.state.guests().any(|it| same(&it.2.spec)) {
         return Err(Failure::Trouble(format!(
             "there is a guest {name} already: `hearth guest delete {name}` removes it"
         )));
     }
     if files.guest.prefer_apart != 0 || !addresses_of(&files.guest.nics).is_empty() {
-        require_services(&look, GUEST_KEYS)?;
+        require_services(&view, GUEST_KEYS)?;
     }
-    let taken = AddressMap::of(&session.outline.boards, &look.ledger);
+    let taken = AddressMap::of(&client.outline.boards, &view.state);
     check_addresses(&taken, &files.guest).map_err(refusal)?;
     let starts = files.guest.starts && !arguments.stopped;
-    let volumes = volumes_for(session, &look, &files)?;
+    let volumes = volumes_for(client, &view, &files)?;
     show(
         &volumes
             .effects
@@ -210,38 +211,38 @@ fn create(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failur
             .map(|it| &it.text)
             .collect::<Vec<_>>(),
     );
-    tell(volumes.notes);
-    tell(volumes.small.iter().map(Growth::advice));
+    print_notes(volumes.notes);
+    print_notes(volumes.small.iter().map(Growth::advice));
     // The volumes come first, so that an interrupted command leaves no guest and can be repeated.
-    from_images::make(session, volumes.new)?;
+    from_images::make(client, volumes.new)?;
     let purpose = if starts {
         Purpose::Running
     } else {
         Purpose::Stopped
     };
-    let guest = bring(session, &look, &files, purpose)?;
-    Ok(Made {
+    let guest = upload_and_create(client, &view, &files, purpose)?;
+    Ok(Created {
         done: format!("guest {name} is made (number {guest})"),
         number: guest.0,
-        explained: placed(session, guest, starts),
+        explained: wait_placed(client, guest, starts),
     }
     .into())
 }
 
 /// Creates the guest in a copy of the cluster state, which says where its volumes would be, and checks them there.
 fn volumes_for(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     files: &GuestFiles,
 ) -> Result<Provision, Failure> {
     if files.new_volumes.is_empty() {
         return Ok(Provision::default());
     }
-    let mut goal = look.ledger.clone();
-    receiver(look, &spec_of(files)?, &files.all())?;
-    let place = rehearse_guest(&mut goal, files, Purpose::Stopped)?;
-    let configured = Configured::of((&goal, place), None, &files.guest, &files.new_volumes);
-    survey(session, look, &configured, Scope::Listed)
+    let mut goal = view.state.clone();
+    upload_target(view, &spec_of(files)?, &files.all())?;
+    let slot = rehearse_guest(&mut goal, files, Purpose::Stopped)?;
+    let configured = Configured::of((&goal, slot), None, &files.guest, &files.new_volumes);
+    survey(client, view, &configured, Scope::Listed)
 }
 
 /// Checks that nobody else has the addresses of a guest's NICs.
@@ -298,7 +299,7 @@ pub fn rehearse_guest(
             let _ = goal.images.push(types::Image { digest, size, held });
         }
     }
-    make(&mut |it| rehearse(goal, it), files, purpose)
+    submit_guest(&mut |it| rehearse(goal, it), files, purpose)
 }
 
 fn spec_of(files: &GuestFiles) -> Result<GuestSpec, Failure> {
@@ -311,15 +312,15 @@ fn digest_of(files: &GuestFiles, number: ImageNumber) -> Option<[u8; 32]> {
 }
 
 /// Where a new guest is and why, as soon as a board was chosen if it is to start. The guest is made, even if nobody tells.
-fn placed(session: &mut Session, guest: GuestId, starts: bool) -> Option<Explained> {
-    let begun = Instant::now();
+fn wait_placed(client: &mut Session, guest: GuestId, starts: bool) -> Option<GuestExplanation> {
+    let started = Instant::now();
     loop {
-        let look = session.look().ok()?;
-        let waits = starts && look.ledger.guest(guest)?.phase == Phase::Unowned;
-        if !waits || begun.elapsed() > PLACED_PATIENCE {
-            return why::explain(&look, guest);
+        let view = client.view().ok()?;
+        let waits = starts && view.state.guest(guest)?.phase == Phase::Unowned;
+        if !waits || started.elapsed() > PLACEMENT_TIMEOUT {
+            return why::explain(&view, guest);
         }
-        std::thread::sleep(AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -327,14 +328,14 @@ fn placed(session: &mut Session, guest: GuestId, starts: bool) -> Option<Explain
 ///
 /// # Errors
 /// A board does not take its images, or the cluster refuses.
-pub fn bring(
-    session: &mut Session,
-    look: &Look,
+pub fn upload_and_create(
+    client: &mut Session,
+    view: &ClusterView,
     files: &GuestFiles,
     purpose: Purpose,
 ) -> Result<GuestId, Failure> {
-    upload_images(session, look, files, &files.all())?;
-    make(&mut |it| order(session, it), files, purpose)
+    upload_images(client, view, files, &files.all())?;
+    submit_guest(&mut |it| submit(client, it), files, purpose)
 }
 
 /// Uploads images of a guest to a board that may run it, and waits until the cluster state records them.
@@ -342,29 +343,33 @@ pub fn bring(
 /// # Errors
 /// No board takes them.
 pub fn upload_images(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     files: &GuestFiles,
     images: &[&FoundImage],
 ) -> Result<(), Failure> {
-    let board = receiver(look, &spec_of(files)?, images)?;
+    let board = upload_target(view, &spec_of(files)?, images)?;
     for found in images {
         // A board that has it says so, and keeps it from then on for the guest that is to come.
-        upload(session, board, found)?;
-        known(session, &found.image, board)?;
+        upload(client, board, found)?;
+        wait_recorded(client, &found.image, board)?;
     }
     Ok(())
 }
 
 /// The board that is given the images: of those that may run the guest and answer, the one with the most memory left behind them.
-fn receiver(look: &Look, spec: &GuestSpec, images: &[&FoundImage]) -> Result<BoardId, Failure> {
-    let answers = |board: BoardId| look.report(board).is_some();
+fn upload_target(
+    view: &ClusterView,
+    spec: &GuestSpec,
+    images: &[&FoundImage],
+) -> Result<BoardId, Failure> {
+    let answers = |board: BoardId| view.report(board).is_some();
     let allowed = |board| spec.allowed.is_empty() || spec.allowed.has(board);
     // What it has by now is in what it has left, or in its package.
     let needs = |board: BoardId| {
         let missing = images.iter().map(|found| {
             let (digest, size) = (found.image.digest.0, found.image.length.into());
-            let mut known = look.ledger.images.iter();
+            let mut known = view.state.images.iter();
             let has = known.any(|it| it.digest == digest && it.held.has(board));
             let held = BoardSet(0);
             let image = types::Image { digest, size, held };
@@ -372,12 +377,12 @@ fn receiver(look: &Look, spec: &GuestSpec, images: &[&FoundImage]) -> Result<Boa
         });
         missing.sum::<u32>()
     };
-    let boards = look.ledger.boards();
+    let boards = view.state.boards();
     let boards = boards.filter(|(id, board)| {
         !board.witness && board.tenure.0 != 0 && answers(*id) && allowed(*id)
     });
-    let rooms = boards.map(|(id, _)| (id, free_mib(&look.ledger, id), needs(id)));
-    let best = rooms.max_by_key(|(_, left, needs)| i64::from(*left) - i64::from(*needs));
+    let candidates = boards.map(|(id, _)| (id, free_mib(&view.state, id), needs(id)));
+    let best = candidates.max_by_key(|(_, left, needs)| i64::from(*left) - i64::from(*needs));
     let Some((board, left, needs)) = best else {
         return Err(Failure::Trouble(
             "no board that may run the guest is in the cluster and answers: `hearth status`".into(),
@@ -387,31 +392,31 @@ fn receiver(look: &Look, spec: &GuestSpec, images: &[&FoundImage]) -> Result<Boa
         return Err(Failure::Trouble(format!(
             "no board has room for the images of guest {}: they take {needs} MiB, and {} has the most left, {left} MiB. Stop a guest that is not needed (`hearth guest list`), or make the images smaller",
             spec.name,
-            look.board_name(board)
+            view.board_name(board)
         )));
     }
     Ok(board)
 }
 
 /// Waits until the cluster knows that `board` has `image`.
-fn known(session: &mut Session, image: &Image, board: BoardId) -> Result<(), Failure> {
-    let begun = Instant::now();
-    while begun.elapsed() < KNOWN_PATIENCE {
-        let look = session.look()?;
-        let mut images = look.ledger.images.iter();
+fn wait_recorded(client: &mut Session, image: &Image, board: BoardId) -> Result<(), Failure> {
+    let started = Instant::now();
+    while started.elapsed() < RECORD_TIMEOUT {
+        let view = client.view()?;
+        let mut images = view.state.images.iter();
         if images.any(|it| it.digest == image.digest.0 && it.held.has(board)) {
             return Ok(());
         }
-        std::thread::sleep(AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Err(Failure::Trouble(format!(
         "{} has the image, and the cluster has not taken note of it: `hearth status` says whether there is a leader",
-        session.name(board)
+        client.board_name(board)
     )))
 }
 
 /// Has guest and volumes agreed; a guest that comes only half into being is removed.
-fn make(
+fn submit_guest(
     order: &mut dyn FnMut(Operation) -> Result<u16, Failure>,
     files: &GuestFiles,
     purpose: Purpose,

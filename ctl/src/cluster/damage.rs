@@ -12,14 +12,14 @@ use hearth_common::report::Failure;
 use serde::Serialize;
 
 use super::clock::own_ms;
-use super::load::telling;
-use super::session::{Look, Session};
-use super::view::View;
+use super::load::reporting_boards;
+use super::session::{ClusterView, Session};
+use super::view::ClusterStatus;
 use super::volumes::names_of;
 use super::when;
 
 /// `status` names this many unrepaired findings of a board, and counts the rest.
-const SHOWN: usize = 3;
+const MAX_LISTED: usize = 3;
 
 /// What one board has found since it booted. A block, a table copy and the journal count as one each.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -69,8 +69,8 @@ pub struct Damage {
 
 impl Damage {
     /// `now` is the board's clock when it answered.
-    fn new(look: &Look, board: BoardId, finding: Finding, now: Micros) -> Self {
-        let state = &look.ledger;
+    fn new(view: &ClusterView, board: BoardId, finding: Finding, now: Micros) -> Self {
+        let state = &view.state;
         let mut volumes = state.volumes.iter().flatten();
         let known = volumes.find(|it| it.name == finding.volume && state.boards_of(it).has(board));
         let is_blocks = finding.subject == Subject::Blocks;
@@ -88,13 +88,13 @@ impl Damage {
                 Outcome::Repaired => "repaired",
                 Outcome::Superseded => "superseded",
             },
-            guest: known.map(|it| look.guest_name(it.guest)),
+            guest: known.map(|it| view.guest_name(it.guest)),
             volume: is_blocks.then(|| finding.volume.to_string()),
             offset: bytes(finding.first),
             bytes: bytes(finding.count),
             time: when::rfc3339(at),
             at,
-            board: look.board_name(board),
+            board: view.board_name(board),
             is_replicated: known.is_some_and(|it| it.kind == VolumeKind::Replicated),
             finding,
         }
@@ -106,7 +106,7 @@ impl Damage {
     }
 
     /// What is damaged, such as `4 KiB at byte 163840 of volume data`.
-    pub fn place(&self) -> String {
+    pub fn location(&self) -> String {
         match self.finding.subject {
             Subject::Blocks => format!(
                 "{} KiB at byte {} of volume {}",
@@ -141,7 +141,7 @@ impl Damage {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} found damage to {}", self.board, self.place())?;
+        write!(f, "{} found damage to {}", self.board, self.location())?;
         if let Some(guest) = &self.guest {
             write!(f, " (guest {guest})")?;
         }
@@ -159,15 +159,15 @@ impl fmt::Display for Damage {
 /// # Errors
 /// The network is broken.
 pub fn ask(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     board: BoardId,
 ) -> Result<Option<BoardDamage>, Failure> {
     let mut damage: Option<BoardDamage> = None;
     let mut from = 0;
     // A board that keeps finding damage must not keep the tool reading.
     for _ in 0..MAX_FINDINGS {
-        let page = session.told(
+        let page = client.query(
             board,
             &ServiceMessage::AskDamage { from },
             |message| match message {
@@ -178,7 +178,7 @@ pub fn ask(
             },
         )?;
         let Some(page) = page else { break };
-        damage.get_or_insert_default().add(look, board, &page);
+        damage.get_or_insert_default().add(view, board, &page);
         match page.findings.last() {
             Some(last) if page.has_more => from = last.number.saturating_add(1),
             _ => break,
@@ -191,10 +191,13 @@ pub fn ask(
 ///
 /// # Errors
 /// The network is broken.
-pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<(BoardId, BoardDamage)>, Failure> {
+pub fn ask_all(
+    client: &mut Session,
+    view: &ClusterView,
+) -> Result<Vec<(BoardId, BoardDamage)>, Failure> {
     let mut all = Vec::new();
-    for board in telling(look) {
-        all.extend(ask(session, look, board)?.map(|damage| (board, damage)));
+    for board in reporting_boards(view) {
+        all.extend(ask(client, view, board)?.map(|damage| (board, damage)));
     }
     Ok(all)
 }
@@ -204,29 +207,29 @@ pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<(BoardId, Board
 /// # Errors
 /// The network is broken.
 pub fn of_guest(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     guest: GuestId,
 ) -> Result<Vec<String>, Failure> {
-    if names_of(&look.ledger, guest).is_empty() {
+    if names_of(&view.state, guest).is_empty() {
         return Ok(Vec::new());
     }
-    let name = Some(look.guest_name(guest));
-    let findings = ask_all(session, look)?
+    let name = Some(view.guest_name(guest));
+    let findings = ask_all(client, view)?
         .into_iter()
         .flat_map(|it| it.1.findings);
     let its = findings.filter(|it| it.is_unrepaired() && it.guest == name);
     Ok(its
-        .take(SHOWN)
+        .take(MAX_LISTED)
         .map(|it| format!("{it}: {}", it.advice()))
         .collect())
 }
 
 impl BoardDamage {
-    fn add(&mut self, look: &Look, board: BoardId, page: &DamagePage) {
+    fn add(&mut self, view: &ClusterView, board: BoardId, page: &DamagePage) {
         let findings = page.findings.iter().cloned();
         self.findings
-            .extend(findings.map(|it| Damage::new(look, board, it, page.now)));
+            .extend(findings.map(|it| Damage::new(view, board, it, page.now)));
         let totals = page.totals;
         (self.found, self.repaired, self.unlisted) =
             (totals.found, totals.repaired, totals.unlisted);
@@ -242,9 +245,9 @@ impl BoardDamage {
             .iter()
             .filter(|it| it.is_unrepaired())
             .collect();
-        let shown = unrepaired.iter().take(SHOWN);
+        let shown = unrepaired.iter().take(MAX_LISTED);
         let mut lines: Vec<_> = shown.map(|it| format!("{it}: {}", it.advice())).collect();
-        if unrepaired.len() > SHOWN {
+        if unrepaired.len() > MAX_LISTED {
             let all = unrepaired.len();
             lines.push(format!(
                 "{board} has unrepaired damage in {all} places: `hearth events` lists them"
@@ -259,16 +262,16 @@ impl BoardDamage {
     }
 }
 
-impl View {
+impl ClusterStatus {
     /// Adds the boards' damage. Unrepaired damage makes the cluster not well.
     ///
-    /// `up` and `upgrade` judge by [`View::of`] alone, so damage holds up neither.
+    /// `up` and `upgrade` judge by [`ClusterStatus::of`] alone, so damage holds up neither.
     ///
     /// # Errors
     /// The network is broken.
-    pub fn ask_damage(&mut self, session: &mut Session, look: &Look) -> Result<(), Failure> {
-        for (board, damage) in ask_all(session, look)? {
-            let name = look.board_name(board);
+    pub fn ask_damage(&mut self, client: &mut Session, view: &ClusterView) -> Result<(), Failure> {
+        for (board, damage) in ask_all(client, view)? {
+            let name = view.board_name(board);
             self.troubles.extend(damage.troubles(&name));
             self.well &= damage.unrepaired == 0;
             if damage.repaired > 0 {

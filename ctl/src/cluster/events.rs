@@ -12,20 +12,20 @@ use cluster_proto::service::time::is_time;
 use cluster_proto::state::types::{Event, EventKind, Reason};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
-use lab_clock::{Instant, moment};
+use lab_clock::{Instant, instant};
 use serde::Serialize;
 
 use super::apply::successor_name;
 use super::naming::template_name;
 use super::orders::Done;
-use super::reach::Reach;
-use super::session::{Look, Session};
-use super::when::{self, FORMATS, Local, Moment};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
+use super::when::{self, FORMATS, LocalTime, TimeSpec};
 use super::words;
 use reported::ReportedEvents;
 
 /// Between two looks of `--follow`.
-const AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the cluster is given to date its newest events, and the pause between two looks meanwhile.
 const DATING_TIMEOUT: Duration = Duration::from_secs(3);
 const DATING_PAUSE: Duration = Duration::from_millis(100);
@@ -43,19 +43,19 @@ pub struct Arguments {
     follow: bool,
     /// Only what has happened since then.
     #[arg(long, value_name = "MOMENT")]
-    since: Option<Moment>,
+    since: Option<TimeSpec>,
     /// Only what happened up to then.
     #[arg(long, value_name = "MOMENT", conflicts_with = "follow")]
-    until: Option<Moment>,
+    until: Option<TimeSpec>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// The events that a cluster remembers.
 #[derive(Debug, Serialize)]
-pub struct Events {
+pub struct EventList {
     /// From the oldest to the newest.
-    events: Vec<Told>,
+    events: Vec<EventRecord>,
     /// Whether others were left out.
     #[serde(skip)]
     is_part: bool,
@@ -63,7 +63,7 @@ pub struct Events {
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Told {
+pub struct EventRecord {
     /// The log entry that made it happen.
     index: u64,
     /// What happened.
@@ -103,20 +103,20 @@ pub struct Told {
 }
 
 /// When the log entry `index` was carried out, milliseconds since 1970, if the cluster knew the time then.
-pub fn happened_at(look: &Look, index: Index) -> Option<u64> {
-    look.ledger.happened_at(index).filter(|&at| is_time(at))
+pub fn happened_at(view: &ClusterView, index: Index) -> Option<u64> {
+    view.state.happened_at(index).filter(|&at| is_time(at))
 }
 
-impl Told {
-    fn of(look: &Look, event: &Event, local: &Local) -> Self {
-        let at = happened_at(look, event.index);
+impl EventRecord {
+    fn of(view: &ClusterView, event: &Event, local: &LocalTime) -> Self {
+        let at = happened_at(view, event.index);
         let named = || event.guest.is_none() && event.service.is_none() && !event.name.is_empty();
         let board = event.board.map(|board| match named() {
             true => event.name.to_string(),
-            false => look.board_name(board),
+            false => view.board_name(board),
         });
         let guest = event.guest.map(|_| event.name.to_string());
-        let service = look.ledger.service_name_of(event).map(ToString::to_string);
+        let service = view.state.service_name_of(event).map(ToString::to_string);
         let text = match (&service, event.size) {
             (Some(service), _) => service_text(event, service, board.as_deref()),
             (None, Some(size)) => group_text(event, size),
@@ -149,8 +149,8 @@ fn reason(event: &Event) -> &'static str {
             "a majority of its voters had restarted without their state"
         }
         EventKind::Moving | EventKind::Handed => words::migration_reason(event.reason),
-        EventKind::Stayed => words::stay(event.reason),
-        EventKind::Unbacked => words::lapse(event.reason),
+        EventKind::Stayed => words::abort_reason(event.reason),
+        EventKind::Unbacked => words::standby_loss(event.reason),
         _ => words::reason(event.reason),
     }
 }
@@ -164,7 +164,7 @@ fn is_own_loss(event: &Event) -> bool {
 }
 
 fn service_text(event: &Event, service: &str, board: Option<&str>) -> String {
-    let what = words::happening(event.what);
+    let what = words::event(event.what);
     match (event.guest, board) {
         (Some(_), _) => format!("{} {what} in service {service}", event.name),
         (None, Some(board)) => format!("service {service} {what} {board}"),
@@ -173,7 +173,7 @@ fn service_text(event: &Event, service: &str, board: Option<&str>) -> String {
 }
 
 fn group_text(event: &Event, size: u8) -> String {
-    let text = format!("group {} {}", event.name, words::happening(event.what));
+    let text = format!("group {} {}", event.name, words::event(event.what));
     match event.what {
         EventKind::GroupCreated | EventKind::GroupChanged | EventKind::GroupResized => {
             format!("{text}: its size is {size}")
@@ -184,7 +184,7 @@ fn group_text(event: &Event, size: u8) -> String {
 
 /// An event in words.
 fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> String {
-    let what = words::happening(event.what);
+    let what = words::event(event.what);
     let because = match event.reason {
         Reason::None => String::new(),
         _ => format!(": {}", reason(event)),
@@ -226,20 +226,20 @@ fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> String {
 /// As wide as a time of day without a date.
 const TIME_WIDTH: usize = "00:00:00".len();
 
-impl Told {
+impl EventRecord {
     /// Its line, with so much room for when it happened.
     fn line(&self, width: usize) -> String {
         format!("{:width$} {:>6}  {}", self.when, self.index, self.text)
     }
 }
 
-impl fmt::Display for Told {
+impl fmt::Display for EventRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.line(TIME_WIDTH))
     }
 }
 
-impl fmt::Display for Events {
+impl fmt::Display for EventList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.events.is_empty() {
             let nothing = match self.is_part {
@@ -255,17 +255,19 @@ impl fmt::Display for Events {
     }
 }
 
-fn told(look: &Look) -> Vec<Told> {
-    let local = Local::now();
-    let templates = template_names(look);
-    let events = look.ledger.events.iter();
+fn records(view: &ClusterView) -> Vec<EventRecord> {
+    let local = LocalTime::now();
+    let templates = template_names(view);
+    let events = view.state.events.iter();
     let events = events.filter(|it| !templates.contains(it.name.as_str()));
-    events.map(|event| Told::of(look, event, &local)).collect()
+    events
+        .map(|event| EventRecord::of(view, event, &local))
+        .collect()
 }
 
 /// The names under which `apply` has prepared templates. The group's own event follows, and tells more.
-fn template_names(look: &Look) -> BTreeSet<String> {
-    let groups = look.ledger.events.iter().filter(|it| it.size.is_some());
+fn template_names(view: &ClusterView) -> BTreeSet<String> {
+    let groups = view.state.events.iter().filter(|it| it.size.is_some());
     groups
         .map(|it| successor_name(&template_name(&it.name)))
         .collect()
@@ -280,7 +282,7 @@ struct Period {
 
 impl Period {
     fn of(arguments: &Arguments) -> Self {
-        let local = Local::now();
+        let local = LocalTime::now();
         let since = arguments.since.as_ref().map(|it| it.resolve(&local));
         let until = arguments.until.as_ref();
         let until = until.map(|it| it.resolve_end(&local, since));
@@ -288,7 +290,7 @@ impl Period {
     }
 
     /// Those of `events` that happened in it. What has no time is as old as what has one behind it, or else has only just happened.
-    fn choose(self, mut events: Vec<Told>) -> Vec<Told> {
+    fn select(self, mut events: Vec<EventRecord>) -> Vec<EventRecord> {
         if let Some(since) = self.since {
             let older = events
                 .iter()
@@ -314,21 +316,21 @@ impl Period {
 
 /// Whether the leader has yet to date the newest events. It does so a moment after the last of them, and after a
 /// power cut only when it has been told the time, perhaps by this very command.
-fn awaits_date(look: &Look) -> bool {
-    let newest = look.ledger.events.iter().last().map(|event| event.index);
-    let dated = look.ledger.marks.iter().last().map(|mark| mark.index);
-    look.leader.is_some() && newest > dated
+fn awaits_date(view: &ClusterView) -> bool {
+    let newest = view.state.events.iter().last().map(|event| event.index);
+    let dated = view.state.marks.iter().last().map(|mark| mark.index);
+    view.leader.is_some() && newest > dated
 }
 
 /// Looks at the cluster once its newest events have their time, or after [`DATING_TIMEOUT`].
-fn dated_look(session: &mut Session) -> Result<Look, Failure> {
-    let mut look = session.look()?;
+fn dated_view(client: &mut Session) -> Result<ClusterView, Failure> {
+    let mut view = client.view()?;
     let until = Instant::now() + DATING_TIMEOUT;
-    while awaits_date(&look) && Instant::now() < until {
+    while awaits_date(&view) && Instant::now() < until {
         std::thread::sleep(DATING_PAUSE);
-        look = session.look()?;
+        view = client.view()?;
     }
-    Ok(look)
+    Ok(view)
 }
 
 /// Shows what happened.
@@ -336,52 +338,52 @@ fn dated_look(session: &mut Session) -> Result<Look, Failure> {
 /// # Errors
 /// Nobody answers.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
-    let mut session = arguments.reach.open()?;
+    let mut client = arguments.reach.connect()?;
     let interrupt = arguments.follow.then(Interrupt::catch).transpose()?;
-    let look = dated_look(&mut session)?;
+    let view = dated_view(&mut client)?;
     let period = Period::of(arguments);
     let mut reported = ReportedEvents::default();
     let Some(interrupt) = interrupt else {
-        let all = told(&look);
+        let all = records(&view);
         let count = all.len();
-        let mut events = period.choose(all);
+        let mut events = period.select(all);
         let is_part = events.len() < count;
-        reported.merge(&mut session, &look, period, &mut events)?;
-        return Ok(Events { events, is_part }.into());
+        reported.merge(&mut client, &view, period, &mut events)?;
+        return Ok(EventList { events, is_part }.into());
     };
-    let mut follower = Follower::default();
-    let mut show = |session: &mut Session, look: &Look, now| {
+    let mut follower = Deduplicator::default();
+    let mut show = |client: &mut Session, view: &ClusterView, now| {
         let mut shown = Ok(());
         let events = match now {
-            None => follower.begin(period.choose(told(look))),
-            Some(_) => follower.dated(told(look)),
+            None => follower.begin(period.select(records(view))),
+            Some(_) => follower.dated(records(view)),
         };
-        let mut events = follower.take(look.era, events, now);
+        let mut events = follower.take(view.era, events, now);
         // A board that cannot be asked now is asked again at the next look.
-        let _ = reported.merge(session, look, period, &mut events);
+        let _ = reported.merge(client, view, period, &mut events);
         for event in stamped(events, now) {
             let line = Answer::from(event).line(json);
             shown = shown.and_then(|()| writeln!(stdout(), "{line}"));
         }
         shown.is_ok()
     };
-    let mut going = show(&mut session, &look, None);
-    while going && !interrupt.wait(AGAIN) {
+    let mut going = show(&mut client, &view, None);
+    while going && !interrupt.wait(POLL_INTERVAL) {
         // A moment without a leader, or without an answer, is no end.
-        if let Ok(look) = session.look() {
-            going = show(&mut session, &look, Some(now()));
+        if let Ok(view) = client.view() {
+            going = show(&mut client, &view, Some(now()));
         }
     }
     Ok(Done::new("no longer following").into())
 }
 
 fn now() -> u64 {
-    moment::since_epoch().as_secs()
+    instant::since_epoch().as_secs()
 }
 
 /// Tells new events from those that were shown.
 #[derive(Default)]
-struct Follower {
+struct Deduplicator {
     era: Era,
     /// The last that was shown: its log entry, and what it said.
     newest: Option<(u64, String)>,
@@ -389,26 +391,26 @@ struct Follower {
     undated: u64,
 }
 
-impl Follower {
+impl Deduplicator {
     /// What was there before is shown, whether it has a time or not.
-    fn begin(&mut self, events: Vec<Told>) -> Vec<Told> {
+    fn begin(&mut self, events: Vec<EventRecord>) -> Vec<EventRecord> {
         self.undated = events.last().map_or(0, |event| event.index);
         events
     }
 
     /// Leaves out what has happened just now: the cluster dates it in a moment. At the next look it is shown in any case.
-    fn dated(&mut self, mut events: Vec<Told>) -> Vec<Told> {
+    fn dated(&mut self, mut events: Vec<EventRecord>) -> Vec<EventRecord> {
         let newest = events.last().filter(|event| event.at.is_none());
         let newest = newest.map_or(0, |event| event.index);
         let shown = std::mem::replace(&mut self.undated, newest);
-        let is_ripe = |event: &Told| event.at.is_some() || event.index <= shown;
-        let end = events.iter().rposition(is_ripe).map_or(0, |last| last + 1);
+        let is_due = |event: &EventRecord| event.at.is_some() || event.index <= shown;
+        let end = events.iter().rposition(is_due).map_or(0, |last| last + 1);
         events.truncate(end);
         events
     }
 
     /// Those of `events` that are new. A new history begins anew.
-    fn take(&mut self, era: Era, events: Vec<Told>, now: Option<u64>) -> Vec<Told> {
+    fn take(&mut self, era: Era, events: Vec<EventRecord>, now: Option<u64>) -> Vec<EventRecord> {
         if self.era != era {
             (self.era, self.newest) = (era, None);
         }
@@ -419,11 +421,11 @@ impl Follower {
             return stamped(events, now);
         };
         // Several events may be of one log entry, so the last that was shown is looked for itself.
-        let is_last = |event: &Told| event.index == index && event.text == text;
+        let is_last = |event: &EventRecord| event.index == index && event.text == text;
         let new = match events.iter().rposition(is_last) {
             Some(at) => events.into_iter().skip(at + 1).collect(),
             None => {
-                let later = |event: &Told| event.index > index;
+                let later = |event: &EventRecord| event.index > index;
                 events.into_iter().filter(later).collect()
             }
         };
@@ -431,7 +433,7 @@ impl Follower {
     }
 }
 
-fn stamped(mut events: Vec<Told>, now: Option<u64>) -> Vec<Told> {
+fn stamped(mut events: Vec<EventRecord>, now: Option<u64>) -> Vec<EventRecord> {
     for event in &mut events {
         event.seen = now;
     }

@@ -15,13 +15,13 @@ use hearth_pack::{FullClusterState, Size};
 
 use super::saved::Contents;
 use super::saved::devices::Disk;
-use super::session::{Look, Session};
+use super::session::{ClusterView, Session};
 use super::volumes::disks::hosts;
 use super::volumes::names_of;
 use super::words;
 
 /// Digests before those of disks.
-const BEFORE_DISKS: usize = 2;
+const FIRST_DISK_DIGEST: usize = 2;
 
 /// The class of the board on which a guest was saved.
 pub fn class(header: &Header) -> Class {
@@ -43,14 +43,14 @@ pub fn class(header: &Header) -> Class {
 /// # Errors
 /// The way to the boards is broken.
 pub fn device_spec(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     id: GuestId,
 ) -> Result<Option<DeviceSpec>, Failure> {
-    let mut device_spec = look.ledger.device_spec(id).cloned();
-    for board in hosts(look) {
-        if device_spec.is_none() && look.report(board).is_some() {
-            device_spec = session.device_spec(board, id)?;
+    let mut device_spec = view.state.device_spec(id).cloned();
+    for board in hosts(view) {
+        if device_spec.is_none() && view.report(board).is_some() {
+            device_spec = client.device_spec(board, id)?;
         }
     }
     Ok(device_spec)
@@ -61,31 +61,31 @@ pub fn device_spec(
 ///
 /// # Errors
 /// Everything else that differs.
-pub fn fits(
-    session: &mut Session,
-    look: &Look,
+pub fn check_matches(
+    client: &mut Session,
+    view: &ClusterView,
     id: GuestId,
     (contents, path): (&Contents, &Path),
 ) -> Result<Vec<Disk>, Failure> {
     // A change that waits for the guest's next start takes effect when it stops.
-    let pending = look.ledger.successor(id);
+    let pending = view.state.successor(id);
     let newest = pending.unwrap_or(id);
-    let Some(guest) = look.ledger.guest(newest) else {
+    let Some(guest) = view.state.guest(newest) else {
         return Err(Failure::Trouble("there is no such guest any more".into()));
     };
-    let gear = device_spec(session, look, newest)?;
-    let mut differences = basic_differences(&look.ledger, (newest, &guest.spec), contents);
+    let gear = device_spec(client, view, newest)?;
+    let mut differences = basic_differences(&view.state, (newest, &guest.spec), contents);
     // What nobody can tell now is left to the board that gets the file.
     if let Some(gear) = &gear {
         differences.extend(device_differences(&guest.spec, gear, contents));
-        differences.extend(disk_differences(&look.ledger, newest, gear, contents));
+        differences.extend(disk_differences(&view.state, newest, gear, contents));
     }
     if !differences.is_empty() {
         let pending = pending.map_or("", |_| ", with the change that waits for its next start");
         return Err(Failure::Trouble(format!(
             "the guest in {} differs from {}{pending}, so it is not the same guest: {}. Nothing was changed",
             path.display(),
-            look.guest_name(id),
+            view.guest_name(id),
             differences.join("; ")
         )));
     }
@@ -96,7 +96,7 @@ pub fn fits(
     Ok(disks)
 }
 
-fn differ<T: PartialEq + Display>(what: &str, saved: T, present: T) -> Option<String> {
+fn difference<T: PartialEq + Display>(what: &str, saved: T, present: T) -> Option<String> {
     (saved != present).then(|| format!("{what} is {saved} in the file and {present} now"))
 }
 
@@ -114,10 +114,10 @@ fn basic_differences(
     let saved = contents.volumes.iter().map(|it| it.name.clone());
     let present = names_of(state, id).into_iter().map(|it| it.to_string());
     let differences = [
-        differ("`vcpus`", contents.header.vcpus.into(), spec.vcpus),
+        difference("`vcpus`", contents.header.vcpus.into(), spec.vcpus),
         image(0, &spec.kernel, "kernel"),
         image(1, &spec.initrd, "initrd"),
-        differ(
+        difference(
             "the list of volumes",
             list(saved.collect()),
             list(present.collect()),
@@ -142,23 +142,23 @@ fn device_differences(
     let nics = usize::from(spec.mac != [0; 6]) + device_spec.cards.len();
     let has = |device| header.slots.contains(&device);
     let differences = [
-        differ(
+        difference(
             "`memory`",
             Size(header.ram).to_string(),
             Size(memory).to_string(),
         ),
-        differ("the number of NICs", devices.addresses.len(), nics),
-        differ(
+        difference("the number of NICs", devices.addresses.len(), nics),
+        difference(
             "the number of disks",
             devices.disks.len(),
             device_spec.disks.len(),
         ),
-        differ(
+        difference(
             "`virtio_console`",
             has(DeviceId::Console),
             device_spec.virtio_console,
         ),
-        differ("`entropy`", has(DeviceId::Entropy), device_spec.entropy),
+        difference("`entropy`", has(DeviceId::Entropy), device_spec.entropy),
     ];
     differences.into_iter().flatten().collect()
 }
@@ -180,16 +180,16 @@ fn disk_differences(
         .enumerate()
     {
         let disk = format!("disk {}", present.serial);
-        differences.push(differ(
+        differences.push(difference(
             &format!("`read_only` of {disk}"),
             saved.read_only,
             present.read_only,
         ));
-        if contents.images.get(BEFORE_DISKS + at) != Some(&volume.image) {
+        if contents.images.get(FIRST_DISK_DIGEST + at) != Some(&volume.image) {
             differences.push(Some(format!("{disk} was made from another image")));
         } else if volume.kind == VolumeKind::Ephemeral {
             let mib = saved.sectors.div_ceil(UNIT_SECTORS);
-            differences.push(differ(
+            differences.push(difference(
                 &format!("`size` of {disk}"),
                 mib,
                 volume.size_mib.into(),
@@ -203,25 +203,25 @@ fn disk_differences(
 ///
 /// # Errors
 /// What keeps it from each board.
-pub fn has_board(
-    look: &Look,
+pub fn check_placeable(
+    view: &ClusterView,
     id: GuestId,
     (class, to): (Class, Option<BoardId>),
 ) -> Result<(), Failure> {
-    let mut boards = look
-        .ledger
+    let mut boards = view
+        .state
         .boards()
         .map(|it| it.0)
         .filter(|it| to.is_none_or(|to| to == *it));
     // Too few cores are an obstacle only until the restore has raised the cluster's version.
     let can = |board| {
-        let verdict = verdict_in_class(&look.ledger, id, &class, board);
+        let verdict = verdict_in_class(&view.state, id, &class, board);
         matches!(verdict, Verdict::Fits { .. } | Verdict::Cores { .. })
     };
     match boards.any(can) {
         true => Ok(()),
         false => Err(Failure::Trouble(refusal(
-            look,
+            view,
             id,
             (class, to),
             Denied::NoBoard,
@@ -231,29 +231,29 @@ pub fn has_board(
 
 /// Why the cluster does not have guest `id` go on from a file, of that class and on that board if one was named, and what to do.
 pub fn refusal(
-    look: &Look,
+    view: &ClusterView,
     id: GuestId,
     (class, to): (Class, Option<BoardId>),
     why: Denied,
 ) -> String {
-    let name = look.guest_name(id);
+    let name = view.guest_name(id);
     match why {
         Denied::Running => format!(
             "{name} runs, or is to: `hearth guest stop {name} --wait` stops it, and what it has in memory is lost then"
         ),
         Denied::NoBoard => {
-            let asked = look
-                .ledger
+            let asked = view
+                .state
                 .boards()
                 .filter(|(board, entry)| !entry.witness && to.is_none_or(|to| to == *board));
-            let judged = asked.map(|(board, _)| {
-                let verdict = verdict_in_class(&look.ledger, id, &class, board);
-                look.judgement(board, &verdict)
+            let verdicts = asked.map(|(board, _)| {
+                let verdict = verdict_in_class(&view.state, id, &class, board);
+                view.verdict_text(board, &verdict)
             });
-            let judged: Vec<_> = judged.collect();
+            let verdicts: Vec<_> = verdicts.collect();
             format!(
                 "no board can take {name} as it was saved: {}",
-                judged.join("; ")
+                verdicts.join("; ")
             )
         }
         other => words::denied(other).into(),

@@ -4,14 +4,14 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
 use cluster_proto::state::types::{EventKind, Operation, Phase, Reason, Wanted};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
-use super::agreed::{Question, confirmed};
+use super::agreed::{Prompt, confirmed};
 use super::events::happened_at;
-use super::orders::{Done, order};
-use super::reach::Reach;
+use super::orders::{Done, submit};
+use super::reach::Target;
 use super::replicas;
-use super::session::{Look, Session};
-use super::volumes::{Kept, kept, with_sizes};
-use super::when::Local;
+use super::session::{ClusterView, Session};
+use super::volumes::{CopyState, copy_state, with_sizes};
+use super::when::LocalTime;
 use super::words::{self, listed};
 
 const ABOUT: &str = "\
@@ -21,9 +21,9 @@ board: that is brought to the state of BOARD when it is back.
 
 The guest must not run: `hearth guest stop` stops it.";
 
-const QUESTION: Question = Question {
-    asks: "Go on from there?",
-    nobody: "--yes carries it out",
+const QUESTION: Prompt = Prompt {
+    question: "Go on from there?",
+    unattended: "--yes carries it out",
 };
 
 /// Have a guest go on from one board's copy of its replicated volumes, even if others have more.
@@ -39,7 +39,7 @@ pub struct Arguments {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// Has the guest go on from that copy.
@@ -47,39 +47,39 @@ pub struct Arguments {
 /// # Errors
 /// It is refused, nobody answers, or nobody is there to ask.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    arguments.reach.order(|session| force(session, arguments))
+    arguments.reach.order(|client| force(client, arguments))
 }
 
-fn force(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
-    let board = session.board(&arguments.board)?;
-    let look = session.look()?;
-    let guest = look.guest_called(&arguments.guest)?;
-    let keepers = replicas::known(&look, guest)?.boards;
-    if let Some(why) = in_the_way(&look, guest, keepers, board) {
+fn force(client: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
+    let board = client.board(&arguments.board)?;
+    let view = client.view()?;
+    let guest = view.guest_named(&arguments.guest)?;
+    let holders = replicas::require(&view, guest)?.boards;
+    if let Some(why) = obstacle(&view, guest, holders, board) {
         return Err(Failure::Trouble(why));
     }
-    let copies = copies(session, &look, guest, keepers)?;
-    if let Some(why) = worthless(&look, guest, board, &copies) {
+    let copies = copies(client, &view, guest, holders)?;
+    if let Some(why) = unusable(&view, guest, board, &copies) {
         return Err(Failure::Trouble(why));
     }
-    let mut plan = losses(&look, guest, board, &copies);
+    let mut plan = losses(&view, guest, board, &copies);
     plan.push(format!(
         "this concerns {}",
-        with_sizes(session, &look, guest)?
+        with_sizes(client, &view, guest)?
     ));
     if !confirmed(&plan, QUESTION, arguments.yes)? {
         return Ok(Done::new("nothing was changed").into());
     }
-    order(session, Operation::Force { guest, board })?;
-    Ok(Done::new(done(&look, guest, board)).into())
+    submit(client, Operation::Force { guest, board })?;
+    Ok(Done::new(done(&view, guest, board)).into())
 }
 
 /// Why a guest with copies on `keepers` cannot go on from that on `board`, and what to do.
-fn in_the_way(look: &Look, id: GuestId, keepers: BoardSet, board: BoardId) -> Option<String> {
-    let guest = look.ledger.guest(id)?;
-    let (name, on) = (&guest.spec.name, look.board_name(board));
-    if !keepers.has(board) {
-        let boards: Vec<_> = keepers.iter().map(|it| look.board_name(it)).collect();
+fn obstacle(view: &ClusterView, id: GuestId, holders: BoardSet, board: BoardId) -> Option<String> {
+    let guest = view.state.guest(id)?;
+    let (name, on) = (&guest.spec.name, view.board_name(board));
+    if !holders.has(board) {
+        let boards: Vec<_> = holders.iter().map(|it| view.board_name(it)).collect();
         let boards = listed(&boards, "or");
         return Some(format!(
             "{on} has no copy of the volumes of {name}: choose {boards}"
@@ -89,46 +89,47 @@ fn in_the_way(look: &Look, id: GuestId, keepers: BoardSet, board: BoardId) -> Op
         format!(
             "{name} is {} on {}: `hearth guest stop {name} --wait` first, and start it again afterwards",
             words::phase(guest.phase),
-            look.board_name(guest.owner)
+            view.board_name(guest.owner)
         )
     })
 }
 
 /// The copies of a guest's volumes, as boards' disks have them: the cluster state does not know of a disk that was exchanged.
-type Copies = Vec<(BoardId, Kept)>;
+type Copies = Vec<(BoardId, CopyState)>;
 
 fn copies(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     id: GuestId,
-    keepers: BoardSet,
+    holders: BoardSet,
 ) -> Result<Copies, Failure> {
-    let names: Vec<_> = look
-        .ledger
+    let names: Vec<_> = view
+        .state
         .replicated(id)
         .map(|it| it.name.to_string())
         .collect();
-    let told = keepers
+    let reported = holders
         .iter()
-        .map(|board| Ok((board, kept(session, look, board, &names)?)));
-    told.collect()
+        .map(|board| Ok((board, copy_state(client, view, board, &names)?)));
+    reported.collect()
 }
 
-fn kept_on(copies: &Copies, board: BoardId) -> Kept {
+fn state_on(copies: &Copies, board: BoardId) -> CopyState {
     let found = copies.iter().find(|it| it.0 == board);
-    found.map_or(Kept::Unknown, |it| it.1)
+    found.map_or(CopyState::Unknown, |it| it.1)
 }
 
 /// Why nothing could come of the copy on `board`, while another board has one.
-fn worthless(look: &Look, id: GuestId, board: BoardId, copies: &Copies) -> Option<String> {
-    let (name, here) = (look.guest_name(id), look.board_name(board));
-    let has_data = |it: &&(BoardId, Kept)| it.0 != board && matches!(it.1, Kept::Replica(_));
-    let other = copies.iter().find(has_data).map(|it| look.board_name(it.0));
-    match (kept_on(copies, board), other) {
-        (Kept::Missing, _) => Some(format!(
+fn unusable(view: &ClusterView, id: GuestId, board: BoardId, copies: &Copies) -> Option<String> {
+    let (name, here) = (view.guest_name(id), view.board_name(board));
+    let has_data =
+        |it: &&(BoardId, CopyState)| it.0 != board && matches!(it.1, CopyState::Replica(_));
+    let other = copies.iter().find(has_data).map(|it| view.board_name(it.0));
+    match (state_on(copies, board), other) {
+        (CopyState::Missing, _) => Some(format!(
             "the disk of {here} does not have the volumes of {name}: `hearth volume list` shows what there is"
         )),
-        (Kept::New, Some(other)) => Some(format!(
+        (CopyState::New, Some(other)) => Some(format!(
             "the copy on {here} is new or incomplete, and {other} has one that was once in step: choose `--board {other}`"
         )),
         _ => None,
@@ -136,22 +137,24 @@ fn worthless(look: &Look, id: GuestId, board: BoardId, copies: &Copies) -> Optio
 }
 
 /// What may be lost if a guest goes on from the copy on `board`.
-fn losses(look: &Look, id: GuestId, board: BoardId, copies: &Copies) -> Vec<String> {
-    let (name, on) = (look.guest_name(id), look.board_name(board));
-    let events = look.ledger.events.iter().filter(|event| {
+fn losses(view: &ClusterView, id: GuestId, board: BoardId, copies: &Copies) -> Vec<String> {
+    let (name, on) = (view.guest_name(id), view.board_name(board));
+    let events = view.state.events.iter().filter(|event| {
         (event.what, event.guest, event.board) == (EventKind::OutOfStep, Some(id), Some(board))
     });
     let left = events
         .last()
-        .and_then(|event| happened_at(look, event.index));
-    let left = left.map_or_else(String::new, |at| format!(", at {}", Local::now().show(at)));
+        .and_then(|event| happened_at(view, event.index));
+    let left = left.map_or_else(String::new, |at| {
+        format!(", at {}", LocalTime::now().show(at))
+    });
     // A card that was put back has the name of the member. Only its board's refusal shows that it is behind.
-    let was_refused = (look.ledger.guest(id)).is_some_and(|it| it.reason == Reason::OldVolumes);
-    let its = look.ledger.replicas(id).and_then(|it| it.on(board));
+    let was_refused = (view.state.guest(id)).is_some_and(|it| it.reason == Reason::OldVolumes);
+    let its = view.state.replicas(id).and_then(|it| it.on(board));
     let its = its.filter(|_| !was_refused);
-    let has_all = its.is_some_and(|it| match kept_on(copies, board) {
-        Kept::Unknown => true,
-        kept => kept == Kept::Replica(it.name),
+    let has_all = its.is_some_and(|it| match state_on(copies, board) {
+        CopyState::Unknown => true,
+        kept => kept == CopyState::Replica(it.name),
     });
     let mut losses = vec![match has_all {
         true => format!("{on} has all data of {name}, as far as the cluster knows"),
@@ -159,19 +162,19 @@ fn losses(look: &Look, id: GuestId, board: BoardId, copies: &Copies) -> Vec<Stri
     }];
     let others = copies.iter().map(|it| it.0);
     losses.extend(others.filter(|it| *it != board).map(|other| {
-        let other = look.board_name(other);
+        let other = view.board_name(other);
         format!("the copy on {other} is overwritten with that on {on} when both boards are in")
     }));
     losses
 }
 
 /// What was ordered, and what is still to come.
-fn done(look: &Look, id: GuestId, board: BoardId) -> String {
-    let (name, on) = (look.guest_name(id), look.board_name(board));
-    let entry = look.ledger.board(board);
+fn done(view: &ClusterView, id: GuestId, board: BoardId) -> String {
+    let (name, on) = (view.guest_name(id), view.board_name(board));
+    let entry = view.state.board(board);
     let is_out = entry.is_some_and(|it| it.tenure == Tenure(0));
-    let is_stopped = look
-        .ledger
+    let is_stopped = view
+        .state
         .guest(id)
         .is_some_and(|it| it.wanted == Wanted::Stopped);
     let next = match (is_stopped, is_out) {
@@ -191,10 +194,10 @@ mod tests {
     fn what_may_be_lost_is_said_before() {
         let mut scene = Scene::new();
         let why = |scene: &Scene, board| {
-            let keepers = scene.0.ledger.replicas(WEB).expect("copies").boards;
-            in_the_way(&scene.0, WEB, keepers, board).unwrap_or_default()
+            let holders = scene.0.state.replicas(WEB).expect("copies").boards;
+            obstacle(&scene.0, WEB, holders, board).unwrap_or_default()
         };
-        let Err(Failure::Trouble(none)) = replicas::known(&scene.0, WEB) else {
+        let Err(Failure::Trouble(none)) = replicas::require(&scene.0, WEB) else {
             panic!("it has no such volume yet");
         };
         assert!(none.starts_with("web has no volume that is kept in step"));
@@ -213,23 +216,23 @@ mod tests {
                 &scene.0,
                 WEB,
                 BETA,
-                &vec![(ALPHA, Kept::Unknown), (BETA, Kept::Unknown)]
+                &vec![(ALPHA, CopyState::Unknown), (BETA, CopyState::Unknown)]
             ),
             [
                 "whatever web wrote since beta was last in step is lost",
                 "the copy on alpha is overwritten with that on beta when both boards are in"
             ]
         );
-        let copies = |there| vec![(ALPHA, Kept::Replica(7)), (BETA, there)];
-        let why = |there| worthless(&scene.0, WEB, BETA, &copies(there)).unwrap_or_default();
-        assert!(why(Kept::New).ends_with("choose `--board alpha`"));
-        assert!(why(Kept::Missing).starts_with("the disk of beta does not have"));
+        let copies = |there| vec![(ALPHA, CopyState::Replica(7)), (BETA, there)];
+        let why = |there| unusable(&scene.0, WEB, BETA, &copies(there)).unwrap_or_default();
+        assert!(why(CopyState::New).ends_with("choose `--board alpha`"));
+        assert!(why(CopyState::Missing).starts_with("the disk of beta does not have"));
         assert_eq!(
-            (why(Kept::Replica(6)), why(Kept::Unknown)),
+            (why(CopyState::Replica(6)), why(CopyState::Unknown)),
             Default::default()
         );
         let (guest, board) = (WEB, BETA);
-        scene.order(Operation::Force { guest, board });
+        scene.submit(Operation::Force { guest, board });
         assert_eq!(
             done(&scene.0, WEB, BETA),
             "web goes on from the copy of its volumes on beta"

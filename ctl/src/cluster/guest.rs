@@ -8,13 +8,13 @@ use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::state::types::{Operation, Phase, Wanted};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
-use hearth_pack::tell;
+use hearth_pack::print_notes;
 use serde::Serialize;
 
-use super::orders::{Done, Waited, order, wait_until};
-use super::reach::Reach;
-use super::session::{Look, Session};
-use super::view::{GuestView, View};
+use super::orders::{Done, Waited, submit, wait_until};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
+use super::view::{ClusterStatus, GuestStatus};
 use super::volumes::{board_names, boards_of, names_of};
 use super::words::listed;
 use super::{addresses, console, create, restore, save, screen, sleep, status, why};
@@ -24,12 +24,12 @@ use crate::row;
 #[derive(Args)]
 pub struct Arguments {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Command,
 }
 
 /// What to do with guests.
 #[derive(Subcommand)]
-enum Verb {
+enum Command {
     /// Show all guests.
     #[command(after_long_help = EXIT_CODES)]
     List(List),
@@ -58,7 +58,7 @@ enum Verb {
 #[derive(Args)]
 struct List {
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// Which guest, and whether to wait.
@@ -73,7 +73,7 @@ struct One {
     #[arg(long, value_name = "SECONDS", requires = "wait", default_value_t = 60)]
     patience: u64,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// Which guest.
@@ -82,16 +82,16 @@ struct Delete {
     /// The guest.
     guest: String,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// All guests.
 #[derive(Debug, Serialize)]
-struct Guests {
-    guests: Vec<GuestView>,
+struct GuestList {
+    guests: Vec<GuestStatus>,
 }
 
-impl fmt::Display for Guests {
+impl fmt::Display for GuestList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.guests.is_empty() {
             return writeln!(f, "no guests");
@@ -123,33 +123,33 @@ impl fmt::Display for Guests {
     }
 }
 
-/// Lists guests, or does to one what its verb says.
+/// Lists guests, or does to one what its command says.
 ///
 /// # Errors
 /// There is no such guest, it is refused, or nobody answers.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     match &arguments.verb {
-        Verb::List(list) => {
-            let view: View = status::view(&mut list.reach.open()?)?;
-            let guests = view.guests;
-            Ok(Guests { guests }.into())
+        Command::List(list) => {
+            let status: ClusterStatus = status::query(&mut list.reach.connect()?)?;
+            let guests = status.guests;
+            Ok(GuestList { guests }.into())
         }
-        Verb::Start(one) => one.reach.order(|to| want(to, one, Wanted::Running)),
-        Verb::Stop(one) => one.reach.order(|to| want(to, one, Wanted::Stopped)),
-        Verb::Restart(one) => one.reach.order(|to| restart(to, one)),
-        Verb::Wake(arguments) => sleep::wake(arguments),
-        Verb::Delete(one) => one.reach.order(|to| remove(to, &one.guest)),
-        Verb::Console(arguments) => console::run(arguments, json),
-        Verb::Create(arguments) => create::run(arguments),
-        Verb::Save(arguments) => save::run(arguments),
-        Verb::Restore(arguments) => restore::run(arguments),
+        Command::Start(one) => one.reach.order(|to| want(to, one, Wanted::Running)),
+        Command::Stop(one) => one.reach.order(|to| want(to, one, Wanted::Stopped)),
+        Command::Restart(one) => one.reach.order(|to| restart(to, one)),
+        Command::Wake(arguments) => sleep::wake(arguments),
+        Command::Delete(one) => one.reach.order(|to| remove(to, &one.guest)),
+        Command::Console(arguments) => console::run(arguments, json),
+        Command::Create(arguments) => create::run(arguments),
+        Command::Save(arguments) => save::run(arguments),
+        Command::Restore(arguments) => restore::run(arguments),
     }
 }
 
 /// The guest called `name`, unless its group is about to delete it.
-fn find(look: &Look, name: &str) -> Result<GuestId, Failure> {
-    let guest = look.guest_called(name)?;
-    if look.is_retiring(guest) {
+fn find(view: &ClusterView, name: &str) -> Result<GuestId, Failure> {
+    let guest = view.guest_named(name)?;
+    if view.is_retiring(guest) {
         return Err(Failure::Trouble(format!(
             "{name} is being deleted by its group, and only finishes its connections"
         )));
@@ -158,10 +158,10 @@ fn find(look: &Look, name: &str) -> Result<GuestId, Failure> {
 }
 
 /// Warnings for the services that have no other healthy back end than this guest.
-fn outages(look: &Look, guest: GuestId) -> impl Iterator<Item = String> {
-    let name = look.guest_name(guest);
-    let alone = look
-        .ledger
+fn outages(view: &ClusterView, guest: GuestId) -> impl Iterator<Item = String> {
+    let name = view.guest_name(guest);
+    let alone = view
+        .state
         .services()
         .filter(move |it| it.1.healthy.iter().eq([guest]));
     alone.map(move |it| {
@@ -173,24 +173,24 @@ fn outages(look: &Look, guest: GuestId) -> impl Iterator<Item = String> {
 }
 
 /// How to get rid of a guest for good, if it is a member of a group.
-fn shrink_hint(look: &Look, guest: GuestId) -> Option<String> {
-    let group = look.group_name(look.ledger.group_of(guest)?);
+fn shrink_hint(view: &ClusterView, guest: GuestId) -> Option<String> {
+    let group = view.group_name(view.state.group_of(guest)?);
     Some(format!(
         "`hearth group {group} --size N` makes the group smaller"
     ))
 }
 
-fn want(session: &mut Session, one: &One, wanted: Wanted) -> Result<Answer, Failure> {
-    let look = session.look()?;
+fn want(client: &mut Session, one: &One, wanted: Wanted) -> Result<Answer, Failure> {
+    let view = client.view()?;
     let guest = match wanted {
-        Wanted::Running => find(&look, &one.guest)?,
-        Wanted::Stopped => look.guest_called(&one.guest)?,
+        Wanted::Running => find(&view, &one.guest)?,
+        Wanted::Stopped => view.guest_named(&one.guest)?,
     };
-    order(session, Operation::Want { guest, wanted })?;
+    submit(client, Operation::Want { guest, wanted })?;
     if wanted == Wanted::Stopped {
-        tell(outages(&look, guest));
-        tell(
-            shrink_hint(&look, guest)
+        print_notes(outages(&view, guest));
+        print_notes(
+            shrink_hint(&view, guest)
                 .map(|it| format!("a group does not replace a stopped member; {it}")),
         );
     }
@@ -198,22 +198,22 @@ fn want(session: &mut Session, one: &One, wanted: Wanted) -> Result<Answer, Fail
         Wanted::Running => ("is to run", Phase::Running),
         Wanted::Stopped => ("is to stop", Phase::Unowned),
     };
-    follow(session, one, guest, is_to, phase, None)
+    follow(client, one, guest, is_to, phase, None)
 }
 
-fn restart(session: &mut Session, one: &One) -> Result<Answer, Failure> {
-    let look = session.look()?;
-    let guest = find(&look, &one.guest)?;
-    let epoch = look.ledger.epoch(guest).0;
-    order(session, Operation::Restart { guest })?;
-    tell(outages(&look, guest));
+fn restart(client: &mut Session, one: &One) -> Result<Answer, Failure> {
+    let view = client.view()?;
+    let guest = find(&view, &one.guest)?;
+    let epoch = view.state.epoch(guest).0;
+    submit(client, Operation::Restart { guest })?;
+    print_notes(outages(&view, guest));
     let (is_to, phase) = ("is to start afresh", Phase::Running);
-    follow(session, one, guest, is_to, phase, Some(epoch))
+    follow(client, one, guest, is_to, phase, Some(epoch))
 }
 
 /// Says what was ordered, and waits for it if that is wanted; a restart is done in a newer epoch than `after`.
 fn follow(
-    session: &mut Session,
+    client: &mut Session,
     one: &One,
     guest: GuestId,
     is_to: &str,
@@ -226,16 +226,16 @@ fn follow(
     }
     let interrupt = Interrupt::catch()?;
     let timeout = Some(Duration::from_secs(one.patience));
-    let waited = wait_until(session, &interrupt, timeout, &mut |look| {
-        let Some(now) = look.ledger.guest(guest) else {
+    let waited = wait_until(client, &interrupt, timeout, &mut |view| {
+        let Some(now) = view.state.guest(guest) else {
             // A member that was on its way out is deleted as soon as it has stopped.
             return Vec::from_iter((phase != Phase::Unowned).then(|| format!("{name} is gone")));
         };
-        let newer = after.is_none_or(|epoch| look.ledger.epoch(guest).0 > epoch);
+        let newer = after.is_none_or(|epoch| view.state.epoch(guest).0 > epoch);
         if now.phase == phase && newer {
             return Vec::new();
         }
-        let explained = why::explain(look, guest);
+        let explained = why::explain(view, guest);
         explained.map_or_else(Vec::new, |why| vec![why.in_short()])
     })?;
     match waited {
@@ -247,7 +247,7 @@ fn follow(
             })
         }
         .into()),
-        Waited::Interrupted(left) | Waited::TooLong(left) => {
+        Waited::Cancelled(left) | Waited::TimedOut(left) => {
             let done = Done {
                 complete: Some(false),
                 waits_for: left,
@@ -260,32 +260,32 @@ fn follow(
     }
 }
 
-fn remove(session: &mut Session, name: &str) -> Result<Answer, Failure> {
-    let look = session.look()?;
-    let guest = look.guest_called(name)?;
-    let hint = shrink_hint(&look, guest);
-    if let Some(hint) = hint.as_ref().filter(|_| look.is_owned(guest)) {
+fn remove(client: &mut Session, name: &str) -> Result<Answer, Failure> {
+    let view = client.view()?;
+    let guest = view.guest_named(name)?;
+    let hint = shrink_hint(&view, guest);
+    if let Some(hint) = hint.as_ref().filter(|_| view.is_owned(guest)) {
         return Err(Failure::Trouble(format!(
             "{name} is a running member of a group: {hint}. `hearth guest restart {name}` starts it afresh"
         )));
     }
-    order(session, Operation::DeleteGuest { guest })?;
+    submit(client, Operation::DeleteGuest { guest })?;
     if let Some(hint) = hint {
         return Ok(Done::new(format!(
             "deleted guest {name}; its group makes a new member ({hint})"
         ))
         .into());
     }
-    let served = look
-        .ledger
+    let served = view
+        .state
         .services()
-        .filter(|it| look.ledger.backends(it.0).has(guest));
+        .filter(|it| view.state.backends(it.0).has(guest));
     let served: String = served
         .map(|it| format!("; removed it from service {}", it.1.spec.name))
         .collect();
-    let volumes = names_of(&look.ledger, guest);
+    let volumes = names_of(&view.state, guest);
     let volumes: Vec<_> = volumes.iter().map(ToString::to_string).collect();
-    let boards = board_names(&look, boards_of(&look.ledger, guest));
+    let boards = board_names(&view, boards_of(&view.state, guest));
     let kept = match &volumes[..] {
         [] => String::new(),
         [one] => {

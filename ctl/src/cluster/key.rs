@@ -4,7 +4,7 @@ use hearth_common::report::{Answer, Failure};
 use hearth_pack::secret;
 
 use super::orders::Done;
-use super::reach::Reach;
+use super::reach::Target;
 
 const ABOUT: &str = "\
 Who has the key commands the cluster. If others may have it, change it:
@@ -19,15 +19,15 @@ Both keys count until the last board has the new one, so the cluster is never wi
 #[command(after_help = ABOUT)]
 pub struct Arguments {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Command,
 }
 
 #[derive(clap::Subcommand)]
-enum Verb {
+enum Command {
     /// Make a new key, and keep the former one until all boards have the new one
     Renew {
         #[command(flatten)]
-        reach: Reach,
+        reach: Target,
     },
     /// Remove the former key, when all boards and witnesses have the new one
     Done {
@@ -35,7 +35,7 @@ enum Verb {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        reach: Reach,
+        reach: Target,
     },
 }
 
@@ -45,8 +45,8 @@ enum Verb {
 /// The key cannot be changed now.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     match &arguments.verb {
-        Verb::Renew { reach } => {
-            let key = reach.known()?.key_file;
+        Command::Renew { reach: target } => {
+            let key = target.config()?.key_file;
             secret::renew(&key)?;
             Ok(Done::new(format!(
                 "{} is new. `hearth upgrade` packs all boards anew, one after another; `hearth status` says who is missing",
@@ -54,15 +54,18 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
             ))
             .into())
         }
-        Verb::Done { force, reach } => {
-            let silent = reach.without_new_key()?.unwrap_or_default();
+        Command::Done {
+            force,
+            reach: target,
+        } => {
+            let silent = target.without_new_key()?.unwrap_or_default();
             if !silent.is_empty() && !force {
                 return Err(Failure::Trouble(format!(
                     "{}: no answer under the new key. Pack and start them anew first; --force leaves them outside until then",
                     silent.join(", ")
                 )));
             }
-            let is_removed = secret::forget_former(&reach.known()?.key_file)?;
+            let is_removed = secret::forget_former(&target.config()?.key_file)?;
             Ok(Done::new(match is_removed {
                 true => {
                     "the former key is removed; what is packed from now on does not have it any more"

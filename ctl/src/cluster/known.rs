@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use hearth_pack::Outline;
 
 /// A cluster as its description and its key say.
-pub struct Known {
+pub struct ClusterConfig {
     /// Its description.
     pub outline: Outline,
     /// Its key.

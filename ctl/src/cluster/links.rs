@@ -7,7 +7,7 @@ use cluster_proto::ids::BoardId;
 use cluster_proto::wire::message::Paths;
 use serde::Serialize;
 
-use super::session::Look;
+use super::session::ClusterView;
 use super::table;
 
 /// Who hears whom.
@@ -27,30 +27,31 @@ pub struct Links {
 
 impl Links {
     /// Of what boards said.
-    pub fn of(look: &Look) -> Self {
-        let boards: Vec<_> = look.ledger.boards().map(|(id, _)| id).collect();
-        let name = |board: &BoardId| look.board_name(*board);
+    pub fn of(view: &ClusterView) -> Self {
+        let boards: Vec<_> = view.state.boards().map(|(id, _)| id).collect();
+        let name = |board: &BoardId| view.board_name(*board);
         let mut links = Self {
             names: boards.iter().map(name).collect(),
             ..Self::default()
         };
         for &from in &boards {
-            let told = boards.iter().filter(|other| **other != from);
-            let told = told.filter_map(|other| Some((name(other), hears(look, from, *other)?)));
-            let told: BTreeMap<_, _> = told.collect();
-            if !told.is_empty() {
-                links.hears.insert(name(&from), told);
+            let reported = boards.iter().filter(|other| **other != from);
+            let reported =
+                reported.filter_map(|other| Some((name(other), hears(view, from, *other)?)));
+            let reported: BTreeMap<_, _> = reported.collect();
+            if !reported.is_empty() {
+                links.hears.insert(name(&from), reported);
             }
         }
-        let heard = Heard::of(look, &boards);
+        let heard = PathTable::of(view, &boards);
         for (from, other, paths) in &heard.0 {
-            let told = links.by.entry(name(from)).or_default();
-            told.insert(name(other), word(*paths));
+            let reported = links.by.entry(name(from)).or_default();
+            reported.insert(name(other), path_name(*paths));
         }
-        links.faults = heard.faults(look);
+        links.faults = heard.faults(view);
         for (at, &one) in boards.iter().enumerate() {
             for &other in &boards[at + 1..] {
-                let fault = fault(look, one, other);
+                let fault = fault(view, one, other);
                 links.faults.extend(fault);
             }
         }
@@ -68,7 +69,7 @@ impl Links {
         for (name, heard) in self.in_order() {
             let by = self.by.get(name);
             let alone = |other: &String| match by.and_then(|by| by.get(other)) {
-                Some(&by) if by != word(Paths::Both) => by,
+                Some(&by) if by != path_name(Paths::Both) => by,
                 _ => "yes",
             };
             let cell = |other: &String| match heard.get(other) {
@@ -91,16 +92,16 @@ impl Links {
 }
 
 /// Whether `from` hears `other`; nothing if it did not answer.
-fn hears(look: &Look, from: BoardId, other: BoardId) -> Option<bool> {
-    let report = look.report(from)?;
+fn hears(view: &ClusterView, from: BoardId, other: BoardId) -> Option<bool> {
+    let report = view.report(from)?;
     let echoes = &report.echoes;
     Some(echoes.iter().any(|echo| echo.board == other && echo.heard))
 }
 
 /// What is wrong between two boards that are both there; somebody who is off is no fault of the link.
-fn fault(look: &Look, one: BoardId, other: BoardId) -> Option<String> {
-    let (a, b) = (look.board_name(one), look.board_name(other));
-    match (hears(look, one, other), hears(look, other, one)) {
+fn fault(view: &ClusterView, one: BoardId, other: BoardId) -> Option<String> {
+    let (a, b) = (view.board_name(one), view.board_name(other));
+    match (hears(view, one, other), hears(view, other, one)) {
         (Some(true), Some(false)) => Some(format!(
             "one way only: {a} hears {b}, and {b} does not hear {a}"
         )),
@@ -113,7 +114,7 @@ fn fault(look: &Look, one: BoardId, other: BoardId) -> Option<String> {
 }
 
 /// As it is told.
-fn word(paths: Paths) -> &'static str {
+fn path_name(paths: Paths) -> &'static str {
     match paths {
         Paths::Untold | Paths::Both => "both",
         Paths::Network => "network",
@@ -122,35 +123,35 @@ fn word(paths: Paths) -> &'static str {
 }
 
 /// By which networks boards on the cluster's own link hear one another: who, whom, and by which.
-struct Heard(Vec<(BoardId, BoardId, Paths)>);
+struct PathTable(Vec<(BoardId, BoardId, Paths)>);
 
-impl Heard {
-    fn of(look: &Look, boards: &[BoardId]) -> Self {
-        let told = boards
+impl PathTable {
+    fn of(view: &ClusterView, boards: &[BoardId]) -> Self {
+        let reported = boards
             .iter()
-            .filter_map(|from| Some((*from, look.report(*from)?)));
-        let told = told.flat_map(|(from, report)| {
+            .filter_map(|from| Some((*from, view.report(*from)?)));
+        let reported = reported.flat_map(|(from, report)| {
             let heard = report.echoes.iter().filter(|echo| echo.heard);
             heard.map(move |echo| (from, echo.board, echo.paths))
         });
-        Self(told.filter(|it| it.2 != Paths::Untold).collect())
+        Self(reported.filter(|it| it.2 != Paths::Untold).collect())
     }
 
     /// Whether there are some, and all are heard by that network alone.
-    fn all(mut told: impl Iterator<Item = Paths>, paths: Paths) -> bool {
-        told.next() == Some(paths) && told.all(|it| it == paths)
+    fn all(mut reported: impl Iterator<Item = Paths>, paths: Paths) -> bool {
+        reported.next() == Some(paths) && reported.all(|it| it == paths)
     }
 
     /// What is wrong with either network, as few words as tell all: of a whole one, else of a board, else of two.
-    fn faults(&self, look: &Look) -> Vec<String> {
+    fn faults(&self, view: &ClusterView) -> Vec<String> {
         [Paths::Link, Paths::Network]
             .into_iter()
-            .flat_map(|paths| self.faults_of(look, paths))
+            .flat_map(|paths| self.faults_of(view, paths))
             .collect()
     }
 
-    fn faults_of(&self, look: &Look, paths: Paths) -> Vec<String> {
-        let name = |board| look.board_name(board);
+    fn faults_of(&self, view: &ClusterView, paths: Paths) -> Vec<String> {
+        let name = |board| view.board_name(board);
         if Self::all(self.0.iter().map(|it| it.2), paths) {
             return vec![match paths {
                 Paths::Link => "boards hear one another by the cluster's own link alone: their network carries nothing between them, and guests are out of reach".into(),
@@ -160,7 +161,7 @@ impl Heard {
         let mut boards: Vec<_> = self.0.iter().map(|it| it.1).collect();
         boards.sort_unstable();
         boards.dedup();
-        boards.retain(|board| self.is_alone(*board, paths));
+        boards.retain(|board| self.is_heard_only_by(*board, paths));
         let pairs = self.0.iter().filter(|(from, other, by)| {
             *by == paths && !boards.contains(from) && !boards.contains(other)
         });
@@ -185,18 +186,18 @@ impl Heard {
     }
 
     /// Whether all who tell hear a board by that network alone.
-    fn is_alone(&self, board: BoardId, paths: Paths) -> bool {
-        let told = self.0.iter().filter(|it| it.1 == board);
-        Self::all(told.map(|it| it.2), paths)
+    fn is_heard_only_by(&self, board: BoardId, paths: Paths) -> bool {
+        let reported = self.0.iter().filter(|it| it.1 == board);
+        Self::all(reported.map(|it| it.2), paths)
     }
 }
 
 /// What a guest's board is to be told of: that nobody outside reaches it, since all others hear it by the cluster's own link alone.
-pub fn out_of_reach(look: &Look, board: BoardId) -> Option<String> {
-    let boards: Vec<_> = look.ledger.boards().map(|(id, _)| id).collect();
-    let is_alone = Heard::of(look, &boards).is_alone(board, Paths::Link);
-    let name = look.board_name(board);
-    is_alone.then(|| {
+pub fn out_of_reach(view: &ClusterView, board: BoardId) -> Option<String> {
+    let boards: Vec<_> = view.state.boards().map(|(id, _)| id).collect();
+    let is_heard_only_by = PathTable::of(view, &boards).is_heard_only_by(board, Paths::Link);
+    let name = view.board_name(board);
+    is_heard_only_by.then(|| {
         format!(
             "its board, {name}, is cut off from the network: nobody outside reaches it there (`hearth migrate` moves it by the cluster's own link)"
         )
@@ -212,7 +213,7 @@ mod tests {
     use super::*;
 
     /// What is said where `paths` tells by which networks one board hears another; `beta` does not answer if it is cut off from the network.
-    fn said(paths: impl Fn(BoardId, BoardId) -> Paths) -> (Vec<String>, Option<String>) {
+    fn faults_with(paths: impl Fn(BoardId, BoardId) -> Paths) -> (Vec<String>, Option<String>) {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
         for from in [ALPHA, BETA, GAMMA] {
@@ -235,9 +236,9 @@ mod tests {
     #[test]
     fn one_loss_is_told_once() {
         for paths in [Paths::Untold, Paths::Both] {
-            assert_eq!(said(|_, _| paths), (vec![], None));
+            assert_eq!(faults_with(|_, _| paths), (vec![], None));
         }
-        let (faults, _) = said(|_, _| Paths::Network);
+        let (faults, _) = faults_with(|_, _| Paths::Network);
         assert!(
             faults.len() == 1 && faults[0].contains("link carries nothing"),
             "{faults:?}"
@@ -248,20 +249,20 @@ mod tests {
                 false => Paths::Both,
             }
         };
-        let (faults, reach) = said(beta_by(Paths::Link));
+        let (faults, target) = faults_with(beta_by(Paths::Link));
         assert!(
             faults.len() == 1
                 && faults[0].starts_with("beta is heard by the cluster's own link alone"),
             "{faults:?}"
         );
-        assert!(reach.is_some_and(|it| it.contains("beta, is cut off")));
-        let (faults, reach) = said(beta_by(Paths::Network));
+        assert!(target.is_some_and(|it| it.contains("beta, is cut off")));
+        let (faults, target) = faults_with(beta_by(Paths::Network));
         assert!(
             faults.len() == 1 && faults[0].starts_with("beta is heard by the network alone"),
             "{faults:?}"
         );
-        assert_eq!(reach, None);
-        let (faults, _) = said(|one, other| match (one, other) {
+        assert_eq!(target, None);
+        let (faults, _) = faults_with(|one, other| match (one, other) {
             (ALPHA, BETA) => Paths::Network,
             _ => Paths::Both,
         });

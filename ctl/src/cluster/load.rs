@@ -6,14 +6,14 @@ use cluster_proto::service::load::{BoardLoad, LoadHistories};
 use cluster_proto::wire::codec::whole;
 use hearth_common::report::Failure;
 
-use super::clock::SPOKEN_SINCE;
-use super::session::{Look, Session};
-use super::view::View;
+use super::clock::QUERIES_SINCE;
+use super::session::{ClusterView, Session};
+use super::view::ClusterStatus;
 
 /// The boards that answer and know of loads.
-pub fn telling(look: &Look) -> Vec<BoardId> {
-    let boards = look.ledger.boards().filter(|(_, board)| !board.witness);
-    let tells = |board: &BoardId| look.speaks(*board, SPOKEN_SINCE);
+pub fn reporting_boards(view: &ClusterView) -> Vec<BoardId> {
+    let boards = view.state.boards().filter(|(_, board)| !board.witness);
+    let tells = |board: &BoardId| view.supports(*board, QUERIES_SINCE);
     boards.map(|(board, _)| board).filter(tells).collect()
 }
 
@@ -21,8 +21,8 @@ pub fn telling(look: &Look) -> Vec<BoardId> {
 ///
 /// # Errors
 /// The way there is broken.
-fn ask(session: &mut Session, board: BoardId) -> Result<Option<BoardLoad>, Failure> {
-    let told = session.told(
+fn ask(client: &mut Session, board: BoardId) -> Result<Option<BoardLoad>, Failure> {
+    let reported = client.query(
         board,
         &ServiceMessage::AskLoad {},
         |message| match message {
@@ -30,17 +30,20 @@ fn ask(session: &mut Session, board: BoardId) -> Result<Option<BoardLoad>, Failu
             _ => None,
         },
     );
-    Ok(told?.flatten())
+    Ok(reported?.flatten())
 }
 
 /// How busy each board is that tells.
 ///
 /// # Errors
 /// The way there is broken.
-pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<(BoardId, BoardLoad)>, Failure> {
+pub fn ask_all(
+    client: &mut Session,
+    view: &ClusterView,
+) -> Result<Vec<(BoardId, BoardLoad)>, Failure> {
     let mut loads = Vec::new();
-    for board in telling(look) {
-        loads.extend(ask(session, board)?.map(|load| (board, load)));
+    for board in reporting_boards(view) {
+        loads.extend(ask(client, board)?.map(|load| (board, load)));
     }
     Ok(loads)
 }
@@ -49,8 +52,8 @@ pub fn ask_all(session: &mut Session, look: &Look) -> Result<Vec<(BoardId, Board
 ///
 /// # Errors
 /// The way there is broken.
-pub fn ask_courses(session: &mut Session, board: BoardId) -> Result<LoadHistories, Failure> {
-    let told = session.told(
+pub fn ask_histories(client: &mut Session, board: BoardId) -> Result<LoadHistories, Failure> {
+    let reported = client.query(
         board,
         &ServiceMessage::AskCourses {},
         |message| match message {
@@ -58,7 +61,7 @@ pub fn ask_courses(session: &mut Session, board: BoardId) -> Result<LoadHistorie
             _ => None,
         },
     );
-    Ok(told?.flatten().unwrap_or_default())
+    Ok(reported?.flatten().unwrap_or_default())
 }
 
 /// Thousandths as percent.
@@ -67,21 +70,21 @@ pub fn percent(thousandths: u16) -> f64 {
 }
 
 /// Percent, as a table has them; a dash if nobody knows.
-pub fn shown(percent: Option<f64>) -> String {
+pub fn percent_cell(percent: Option<f64>) -> String {
     percent.map_or_else(|| "-".into(), |percent| format!("{percent:.0} %"))
 }
 
-impl View {
+impl ClusterStatus {
     /// Takes in how busy the board called `name` is. What it says of a guest that is another board's by now does not count.
-    pub fn take_load(&mut self, name: &str, load: &BoardLoad) {
+    pub fn add_load(&mut self, name: &str, load: &BoardLoad) {
         if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {
             board.busy_percent = Some(percent(load.busy()));
         }
         let guests = self.guests.iter_mut();
         for guest in guests.filter(|it| it.board.as_deref() == Some(name)) {
-            let told = load.guest(GuestId(guest.number));
-            guest.cpu_used_percent = told.map(|it| percent(it.used));
-            guest.cpu_waited_percent = told.map(|it| percent(it.waited));
+            let reported = load.guest(GuestId(guest.number));
+            guest.cpu_used_percent = reported.map(|it| percent(it.used));
+            guest.cpu_waited_percent = reported.map(|it| percent(it.waited));
         }
     }
 }
@@ -95,13 +98,13 @@ mod tests {
 
     #[test]
     fn what_boards_say_stands_in_the_tables() {
-        let mut view = View::of("home", &Scene::new().0);
-        let row = |view: &View, name: &str| {
-            let shown = view.to_string();
-            let mut rows = shown.lines().map(str::to_string);
+        let mut status = ClusterStatus::of("home", &Scene::new().0);
+        let row = |status: &ClusterStatus, name: &str| {
+            let text = status.to_string();
+            let mut rows = text.lines().map(str::to_string);
             rows.find(|row| row.starts_with(name)).expect("a row")
         };
-        let web = row(&view, "web ");
+        let web = row(&status, "web ");
         assert!(web.contains("1      -     -       400 MiB"), "{web}");
         let of = |guest| GuestLoad {
             guest,
@@ -114,14 +117,14 @@ mod tests {
             memory_free_mib: 100,
             guests: [of(WEB)].into_iter().collect(),
         };
-        view.take_load("alpha", &load);
+        status.add_load("alpha", &load);
         load.guests[0].used = 0;
-        view.take_load("beta", &load);
-        assert!(row(&view, "alpha ").contains("4      96 %  "));
-        assert!(row(&view, "gamma ").contains("4      -  "));
-        let web = row(&view, "web ");
+        status.add_load("beta", &load);
+        assert!(row(&status, "alpha ").contains("4      96 %  "));
+        assert!(row(&status, "gamma ").contains("4      -  "));
+        let web = row(&status, "web ");
         assert!(web.contains("1      51 %  41 %    400 MiB"), "{web}");
-        let json = serde_json::to_value(&view).unwrap();
+        let json = serde_json::to_value(&status).unwrap();
         assert_eq!(json["boards"][0]["busy_percent"], 96.0);
         assert_eq!(json["boards"][2]["busy_percent"], serde_json::Value::Null);
         assert_eq!(json["guests"][0]["cpu_used_percent"], 51.2);

@@ -9,11 +9,11 @@ use cluster_proto::state::types::{Guest, Membership, Operation, Phase};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
-use super::migrate::progress::{self, MoveProgress};
-use super::orders::{Done, Waited, accepted, order, share_cores, wait_until};
+use super::migrate::progress::{self, MigrationProgress};
+use super::orders::{Done, Waited, accepted, share_cores, submit, wait_until};
 use super::protect::lack;
-use super::reach::Reach;
-use super::session::{Look, Session};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
 use super::words;
 
 const DRAIN: &str = "\
@@ -40,7 +40,7 @@ pub struct Drain {
     #[arg(long, value_name = "MS", value_parser = super::migrate::downtime())]
     downtime: Option<u16>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// Let guests come back to a board that was drained.
@@ -50,7 +50,7 @@ pub struct Undrain {
     /// The board.
     board: String,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 const ARMING: &str = "\
@@ -64,7 +64,7 @@ pub struct Arming {
     /// The board; otherwise the whole cluster.
     board: Option<String>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 const REFORM: &str = "\
@@ -85,7 +85,7 @@ pub struct Reform {
     #[arg(long, value_name = "BOARD", num_args = 1..)]
     lost: Vec<String>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// Drains a board.
@@ -102,19 +102,19 @@ pub fn drain(arguments: &Drain) -> Result<Answer, Failure> {
     }
     arguments
         .reach
-        .order(|session| drain_and_wait(session, arguments))
+        .order(|client| drain_and_wait(client, arguments))
 }
 
-fn drain_and_wait(session: &mut Session, arguments: &Drain) -> Result<Answer, Failure> {
-    let board = session.board(&arguments.board)?;
+fn drain_and_wait(client: &mut Session, arguments: &Drain) -> Result<Answer, Failure> {
+    let board = client.board(&arguments.board)?;
     let interrupt = Interrupt::catch()?;
-    empty(session, board, arguments.downtime)?;
+    start_drain(client, board, arguments.downtime)?;
     let name = &arguments.board;
     let timeout = arguments.timeout.map(Duration::from_secs);
-    let waited = wait_until(session, &interrupt, timeout, &mut |look| {
-        let mut left = occupied(look, board);
+    let waited = wait_until(client, &interrupt, timeout, &mut |view| {
+        let mut left = shutdown_blockers(view, board);
         if left.is_empty() {
-            left.extend(lack::after_drain(look, board));
+            left.extend(lack::after_drain(view, board));
         }
         left
     })?;
@@ -124,7 +124,7 @@ fn drain_and_wait(session: &mut Session, arguments: &Drain) -> Result<Answer, Fa
             ..Done::new(format!("{name} is drained: no guest is on it"))
         }
         .into(),
-        Waited::Interrupted(left) => Done {
+        Waited::Cancelled(left) => Done {
             complete: Some(false),
             waits_for: left,
             ..Done::new(format!(
@@ -132,7 +132,7 @@ fn drain_and_wait(session: &mut Session, arguments: &Drain) -> Result<Answer, Fa
             ))
         }
         .into(),
-        Waited::TooLong(left) => {
+        Waited::TimedOut(left) => {
             let done = Done {
                 complete: Some(false),
                 waits_for: left,
@@ -149,22 +149,26 @@ fn drain_and_wait(session: &mut Session, arguments: &Drain) -> Result<Answer, Fa
 ///
 /// # Errors
 /// It is refused, or nobody answers.
-pub fn empty(session: &mut Session, board: BoardId, downtime: Option<u16>) -> Result<(), Failure> {
-    let_share_cores(session, board)?;
+pub fn start_drain(
+    client: &mut Session,
+    board: BoardId,
+    downtime: Option<u16>,
+) -> Result<(), Failure> {
+    let_share_cores(client, board)?;
     let drain = Operation::Drain {
         board,
         on: true,
         downtime,
     };
-    order(session, drain).map(drop)
+    submit(client, drain).map(drop)
 }
 
 /// What keeps `board` from being switched off: guests, service addresses, and voters that are about to return.
-pub fn occupied(look: &Look, board: BoardId) -> Vec<String> {
-    let mut left = staying(look, board);
+pub fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
+    let mut left = remaining_guests(view, board);
     // The drain itself revokes the board's addresses, unless no other board could take them.
-    let revoked = look
-        .ledger
+    let revoked = view
+        .state
         .announcements
         .iter()
         .filter(|it| it.board == board && it.revoked.is_some());
@@ -174,67 +178,67 @@ pub fn occupied(look: &Look, board: BoardId) -> Vec<String> {
             Ipv4Addr::from(it.address)
         )
     }));
-    left.extend(voteless(look, board));
+    left.extend(returning_voters(view, board));
     left
 }
 
 /// Has the guests of `board` leave it while they run, even if they are slower elsewhere: else they would be stopped, and started there.
-fn let_share_cores(session: &mut Session, board: BoardId) -> Result<(), Failure> {
-    let look = session.look()?;
-    let mut guests = look.ledger.owned_by(board);
-    guests.try_for_each(|guest| share_cores(session, &look, guest.0, (None, None)))
+fn let_share_cores(client: &mut Session, board: BoardId) -> Result<(), Failure> {
+    let view = client.view()?;
+    let mut guests = view.state.owned_by(board);
+    guests.try_for_each(|guest| share_cores(client, &view, guest.0, (None, None)))
 }
 
 /// Which guests are still on `board`, and what each waits for.
-pub fn staying(look: &Look, board: BoardId) -> Vec<String> {
+pub fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
     let leaving = |phase: Phase| phase == Phase::Leaving;
     let goes = |guest: &Guest| leaving(guest.phase) || guest.moving.is_some();
-    let one_leaves = look.ledger.guests().any(|it| goes(it.2));
+    let one_leaves = view.state.guests().any(|it| goes(it.2));
     let why = |(id, _, guest): (_, _, &Guest)| {
         let name = &guest.spec.name;
         if leaving(guest.phase) {
             return format!("{name} is leaving");
         }
         if let Some(order) = &guest.moving {
-            let to = look.board_name(order.to);
+            let to = view.board_name(order.to);
             let moves = format!("{name} moves to {to} while it runs");
-            return progress::with(moves, &MoveProgress::of(look, id));
+            return progress::with_progress(moves, &MigrationProgress::of(view, id));
         }
         if guest.phase == Phase::Starting {
             return format!("{name} is starting, and leaves then");
         }
-        if let Some(holder) = placement::pinned_by_volume(&look.ledger, id) {
-            let holder = look.board_name(holder);
+        if let Some(holder) = placement::pinned_by_volume(&view.state, id) {
+            let holder = view.board_name(holder);
             return format!(
                 "{name} stays: its local volume is on {holder} (`hearth migrate {name}` takes it along)"
             );
         }
-        if placement::awaits_first_use(&look.ledger, id) {
+        if placement::awaits_first_use(&view.state, id) {
             return format!(
                 "{name} stays: it has not used its volumes yet, so no other board has a copy that is in sync. It leaves once it has"
             );
         }
-        if !placement::fits_elsewhere(&look.ledger, id, board) {
+        if !placement::fits_elsewhere(&view.state, id, board) {
             return format!("{name} stays: no other board can run it (`hearth why {name}`)");
         }
         if one_leaves {
             format!("{name} waits for its turn")
         } else if guest.stays > 0 {
-            let why = words::stay(guest.stay);
+            let why = words::abort_reason(guest.stay);
             format!("{name} waits to be moved again: the last move was given up, because {why}")
         } else {
             format!("{name} is about to leave")
         }
     };
-    look.ledger.owned_by(board).map(why).collect()
+    view.state.owned_by(board).map(why).collect()
 }
 
 /// Who is about to get its vote back: a board that was started anew votes again a moment later, and until then no other is to be switched off.
-fn voteless(look: &Look, board: BoardId) -> Vec<String> {
-    let remembers = |voter: BoardId| Some(look.report(voter)?.status.memory);
-    let waits = waiting_for_votes(&look.ledger.seats, board, remembers);
+fn returning_voters(view: &ClusterView, board: BoardId) -> Vec<String> {
+    let storage_of = |voter: BoardId| Some(view.report(voter)?.status.memory);
+    let waits = waiting_for_votes(&view.state.seats, board, storage_of);
     waits
-        .map(|voter| format!("{} gets its vote back first", look.board_name(voter)))
+        .map(|voter| format!("{} gets its vote back first", view.board_name(voter)))
         .collect()
 }
 
@@ -242,13 +246,13 @@ fn voteless(look: &Look, board: BoardId) -> Vec<String> {
 fn waiting_for_votes(
     membership: &Membership,
     board: BoardId,
-    remembers: impl Fn(BoardId) -> Option<StorageId>,
+    storage_of: impl Fn(BoardId) -> Option<StorageId>,
 ) -> impl Iterator<Item = BoardId> {
     let others = membership
         .iter()
         .filter(move |voter_slot| voter_slot.1 != board);
     let waits = others.filter(move |(_, voter, memory)| {
-        remembers(*voter).is_some_and(|it| it != *memory && it != StorageId(0))
+        storage_of(*voter).is_some_and(|it| it != *memory && it != StorageId(0))
     });
     waits.map(|voter_slot| voter_slot.1)
 }
@@ -262,20 +266,20 @@ pub fn undrain(arguments: &Undrain) -> Result<Answer, Failure> {
 }
 
 fn set_drained(
-    reach: &Reach,
+    target: &Target,
     name: &str,
     (on, downtime): (bool, Option<u16>),
 ) -> Result<Answer, Failure> {
-    reach.order(|session| {
-        let board = session.board(name)?;
+    target.order(|client| {
+        let board = client.board(name)?;
         if on {
-            empty(session, board, downtime)?;
+            start_drain(client, board, downtime)?;
             return Ok(Done::new(format!(
                 "guests leave {name}; `hearth drain {name} --wait` waits for them"
             ))
             .into());
         }
-        refill(session, board)?;
+        end_drain(client, board)?;
         Ok(Done::new(format!("guests may run on {name} again")).into())
     })
 }
@@ -284,13 +288,13 @@ fn set_drained(
 ///
 /// # Errors
 /// It is refused, or nobody answers.
-pub fn refill(session: &mut Session, board: BoardId) -> Result<(), Failure> {
+pub fn end_drain(client: &mut Session, board: BoardId) -> Result<(), Failure> {
     let drain = Operation::Drain {
         board,
         on: false,
         downtime: None,
     };
-    order(session, drain).map(drop)
+    submit(client, drain).map(drop)
 }
 
 /// Turns failover on or off.
@@ -298,14 +302,14 @@ pub fn refill(session: &mut Session, board: BoardId) -> Result<(), Failure> {
 /// # Errors
 /// It is refused, or nobody answers.
 pub fn arming(arguments: &Arming, disarm: bool) -> Result<Answer, Failure> {
-    arguments.reach.order(|session| {
+    arguments.reach.order(|client| {
         let board = arguments.board.as_deref();
-        let board = board.map(|name| session.board(name)).transpose()?;
+        let board = board.map(|name| client.board(name)).transpose()?;
         let operation = match board {
             Some(board) => Operation::Disarm { board, on: disarm },
             None => Operation::DisarmAll { on: disarm },
         };
-        order(session, operation)?;
+        submit(client, operation)?;
         let of = match &arguments.board {
             Some(name) => format!("from {name}"),
             None => "everywhere".into(),
@@ -322,14 +326,14 @@ pub fn arming(arguments: &Arming, disarm: bool) -> Result<Answer, Failure> {
 pub fn reform(arguments: &Reform) -> Result<Answer, Failure> {
     arguments
         .reach
-        .order(|session| reform_around(session, arguments))
+        .order(|client| reform_around(client, arguments))
 }
 
-fn reform_around(session: &mut Session, arguments: &Reform) -> Result<Answer, Failure> {
-    let board = session.board(&arguments.board)?;
+fn reform_around(client: &mut Session, arguments: &Reform) -> Result<Answer, Failure> {
+    let board = client.board(&arguments.board)?;
     let mut lost = BoardSet(0);
     for name in &arguments.lost {
-        lost.set(session.board(name)?, true);
+        lost.set(client.board(name)?, true);
     }
     if lost.has(board) {
         return Err(Failure::Trouble(format!(
@@ -337,7 +341,7 @@ fn reform_around(session: &mut Session, arguments: &Reform) -> Result<Answer, Fa
             arguments.board
         )));
     }
-    accepted(session.reform(board, lost)?)?;
+    accepted(client.reform(board, lost)?)?;
     Ok(Done::new(format!(
         "the cluster goes on around {}; the others are let in as newcomers",
         arguments.board
@@ -360,20 +364,20 @@ mod tests {
         scene.place(db, ALPHA);
         scene.migrate(GAMMA);
         assert_eq!(
-            staying(&scene.0, ALPHA),
+            remaining_guests(&scene.0, ALPHA),
             ["web moves to gamma while it runs", "db waits for its turn"]
         );
-        scene.give_up(Reason::NotConverged);
+        scene.abort_migration(Reason::NotConverged);
         assert_eq!(
-            staying(&scene.0, ALPHA),
+            remaining_guests(&scene.0, ALPHA),
             [
                 "web waits to be moved again: the last move was given up, because it wrote to its memory faster than that could be copied",
                 "db is about to leave"
             ]
         );
         scene.migrate(GAMMA);
-        scene.hand(true, Reason::None);
-        assert_eq!(staying(&scene.0, ALPHA), ["db is about to leave"]);
+        scene.hand_over(true, Reason::None);
+        assert_eq!(remaining_guests(&scene.0, ALPHA), ["db is about to leave"]);
     }
 
     #[test]
@@ -384,8 +388,9 @@ mod tests {
             membership = membership.with(board, StorageId(1));
         }
         // Beta is back with another memory, and gamma is off.
-        let remembers = |board| (board != GAMMA).then_some(StorageId(1 + u64::from(board == BETA)));
-        let waits = |board| waiting_for_votes(&membership, board, remembers).collect::<Vec<_>>();
+        let storage_of =
+            |board| (board != GAMMA).then_some(StorageId(1 + u64::from(board == BETA)));
+        let waits = |board| waiting_for_votes(&membership, board, storage_of).collect::<Vec<_>>();
         assert_eq!((waits(ALPHA), waits(BETA)), (vec![BETA], vec![]));
     }
 }

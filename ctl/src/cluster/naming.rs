@@ -6,23 +6,23 @@ use cluster_proto::placement::Verdict;
 use cluster_proto::state::types::{EventKind, Group, Guest, Name, Service};
 use hearth_common::report::Failure;
 
-use super::session::Look;
+use super::session::ClusterView;
 use super::words;
 
-impl Look {
+impl ClusterView {
     /// The name of a board, also of one that was removed.
     pub fn board_name(&self, board: BoardId) -> String {
-        if let Some(known) = self.ledger.board(board) {
+        if let Some(known) = self.state.board(board) {
             return known.name.to_string();
         }
-        let mut events = self.ledger.events.iter();
+        let mut events = self.state.events.iter();
         let removed = events.find(|it| it.what == EventKind::Dismissed && it.board == Some(board));
         removed.map_or_else(|| format!("board {board}"), |event| event.name.to_string())
     }
 
     /// The name of a guest.
     pub fn guest_name(&self, guest: GuestId) -> String {
-        let known = self.ledger.guest(guest);
+        let known = self.state.guest(guest);
         known.map_or_else(
             || format!("guest {guest}"),
             |guest| guest.spec.name.to_string(),
@@ -30,24 +30,24 @@ impl Look {
     }
 
     /// What keeps a guest from a board, or that nothing does, with the board's name.
-    pub fn judgement(&self, board: BoardId, verdict: &Verdict) -> String {
+    pub fn verdict_text(&self, board: BoardId, verdict: &Verdict) -> String {
         let name = |board| self.board_name(board);
-        let said = words::verdict(verdict, &name, &|guest| self.guest_name(guest));
-        format!("{} {said}", name(board))
+        let text = words::verdict(verdict, &name, &|guest| self.guest_name(guest));
+        format!("{} {text}", name(board))
     }
 
     /// The guest called `name`.
     ///
     /// # Errors
     /// There is none.
-    pub fn guest_called(&self, name: &str) -> Result<GuestId, Failure> {
+    pub fn guest_named(&self, name: &str) -> Result<GuestId, Failure> {
         let found = self.visible_guests().find(|it| it.1.spec.name == name);
         found.map(|it| it.0).ok_or_else(|| self.no_guest(name))
     }
 
     /// That there is no guest called `name`, and which there are.
     pub fn no_guest(&self, name: &str) -> Failure {
-        if self.ledger.group_named(name).is_some() {
+        if self.state.group_named(name).is_some() {
             return Failure::Trouble(format!(
                 "{name} is a group, not a guest: `hearth group {name}` lists its members"
             ));
@@ -61,8 +61,8 @@ impl Look {
 
     /// All guests but the templates of groups.
     fn visible_guests(&self) -> impl Iterator<Item = (GuestId, &Guest)> {
-        let guests = self.ledger.guests().map(|(id, _, guest)| (id, guest));
-        guests.filter(|it| !self.ledger.is_template(it.0))
+        let guests = self.state.guests().map(|(id, _, guest)| (id, guest));
+        guests.filter(|it| !self.state.is_template(it.0))
     }
 
     /// These guests by name, with `web-9` before `web-10`.
@@ -80,14 +80,14 @@ impl Look {
     ///
     /// # Errors
     /// There is none.
-    pub fn service_called(&self, name: &str) -> Result<(ServiceId, &Service), Failure> {
-        let found = self.ledger.services().find(|it| it.1.spec.name == name);
+    pub fn service_named(&self, name: &str) -> Result<(ServiceId, &Service), Failure> {
+        let found = self.state.services().find(|it| it.1.spec.name == name);
         found.ok_or_else(|| unknown("service", name, &self.service_names()))
     }
 
     /// The names of all services.
     pub fn service_names(&self) -> Vec<&str> {
-        self.ledger
+        self.state
             .services()
             .map(|it| it.1.spec.name.as_str())
             .collect()
@@ -97,14 +97,14 @@ impl Look {
     ///
     /// # Errors
     /// There is none.
-    pub fn group_called(&self, name: &str) -> Result<(GroupId, &Group), Failure> {
-        let found = self.ledger.groups().find(|it| it.1.spec.name == name);
+    pub fn group_named(&self, name: &str) -> Result<(GroupId, &Group), Failure> {
+        let found = self.state.groups().find(|it| it.1.spec.name == name);
         found.ok_or_else(|| unknown("group", name, &self.group_names()))
     }
 
     /// The names of all groups.
     pub fn group_names(&self) -> Vec<&str> {
-        self.ledger
+        self.state
             .groups()
             .map(|it| it.1.spec.name.as_str())
             .collect()
@@ -112,7 +112,7 @@ impl Look {
 
     /// The name of a group.
     pub fn group_name(&self, group: GroupId) -> String {
-        let known = self.ledger.group(group);
+        let known = self.state.group(group);
         known.map_or_else(
             || format!("group {}", group.0),
             |it| it.spec.name.to_string(),
@@ -137,7 +137,7 @@ pub fn template_name(group: &str) -> String {
 ///
 /// # Errors
 /// It is not a DNS label.
-pub fn new_name(text: &str) -> Result<Name, OutOfRange> {
+pub fn parse_name(text: &str) -> Result<Name, OutOfRange> {
     manifest::Name::new(text)?;
     text.try_into().map_err(|_| OutOfRange::Name)
 }

@@ -1,6 +1,6 @@
 //! `hearth new`: the description of a cluster of real boards, for which nobody has to write a line.
 
-mod place;
+mod cidr;
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
@@ -14,7 +14,7 @@ use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use serde::Serialize;
 
 use super::quick;
-use place::Place;
+use cidr::Ipv4Cidr;
 
 const ABOUT: &str = "\
 Makes the folder NAME with the description of a cluster and a small web server as its guest. Each board and the guest need an address of their own in your network, outside of those that your router gives out. \
@@ -26,7 +26,7 @@ const BOARDS: [&str; 16] = [
     "lambda", "mu", "nu", "xi", "omicron", "pi",
 ];
 /// So many boards survive the loss of one without a witness.
-const ENOUGH: u8 = 3;
+const DEFAULT_BOARDS: u8 = 3;
 /// What is said of a description with fewer.
 const WITNESS: &str = "\
 [[witness]]                # the vote that decides when one of two boards is lost: run `hearth witness` on any machine
@@ -41,11 +41,11 @@ pub struct Arguments {
     /// What the cluster is called; its folder, too.
     name: String,
     /// How many boards it has.
-    #[arg(long, value_name = "N", default_value_t = ENOUGH, value_parser = clap::value_parser!(u8).range(1..=BOARDS.len() as i64))]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_BOARDS, value_parser = clap::value_parser!(u8).range(1..=BOARDS.len() as i64))]
     boards: u8,
     /// A board's address with the length of its network's prefix, such as 192.168.1.241/24; once for each board.
-    #[arg(long = "address", value_name = "ADDRESS/PREFIX", value_parser = Place::parse)]
-    addresses: Vec<Place>,
+    #[arg(long = "address", value_name = "ADDRESS/PREFIX", value_parser = Ipv4Cidr::parse)]
+    addresses: Vec<Ipv4Cidr>,
     /// The web server's address.
     #[arg(long, value_name = "ADDRESS")]
     guest_address: Option<Ipv4Addr>,
@@ -56,19 +56,19 @@ pub struct Arguments {
 
 /// What was made.
 #[derive(Serialize)]
-struct Made {
+struct Created {
     folder: PathBuf,
-    boards: Vec<Place>,
+    boards: Vec<Ipv4Cidr>,
     guest: Ipv4Addr,
 }
 
-impl fmt::Display for Made {
+impl fmt::Display for Created {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let folder = self.folder.display();
         write!(
             f,
             "{folder}/{} describes the cluster.\n\n  cd {folder}\n  hearth up                                  rehearses it on this machine, under QEMU\n  hearth flash cluster.toml --all -o cards   makes a card for each Raspberry Pi 4\n\nWhen the boards run, their page is at http://{}/",
-            quick::DESCRIPTION,
+            quick::CONFIGURATION,
             self.guest
         )
     }
@@ -97,8 +97,8 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
             arguments.boards
         )));
     }
-    let own = arguments.addresses.first().copied().or_else(place::own);
-    let mut asking = Asking {
+    let own = arguments.addresses.first().copied().or_else(cidr::own);
+    let mut prompt = AddressPrompt {
         given: arguments
             .addresses
             .iter()
@@ -109,7 +109,7 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
         own,
         is_silent: arguments.yes,
     };
-    if !arguments.yes && !stdin().is_terminal() && arguments.wants() {
+    if !arguments.yes && !stdin().is_terminal() && arguments.needs_addresses() {
         return Err(trouble(
             "nobody is there to ask: give each board's --address and the --guest-address, or --yes to take free ones".into(),
         ));
@@ -117,21 +117,21 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let answers = &mut stdin().lock();
     let mut boards = arguments.addresses.clone();
     for board in &BOARDS[boards.len()..arguments.boards.into()] {
-        boards.push(asking.ask(&format!("address of board {board}"), answers, &mut stderr())?);
+        boards.push(prompt.ask(&format!("address of board {board}"), answers, &mut stderr())?);
     }
     let guest = match arguments.guest_address {
         Some(address) => address,
         None => {
-            asking
+            prompt
                 .ask("address of the web server", answers, &mut stderr())?
                 .address
         }
     };
-    asking.check(&boards, guest)?;
+    prompt.check(&boards, guest)?;
     fs::create_dir(&folder).map_err(|error| Failure::file("make", &folder, error))?;
-    quick::write(&folder, &describe(name.as_str(), &boards, guest))
+    quick::write(&folder, &configuration(name.as_str(), &boards, guest))
         .inspect_err(|_| drop(fs::remove_dir(&folder)))?;
-    Ok(Made {
+    Ok(Created {
         folder,
         boards,
         guest,
@@ -141,35 +141,35 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
 
 impl Arguments {
     /// Free addresses in the network of `own`, the next one last. Nobody is asked for any where none is needed.
-    fn proposals(&self, own: Option<Place>) -> Vec<Ipv4Addr> {
-        own.filter(|_| self.wants())
-            .map_or_else(Vec::new, place::free)
+    fn proposals(&self, own: Option<Ipv4Cidr>) -> Vec<Ipv4Addr> {
+        own.filter(|_| self.needs_addresses())
+            .map_or_else(Vec::new, cidr::free)
     }
 
     /// Whether there is something to ask.
-    fn wants(&self) -> bool {
+    fn needs_addresses(&self) -> bool {
         self.addresses.len() < self.boards.into() || self.guest_address.is_none()
     }
 }
 
 /// What is known while addresses are asked for.
-struct Asking {
+struct AddressPrompt {
     given: BTreeSet<Ipv4Addr>,
     /// Free addresses, the next one last.
     proposals: Vec<Ipv4Addr>,
     /// Some address in the boards' network.
-    own: Option<Place>,
+    own: Option<Ipv4Cidr>,
     is_silent: bool,
 }
 
-impl Asking {
+impl AddressPrompt {
     /// Asks until the answer is an address.
     fn ask(
         &mut self,
         whose: &str,
         answers: &mut impl BufRead,
         out: &mut impl Write,
-    ) -> Result<Place, Failure> {
+    ) -> Result<Ipv4Cidr, Failure> {
         let given = &self.given;
         let proposal = self
             .proposals
@@ -178,18 +178,18 @@ impl Asking {
             .copied();
         let proposal = proposal
             .zip(self.own)
-            .map(|(address, own)| Place { address, ..own });
+            .map(|(address, own)| Ipv4Cidr { address, ..own });
         if self.is_silent {
-            let place = proposal.ok_or_else(|| {
+            let cidr = proposal.ok_or_else(|| {
                 Failure::Trouble("no free address was found: give --address".into())
             })?;
-            self.given.insert(place.address);
-            return Ok(place);
+            self.given.insert(cidr.address);
+            return Ok(cidr);
         }
         loop {
             // Nobody may be reading.
             let _ = match proposal {
-                Some(place) => write!(out, "{whose} [{place}]: "),
+                Some(cidr) => write!(out, "{whose} [{cidr}]: "),
                 None => write!(out, "{whose}, such as 192.168.1.241/24: "),
             };
             let mut answer = String::new();
@@ -197,19 +197,19 @@ impl Asking {
             if !matches!(read, Ok(1..)) {
                 return Err(Failure::Trouble("no answer: nothing was made".into()));
             }
-            let place = match (answer.trim(), proposal) {
-                ("", Some(place)) => Ok(place),
-                (text, _) => Place::parse_near(text, self.own),
+            let cidr = match (answer.trim(), proposal) {
+                ("", Some(cidr)) => Ok(cidr),
+                (text, _) => Ipv4Cidr::parse_in_network(text, self.own),
             };
-            let place = place.and_then(|place| match self.given.contains(&place.address) {
-                true => Err(format!("{} is another one's already", place.address)),
-                false => Ok(place),
+            let cidr = cidr.and_then(|cidr| match self.given.contains(&cidr.address) {
+                true => Err(format!("{} is another one's already", cidr.address)),
+                false => Ok(cidr),
             });
-            match place {
-                Ok(place) => {
-                    self.given.insert(place.address);
-                    self.own = self.own.or(Some(place));
-                    return Ok(place);
+            match cidr {
+                Ok(cidr) => {
+                    self.given.insert(cidr.address);
+                    self.own = self.own.or(Some(cidr));
+                    return Ok(cidr);
                 }
                 Err(why) => drop(writeln!(out, "  {why}")),
             }
@@ -217,7 +217,7 @@ impl Asking {
     }
 
     /// Boards speak to one another, and the guest to who asks for its page.
-    fn check(&self, boards: &[Place], guest: Ipv4Addr) -> Result<(), Failure> {
+    fn check(&self, boards: &[Ipv4Cidr], guest: Ipv4Addr) -> Result<(), Failure> {
         let all: BTreeSet<_> = boards.iter().map(|it| it.address).chain([guest]).collect();
         if all.len() <= boards.len() {
             return Err(Failure::Trouble(
@@ -225,8 +225,8 @@ impl Asking {
             ));
         }
         let first = boards[0];
-        let strange = all.iter().find(|address| !first.is_near(**address));
-        strange.map_or(Ok(()), |address| {
+        let outside = all.iter().find(|address| !first.contains(**address));
+        outside.map_or(Ok(()), |address| {
             Err(Failure::Trouble(format!(
                 "{address} is not in the network of {first}"
             )))
@@ -235,20 +235,20 @@ impl Asking {
 }
 
 /// The description: as that of a first cluster, with these boards and addresses.
-fn describe(name: &str, boards: &[Place], guest: Ipv4Addr) -> String {
+fn configuration(name: &str, boards: &[Ipv4Cidr], guest: Ipv4Addr) -> String {
     let (head, rest) = quick::FIRST.split_once("[[board]]").expect("it has boards");
     let (_, rest) = rest.split_once("[[guest]]").expect("and a guest");
     let mut text = head.replace(&format!("\"{}\"", quick::NAME), &format!("\"{name}\""));
-    for (board, place) in BOARDS.iter().zip(boards) {
+    for (board, cidr) in BOARDS.iter().zip(boards) {
         let _ = write!(
             text,
-            "[[board]]\nname = \"{board}\"\naddress = \"{place}\"\n\n"
+            "[[board]]\nname = \"{board}\"\naddress = \"{cidr}\"\n\n"
         );
     }
     if boards.len() == 2 {
         text += WITNESS;
     }
-    let own = Place {
+    let own = Ipv4Cidr {
         address: guest,
         ..boards[0]
     };
@@ -262,20 +262,20 @@ fn describe(name: &str, boards: &[Place], guest: Ipv4Addr) -> String {
 mod tests {
     use super::*;
 
-    fn place(text: &str) -> Place {
-        Place::parse(text).unwrap()
+    fn cidr(text: &str) -> Ipv4Cidr {
+        Ipv4Cidr::parse(text).unwrap()
     }
 
     #[test]
     fn the_first_clusters_description_comes_out_again() {
-        let boards = ["10.7.0.1/24", "10.7.0.2/24", "10.7.0.3/24"].map(place);
-        let text = describe(quick::NAME, &boards, Ipv4Addr::new(10, 7, 0, 11));
+        let boards = ["10.7.0.1/24", "10.7.0.2/24", "10.7.0.3/24"].map(cidr);
+        let text = configuration(quick::NAME, &boards, Ipv4Addr::new(10, 7, 0, 11));
         assert_eq!(text, quick::FIRST);
     }
 
     #[test]
     fn no_network_is_asked_where_all_addresses_are_given() {
-        let own = place("127.7.0.1/24");
+        let own = cidr("127.7.0.1/24");
         let given = Arguments {
             name: "home".into(),
             boards: 1,
@@ -288,8 +288,8 @@ mod tests {
 
     #[test]
     fn it_asks_until_the_answer_is_a_free_address_of_the_network() {
-        let own = place("192.168.1.7/24");
-        let mut asking = Asking {
+        let own = cidr("192.168.1.7/24");
+        let mut prompt = AddressPrompt {
             given: [own.address].into(),
             proposals: vec![
                 Ipv4Addr::new(192, 168, 1, 242),
@@ -298,9 +298,13 @@ mod tests {
             own: Some(own),
             is_silent: false,
         };
-        let mut said = Vec::new();
+        let mut output = Vec::new();
         let mut ask = |answers: &str| {
-            let place = asking.ask("address of board alpha", &mut answers.as_bytes(), &mut said);
+            let place = prompt.ask(
+                "address of board alpha",
+                &mut answers.as_bytes(),
+                &mut output,
+            );
             place.map(|it| it.to_string()).map_err(|_| ())
         };
         // What is proposed; what is typed, with and without the prefix; and what cannot be, until there is no answer.
@@ -312,11 +316,14 @@ mod tests {
         assert_eq!(ask("192.168.1.10/24\n").unwrap(), "192.168.1.10/24");
         assert_eq!(ask("\n").unwrap(), "192.168.1.242/24");
         assert!(ask("192.168.1.242\n").is_err());
-        let said = String::from_utf8(said).unwrap();
+        let output = String::from_utf8(output).unwrap();
         assert!(
-            said.contains("address of board alpha [192.168.1.241/24]: "),
-            "{said}"
+            output.contains("address of board alpha [192.168.1.241/24]: "),
+            "{output}"
         );
-        assert!(said.contains("10.0.0.1 is not in the network"), "{said}");
+        assert!(
+            output.contains("10.0.0.1 is not in the network"),
+            "{output}"
+        );
     }
 }

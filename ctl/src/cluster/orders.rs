@@ -14,11 +14,11 @@ use hearth_pack::FullClusterState;
 use lab_clock::Instant;
 use serde::Serialize;
 
-use super::session::{Look, Session};
+use super::session::{ClusterView, Session};
 use super::words;
 
 /// Between two looks at what was ordered.
-pub const AGAIN: Duration = Duration::from_millis(300);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// What an order has come to.
 #[derive(Debug, Serialize)]
@@ -55,7 +55,7 @@ impl fmt::Display for Done {
 
 /// Operations that the cluster is expected to accept.
 #[derive(Debug)]
-pub struct Plan {
+pub struct Batch {
     /// What to tell the user once they are carried out.
     pub summary: String,
     /// What they destroy, for the user to confirm first.
@@ -64,7 +64,7 @@ pub struct Plan {
     pub operations: Vec<Operation>,
 }
 
-impl Plan {
+impl Batch {
     /// A plan that changes nothing.
     pub fn new(summary: String) -> Self {
         Self {
@@ -79,11 +79,11 @@ impl Plan {
     /// # Errors
     /// Why the cluster would refuse one of them.
     pub fn checked(
-        look: &Look,
+        view: &ClusterView,
         summary: String,
         operations: Vec<Operation>,
     ) -> Result<Self, Failure> {
-        let mut state = look.ledger.clone();
+        let mut state = view.state.clone();
         for operation in &operations {
             rehearse(&mut state, operation.clone())?;
         }
@@ -97,9 +97,9 @@ impl Plan {
     ///
     /// # Errors
     /// The cluster refuses, or nobody answers.
-    pub fn execute(self, session: &mut Session) -> Result<String, Failure> {
+    pub fn execute(self, client: &mut Session) -> Result<String, Failure> {
         for operation in self.operations {
-            order(session, operation)?;
+            submit(client, operation)?;
         }
         Ok(self.summary)
     }
@@ -109,8 +109,8 @@ impl Plan {
 ///
 /// # Errors
 /// It was refused, or nobody answers.
-pub fn order(session: &mut Session, operation: Operation) -> Result<u16, Failure> {
-    accepted(session.order(operation)?)
+pub fn submit(client: &mut Session, operation: Operation) -> Result<u16, Failure> {
+    accepted(client.propose(operation)?)
 }
 
 /// The number in an outcome that is good.
@@ -131,8 +131,8 @@ pub fn accepted(outcome: Outcome) -> Result<u16, Failure> {
 ///
 /// # Errors
 /// Why not.
-pub fn would_accept(look: &Look, operation: &Operation) -> Result<(), Failure> {
-    rehearse(&mut look.ledger.clone(), operation.clone()).map(drop)
+pub fn would_accept(view: &ClusterView, operation: &Operation) -> Result<(), Failure> {
+    rehearse(&mut view.state.clone(), operation.clone()).map(drop)
 }
 
 /// Applies an operation to a private copy of the cluster state, and returns the number of what was made.
@@ -162,37 +162,37 @@ pub fn rehearse(state: &mut FullClusterState, operation: Operation) -> Result<u1
 /// # Errors
 /// Nobody answers.
 pub fn share_cores(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     guest: GuestId,
     (to, saved): (Option<BoardId>, Option<&Class>),
 ) -> Result<(), Failure> {
-    let all_know = look.ledger.boards().all(|it| look.speaks(it.0, VERSION_6));
-    if all_know && waits_for_cores(look, guest, (to, saved)) {
-        let edition = look.ledger.terms.edition;
-        session.order(Operation::Follow { edition })?;
+    let all_know = view.state.boards().all(|it| view.supports(it.0, VERSION_6));
+    if all_know && waits_for_cores(view, guest, (to, saved)) {
+        let edition = view.state.terms.edition;
+        client.propose(Operation::Follow { edition })?;
     }
     Ok(())
 }
 
 fn waits_for_cores(
-    look: &Look,
+    view: &ClusterView,
     guest: GuestId,
     (to, saved): (Option<BoardId>, Option<&Class>),
 ) -> bool {
-    let owner = look.ledger.guest(guest).map(|guest| guest.owner);
+    let owner = view.state.guest(guest).map(|guest| guest.owner);
     let owner = owner.filter(|_| saved.is_none());
-    let boards = look.ledger.boards().map(|it| it.0);
+    let boards = view.state.boards().map(|it| it.0);
     let asked = boards.filter(|board| Some(*board) != owner && to.is_none_or(|to| to == *board));
-    let judged: Vec<_> = asked
+    let verdicts: Vec<_> = asked
         .map(|board| match saved {
-            Some(class) => verdict_in_class(&look.ledger, guest, class, board),
-            None => verdict_live(&look.ledger, guest, board),
+            Some(class) => verdict_in_class(&view.state, guest, class, board),
+            None => verdict_live(&view.state, guest, board),
         })
         .collect();
     let fits = |it: &Verdict| matches!(it, Verdict::Fits { .. });
     let lacks = |it: &Verdict| matches!(it, Verdict::Cores { .. });
-    judged.iter().any(lacks) && !judged.iter().any(fits)
+    verdicts.iter().any(lacks) && !verdicts.iter().any(fits)
 }
 
 /// How a wait ended.
@@ -201,9 +201,9 @@ pub enum Waited {
     /// Nothing is left.
     Complete,
     /// Ctrl-C, with what was left.
-    Interrupted(Vec<String>),
+    Cancelled(Vec<String>),
     /// Too long, with what was left.
-    TooLong(Vec<String>),
+    TimedOut(Vec<String>),
 }
 
 /// Waits until `left` says that nothing is left, saying on standard error what is, whenever that changes.
@@ -211,12 +211,12 @@ pub enum Waited {
 /// # Errors
 /// The way to the boards is broken.
 pub fn wait_until(
-    session: &mut Session,
+    client: &mut Session,
     interrupt: &Interrupt,
     timeout: Option<Duration>,
-    left: &mut dyn FnMut(&Look) -> Vec<String>,
+    pending: &mut dyn FnMut(&ClusterView) -> Vec<String>,
 ) -> Result<Waited, Failure> {
-    wait_asking(session, interrupt, timeout, &mut |_, look| Ok(left(look)))
+    wait_asking(client, interrupt, timeout, &mut |_, view| Ok(pending(view)))
 }
 
 /// The same, for a `left` that has to ask boards.
@@ -224,13 +224,13 @@ pub fn wait_until(
 /// # Errors
 /// Those of `left`.
 pub fn wait_asking(
-    session: &mut Session,
+    client: &mut Session,
     interrupt: &Interrupt,
     timeout: Option<Duration>,
-    left: &mut impl FnMut(&mut Session, &Look) -> Result<Vec<String>, Failure>,
+    pending: &mut impl FnMut(&mut Session, &ClusterView) -> Result<Vec<String>, Failure>,
 ) -> Result<Waited, Failure> {
-    wait_for(interrupt, timeout, &mut || match session.look() {
-        Ok(look) => left(session, &look),
+    wait_for(interrupt, timeout, &mut || match client.view() {
+        Ok(view) => pending(client, &view),
         Err(Failure::Trouble(trouble)) => Ok(vec![trouble]),
         Err(other) => Err(other),
     })
@@ -243,27 +243,27 @@ pub fn wait_asking(
 pub fn wait_for(
     interrupt: &Interrupt,
     timeout: Option<Duration>,
-    left: &mut dyn FnMut() -> Result<Vec<String>, Failure>,
+    pending: &mut dyn FnMut() -> Result<Vec<String>, Failure>,
 ) -> Result<Waited, Failure> {
-    let begun = Instant::now();
-    let mut said: Vec<String> = Vec::new();
+    let started = Instant::now();
+    let mut text: Vec<String> = Vec::new();
     loop {
-        let now = left()?;
+        let now = pending()?;
         if now.is_empty() {
             return Ok(Waited::Complete);
         }
-        if now != said {
-            for wait in now.iter().filter(|wait| !said.contains(wait)) {
+        if now != text {
+            for wait in now.iter().filter(|wait| !text.contains(wait)) {
                 // Nobody may be reading.
                 let _ = writeln!(std::io::stderr(), "  {wait}");
             }
-            said = now;
+            text = now;
         }
-        if timeout.is_some_and(|timeout| begun.elapsed() > timeout) {
-            return Ok(Waited::TooLong(said));
+        if timeout.is_some_and(|timeout| started.elapsed() > timeout) {
+            return Ok(Waited::TimedOut(text));
         }
-        if interrupt.wait(AGAIN) {
-            return Ok(Waited::Interrupted(said));
+        if interrupt.wait(POLL_INTERVAL) {
+            return Ok(Waited::Cancelled(text));
         }
     }
 }
@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn a_guest_waits_for_cores_only_where_nothing_else_would_do() {
         let mut scene = Scene::new();
-        let web = scene.0.ledger.guests[WEB.at()].guest.as_mut();
+        let web = scene.0.state.guests[WEB.at()].guest.as_mut();
         web.expect("nobody deletes it").spec.vcpus = 2;
         for board in [ALPHA, BETA] {
             scene.board(board).capacity.cores = 1;
@@ -287,7 +287,7 @@ mod tests {
         assert!(waits_for_cores(&scene.0, WEB, saved));
         scene.board(GAMMA).capacity.cores = 1;
         assert!(waits(&scene, None));
-        scene.order(Operation::Follow { edition: 0 });
+        scene.submit(Operation::Follow { edition: 0 });
         assert!(!waits(&scene, None) && !waits(&scene, Some(BETA)));
         scene.migrate(BETA);
     }

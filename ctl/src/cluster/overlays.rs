@@ -7,12 +7,12 @@ use cluster_proto::wire::codec::{Reader, Wire as _};
 use hearth_common::report::Failure;
 use serde::Serialize;
 
-use super::session::{Look, Session};
+use super::session::{ClusterView, Session};
 use super::silent::ask_owners;
 
 /// A disk over an image, of which the guest has written most of what it may.
 #[derive(Debug, Serialize)]
-pub struct Overlay {
+pub struct OverlayUsage {
     /// What identifies the disk to the guest, and in its description.
     disk: String,
     written_mib: u32,
@@ -27,33 +27,36 @@ pub struct Overlay {
 /// # Errors
 /// The way there is broken.
 pub fn ask(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     only: Option<BoardId>,
-) -> Result<Vec<(GuestId, Overlay)>, Failure> {
-    ask_owners(
-        session,
-        look,
-        only,
-        &ServiceMessage::AskFull {},
-        |message| {
-            let ServiceMessage::Full { disks } = message else {
-                return None;
-            };
-            let disks = FullDisks::get(&mut Reader::new(disks)).ok()?;
-            Some(disks.iter().map(|it| (it.guest, Overlay::of(it))).collect())
-        },
-    )
+) -> Result<Vec<(GuestId, OverlayUsage)>, Failure> {
+    ask_owners(client, view, only, &ServiceMessage::AskFull {}, |message| {
+        let ServiceMessage::Full { disks } = message else {
+            return None;
+        };
+        let disks = FullDisks::get(&mut Reader::new(disks)).ok()?;
+        Some(
+            disks
+                .iter()
+                .map(|it| (it.guest, OverlayUsage::of(it)))
+                .collect(),
+        )
+    })
 }
 
-impl Overlay {
-    fn of(told: &FullDisk) -> Self {
-        let length = told.serial.iter().take_while(|byte| **byte != 0).count();
+impl OverlayUsage {
+    fn of(reported: &FullDisk) -> Self {
+        let length = reported
+            .serial
+            .iter()
+            .take_while(|byte| **byte != 0)
+            .count();
         Self {
-            disk: told.serial[..length].escape_ascii().to_string(),
-            written_mib: told.written_mib,
-            overlay_mib: told.most_mib,
-            failed: told.failed,
+            disk: reported.serial[..length].escape_ascii().to_string(),
+            written_mib: reported.written_mib,
+            overlay_mib: reported.most_mib,
+            failed: reported.failed,
         }
     }
 
@@ -94,19 +97,23 @@ mod tests {
     fn a_disk_is_named_with_the_key_that_makes_it_larger() {
         let mut serial = [0; 20];
         serial[..8].copy_from_slice(b"web-root");
-        let told = FullDisk {
+        let reported = FullDisk {
             guest: GuestId(3),
             serial,
             written_mib: 29,
             most_mib: 32,
             failed: 0,
         };
-        let nearly = Overlay::of(&told).trouble();
+        let nearly = OverlayUsage::of(&reported).trouble();
         assert_eq!(
             nearly,
             "its disk web-root is nearly full: 29 of 32 MiB are written"
         );
-        let [full, repair] = Overlay::of(&FullDisk { failed: 7, ..told }).notes();
+        let [full, repair] = OverlayUsage::of(&FullDisk {
+            failed: 7,
+            ..reported
+        })
+        .notes();
         assert_eq!(
             full,
             "its disk web-root is full: 7 writes found no room in 32 MiB"

@@ -8,19 +8,19 @@ use hearth_common::report::Failure;
 use hearth_lab::carried;
 
 /// The description that a folder's cluster has.
-pub const DESCRIPTION: &str = "cluster.toml";
+pub const CONFIGURATION: &str = "cluster.toml";
 /// The web server beside it.
 const GUEST: &str = "web.img";
 /// What the first cluster is called, and its lab.
 pub const NAME: &str = "home";
-/// What is written as [`DESCRIPTION`].
+/// What is written as [`CONFIGURATION`].
 pub const FIRST: &str = include_str!("first.toml");
 
 /// What `up` is to start.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Choice {
     /// What this file describes.
-    Described(PathBuf),
+    Existing(PathBuf),
     /// A first cluster, which this folder is to have.
     First,
 }
@@ -35,11 +35,11 @@ pub fn choose(
     folder: &Path,
 ) -> Result<Choice, Failure> {
     if let Some(named) = given.map(Path::to_path_buf).or(variable) {
-        return Ok(Choice::Described(named));
+        return Ok(Choice::Existing(named));
     }
-    let own = folder.join(DESCRIPTION);
+    let own = folder.join(CONFIGURATION);
     if own.exists() {
-        return Ok(Choice::Described(own));
+        return Ok(Choice::Existing(own));
     }
     // This folder is the empty path, which cannot be read.
     let entries = fs::read_dir(Path::new(".").join(folder))
@@ -48,7 +48,7 @@ pub fn choose(
     match names.find(|name| !name.as_encoded_bytes().starts_with(b".")) {
         None => Ok(Choice::First),
         Some(_) => Err(Failure::Trouble(format!(
-            "there is no {DESCRIPTION} in this folder: `hearth up FILE` starts what FILE describes. \
+            "there is no {CONFIGURATION} in this folder: `hearth up FILE` starts what FILE describes. \
              To begin, go to an empty folder: mkdir first && cd first && hearth up"
         ))),
     }
@@ -70,13 +70,13 @@ pub fn guest() -> Result<&'static [u8], Failure> {
 ///
 /// # Errors
 /// The folder cannot be written to; then it is as it was.
-pub fn write(folder: &Path, description: &str) -> Result<[&'static str; 2], Failure> {
+pub fn write(folder: &Path, configuration: &str) -> Result<[&'static str; 2], Failure> {
     let guest = guest()?;
     // The description comes last: where it is, all is.
     write_new(&folder.join(GUEST), guest)?;
-    write_new(&folder.join(DESCRIPTION), description.as_bytes())
+    write_new(&folder.join(CONFIGURATION), configuration.as_bytes())
         .inspect_err(|_| drop(fs::remove_file(folder.join(GUEST))))?;
-    Ok([DESCRIPTION, GUEST])
+    Ok([CONFIGURATION, GUEST])
 }
 
 /// Writes a file that is not there yet, or leaves none.
@@ -98,7 +98,7 @@ mod tests {
     fn a_description_is_looked_for_before_one_is_made() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
-        let described = |file: &Path| Choice::Described(file.into());
+        let described = |file: &Path| Choice::Existing(file.into());
         fs::write(folder.join(".hidden"), "").unwrap();
         assert_eq!(choose(None, None, folder).unwrap(), Choice::First);
 
@@ -108,7 +108,7 @@ mod tests {
         };
         assert!(trouble.contains("`hearth up FILE`"), "{trouble}");
 
-        let own = folder.join(DESCRIPTION);
+        let own = folder.join(CONFIGURATION);
         fs::write(&own, "").unwrap();
         assert_eq!(choose(None, None, folder).unwrap(), described(&own));
         let variable = PathBuf::from("variable.toml");
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn nothing_is_written_over_and_nothing_half_left() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(DESCRIPTION);
+        let path = folder.path().join(CONFIGURATION);
         write_new(&path, b"one").unwrap();
         assert!(write_new(&path, b"two").is_err());
         assert_eq!(fs::read(&path).unwrap(), b"one");

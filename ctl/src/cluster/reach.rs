@@ -12,13 +12,13 @@ use hearth_common::wire::{PORT, UdpWire, Wire};
 use hearth_lab as lab;
 use hearth_pack::{self as pack, Outline, secret};
 
-use super::known::Known;
-use super::session::{Look, Session};
+use super::known::ClusterConfig;
+use super::session::{ClusterView, Session};
 
-/// The options that every verb has that speaks with a cluster.
+/// The options that every command has that speaks with a cluster.
 #[derive(clap::Args, Clone, Debug)]
 #[command(next_help_heading = "Which cluster")]
-pub struct Reach {
+pub struct Target {
     /// The cluster's description.
     #[arg(
         long,
@@ -34,12 +34,12 @@ pub struct Reach {
     #[arg(long, value_name = "LAB", env = "HEARTH_LAB")]
     pub lab: Option<String>,
     /// Where a board or witness is, if not at the address in the description; may be given several times.
-    #[arg(long = "at", value_name = "BOARD=ADDRESS[:PORT]", value_parser = place)]
+    #[arg(long = "at", value_name = "BOARD=ADDRESS[:PORT]", value_parser = parse_board_address)]
     pub at: Vec<(String, SocketAddrV4)>,
 }
 
 /// `BOARD=ADDRESS`, perhaps with a port.
-fn place(text: &str) -> Result<(String, SocketAddrV4), String> {
+fn parse_board_address(text: &str) -> Result<(String, SocketAddrV4), String> {
     let parts = text.split_once('=').and_then(|(board, address)| {
         let whole = address.parse().ok();
         let bare = || Some(SocketAddrV4::new(address.parse::<Ipv4Addr>().ok()?, PORT));
@@ -48,7 +48,7 @@ fn place(text: &str) -> Result<(String, SocketAddrV4), String> {
     parts.ok_or_else(|| "write it like this: alpha=10.7.0.1, or alpha=10.7.0.1:7266".to_string())
 }
 
-impl Reach {
+impl Target {
     fn outline(&self) -> Result<Outline, Failure> {
         let path = &self.cluster;
         let text = hearth_common::source::read(path).map_err(|error| {
@@ -82,7 +82,7 @@ impl Reach {
     ///
     /// # Errors
     /// What is wrong with them.
-    pub fn known(&self) -> Result<Known, Failure> {
+    pub fn config(&self) -> Result<ClusterConfig, Failure> {
         let (path, outline) = (&self.cluster, self.outline()?);
         let key_file = pack::key_path(path, self.key.as_deref(), outline.key.as_deref());
         let secret = secret::read(&key_file)?.ok_or_else(|| {
@@ -92,7 +92,7 @@ impl Reach {
             ))
         })?;
         let addresses = self.addresses(&outline).map_err(Failure::Trouble)?;
-        Ok(Known {
+        Ok(ClusterConfig {
             key: secret.key,
             former_key: secret::read_former(&key_file)?,
             key_file,
@@ -119,79 +119,79 @@ impl Reach {
     ///
     /// # Errors
     /// What is wrong with its description, or that there is no way to its boards.
-    pub fn open(&self) -> Result<Session, Failure> {
-        let known = self.known()?;
-        if known.addresses.iter().all(Option::is_none) {
+    pub fn connect(&self) -> Result<Session, Failure> {
+        let config = self.config()?;
+        if config.addresses.iter().all(Option::is_none) {
             return Err(Failure::Trouble(format!(
                 "no board of cluster {} has an address: give them `address` in {}, or name one with --at",
-                known.outline.cluster,
+                config.outline.cluster,
                 self.cluster.display()
             )));
         }
-        let lab = self.lab_of(&known.outline).map_err(Failure::Trouble)?;
-        let mut session = begin(&known, &known.key, lab.clone())?;
-        if let Some(former) = known.former_key {
+        let lab = self.lab_of(&config.outline).map_err(Failure::Trouble)?;
+        let mut client = begin(&config, &config.key, lab.clone())?;
+        if let Some(former) = config.former_key {
             // Boards drop it a moment after the last one was packed anew. Only one that was started from an old package has nothing else then.
-            let all = known.addresses.iter().flatten().count();
-            let answering = session.answering()?;
+            let all = config.addresses.iter().flatten().count();
+            let answering = client.answering()?;
             if answering < all {
-                let mut under_former = begin(&known, &former, lab)?;
+                let mut under_former = begin(&config, &former, lab)?;
                 if under_former.answering()? > answering {
                     return Ok(under_former);
                 }
             }
         }
-        Ok(session)
+        Ok(client)
     }
 
     /// Reads the cluster state without `cluster.lock`, which holds the boards' numbers. A board answers only to its own
     /// number, so one address after another is greeted under all of them.
     ///
     /// # Errors
-    /// Those of [`Reach::open`], and that nobody answers.
-    pub fn look_without_lock(&self) -> Result<Look, Failure> {
-        let mut known = self.known()?;
-        let lab = self.lab_of(&known.outline).map_err(Failure::Trouble)?;
-        let addresses = known
+    /// Those of [`Target::connect`], and that nobody answers.
+    pub fn view_without_lock(&self) -> Result<ClusterView, Failure> {
+        let mut config = self.config()?;
+        let lab = self.lab_of(&config.outline).map_err(Failure::Trouble)?;
+        let addresses = config
             .outline
             .boards
             .iter()
             .cloned()
-            .zip(known.addresses.clone());
+            .zip(config.addresses.clone());
         let boards: Vec<_> = addresses
             .filter_map(|(board, at)| Some((board, at?)))
             .collect();
-        let keys = [Some(known.key), known.former_key];
+        let keys = [Some(config.key), config.former_key];
         for (board, address) in boards {
-            known.outline.boards = vec![board; MAX_BOARDS];
+            config.outline.boards = vec![board; MAX_BOARDS];
             for key in keys.iter().flatten() {
-                known.addresses = vec![Some(address); MAX_BOARDS];
-                if let Some(number) = number_of(&mut begin(&known, key, lab.clone())?)? {
-                    known.addresses.fill(None);
-                    known.addresses[number.at()] = Some(address);
-                    return begin(&known, key, lab)?.look();
+                config.addresses = vec![Some(address); MAX_BOARDS];
+                if let Some(number) = number_of(&mut begin(&config, key, lab.clone())?)? {
+                    config.addresses.fill(None);
+                    config.addresses[number.at()] = Some(address);
+                    return begin(&config, key, lab)?.view();
                 }
             }
         }
         // This says who was asked.
-        self.open()?.look()
+        self.connect()?.view()
     }
 
     /// While the cluster's key is changed, the boards and witnesses that do not answer under the new one; nothing if it is not.
     ///
     /// # Errors
-    /// Those of [`Reach::open`].
+    /// Those of [`Target::connect`].
     pub fn without_new_key(&self) -> Result<Option<Vec<String>>, Failure> {
-        let known = self.known()?;
-        if known.former_key.is_none() {
+        let config = self.config()?;
+        if config.former_key.is_none() {
             return Ok(None);
         }
-        let lab = self.lab_of(&known.outline).map_err(Failure::Trouble)?;
-        let mut session = begin(&known, &known.key, lab)?;
+        let lab = self.lab_of(&config.outline).map_err(Failure::Trouble)?;
+        let mut client = begin(&config, &config.key, lab)?;
         let mut silent = Vec::new();
-        for board in known.outline.used() {
+        for board in config.outline.used() {
             let name = board.name.as_str();
-            if session.peers(session.board(name)?)?.is_none() {
+            if client.peers(client.board(name)?)?.is_none() {
                 silent.push(name.to_string());
             }
         }
@@ -201,15 +201,15 @@ impl Reach {
     /// Gives an order to the cluster. Its answer names the lab, so that nobody takes one for real boards.
     ///
     /// # Errors
-    /// Those of [`Reach::open`], and the order's.
+    /// Those of [`Target::connect`], and the order's.
     pub fn order(
         &self,
         order: impl FnOnce(&mut Session) -> Result<Answer, Failure>,
     ) -> Result<Answer, Failure> {
-        let mut session = self.open()?;
-        refuse_wrong_numbers(&mut session)?;
-        let answer = order(&mut session);
-        let Some(lab) = &session.lab else {
+        let mut client = self.connect()?;
+        refuse_wrong_numbers(&mut client)?;
+        let answer = order(&mut client);
+        let Some(lab) = &client.lab else {
             return answer;
         };
         match answer {
@@ -250,10 +250,10 @@ impl Reach {
 }
 
 /// The number under which the one board of a session answers, if it does.
-fn number_of(session: &mut Session) -> Result<Option<BoardId>, Failure> {
-    session.answering()?;
+fn number_of(client: &mut Session) -> Result<Option<BoardId>, Failure> {
+    client.answering()?;
     for number in (0..).map(BoardId).take(MAX_BOARDS) {
-        if session.post(number, &ServiceMessage::AskTime {})? {
+        if client.send(number, &ServiceMessage::AskTime {})? {
             return Ok(Some(number));
         }
     }
@@ -262,20 +262,15 @@ fn number_of(session: &mut Session) -> Result<Option<BoardId>, Failure> {
 
 /// Without a lock, boards are numbered as they are written. If the cluster numbers them otherwise, a command for one
 /// board would reach another.
-fn refuse_wrong_numbers(session: &mut Session) -> Result<(), Failure> {
+fn refuse_wrong_numbers(client: &mut Session) -> Result<(), Failure> {
     // If nobody answers, the command will say so.
-    let look = session
-        .outline
-        .lock
-        .boards
-        .is_empty()
-        .then(|| session.look());
-    let Some(Ok(look)) = look else {
+    let view = client.outline.lock.boards.is_empty().then(|| client.view());
+    let Some(Ok(view)) = view else {
         return Ok(());
     };
-    let mut boards = look.ledger.boards();
+    let mut boards = view.state.boards();
     match boards.find(|(number, it)| {
-        session
+        client
             .outline
             .find(&it.name)
             .is_some_and(|it| it != *number)
@@ -289,9 +284,9 @@ fn refuse_wrong_numbers(session: &mut Session) -> Result<(), Failure> {
 }
 
 /// Begins to speak with a cluster under one of its keys.
-fn begin(known: &Known, key: &[u8; 32], lab: Option<String>) -> Result<Session, Failure> {
+fn begin(config: &ClusterConfig, key: &[u8; 32], lab: Option<String>) -> Result<Session, Failure> {
     let wire = wire(lab.as_deref()).map_err(Failure::Trouble)?;
-    Session::new(known, key, lab, wire).map_err(Failure::Trouble)
+    Session::new(config, key, lab, wire).map_err(Failure::Trouble)
 }
 
 /// The way to the boards: a lab's network, or this machine's.
@@ -311,8 +306,11 @@ mod tests {
     #[test]
     fn places_are_read() {
         let alpha = |address: &str| Ok(("alpha".to_string(), address.parse().unwrap()));
-        assert_eq!(place("alpha=10.7.0.1"), alpha("10.7.0.1:7266"));
-        assert_eq!(place("alpha=10.7.0.1:9"), alpha("10.7.0.1:9"));
-        assert!(place("alpha").is_err() && place("alpha=b").is_err());
+        assert_eq!(
+            parse_board_address("alpha=10.7.0.1"),
+            alpha("10.7.0.1:7266")
+        );
+        assert_eq!(parse_board_address("alpha=10.7.0.1:9"), alpha("10.7.0.1:9"));
+        assert!(parse_board_address("alpha").is_err() && parse_board_address("alpha=b").is_err());
     }
 }

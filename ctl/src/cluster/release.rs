@@ -3,7 +3,7 @@
 use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_common::report::Failure;
 
-use super::session::Look;
+use super::session::ClusterView;
 use super::words::listed;
 
 /// Checks that no board or witness predates services. `what` is the feature as a plural, such as "groups".
@@ -11,14 +11,14 @@ use super::words::listed;
 /// # Errors
 /// Names those of an earlier release. Until the cluster has used such a feature, it also names those that do not
 /// answer, because the first use locks earlier releases out for good.
-pub fn require_services(look: &Look, what: &str) -> Result<(), Failure> {
+pub fn require_services(view: &ClusterView, what: &str) -> Result<(), Failure> {
     let (mut earlier, mut silent) = (Vec::new(), Vec::new());
-    for (id, board) in look.ledger.boards() {
-        match look.report(id) {
+    for (id, board) in view.state.boards() {
+        match view.report(id) {
             Some(report) if report.status.speaks < SERVICES_SINCE => {
                 earlier.push(board.name.to_string())
             }
-            None if look.ledger.terms.version < SERVICES_SINCE => {
+            None if view.state.terms.version < SERVICES_SINCE => {
                 silent.push(board.name.to_string())
             }
             _ => {}
@@ -48,17 +48,17 @@ mod tests {
 
     #[test]
     fn boards_that_may_not_know_services_are_named() {
-        let said = |scene: &Scene| format!("{:?}", require_services(&scene.0, "groups"));
+        let text = |scene: &Scene| format!("{:?}", require_services(&scene.0, "groups"));
         let mut scene = Scene::new();
         scene.pack([1; 3]);
-        assert_eq!(said(&scene), "Ok(())");
+        assert_eq!(text(&scene), "Ok(())");
         scene.0.reports[BETA.at()].as_mut().unwrap().status.speaks = SERVICES_SINCE - 1;
         assert!(
-            said(&scene).contains("beta runs an earlier release, which does not support groups")
+            text(&scene).contains("beta runs an earlier release, which does not support groups")
         );
         scene.0.reports[BETA.at()] = None;
-        assert!(said(&scene).contains("no answer from beta"));
-        scene.0.ledger.terms.version = SERVICES_SINCE;
-        assert_eq!(said(&scene), "Ok(())");
+        assert!(text(&scene).contains("no answer from beta"));
+        scene.0.state.terms.version = SERVICES_SINCE;
+        assert_eq!(text(&scene), "Ok(())");
     }
 }

@@ -14,8 +14,8 @@ use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
-use super::orders::AGAIN;
-use super::session::{Look, Session};
+use super::orders::POLL_INTERVAL;
+use super::session::{ClusterView, Session};
 use super::silent::ask_owners;
 use super::words::listed;
 
@@ -24,9 +24,9 @@ pub use waiting::before_placement;
 
 /// What the cluster knows of a guest's replicated volumes.
 #[derive(Debug, Serialize)]
-pub struct Replicas {
+pub struct ReplicaSetStatus {
     /// The boards that have them, or are to.
-    boards: Vec<Replica>,
+    boards: Vec<ReplicaStatus>,
     /// Grows with each change of who is in step.
     generation: u32,
     /// The board from whose copy an operator has the guest go on, until it has.
@@ -37,15 +37,15 @@ pub struct Replicas {
 
 /// A board's copy of a guest's volumes.
 #[derive(Debug, Serialize)]
-struct Replica {
+struct ReplicaStatus {
     board: String,
-    standing: Standing,
+    standing: SyncState,
 }
 
 /// How a copy stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Standing {
+enum SyncState {
     /// It has everything.
     Current,
     /// It had, and its board was lost or started anew since.
@@ -56,31 +56,31 @@ enum Standing {
     Unknown,
 }
 
-impl Replicas {
+impl ReplicaSetStatus {
     /// Those of guest `id`, if it has any.
-    pub fn of(look: &Look, id: GuestId) -> Option<Self> {
-        let known = look.ledger.replicas(id)?;
-        let replica = |board| Replica {
-            board: look.board_name(board),
-            standing: standing(look, id, board),
+    pub fn of(view: &ClusterView, id: GuestId) -> Option<Self> {
+        let known = view.state.replicas(id)?;
+        let replica = |board| ReplicaStatus {
+            board: view.board_name(board),
+            standing: sync_state(view, id, board),
         };
         Some(Self {
             boards: known.boards.iter().map(replica).collect(),
             generation: known.generation,
-            forced: known.forced.then(|| look.board_name(known.first)),
+            forced: known.forced.then(|| view.board_name(known.first)),
             rules: known.rules,
         })
     }
 
-    fn with(&self, standing: Standing) -> Vec<String> {
+    fn with(&self, standing: SyncState) -> Vec<String> {
         let those = self.boards.iter().filter(|it| it.standing == standing);
         those.map(|it| it.board.clone()).collect()
     }
 }
 
-impl fmt::Display for Replicas {
+impl fmt::Display for ReplicaSetStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let current = self.with(Standing::Current);
+        let current = self.with(SyncState::Current);
         if let Some(board) = &self.forced {
             write!(
                 f,
@@ -99,11 +99,11 @@ impl fmt::Display for Replicas {
 ///
 /// # Errors
 /// It has none.
-pub fn known(look: &Look, id: GuestId) -> Result<&types::Replicas, Failure> {
-    look.ledger.replicas(id).ok_or_else(|| {
+pub fn require(view: &ClusterView, id: GuestId) -> Result<&types::Replicas, Failure> {
+    view.state.replicas(id).ok_or_else(|| {
         Failure::Trouble(format!(
             "{} has no volume that is kept in step on several boards (`copies = 2` in its description)",
-            look.guest_name(id)
+            view.guest_name(id)
         ))
     })
 }
@@ -131,17 +131,17 @@ impl fmt::Display for Renewing {
 ///
 /// # Errors
 /// The way there is broken.
-pub fn renewing(
-    session: &mut Session,
-    look: &Look,
+pub fn ask_resyncs(
+    client: &mut Session,
+    view: &ClusterView,
     only: Option<BoardId>,
 ) -> Result<Vec<(GuestId, Renewing)>, Failure> {
-    if look.ledger.guests().all(|it| alone(look, it.0).is_none()) {
+    if view.state.guests().all(|it| degraded(view, it.0).is_none()) {
         return Ok(Vec::new());
     }
     ask_owners(
-        session,
-        look,
+        client,
+        view,
         only,
         &ServiceMessage::AskRenewals {},
         |message| {
@@ -158,37 +158,37 @@ pub fn renewing(
     )
 }
 
-fn standing(look: &Look, id: GuestId, board: BoardId) -> Standing {
-    let known = look.ledger.replicas(id);
+fn sync_state(view: &ClusterView, id: GuestId, board: BoardId) -> SyncState {
+    let known = view.state.replicas(id);
     let Some(known) = known.filter(|it| !it.in_sync.is_empty()) else {
-        return Standing::Unknown;
+        return SyncState::Unknown;
     };
     match known.on(board) {
-        Some(replica) if look.ledger.is_intact(replica) => Standing::Current,
-        Some(_) => Standing::Interrupted,
-        None => Standing::Behind,
+        Some(replica) if view.state.is_intact(replica) => SyncState::Current,
+        Some(_) => SyncState::Interrupted,
+        None => SyncState::Behind,
     }
 }
 
 /// The boards of `set` for which that holds, by name.
-fn names(look: &Look, set: BoardSet, is_so: impl Fn(BoardId) -> bool) -> Vec<String> {
-    let those = set.iter().filter(|board| is_so(*board));
-    those.map(|board| look.board_name(board)).collect()
+fn names(view: &ClusterView, set: BoardSet, predicate: impl Fn(BoardId) -> bool) -> Vec<String> {
+    let those = set.iter().filter(|board| predicate(*board));
+    those.map(|board| view.board_name(board)).collect()
 }
 
-fn is_in(look: &Look, board: BoardId) -> bool {
-    let entry = look.ledger.board(board);
+fn is_member(view: &ClusterView, board: BoardId) -> bool {
+    let entry = view.state.board(board);
     entry.is_some_and(|it| it.tenure.0 != 0)
 }
 
 /// That a guest runs whose volumes were never used, and the board is out whose disk has to say first what is on it.
-fn unopened(look: &Look, id: GuestId) -> Option<String> {
-    let (known, guest) = (look.ledger.replicas(id)?, look.ledger.guest(id)?);
-    let away = names(look, known.boards, |board| !is_in(look, board));
+fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
+    let (known, guest) = (view.state.replicas(id)?, view.state.guest(id)?);
+    let away = names(view, known.boards, |board| !is_member(view, board));
     if guest.phase != Phase::Running || !known.in_sync.is_empty() || away.is_empty() {
         return None;
     }
-    let (name, here) = (&guest.spec.name, look.board_name(guest.owner));
+    let (name, here) = (&guest.spec.name, view.board_name(guest.owner));
     let away = listed(&away, "and");
     Some(format!(
         "it waits for its disk: nobody knows whether the volumes of {here} or of {away} count. If {away} is gone for good: `hearth guest stop {name} --wait`, `hearth volume force {name} --board {here}`, `hearth guest start {name}`"
@@ -196,25 +196,27 @@ fn unopened(look: &Look, id: GuestId) -> Option<String> {
 }
 
 /// That not all boards have all data of a guest that runs which are to, and how the other copies stand.
-pub fn alone(look: &Look, id: GuestId) -> Option<String> {
-    if let Some(why) = unopened(look, id) {
+pub fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
+    if let Some(why) = unopened(view, id) {
         return Some(why);
     }
-    let lagging = Some(look.ledger.lagging(id)).filter(|it| !it.is_empty())?;
-    let in_sync = names(look, look.ledger.in_sync(id), |_| true);
-    let stands = |board| {
-        let other = look.board_name(board);
-        match (look.ledger.obstacle(id, board), is_in(look, board)) {
+    let lagging = Some(view.state.lagging(id)).filter(|it| !it.is_empty())?;
+    let in_sync = names(view, view.state.in_sync(id), |_| true);
+    let describe = |board| {
+        let other = view.board_name(board);
+        match (view.state.obstacle(id, board), is_member(view, board)) {
             (_, false) => format!("{other}, which is to have it, too, is out of the cluster"),
-            (Some(why), true) => format!("{other} cannot keep a copy, since {}", hindrance(why)),
+            (Some(why), true) => {
+                format!("{other} cannot keep a copy, since {}", obstacle_text(why))
+            }
             (None, true) => format!("{other} is being brought up to date"),
         }
     };
-    let others = lagging.iter().map(stands).collect::<Vec<_>>().join("; ");
-    let next = look.ledger.vacancy(id).map(|it| {
-        let mut boards = look.ledger.boards();
+    let others = lagging.iter().map(describe).collect::<Vec<_>>().join("; ");
+    let next = view.state.vacancy(id).map(|it| {
+        let mut boards = view.state.boards();
         match it.after.0 / 1_000_000 {
-            _ if !boards.any(|it| look.ledger.may_volunteer(id, it.0)) => {
+            _ if !boards.any(|it| view.state.may_volunteer(id, it.0)) => {
                 "; no other board may have one".into()
             }
             0 => "; a board with room on its disk takes that over (`hearth volume list`)".into(),
@@ -223,7 +225,7 @@ pub fn alone(look: &Look, id: GuestId) -> Option<String> {
             ),
         }
     });
-    let least = look.ledger.replicas(id)?.rules.min_copies;
+    let least = view.state.replicas(id)?.rules.min_copies;
     let waits = (in_sync.len() < least.into())
         .then(|| format!(". Until then it waits for its disks (min_copies = {least})"));
     let (next, waits) = (next.unwrap_or_default(), waits.unwrap_or_default());
@@ -234,7 +236,7 @@ pub fn alone(look: &Look, id: GuestId) -> Option<String> {
     ))
 }
 
-fn hindrance(why: ReplicaObstacle) -> &'static str {
+fn obstacle_text(why: ReplicaObstacle) -> &'static str {
     match why {
         ReplicaObstacle::NoDisk => "it has no disk with volumes (`hearth volume init`)",
         ReplicaObstacle::NoRoom => "its disk has no room",
@@ -247,29 +249,29 @@ fn hindrance(why: ReplicaObstacle) -> &'static str {
 ///
 /// # Errors
 /// It will not come to that as things are.
-pub fn wait_in_sync(session: &mut Session, id: GuestId, board: BoardId) -> Result<bool, Failure> {
-    let (interrupt, name) = (Interrupt::catch()?, session.name(board));
+pub fn wait_in_sync(client: &mut Session, id: GuestId, board: BoardId) -> Result<bool, Failure> {
+    let (interrupt, name) = (Interrupt::catch()?, client.board_name(board));
     let bar = Bar::new(format!("{name} is being brought up to date"));
     // Whoever answers may not know of the order yet.
     let mut is_known = false;
-    while !interrupt.wait(AGAIN) {
-        let Ok(look) = session.look() else { continue };
-        let known = look.ledger.replicas(id).filter(|it| it.boards.has(board));
-        let guest = look
-            .ledger
+    while !interrupt.wait(POLL_INTERVAL) {
+        let Ok(view) = client.view() else { continue };
+        let known = view.state.replicas(id).filter(|it| it.boards.has(board));
+        let guest = view
+            .state
             .guest(id)
             .filter(|it| it.wanted == Wanted::Running);
-        let why = match (known, guest, look.ledger.obstacle(id, board)) {
-            (Some(_), ..) if look.ledger.in_sync(id).has(board) => return Ok(true),
+        let why = match (known, guest, view.state.obstacle(id, board)) {
+            (Some(_), ..) if view.state.in_sync(id).has(board) => return Ok(true),
             (_, None, _) => "the guest was stopped",
             (None, ..) if is_known => "its copy was given up (`hearth events`)",
-            (_, _, Some(why)) => hindrance(why),
-            _ if !is_in(&look, board) => "it is out of the cluster",
+            (_, _, Some(why)) => obstacle_text(why),
+            _ if !is_member(&view, board) => "it is out of the cluster",
             (_, Some(guest), None) => {
                 is_known |= known.is_some();
                 let sizes = known.into_iter().flat_map(|it| &it.sizes);
                 let bytes: u64 = sizes.map(|mib| u64::from(*mib) << 20).sum();
-                let all = renewing(session, &look, Some(guest.owner))?;
+                let all = ask_resyncs(client, &view, Some(guest.owner))?;
                 if let Some((_, it)) = all.iter().find(|it| it.0 == id) {
                     bar.show(it.percent.into(), bytes / 100 * u64::from(it.percent));
                 }
@@ -284,37 +286,38 @@ pub fn wait_in_sync(session: &mut Session, id: GuestId, board: BoardId) -> Resul
 }
 
 /// Guests of whose data a board that is in the cluster is getting a copy: each, and who has it till then.
-pub fn catching_up(look: &Look) -> Vec<String> {
+pub fn resyncing(view: &ClusterView) -> Vec<String> {
     let waits = |id| {
-        let mut lagging = look.ledger.lagging(id).iter();
-        lagging.find(|board| is_in(look, *board) && look.ledger.obstacle(id, *board).is_none())?;
+        let mut lagging = view.state.lagging(id).iter();
+        lagging
+            .find(|board| is_member(view, *board) && view.state.obstacle(id, *board).is_none())?;
         Some(format!(
             "guest {}: {}",
-            look.guest_name(id),
-            alone(look, id)?
+            view.guest_name(id),
+            degraded(view, id)?
         ))
     };
-    look.ledger.guests().filter_map(|it| waits(it.0)).collect()
+    view.state.guests().filter_map(|it| waits(it.0)).collect()
 }
 
 /// Which board with all its data a guest waits for that should run, and what to do if that is gone for good.
-pub fn waits(look: &Look, id: GuestId) -> Option<String> {
-    let guest = look.ledger.guest(id)?;
+pub fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
+    let guest = view.state.guest(id)?;
     if (guest.wanted, guest.phase) != (Wanted::Running, Phase::Unowned) {
         return None;
     }
-    if let Some(waits) = before_placement(look, id) {
+    if let Some(waits) = before_placement(view, id) {
         return Some(waits);
     }
-    let is_new = look
-        .ledger
+    let is_new = view
+        .state
         .replicas(id)
         .is_none_or(|it| it.in_sync.is_empty());
     if guest.reason == Reason::NoVolume && is_new {
-        let volumes = look.ledger.volumes.iter().flatten();
+        let volumes = view.state.volumes.iter().flatten();
         let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
         let names: Vec<_> = kept.map(|it| it.name.to_string()).collect();
-        let board = look.board_name(guest.owner);
+        let board = view.board_name(guest.owner);
         return Some(match &names[..] {
             [name] => format!(
                 "it waits for its volume: {board} has no {name}. `hearth volume create {name} --size 8G`, say, makes an empty one where it is to be. If the guest had one before, put its disk back instead"
@@ -325,17 +328,17 @@ pub fn waits(look: &Look, id: GuestId) -> Option<String> {
             ),
         });
     }
-    let known = look.ledger.replicas(id)?;
-    let with_data = look.ledger.with_data(id);
-    let away = names(look, with_data, |board| !is_in(look, board));
-    let others = names(look, known.boards, |board| board != guest.owner);
-    let refused = look.board_name(guest.owner);
+    let known = view.state.replicas(id)?;
+    let with_data = view.state.with_data(id);
+    let away = names(view, with_data, |board| !is_member(view, board));
+    let others = names(view, known.boards, |board| board != guest.owner);
+    let refused = view.board_name(guest.owner);
     let (waits, gone, older) = if away.len() == with_data.len() {
         let away = listed(&away, "or");
         let waits = format!("it waits for {away}: no board that is in has all of its data");
-        let older = names(look, known.boards, |board| is_in(look, board));
+        let older = names(view, known.boards, |board| is_member(view, board));
         // A board that is heard is about to join, and nobody should give up its data.
-        let is_joining = with_data.iter().any(|board| look.is_heard(board));
+        let is_joining = with_data.iter().any(|board| view.is_heard(board));
         (
             waits,
             away,
@@ -343,7 +346,7 @@ pub fn waits(look: &Look, id: GuestId) -> Option<String> {
         )
     } else if !matches!(guest.reason, Reason::OldVolumes | Reason::NoVolume) {
         return None;
-    } else if known.in_sync.is_empty() && known.boards.iter().all(|it| is_in(look, it)) {
+    } else if known.in_sync.is_empty() && known.boards.iter().all(|it| is_member(view, it)) {
         // The guest is tried on each board in turn, so the last one that refused may well have the oldest copy.
         let name = &guest.spec.name;
         return Some(format!(
@@ -373,8 +376,8 @@ pub fn waits(look: &Look, id: GuestId) -> Option<String> {
 }
 
 /// Whether a guest has replicated volumes, and the copy on `board` is not known to have everything.
-pub fn lacks_data(look: &Look, id: GuestId, board: BoardId) -> bool {
-    look.ledger.replicas(id).is_some() && standing(look, id, board) != Standing::Current
+pub fn lacks_data(view: &ClusterView, id: GuestId, board: BoardId) -> bool {
+    view.state.replicas(id).is_some() && sync_state(view, id, board) != SyncState::Current
 }
 
 #[cfg(test)]
@@ -383,15 +386,15 @@ mod tests {
     use cluster_proto::state::types::{Observation, Operation};
 
     use super::super::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
-    use super::super::view::View;
+    use super::super::view::ClusterStatus;
     use super::super::why;
     use super::*;
 
     /// What `hearth why` says of `web`, and what `hearth status` finds wrong with it.
-    fn told(scene: &mut Scene) -> (String, String) {
+    fn explanations(scene: &mut Scene) -> (String, String) {
         scene.0.leader = Some(BETA);
         let why = why::explain(&scene.0, WEB).expect("a guest").to_string();
-        let status = View::of("home", &scene.0);
+        let status = ClusterStatus::of("home", &scene.0);
         (why, status.guests[0].trouble.clone().unwrap_or_default())
     }
 
@@ -405,10 +408,10 @@ mod tests {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
         scene.replicate();
-        let why = told(&mut scene).0;
+        let why = explanations(&mut scene).0;
         assert!(why.contains("has no copy of the guest's volumes"), "{why}");
         scene.in_sync(&[ALPHA, BETA]);
-        let (why, trouble) = told(&mut scene);
+        let (why, trouble) = explanations(&mut scene);
         assert!(
             why.contains("its volumes are in step on alpha and beta"),
             "{why}"
@@ -419,31 +422,31 @@ mod tests {
 
         scene.in_sync(&[ALPHA]);
         let catches_up = "only alpha has all of its data: beta is being brought up to date";
-        let (why, trouble) = told(&mut scene);
+        let (why, trouble) = explanations(&mut scene);
         assert!(why.contains(catches_up), "{why}");
         assert_eq!(trouble, catches_up);
         let listed = [format!("guest web: {catches_up}")];
-        assert_eq!(catching_up(&scene.0), listed);
-        let troubles = View::of("lab", &scene.0).troubles;
+        assert_eq!(resyncing(&scene.0), listed);
+        let troubles = ClusterStatus::of("lab", &scene.0).troubles;
         assert!(troubles.contains(&listed[0]), "{troubles:?}");
         assert!(lacks_data(&scene.0, WEB, BETA) && !lacks_data(&scene.0, WEB, ALPHA));
         scene.fence(BETA);
-        let trouble = told(&mut scene).1;
+        let trouble = explanations(&mut scene).1;
         let out = "only alpha has all of its data: beta, which is to have it, too, is out";
         assert!(trouble.starts_with(out), "{trouble}");
-        assert!(catching_up(&scene.0).is_empty());
+        assert!(resyncing(&scene.0).is_empty());
 
         // Nobody else has what was written since.
         come_back(&mut scene, BETA);
         scene.fence(ALPHA);
         let joining = "it waits for alpha: no board that is in has all of its data";
-        assert_eq!(told(&mut scene).1, joining);
+        assert_eq!(explanations(&mut scene).1, joining);
         scene.0.reports[ALPHA.at()] = None;
-        let (why, trouble) = told(&mut scene);
+        let (why, trouble) = explanations(&mut scene);
         let waits = "it waits for alpha: no board that is in has all of its data; if alpha is gone for good, `hearth volume force web --board beta`";
         assert!(why.contains(waits), "{why}");
         assert!(trouble.starts_with(waits), "{trouble}");
-        let json = serde_json::to_value(Replicas::of(&scene.0, WEB)).unwrap();
+        let json = serde_json::to_value(ReplicaSetStatus::of(&scene.0, WEB)).unwrap();
         let boards = serde_json::json!([
             { "board": "alpha", "standing": "interrupted" },
             { "board": "beta", "standing": "behind" },
@@ -458,14 +461,14 @@ mod tests {
         scene.replicate();
         scene.in_sync(&[ALPHA, BETA]);
         let boards = [ALPHA, BETA, GAMMA].into_iter().collect();
-        scene.order(Operation::Relocate { guest: WEB, boards });
+        scene.submit(Operation::Relocate { guest: WEB, boards });
         let two = "only alpha and beta have all of its data: gamma is being brought up to date";
-        let (why, trouble) = told(&mut scene);
+        let (why, trouble) = explanations(&mut scene);
         assert_eq!(trouble, two);
         assert!(why.contains("it is started elsewhere"), "{why}");
         scene.fence(BETA);
         let one = "only alpha has all of its data: beta, which is to have it, too, is out of the cluster; gamma is being";
-        let trouble = told(&mut scene).1;
+        let trouble = explanations(&mut scene).1;
         assert!(trouble.starts_with(one), "{trouble}");
     }
 
@@ -476,13 +479,13 @@ mod tests {
         scene.in_sync(&[ALPHA, BETA]);
         scene.fence(BETA);
         scene.fence(ALPHA);
-        let why = told(&mut scene).0;
+        let why = explanations(&mut scene).0;
         assert!(
             why.contains("it waits for alpha or beta: no board that is in has all"),
             "{why}"
         );
         come_back(&mut scene, BETA);
-        assert_eq!(waits(&scene.0, WEB), None);
+        assert_eq!(why_waiting(&scene.0, WEB), None);
     }
 
     #[test]
@@ -491,9 +494,9 @@ mod tests {
         scene.replicate();
         let reason = Reason::NoVolume;
         scene.observe(WEB, Observation::Gone { reason });
-        let said = waits(&scene.0, WEB).expect("it waits");
+        let text = why_waiting(&scene.0, WEB).expect("it waits");
         let needs = "it waits for its volume: alpha has no data. `hearth volume create data";
-        assert!(said.starts_with(needs), "{said}");
+        assert!(text.starts_with(needs), "{text}");
     }
 
     #[test]
@@ -502,14 +505,14 @@ mod tests {
         scene.replicate();
         let reason = Reason::OldVolumes;
         scene.observe(WEB, Observation::Gone { reason });
-        let said = waits(&scene.0, WEB).expect("it waits");
+        let text = why_waiting(&scene.0, WEB).expect("it waits");
         assert!(
-            said.contains("change them back") && said.ends_with("--board BOARD`"),
-            "with all boards in, no copy is recommended: {said}"
+            text.contains("change them back") && text.ends_with("--board BOARD`"),
+            "with all boards in, no copy is recommended: {text}"
         );
         scene.fence(BETA);
-        let said = waits(&scene.0, WEB).expect("it waits");
+        let text = why_waiting(&scene.0, WEB).expect("it waits");
         let needs = "it waits for beta: the copy of its volumes on alpha is not known to be the newest; if beta is gone for good, `hearth volume force web --board alpha`";
-        assert!(said.starts_with(needs), "{said}");
+        assert!(text.starts_with(needs), "{text}");
     }
 }

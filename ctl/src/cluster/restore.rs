@@ -15,17 +15,17 @@ use cluster_proto::state::types::{EventKind, Operation, Origin, Outcome, Phase, 
 use el2_hyp::volume::table::UNIT_SECTORS;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
-use hearth_pack::{Size, secret, tell};
+use hearth_pack::{Size, print_notes, secret};
 use lab_clock::Instant;
 use serde::Serialize;
 
-use super::agreed::{Question, confirmed};
-use super::fitting::{class, fits, has_board, refusal};
-use super::orders::{Done, Waited, order, share_cores, wait_until};
-use super::reach::Reach;
+use super::agreed::{Prompt, confirmed};
+use super::fitting::{check_matches, check_placeable, class, refusal};
+use super::orders::{Done, Waited, share_cores, submit, wait_until};
+use super::reach::Target;
 use super::saved::devices::Disk;
 use super::saved::{Contents, inspect};
-use super::session::{Look, Session};
+use super::session::{ClusterView, Session};
 use super::volumes::saved::Return;
 use super::words::listed;
 use super::{apply, why, words};
@@ -46,9 +46,9 @@ Its volumes go back to that moment, too, since old memory on newer disks destroy
 All of the file is checked before anything is sent, and again by the board. Until the board has all of it nothing runs; if that comes to nothing, also by Ctrl-C, the guest stays stopped, and its volumes are put back.
 A file can be restored any number of times; each time the guest is the same, down to the random numbers that its kernel will draw next.";
 
-const QUESTION: Question = Question {
-    asks: "Restore it?",
-    nobody: "--yes carries it out",
+const QUESTION: Prompt = Prompt {
+    question: "Restore it?",
+    unattended: "--yes carries it out",
 };
 
 /// Have a stopped guest go on from a file.
@@ -70,12 +70,12 @@ pub struct Arguments {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// What became of it.
 #[derive(Debug, Serialize)]
-struct Told {
+struct Restored {
     /// In words.
     done: String,
     guest: String,
@@ -88,29 +88,29 @@ struct Told {
     seconds: f64,
 }
 
-impl fmt::Display for Told {
+impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.done)
     }
 }
 
 /// Why a guest does not go on.
-enum Fails {
+enum StartError {
     /// Ctrl-C.
-    CalledOff,
+    Cancelled,
     /// The board does not take it.
     Refused(Refusal),
     /// The board does not answer.
-    Silent,
+    Unresponsive,
     /// It left the board before it ran.
     Left(Reason),
     /// It does not run yet, after all that time.
-    Late,
+    TimedOut,
     /// Nobody can be asked, or the file cannot be read any more.
     Trouble(Failure),
 }
 
-impl From<Failure> for Fails {
+impl From<Failure> for StartError {
     fn from(failure: Failure) -> Self {
         Self::Trouble(failure)
     }
@@ -122,31 +122,31 @@ impl From<Failure> for Fails {
 /// The file is none, it is refused, nobody answers, or Ctrl-C.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let contents = inspect(&arguments.from)?;
-    let reach = &arguments.reach;
-    reach.order(|session| restore(session, arguments, &contents))
+    let target = &arguments.reach;
+    target.order(|client| restore(client, arguments, &contents))
 }
 
 fn restore(
-    session: &mut Session,
+    client: &mut Session,
     arguments: &Arguments,
     contents: &Contents,
 ) -> Result<Answer, Failure> {
     let (guest, path) = (&arguments.guest, &arguments.from);
     let to = arguments.to.as_deref();
-    let to = to.map(|name| session.board(name)).transpose()?;
-    let look = session.look()?;
-    let id = look.guest_called(guest)?;
-    let disks = fits(session, &look, id, (contents, path))?;
+    let to = to.map(|name| client.board(name)).transpose()?;
+    let view = client.view()?;
+    let id = view.guest_named(guest)?;
+    let disks = check_matches(client, &view, id, (contents, path))?;
     let saved_addresses = &contents.devices.addresses;
-    let mut changes = addresses::plan(&look, id, saved_addresses)?;
+    let mut changes = addresses::plan(&view, id, saved_addresses)?;
     let takes_addresses = !changes.is_empty();
     let (stored, class) = ((id, &contents.volumes[..]), class(&contents.header));
-    let planned = Return::plan(session, &look, stored, (&class, to))?;
-    has_board(&look, id, (class, to))?;
-    changes.extend(planned.iter().flat_map(|it| it.changes(&look)));
+    let planned = Return::plan(client, &view, stored, (&class, to))?;
+    check_placeable(&view, id, (class, to))?;
+    changes.extend(planned.iter().flat_map(|it| it.changes(&view)));
     // One that may not be stopped is refused below.
-    let is_asked = !changes.is_empty() && (arguments.force || is_stopped(&look, id));
-    if look.is_owned(id) {
+    let is_asked = !changes.is_empty() && (arguments.force || is_stopped(&view, id));
+    if view.is_owned(id) {
         changes.insert(
             0,
             format!("guest {guest} is stopped, and what it has in memory is lost"),
@@ -156,23 +156,23 @@ fn restore(
         return Ok(Done::new("nothing was changed").into());
     }
     let interrupt = Interrupt::catch()?;
-    be_stopped(session, id, arguments, &interrupt)?;
+    be_stopped(client, id, arguments, &interrupt)?;
     let begun = Instant::now();
     // Until it had stopped its copies could fall out of step.
-    let (look, to) = (session.look()?, planned.map(|it| it.board).or(to));
-    let volumes = Return::plan(session, &look, stored, (&class, to))?;
+    let (view, to) = (client.view()?, planned.map(|it| it.board).or(to));
+    let volumes = Return::plan(client, &view, stored, (&class, to))?;
     if let Some(volumes) = &volumes {
-        volumes.carry_out(session, &look, path)?;
+        volumes.carry_out(client, &view, path)?;
     }
     let kept = volumes.as_ref().map(Return::kept).unwrap_or_default();
     if !kept.is_empty() {
         // Now, in case this program is killed before it has finished.
         let kept = listed(&kept, "and");
-        tell([format!(
+        print_notes([format!(
             "the volumes of {guest} are those of the file; what they held before is there as {kept}"
         )]);
     }
-    let target = Target {
+    let target = RestoreTarget {
         id,
         to,
         arguments,
@@ -180,18 +180,18 @@ fn restore(
         interrupt: &interrupt,
     };
     let started =
-        addresses::set(session, id, saved_addresses).and_then(|()| target.start(session, disks));
-    let (name, stream) = started.inspect_err(|_| target.undo(session, &look, volumes.as_ref()))?;
+        addresses::set(client, id, saved_addresses).and_then(|()| target.start(client, disks));
+    let (name, stream) = started.inspect_err(|_| target.undo(client, &view, volumes.as_ref()))?;
     if takes_addresses {
-        addresses::pin(&arguments.reach.cluster, &session.look()?, id)?;
+        addresses::pin(&arguments.reach.cluster, &client.view()?, id)?;
     }
-    if look.ledger.nic_addresses(id).iter().any(Option::is_some) {
-        tell([format!(
+    if view.state.nic_addresses(id).iter().any(Option::is_some) {
+        print_notes([format!(
             "{guest} has the DHCP lease that it was saved with; if its `address` has changed since, restart it"
         )]);
     }
     let (epoch, seconds) = (Epoch(stream.epoch.0 + 1), begun.elapsed().as_secs_f64());
-    Ok(Told {
+    Ok(Restored {
         done: format!(
             "{guest} goes on on {name} from {}: {} in {seconds:.1} s, epoch {epoch}",
             path.display(),
@@ -208,7 +208,7 @@ fn restore(
 }
 
 /// A stopped guest, and the file that it is to go on from.
-struct Target<'a> {
+struct RestoreTarget<'a> {
     id: GuestId,
     to: Option<BoardId>,
     arguments: &'a Arguments,
@@ -216,26 +216,26 @@ struct Target<'a> {
     interrupt: &'a Interrupt,
 }
 
-impl Target<'_> {
+impl RestoreTarget<'_> {
     /// Has a board take the file, and waits until the guest runs. Returns the board's name and the stream's.
     fn start(
         &self,
-        session: &mut Session,
+        client: &mut Session,
         mut disks: Vec<Disk>,
     ) -> Result<(String, StreamId), Failure> {
         let (id, guest) = (self.id, &self.arguments.guest);
         loop {
-            let (board, stream) = give_owner(session, id, self.contents, self.to)?;
-            let name = session.name(board);
-            let Err(why) = self.send(session, (board, stream), &disks) else {
+            let (board, stream) = assign_owner(client, id, self.contents, self.to)?;
+            let name = client.board_name(board);
+            let Err(why) = self.send(client, (board, stream), &disks) else {
                 return Ok((name, stream));
             };
             // A disk over an image has the image's exact size only while the guest is as it was packed. After a rename
             // the board builds it from the cluster state, which has whole MiB.
-            let tries_again = matches!(why, Fails::Refused(Refusal::Other))
+            let tries_again = matches!(why, StartError::Refused(Refusal::Other))
                 && disks.iter().any(|it| it.sectors % UNIT_SECTORS != 0);
-            let failure = give_up(session, (guest, id), stream, &name, why);
-            if !tries_again || wait_stopped(session, id, self.interrupt)? != Waited::Complete {
+            let failure = give_up(client, (guest, id), stream, &name, why);
+            if !tries_again || wait_stopped(client, id, self.interrupt)? != Waited::Complete {
                 return Err(failure);
             }
             for disk in &mut disks {
@@ -246,46 +246,46 @@ impl Target<'_> {
 
     fn send(
         &self,
-        session: &mut Session,
+        client: &mut Session,
         (board, stream): (BoardId, StreamId),
         disks: &[Disk],
-    ) -> Result<(), Fails> {
+    ) -> Result<(), StartError> {
         let record = (self.arguments.from.as_path(), self.contents.bytes);
-        let mut bringing = Bringing::open(session, (board, stream), record, disks)?;
+        let mut bringing = Bringing::open(client, (board, stream), record, disks)?;
         match bringing.go(&self.arguments.guest, self.interrupt) {
-            Ok(()) => until_it_runs(session, self.id, stream, self.interrupt),
+            Ok(()) => wait_running(client, self.id, stream, self.interrupt),
             // The stream ends when the guest starts, and its last word may be lost.
-            Err(Fails::Silent) if has_started(session, stream) => Ok(()),
+            Err(StartError::Unresponsive) if has_started(client, stream) => Ok(()),
             Err(why) => Err(why),
         }
     }
 
     /// After a failure, gives the guest the volumes and addresses that it had `before`, and says how that went.
-    fn undo(&self, session: &mut Session, before: &Look, volumes: Option<&Return>) {
+    fn undo(&self, client: &mut Session, before: &ClusterView, volumes: Option<&Return>) {
         let (id, guest) = (self.id, &self.arguments.guest);
         let volumes = volumes.filter(|it| !it.kept().is_empty());
-        let former = apply::lock::addresses(&before.ledger, id);
+        let former = apply::lock::addresses(&before.state, id);
         if volumes.is_none() && addresses::has(before, id, &self.contents.devices.addresses) {
             return;
         }
         self.interrupt.forget();
-        let undone = wait_stopped(session, id, self.interrupt).and_then(|waited| {
-            let look = session.look()?;
-            let mut since = look
-                .ledger
+        let undone = wait_stopped(client, id, self.interrupt).and_then(|waited| {
+            let view = client.view()?;
+            let mut since = view
+                .state
                 .events
                 .iter()
-                .filter(|it| it.index > before.ledger.index);
+                .filter(|it| it.index > before.state.index);
             // A guest that has run may have written what is nowhere else.
             if waited != Waited::Complete
                 || since.any(|it| (it.what, it.guest) == (EventKind::Ran, Some(id)))
             {
                 return Err(Failure::Trouble("it may have run since".into()));
             }
-            volumes.iter().try_for_each(|it| it.undo(session, &look))?;
-            addresses::set(session, id, &former)
+            volumes.iter().try_for_each(|it| it.undo(client, &view))?;
+            addresses::set(client, id, &former)
         });
-        tell([match undone {
+        print_notes([match undone {
             Err(Failure::Trouble(why)) => {
                 format!("{guest} keeps the volumes and addresses of the file: {why}")
             }
@@ -295,35 +295,35 @@ impl Target<'_> {
 }
 
 fn wait_stopped(
-    session: &mut Session,
+    client: &mut Session,
     id: GuestId,
     interrupt: &Interrupt,
 ) -> Result<Waited, Failure> {
-    wait_until(session, interrupt, Some(RUN_TIMEOUT), &mut |look| {
-        let waits = why::explain(look, id).filter(|_| !is_stopped(look, id));
+    wait_until(client, interrupt, Some(RUN_TIMEOUT), &mut |view| {
+        let waits = why::explain(view, id).filter(|_| !is_stopped(view, id));
         waits.map(|why| why.in_short()).into_iter().collect()
     })
 }
 
-fn is_stopped(look: &Look, id: GuestId) -> bool {
-    let guest = look.ledger.guest(id);
+fn is_stopped(view: &ClusterView, id: GuestId) -> bool {
+    let guest = view.state.guest(id);
     guest.is_some_and(|it| (it.wanted, it.phase) == (Wanted::Stopped, Phase::Unowned))
 }
 
 /// Sees to it that the guest is stopped, if it may.
 fn be_stopped(
-    session: &mut Session,
+    client: &mut Session,
     id: GuestId,
     arguments: &Arguments,
     interrupt: &Interrupt,
 ) -> Result<(), Failure> {
     let name = &arguments.guest;
-    let look = session.look()?;
-    if is_stopped(&look, id) {
+    let view = client.view()?;
+    if is_stopped(&view, id) {
         return Ok(());
     }
     if !arguments.force {
-        let guest = look.ledger.guest(id);
+        let guest = view.state.guest(id);
         let is = guest.map_or("not there", |guest| match guest.phase {
             Phase::Unowned => "to run",
             phase => words::phase(phase),
@@ -333,19 +333,19 @@ fn be_stopped(
         )));
     }
     let wanted = Wanted::Stopped;
-    order(session, Operation::Want { guest: id, wanted })?;
-    match wait_stopped(session, id, interrupt)? {
+    submit(client, Operation::Want { guest: id, wanted })?;
+    match wait_stopped(client, id, interrupt)? {
         Waited::Complete => Ok(()),
-        Waited::Interrupted(_) => Err(called_off(name)),
-        Waited::TooLong(_) => Err(Failure::Trouble(format!(
+        Waited::Cancelled(_) => Err(called_off(name)),
+        Waited::TimedOut(_) => Err(Failure::Trouble(format!(
             "{name} is to stop, and has not yet: `hearth why {name}`; restore it then"
         ))),
     }
 }
 
 /// Has the cluster name the guest's owner, who waits for the file: where it is, and the stream's name.
-fn give_owner(
-    session: &mut Session,
+fn assign_owner(
+    client: &mut Session,
     guest: GuestId,
     contents: &Contents,
     to: Option<BoardId>,
@@ -353,29 +353,29 @@ fn give_owner(
     let random = secret::random_number().map_err(Failure::Trouble)?;
     let id = MigrationId::of_file(random);
     let class = class(&contents.header);
-    let look = session.look()?;
-    share_cores(session, &look, guest, (to, Some(&class)))?;
-    let outcome = session.order(Operation::Restore {
+    let view = client.view()?;
+    share_cores(client, &view, guest, (to, Some(&class)))?;
+    let outcome = client.propose(Operation::Restore {
         guest,
         id,
         class,
         to,
     })?;
     if let Outcome::Refused { why } = outcome {
-        let look = session.look()?;
-        return Err(Failure::Trouble(refusal(&look, guest, (class, to), why)));
+        let view = client.view()?;
+        return Err(Failure::Trouble(refusal(&view, guest, (class, to), why)));
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
-        let look = session.look()?;
+        let view = client.view()?;
         // Whoever answered may not know of it yet.
-        if let Some(known) = look.ledger.guest(guest)
+        if let Some(known) = view.state.guest(guest)
             && known.origin == (Origin::Restored { id })
         {
-            let epoch = Epoch(look.ledger.epoch(guest).0 - 1);
+            let epoch = Epoch(view.state.epoch(guest).0 - 1);
             return Ok((known.owner, StreamId { guest, epoch, id }));
         }
-        if begun.elapsed() > RUN_TIMEOUT {
+        if started.elapsed() > RUN_TIMEOUT {
             return Err(Failure::Trouble(
                 "the guest was given to a board and left it again: `hearth events` tells".into(),
             ));
@@ -384,45 +384,45 @@ fn give_owner(
 }
 
 /// Whether the guest is in the epoch for which this stream brings it.
-fn is_in_epoch(look: &Look, stream: StreamId) -> bool {
-    look.ledger.epoch(stream.guest).0 == stream.epoch.0 + 1
+fn is_in_epoch(view: &ClusterView, stream: StreamId) -> bool {
+    view.state.epoch(stream.guest).0 == stream.epoch.0 + 1
 }
 
 /// Whether the cluster state says that what this stream has brought runs.
-fn has_started(session: &mut Session, stream: StreamId) -> bool {
-    session.look().is_ok_and(|look| {
-        let guest = look.ledger.guest(stream.guest);
-        is_in_epoch(&look, stream) && guest.is_some_and(|guest| guest.phase == Phase::Running)
+fn has_started(client: &mut Session, stream: StreamId) -> bool {
+    client.view().is_ok_and(|view| {
+        let guest = view.state.guest(stream.guest);
+        is_in_epoch(&view, stream) && guest.is_some_and(|guest| guest.phase == Phase::Running)
     })
 }
 
 /// Waits until the cluster state says that the guest runs.
-fn until_it_runs(
-    session: &mut Session,
+fn wait_running(
+    client: &mut Session,
     id: GuestId,
     stream: StreamId,
     interrupt: &Interrupt,
-) -> Result<(), Fails> {
-    let begun = Instant::now();
+) -> Result<(), StartError> {
+    let started = Instant::now();
     loop {
-        if let Ok(look) = session.look() {
-            let epoch = look.ledger.epoch(id);
-            let guest = look.ledger.guest(id);
-            let guest = guest.filter(|_| is_in_epoch(&look, stream));
+        if let Ok(view) = client.view() {
+            let epoch = view.state.epoch(id);
+            let guest = view.state.guest(id);
+            let guest = guest.filter(|_| is_in_epoch(&view, stream));
             match guest.map(|guest| (guest.phase, guest.reason)) {
                 Some((Phase::Running, _)) => return Ok(()),
                 Some((Phase::Starting, _)) => {}
-                Some((_, reason)) => return Err(Fails::Left(reason)),
+                Some((_, reason)) => return Err(StartError::Left(reason)),
                 // Whoever answered may not know of it yet.
                 None if epoch <= stream.epoch => {}
-                None => return Err(Fails::Left(Reason::None)),
+                None => return Err(StartError::Left(Reason::None)),
             }
         }
-        if begun.elapsed() > RUN_TIMEOUT {
-            return Err(Fails::Late);
+        if started.elapsed() > RUN_TIMEOUT {
+            return Err(StartError::TimedOut);
         }
         if interrupt.wait(Duration::from_millis(50)) {
-            return Err(Fails::CalledOff);
+            return Err(StartError::Cancelled);
         }
     }
 }
@@ -439,20 +439,20 @@ fn called_off(guest: &str) -> Failure {
 
 /// A guest does not go on: what waits for it is told to stop, unless it has by itself. What is told.
 fn give_up(
-    session: &mut Session,
+    client: &mut Session,
     (name, guest): (&str, GuestId),
     stream: StreamId,
     board: &str,
-    why: Fails,
+    why: StartError,
 ) -> Failure {
     let mut is_stopped = false;
-    if let Ok(look) = session.look() {
-        let known = look.ledger.guest(guest);
+    if let Ok(view) = client.view() {
+        let known = view.state.guest(guest);
         let phase = known.map_or(Phase::Unowned, |known| known.phase);
         let wanted = Wanted::Stopped;
-        is_stopped = match (is_in_epoch(&look, stream), phase) {
+        is_stopped = match (is_in_epoch(&view, stream), phase) {
             (true, Phase::Starting | Phase::Running) => {
-                order(session, Operation::Want { guest, wanted }).is_ok()
+                submit(client, Operation::Want { guest, wanted }).is_ok()
             }
             (true, Phase::Unowned | Phase::Leaving) => true,
             (false, _) => false,
@@ -463,17 +463,17 @@ fn give_up(
         false => format!("`hearth why {name}` says how it stands"),
     };
     Failure::Trouble(match why {
-        Fails::CalledOff if is_stopped => return called_off(name),
-        Fails::CalledOff => format!("called off; {stands}"),
-        Fails::Refused(why) => format!("{board} does not take {name}: {why}; {stands}"),
-        Fails::Silent => format!("{board} does not answer any more; {stands}"),
-        Fails::Left(why) => format!(
+        StartError::Cancelled if is_stopped => return called_off(name),
+        StartError::Cancelled => format!("called off; {stands}"),
+        StartError::Refused(why) => format!("{board} does not take {name}: {why}; {stands}"),
+        StartError::Unresponsive => format!("{board} does not answer any more; {stands}"),
+        StartError::Left(why) => format!(
             "{name} does not go on on {board}: {}; {stands}",
             words::reason(why)
         ),
-        Fails::Late => format!("{name} does not run on {board} yet; {stands}"),
-        Fails::Trouble(Failure::Trouble(trouble)) => format!("{trouble}; {stands}"),
-        Fails::Trouble(other) => return other,
+        StartError::TimedOut => format!("{name} does not run on {board} yet; {stands}"),
+        StartError::Trouble(Failure::Trouble(trouble)) => format!("{trouble}; {stands}"),
+        StartError::Trouble(other) => return other,
     })
 }
 
@@ -488,10 +488,10 @@ mod tests {
     fn a_guest_that_is_restored_is_told_of_as_that() {
         let mut scene = Scene::new();
         let wanted = Wanted::Stopped;
-        scene.order(Operation::Want { guest: WEB, wanted });
+        scene.submit(Operation::Want { guest: WEB, wanted });
         let reason = Reason::Operator;
         scene.observe(WEB, Observation::Gone { reason });
-        scene.order(Operation::Restore {
+        scene.submit(Operation::Restore {
             guest: WEB,
             id: MigrationId::of_file(7),
             class: Class::NONE,
@@ -503,7 +503,7 @@ mod tests {
             Some("web is starting on gamma: an operator had it go on from a file")
         );
         assert_eq!(
-            scene.0.board_name(scene.0.ledger.guest(WEB).unwrap().owner),
+            scene.0.board_name(scene.0.state.guest(WEB).unwrap().owner),
             "gamma"
         );
     }

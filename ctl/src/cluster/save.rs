@@ -18,16 +18,16 @@ use lab_clock::Instant;
 use serde::Serialize;
 
 use super::orders::Done;
-use super::reach::Reach;
-use super::saved::{Checker, Draft};
-use super::session::{Look, Session};
+use super::reach::Target;
+use super::saved::{PartialFile, RecordChecker};
+use super::session::{ClusterView, Session};
 use super::volumes::backup::repair::{Attempt, diagnose, with_repair};
 use super::volumes::names_of;
 use super::volumes::saved::Aside;
 use super::words::{self, listed};
 
 /// A board is asked again after this silence. One that has given up a guest's backup for the save has to be asked every 500 ms.
-const AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// It is told what has come at least so often.
 const TELL_EVERY: Duration = Duration::from_millis(200);
 /// A board that says nothing for so long is given up.
@@ -67,7 +67,7 @@ pub struct Arguments {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// What was saved.
@@ -96,10 +96,10 @@ impl fmt::Display for Told {
 
 /// What comes, on its way to the file.
 struct Record {
-    checker: Checker,
+    checker: RecordChecker,
     section: Vec<u8>,
     is_over: bool,
-    draft: Draft,
+    draft: PartialFile,
     told: Option<SaveSummary>,
 }
 
@@ -108,8 +108,8 @@ impl Record {
     fn take(&mut self, chunk: &[u8]) -> Result<(), Failure> {
         let wrong = |why: String| Failure::Trouble(format!("what the board sends is wrong: {why}"));
         if self.is_over {
-            let told = SaveSummary::from_bytes(chunk).filter(|_| self.told.is_none());
-            self.told = Some(told.ok_or_else(|| wrong("something follows its end".into()))?);
+            let reported = SaveSummary::from_bytes(chunk).filter(|_| self.told.is_none());
+            self.told = Some(reported.ok_or_else(|| wrong("something follows its end".into()))?);
             return Ok(());
         }
         self.section.extend(chunk);
@@ -128,7 +128,7 @@ impl Record {
 
 /// A guest on its way to a file.
 struct Saving<'a> {
-    session: &'a mut Session,
+    client: &'a mut Session,
     guest: &'a str,
     board: BoardId,
     name: StreamId,
@@ -155,49 +155,49 @@ enum End {
 /// # Errors
 /// It is refused, nobody answers, the file cannot be written, or Ctrl-C.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    with_repair(&arguments.reach, |session| save(session, arguments))
+    with_repair(&arguments.reach, |client| save(client, arguments))
 }
 
-fn save(session: &mut Session, arguments: &Arguments) -> Result<Attempt<Answer>, Failure> {
-    let (guest, look) = (&arguments.guest, session.look()?);
-    let (board, name) = find(&look, guest)?;
+fn save(client: &mut Session, arguments: &Arguments) -> Result<Attempt<Answer>, Failure> {
+    let (guest, view) = (&arguments.guest, client.view()?);
+    let (board, name) = find(&view, guest)?;
     let named = || PathBuf::from(format!("{guest}.hearth"));
     let path = arguments.to.clone().unwrap_or_else(named);
     let interrupt = Interrupt::catch()?;
-    let draft = Draft::begin(&path, arguments.force)?;
-    let aside = Aside::order(session, &look, name.guest, (board, name.id))?;
+    let draft = PartialFile::begin(&path, arguments.force)?;
+    let aside = Aside::order(client, &view, name.guest, (board, name.id))?;
     let saved = save_to(
-        session,
-        &look,
+        client,
+        &view,
         (board, name, aside.as_ref()),
         (draft, path),
         &interrupt,
     );
     if let Some(aside) = aside {
-        aside.end(session, &look);
+        aside.end(client, &view);
     }
-    diagnose(session, (board, &names_of(&look.ledger, name.guest)), saved)
+    diagnose(client, (board, &names_of(&view.state, name.guest)), saved)
 }
 
 fn save_to(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     (board, name, aside): (BoardId, StreamId, Option<&Aside>),
-    (draft, path): (Draft, PathBuf),
+    (draft, path): (PartialFile, PathBuf),
     interrupt: &Interrupt,
 ) -> Result<Answer, Failure> {
-    let guest = &look.guest_name(name.guest);
+    let guest = &view.guest_name(name.guest);
     let record = Record {
-        checker: Checker::new(),
+        checker: RecordChecker::new(),
         section: Vec::new(),
         is_over: false,
         draft,
         told: None,
     };
-    let key = session.stream_key(name);
+    let key = client.stream_key(name);
     let now = Instant::now();
     let mut saving = Saving {
-        session,
+        client,
         guest,
         board,
         name,
@@ -228,7 +228,7 @@ fn save_to(
     };
     let (bytes, mut draft) = (saving.record.checker.bytes(), saving.record.draft);
     if let Some(aside) = aside {
-        aside.fetch(session, look, &mut draft, bytes)?;
+        aside.fetch(client, view, &mut draft, bytes)?;
     }
     draft.finish()?;
     let seconds = now.elapsed().as_secs_f64();
@@ -255,9 +255,9 @@ fn save_to(
 }
 
 /// Where the guest runs, and the name of its stream.
-fn find(look: &Look, name: &str) -> Result<(BoardId, StreamId), Failure> {
-    let id = look.guest_called(name)?;
-    let guest = look.ledger.guest(id);
+fn find(view: &ClusterView, name: &str) -> Result<(BoardId, StreamId), Failure> {
+    let id = view.guest_named(name)?;
+    let guest = view.state.guest(id);
     let Some(guest) = guest.filter(|guest| guest.phase == Phase::Running) else {
         let phase = guest.map_or(Phase::Unowned, |guest| guest.phase);
         return Err(Failure::Trouble(format!(
@@ -268,7 +268,7 @@ fn find(look: &Look, name: &str) -> Result<(BoardId, StreamId), Failure> {
     let random = secret::random_number().map_err(Failure::Trouble)?;
     let stream = StreamId {
         guest: id,
-        epoch: look.ledger.epoch(id),
+        epoch: view.state.epoch(id),
         id: MigrationId::of_file(random),
     };
     Ok((guest.owner, stream))
@@ -286,7 +286,7 @@ impl Saving<'_> {
                 && reminded.elapsed() > REMIND_EVERY
             {
                 *reminded = Instant::now();
-                aside.remind(self.session)?;
+                aside.remind(self.client)?;
             }
             let heard = self.hear()?;
             self.hear_service_messages()?;
@@ -297,7 +297,7 @@ impl Saving<'_> {
                 return Ok(End::Saved(saved));
             }
             if self.heard.elapsed() > TIMEOUT {
-                let board = self.session.name(self.board);
+                let board = self.client.board_name(self.board);
                 return Err(Failure::Trouble(format!(
                     "board {board} does not answer any more; no file was written"
                 )));
@@ -309,14 +309,14 @@ impl Saving<'_> {
 
     /// Asks the board to begin, or how it goes, if nothing was heard for a while.
     fn ask(&mut self) -> Result<(), Failure> {
-        let due = |at: Instant| at.elapsed() > AGAIN;
+        let due = |at: Instant| at.elapsed() > POLL_INTERVAL;
         if self.asked.is_some_and(|at| !due(at) || !due(self.heard)) {
             return Ok(());
         }
         let StreamId { guest, epoch, id } = self.name;
         let question = ServiceMessage::Save { guest, epoch, id };
         // Not before the board knows this tool: then it is asked again.
-        if self.session.post(self.board, &question)? {
+        if self.client.send(self.board, &question)? {
             self.asked = Some(Instant::now());
         }
         Ok(())
@@ -326,7 +326,7 @@ impl Saving<'_> {
     fn hear(&mut self) -> Result<bool, Failure> {
         let mut timeout = STEP;
         for count in 0..BATCH {
-            let Some(frame) = self.session.bulk(timeout)? else {
+            let Some(frame) = self.client.receive_bulk(timeout)? else {
                 return Ok(count > 0);
             };
             timeout = Duration::ZERO;
@@ -341,7 +341,7 @@ impl Saving<'_> {
 
     /// Hears whether the board will not.
     fn hear_service_messages(&mut self) -> Result<(), Failure> {
-        while let Some((from, bytes)) = self.session.next_parcel() {
+        while let Some((from, bytes)) = self.client.try_receive() {
             let Ok(ServiceMessage::NotSaved { guest, id, why }) = ServiceMessage::get(&bytes)
             else {
                 continue;
@@ -353,7 +353,7 @@ impl Saving<'_> {
                 self.heard = Instant::now();
                 continue;
             }
-            let (guest, board) = (self.guest, self.session.name(self.board));
+            let (guest, board) = (self.guest, self.client.board_name(self.board));
             let why = match why {
                 SaveRefusal::NotHere => {
                     format!(
@@ -383,7 +383,7 @@ impl Saving<'_> {
         let mut frame = [0; MAX_FRAME];
         let seen = self.into.ack(verdict);
         let length = self.key.write(&Body::Seen(seen), &mut frame);
-        self.session.send_bulk(self.board, &frame[..length])
+        self.client.send_bulk(self.board, &frame[..length])
     }
 
     /// Tells the board the end, as surely as can be without waiting for an answer: one that does not hear it finds out by itself.

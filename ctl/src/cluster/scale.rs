@@ -11,9 +11,9 @@ use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
 use super::migrate;
-use super::orders::{Done, order};
-use super::reach::Reach;
-use super::session::{Look, Session};
+use super::orders::{Done, submit};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
 
 const ABOUT: &str = "\
 A cap is in percent of one core: a guest with two vCPUs has up to 200. It is the most that the guest has, over ten milliseconds, whether its board has other things to do or not. It is a
@@ -48,7 +48,7 @@ pub struct Arguments {
     #[arg(long, value_name = "LEAST..MOST", group = "what", conflicts_with = "cpu_cap", value_parser = limits)]
     auto: Option<Auto>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// What `--auto` says: between what a cap follows its guest's need, or that it no longer does.
@@ -84,45 +84,45 @@ fn cap(text: &str) -> Result<u16, String> {
 /// # Errors
 /// It is refused, no board can give it as much, the guest could not be moved to one, or nobody answers.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    arguments.reach.order(|session| scale(session, arguments))
+    arguments.reach.order(|client| scale(client, arguments))
 }
 
-fn scale(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
-    let look = session.look()?;
-    let id = look.guest_called(&arguments.guest)?;
+fn scale(client: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
+    let view = client.view()?;
+    let id = view.guest_named(&arguments.guest)?;
     let name = &arguments.guest;
     let (cap, weight) = (arguments.cpu_cap, arguments.weight);
-    let followed = arguments.auto.map(|auto| follow(session, &look, id, auto));
+    let followed = arguments.auto.map(|auto| follow(client, &view, id, auto));
     let followed = followed.transpose()?;
     if let (Some(followed), None) = (&followed, weight) {
         return Ok(Done::new(format!("{name} {followed}")).into());
     }
-    let moves = match plan(&look, id, (cap, weight)).map_err(Failure::Trouble)? {
-        Plan::Here => String::new(),
-        Plan::Move { to, why } => move_there(session, &look, id, to, &why)?,
+    let moves = match place(&view, id, (cap, weight)).map_err(Failure::Trouble)? {
+        Placement::Here => String::new(),
+        Placement::Move { to, why } => move_there(client, &view, id, to, &why)?,
     };
     let guest = id;
-    order(session, Operation::Scale { guest, weight, cap })?;
+    submit(client, Operation::Scale { guest, weight, cap })?;
     let cap = cap.map(|cap| match cap {
         0 => "has as much of its board as there is".to_owned(),
         cap => format!("has at most {cap} % of a core"),
     });
     let weight = weight.map(|weight| format!("counts {weight} beside others"));
-    let said: Vec<_> = cap.into_iter().chain(followed).chain(weight).collect();
-    Ok(Done::new(format!("{name} {}{moves}", said.join(", and "))).into())
+    let text: Vec<_> = cap.into_iter().chain(followed).chain(weight).collect();
+    Ok(Done::new(format!("{name} {}{moves}", text.join(", and "))).into())
 }
 
 /// Has a guest's cap follow its need, or no longer. What is to be said of it.
 fn follow(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     guest: GuestId,
     Auto(limits): Auto,
 ) -> Result<String, Failure> {
-    if let (Some(limits), Some(known)) = (limits, look.ledger.guest(guest)) {
+    if let (Some(limits), Some(known)) = (limits, view.state.guest(guest)) {
         check_use(known, limits.most).map_err(Failure::Trouble)?;
     }
-    order(session, Operation::Limit { guest, limits })?;
+    submit(client, Operation::Limit { guest, limits })?;
     Ok(match limits {
         Some(CapLimits { least, most }) => {
             format!("has what it needs of the cores, from {least} to {most} % of one")
@@ -133,7 +133,7 @@ fn follow(
 
 /// What is to be done before a guest has its share.
 #[derive(Debug, PartialEq, Eq)]
-enum Plan {
+enum Placement {
     /// Nothing.
     Here,
     /// It is to be moved there; why it cannot have its share where it is, in words.
@@ -142,9 +142,13 @@ enum Plan {
 
 /// Who would be short of a board's cores if guest `id` were there with that claim, in words: itself, if it were not sure of its cap, or another with a cap, if that were sure of less
 /// than now. Nobody, if the board can give as much.
-pub(super) fn short(look: &Look, board: BoardId, (id, claim): (GuestId, Claim)) -> Option<String> {
-    let cores = look.ledger.board(board)?.capacity.cores;
-    let there = look.ledger.bound_to(board);
+pub(super) fn shortfall(
+    view: &ClusterView,
+    board: BoardId,
+    (id, claim): (GuestId, Claim),
+) -> Option<String> {
+    let cores = view.state.board(board)?.capacity.cores;
+    let there = view.state.bound_to(board);
     let there: Vec<_> = there
         .map(|(id, _, guest)| (id, Claim::from(guest)))
         .collect();
@@ -157,10 +161,12 @@ pub(super) fn short(look: &Look, board: BoardId, (id, claim): (GuestId, Claim)) 
         .into_iter()
         .chain(theirs)
         .find_map(|(who, claim, due)| {
-            let (sure, cap) = (claim.guaranteed_percent(cores, &then), claim.share.cap);
-            let (on, name) = (look.board_name(board), look.guest_name(who));
-            (cap != 0 && sure < due).then(|| {
-                format!("on {on} {name} would have {sure} of its {cap} % when all guests are busy")
+            let (guaranteed, cap) = (claim.guaranteed_percent(cores, &then), claim.share.cap);
+            let (on, name) = (view.board_name(board), view.guest_name(who));
+            (cap != 0 && guaranteed < due).then(|| {
+                format!(
+                    "on {on} {name} would have {guaranteed} of its {cap} % when all guests are busy"
+                )
             })
         })
 }
@@ -183,13 +189,13 @@ fn check_use(guest: &Guest, percent: u16) -> Result<(), String> {
 ///
 /// # Errors
 /// Why it cannot, and what to do.
-fn plan(
-    look: &Look,
+fn place(
+    view: &ClusterView,
     id: GuestId,
     (cap, weight): (Option<u16>, Option<u16>),
-) -> Result<Plan, String> {
-    let Some(guest) = look.ledger.guest(id) else {
-        return Ok(Plan::Here);
+) -> Result<Placement, String> {
+    let Some(guest) = view.state.guest(id) else {
+        return Ok(Placement::Here);
     };
     let (name, vcpus) = (&guest.spec.name, guest.spec.vcpus);
     let share = Share {
@@ -199,27 +205,27 @@ fn plan(
     check_use(guest, share.cap)?;
     let own = (id, Claim { vcpus, share });
     if guest.phase == Phase::Unowned {
-        return Ok(Plan::Here);
+        return Ok(Placement::Here);
     }
-    let Some(why) = short(look, guest.owner, own) else {
-        return Ok(Plan::Here);
+    let Some(why) = shortfall(view, guest.owner, own) else {
+        return Ok(Placement::Here);
     };
     let mut best = None;
     let mut reasons = vec![why.clone()];
-    let others = look.ledger.boards();
+    let others = view.state.boards();
     let others = others.filter(|(board, entry)| *board != guest.owner && !entry.witness);
     for (board, _) in others {
         match (
-            verdict_live(&look.ledger, id, board),
-            short(look, board, own),
+            verdict_live(&view.state, id, board),
+            shortfall(view, board, own),
         ) {
             (Verdict::Fits { left }, None) => best = best.max(Some((left, Reverse(board)))),
             (Verdict::Fits { .. }, Some(short)) => reasons.push(short),
-            (verdict, _) => reasons.push(look.judgement(board, &verdict)),
+            (verdict, _) => reasons.push(view.verdict_text(board, &verdict)),
         }
     }
     match best {
-        Some((_, Reverse(to))) => Ok(Plan::Move { to, why }),
+        Some((_, Reverse(to))) => Ok(Placement::Move { to, why }),
         None => Err(format!(
             "no board can give {name} as much: {}. Less may fit, or less for another guest",
             reasons.join("; ")
@@ -229,8 +235,8 @@ fn plan(
 
 /// Moves a guest to a board that can give it more. What is to be said of it.
 fn move_there(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     id: GuestId,
     to: BoardId,
     why: &str,
@@ -241,15 +247,15 @@ fn move_there(
         to: Some(to),
         downtime: None,
     };
-    migrate::follow(session, look, order, (&interrupt, None))?;
-    let now = session.look()?;
-    let there = now.ledger.guest(id);
+    migrate::follow(client, view, order, (&interrupt, None))?;
+    let now = client.view()?;
+    let there = now.state.guest(id);
     if there.is_none_or(|guest| guest.owner != to) {
         return Err(Failure::Trouble(
             "it has not moved yet, so nothing else is changed: try again".into(),
         ));
     }
-    let to = look.board_name(to);
+    let to = view.board_name(to);
     Ok(format!(", on {to}: {why}, so it has moved"))
 }
 
@@ -274,12 +280,12 @@ mod tests {
         scene.place(guest, board);
         let cap = Some(cap);
         let weight = None;
-        scene.order(Operation::Scale { guest, weight, cap });
+        scene.submit(Operation::Scale { guest, weight, cap });
         guest
     }
 
     fn drain(scene: &mut Scene, board: BoardId) {
-        scene.order(Operation::Drain {
+        scene.submit(Operation::Drain {
             board,
             on: true,
             downtime: None,
@@ -289,18 +295,21 @@ mod tests {
     #[test]
     fn a_guest_moves_from_a_board_that_others_use_too() {
         let mut scene = shared();
-        assert_eq!(plan(&scene.0, WEB, (Some(50), None)), Ok(Plan::Here));
+        assert_eq!(place(&scene.0, WEB, (Some(50), None)), Ok(Placement::Here));
         let why = "on alpha web would have 50 of its 80 % when all guests are busy".to_owned();
         // Gamma has more memory.
-        let moves = Plan::Move { to: GAMMA, why };
-        assert_eq!(plan(&scene.0, WEB, (Some(80), None)), Ok(moves));
+        let moves = Placement::Move { to: GAMMA, why };
+        assert_eq!(place(&scene.0, WEB, (Some(80), None)), Ok(moves));
         // With four times the weight it has as much where it is.
-        assert_eq!(plan(&scene.0, WEB, (Some(80), Some(400))), Ok(Plan::Here));
+        assert_eq!(
+            place(&scene.0, WEB, (Some(80), Some(400))),
+            Ok(Placement::Here)
+        );
         // On gamma it would have to share, too.
         add(&mut scene, "db", GAMMA, 0);
-        let moves = plan(&scene.0, WEB, (Some(80), None));
+        let moves = place(&scene.0, WEB, (Some(80), None));
         assert!(
-            matches!(moves, Ok(Plan::Move { to: BETA, .. })),
+            matches!(moves, Ok(Placement::Move { to: BETA, .. })),
             "{moves:?}"
         );
     }
@@ -309,15 +318,15 @@ mod tests {
     fn what_others_were_promised_is_theirs() {
         let mut scene = shared();
         add(&mut scene, "db", ALPHA, 30);
-        assert_eq!(plan(&scene.0, WEB, (None, Some(100))), Ok(Plan::Here));
+        assert_eq!(place(&scene.0, WEB, (None, Some(100))), Ok(Placement::Here));
         // A greater weight would take of it, and so does the guest move for that.
-        let moves = plan(&scene.0, WEB, (None, Some(300)));
+        let moves = place(&scene.0, WEB, (None, Some(300)));
         let why = "on alpha db would have 20 of its 30 % when all guests are busy".to_owned();
-        assert_eq!(moves, Ok(Plan::Move { to: GAMMA, why }));
+        assert_eq!(moves, Ok(Placement::Move { to: GAMMA, why }));
         // Who has too little already is no reason against less for another.
         add(&mut scene, "log", ALPHA, 90);
-        assert_eq!(plan(&scene.0, WEB, (None, Some(50))), Ok(Plan::Here));
-        assert_eq!(plan(&scene.0, WEB, (Some(10), None)), Ok(Plan::Here));
+        assert_eq!(place(&scene.0, WEB, (None, Some(50))), Ok(Placement::Here));
+        assert_eq!(place(&scene.0, WEB, (Some(10), None)), Ok(Placement::Here));
     }
 
     #[test]
@@ -325,18 +334,18 @@ mod tests {
         let mut scene = shared();
         add(&mut scene, "db", BETA, 60);
         drain(&mut scene, GAMMA);
-        let why = plan(&scene.0, WEB, (Some(80), None)).unwrap_err();
+        let why = place(&scene.0, WEB, (Some(80), None)).unwrap_err();
         assert_eq!(
             why,
             "no board can give web as much: on alpha web would have 50 of its 80 % when all guests are busy; on beta web would have 50 of its 80 % when all guests are busy; gamma is drained (`hearth undrain` takes that back). Less may fit, or less for another guest"
         );
-        assert_eq!(plan(&scene.0, WEB, (Some(0), None)), Ok(Plan::Here));
+        assert_eq!(place(&scene.0, WEB, (Some(0), None)), Ok(Placement::Here));
     }
 
     #[test]
     fn a_guest_cannot_have_more_than_it_can_use() {
         let scene = Scene::new();
-        let why = plan(&scene.0, WEB, (Some(60_000), None)).unwrap_err();
+        let why = place(&scene.0, WEB, (Some(60_000), None)).unwrap_err();
         assert!(why.contains("cannot use more"), "{why}");
     }
 

@@ -11,7 +11,7 @@ use cluster_proto::wire::frame::NEWEST;
 use cluster_proto::wire::message::{Role, Status};
 use hearth_pack::FullClusterState;
 
-use super::session::{Look, Report};
+use super::session::{BoardReport, ClusterView};
 
 /// The guest.
 pub const WEB: GuestId = GuestId(0);
@@ -23,7 +23,7 @@ pub const BETA: BoardId = BoardId(1);
 pub const GAMMA: BoardId = BoardId(2);
 
 /// What is seen of the cluster, as log entries change it.
-pub struct Scene(pub Look);
+pub struct Scene(pub ClusterView);
 
 impl Scene {
     /// Boards of one class, and the guest `web` of 400 MiB on `alpha`.
@@ -40,8 +40,8 @@ impl Scene {
                 ..Board::new(name.try_into().expect("short"), true, false)
             });
         }
-        let mut scene = Self(Look {
-            ledger: state,
+        let mut scene = Self(ClusterView {
+            state,
             era: Era {
                 generation: 1,
                 nonce: 1,
@@ -49,7 +49,7 @@ impl Scene {
             source: ALPHA,
             leader: None,
             reports: vec![None; 3],
-            moves: Vec::new(),
+            migrations: Vec::new(),
             asleep: 0,
             package: None,
         });
@@ -61,24 +61,24 @@ impl Scene {
     /// A new guest, without an owner.
     pub fn create(&mut self, name: &str, memory_mib: u32) -> GuestId {
         let spec = GuestSpec::new(name.try_into().expect("short"), memory_mib);
-        GuestId(self.0.ledger.create_guest(&spec).expect("room"))
+        GuestId(self.0.state.create_guest(&spec).expect("room"))
     }
 
     /// Has a guest run on a board.
     pub fn place(&mut self, guest: GuestId, board: BoardId) {
-        self.decree(Command::Place {
+        self.apply(Command::Place {
             guest,
-            epoch: self.0.ledger.epoch(guest),
+            epoch: self.0.state.epoch(guest),
             board,
-            tenure: self.0.ledger.tenure(board),
+            tenure: self.0.state.tenure(board),
             reason: Reason::Placed,
         });
         self.observe(guest, Observation::Running {});
     }
 
     /// Carries a log entry out.
-    pub fn decree(&mut self, command: Command) -> Option<Outcome> {
-        let state = &mut self.0.ledger;
+    pub fn apply(&mut self, command: Command) -> Option<Outcome> {
+        let state = &mut self.0.state;
         let entry = Entry {
             term: Term(1),
             decree: command,
@@ -89,12 +89,12 @@ impl Scene {
 
     /// What an owner reports.
     pub fn observe(&mut self, guest: GuestId, seen: Observation) {
-        let epoch = self.0.ledger.epoch(guest);
-        self.decree(Command::Observe { guest, epoch, seen });
+        let epoch = self.0.state.epoch(guest);
+        self.apply(Command::Observe { guest, epoch, seen });
     }
 
     /// Gives an order that is carried out.
-    pub fn order(&mut self, operation: Operation) {
+    pub fn submit(&mut self, operation: Operation) {
         assert_eq!(self.refused(operation), None);
     }
 
@@ -102,9 +102,9 @@ impl Scene {
     pub fn refused(&mut self, operation: Operation) -> Option<Denied> {
         let id = RequestId {
             operator: 1,
-            request: self.0.ledger.index.0,
+            request: self.0.state.index.0,
         };
-        match self.decree(Command::Operate { id, operation }) {
+        match self.apply(Command::Operate { id, operation }) {
             Some(Outcome::Refused { why }) => Some(why),
             _ => None,
         }
@@ -113,7 +113,7 @@ impl Scene {
     /// Has `web` moved.
     pub fn migrate(&mut self, to: BoardId) {
         let to = Some(to);
-        self.order(Operation::Migrate {
+        self.submit(Operation::Migrate {
             guest: WEB,
             to,
             downtime: None,
@@ -121,18 +121,18 @@ impl Scene {
     }
 
     /// The owner of `web` gives the move up that is under way.
-    pub fn give_up(&mut self, reason: Reason) {
+    pub fn abort_migration(&mut self, reason: Reason) {
         let id = self.web().moving.as_ref().expect("a move").id;
         self.observe(WEB, Observation::Stays { id, reason });
     }
 
     /// The owner of `web` asks for the hand-over; with everything at the destination, or to keep it.
-    pub fn hand(&mut self, complete: bool, reason: Reason) {
+    pub fn hand_over(&mut self, complete: bool, reason: Reason) {
         let order = self.web().moving.as_ref().filter(|_| complete);
         let complete = order.map(|order| order.id);
-        self.decree(Command::Hand {
+        self.apply(Command::Hand {
             guest: WEB,
-            epoch: self.0.ledger.epoch(WEB),
+            epoch: self.0.state.epoch(WEB),
             complete,
             reason,
         });
@@ -148,21 +148,21 @@ impl Scene {
             size_mib: 1,
             image: [0; 32],
         };
-        let phase = &mut self.0.ledger.guests[WEB.at()]
+        let phase = &mut self.0.state.guests[WEB.at()]
             .guest
             .as_mut()
             .expect("web")
             .phase;
         // It cannot be given one while it runs.
         let runs = core::mem::replace(phase, Phase::Unowned);
-        self.0.ledger.create_volume(&volume).expect("room");
-        let guest = self.0.ledger.guests[WEB.at()].guest.as_mut();
+        self.0.state.create_volume(&volume).expect("room");
+        let guest = self.0.state.guests[WEB.at()].guest.as_mut();
         guest.expect("web").phase = runs;
     }
 
     /// The owner of `web` has its volumes in step on these boards.
     pub fn in_sync(&mut self, boards: &[BoardId]) {
-        let from = self.0.ledger.replicas(WEB).expect("a volume").generation;
+        let from = self.0.state.replicas(WEB).expect("a volume").generation;
         let replica = |board: &BoardId| Replica {
             board: *board,
             incarnation: Incarnation(1),
@@ -179,16 +179,16 @@ impl Scene {
 
     /// Puts a board out.
     pub fn fence(&mut self, board: BoardId) {
-        self.decree(Command::Fence {
+        self.apply(Command::Fence {
             board,
-            tenure: self.0.ledger.tenure(board),
+            tenure: self.0.state.tenure(board),
             reason: Reason::Silent,
         });
     }
 
     /// Has the boards answer, and say that they were packed from these descriptions.
     pub fn pack(&mut self, packed: [u64; 3]) {
-        let report = |manifest| Report {
+        let report = |manifest| BoardReport {
             status: Status {
                 speaks: NEWEST,
                 era: self.0.era,
@@ -196,8 +196,8 @@ impl Scene {
                 term: Term(1),
                 role: Role::Follower,
                 leader: None,
-                commit: self.0.ledger.index,
-                last: self.0.ledger.index,
+                commit: self.0.state.index,
+                last: self.0.state.index,
                 last_term: Term(1),
                 votes: true,
                 reforming: false,
@@ -216,12 +216,12 @@ impl Scene {
 
     /// The guest.
     pub fn web(&self) -> &Guest {
-        self.0.ledger.guest(WEB).expect("nobody deletes it")
+        self.0.state.guest(WEB).expect("nobody deletes it")
     }
 
     /// The board, to change what is known of it.
     pub fn board(&mut self, board: BoardId) -> &mut Board {
-        let place = &mut self.0.ledger.boards[board.at()];
-        place.as_mut().expect("one of the three")
+        let slot = &mut self.0.state.boards[board.at()];
+        slot.as_mut().expect("one of the three")
     }
 }

@@ -1,4 +1,4 @@
-//! A [`View`] as text: the screen of `hearth status`.
+//! A [`ClusterStatus`] as text: the screen of `hearth status`.
 
 use std::fmt;
 
@@ -6,13 +6,13 @@ use cluster_proto::ids::Epoch;
 use cluster_proto::state::types::Manager;
 
 use super::group::text::write_groups;
-use super::load::shown;
+use super::load::percent_cell;
 use super::service::text::write_services;
-use super::view::{Quorum, View};
+use super::view::{ClusterStatus, Quorum};
 use super::{addresses, table, words};
 use crate::row;
 
-impl fmt::Display for View {
+impl fmt::Display for ClusterStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = if self.well { "well" } else { "NOT WELL" };
         let lab = self.lab.iter().map(|lab| format!(" in lab {lab}"));
@@ -60,7 +60,7 @@ impl fmt::Display for View {
     }
 }
 
-impl View {
+impl ClusterStatus {
     fn write_boards(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rows = vec![row![
             "BOARD",
@@ -104,7 +104,7 @@ impl View {
                 if board.votes { "yes" } else { "no" },
                 memory,
                 cores,
-                shown(board.busy_percent),
+                percent_cell(board.busy_percent),
                 life.map_or("-", |life| &life[..8]),
                 board.guests.join(" "),
             ]);
@@ -156,8 +156,8 @@ impl View {
                 guest.board.as_deref().unwrap_or("-"),
                 Epoch(guest.epoch),
                 guest.vcpus,
-                shown(guest.cpu_used_percent),
-                shown(guest.cpu_waited_percent),
+                percent_cell(guest.cpu_used_percent),
+                percent_cell(guest.cpu_waited_percent),
                 format!("{} MiB", guest.memory_mib),
                 addresses::cell(&guest.addresses),
                 guest.manager,
@@ -184,33 +184,33 @@ mod tests {
 
     /// What is shown of the guest `web`.
     fn web(scene: &Scene) -> String {
-        let shown = View::of("home", &scene.0).to_string();
+        let shown = ClusterStatus::of("home", &scene.0).to_string();
         let mut lines = shown.lines().map(str::to_string);
         lines.find(|line| line.starts_with("web ")).expect("a row")
     }
 
     #[test]
     fn the_losses_that_are_survived_are_counted() {
-        let mut view = View::of("home", &Scene::new().0);
-        (view.quorum.voters, view.quorum.needed) = (7, 4);
-        for (present, said) in [
+        let mut status = ClusterStatus::of("home", &Scene::new().0);
+        (status.quorum.voters, status.quorum.needed) = (7, 4);
+        for (present, text) in [
             (7, "3 more losses are survived"),
             (5, "one more loss is survived"),
             (4, "one more loss is not survived"),
             (3, "one more loss is not survived"),
         ] {
-            view.quorum.present = present;
-            let line = format!("{present} of 7 voters, 4 needed: {said}\n");
-            assert!(view.to_string().contains(&line), "{view}");
+            status.quorum.present = present;
+            let line = format!("{present} of 7 voters, 4 needed: {text}\n");
+            assert!(status.to_string().contains(&line), "{status}");
         }
     }
 
     #[test]
     fn a_lab_is_not_taken_for_real_boards() {
-        let mut view = View::of("home", &Scene::new().0);
-        assert!(view.to_string().starts_with("cluster home: "));
-        view.lab = Some("demo".into());
-        assert!(view.to_string().starts_with("cluster home in lab demo: "));
+        let mut status = ClusterStatus::of("home", &Scene::new().0);
+        assert!(status.to_string().starts_with("cluster home: "));
+        status.lab = Some("demo".into());
+        assert!(status.to_string().starts_with("cluster home in lab demo: "));
     }
 
     #[test]
@@ -221,10 +221,10 @@ mod tests {
         let shown = web(&scene);
         assert!(shown.contains("running  alpha"), "{shown}");
         assert!(shown.ends_with("400 MiB  moves to gamma"), "{shown}");
-        let view = View::of("home", &scene.0);
-        assert_eq!(view.guests[0].moves_to.as_deref(), Some("gamma"));
-        assert_eq!(view.guests[0].trouble, None);
-        scene.give_up(Reason::NotConverged);
+        let status = ClusterStatus::of("home", &scene.0);
+        assert_eq!(status.guests[0].moves_to.as_deref(), Some("gamma"));
+        assert_eq!(status.guests[0].trouble, None);
+        scene.abort_migration(Reason::NotConverged);
         let shown = web(&scene);
         assert!(
             shown.ends_with(
@@ -233,7 +233,7 @@ mod tests {
             "{shown}"
         );
         scene.migrate(GAMMA);
-        scene.hand(true, Reason::None);
+        scene.hand_over(true, Reason::None);
         let shown = web(&scene);
         assert!(shown.ends_with("400 MiB  starting on gamma"), "{shown}");
     }

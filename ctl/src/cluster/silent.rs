@@ -6,21 +6,21 @@ use cluster_proto::service::silent::SilentGuests;
 use cluster_proto::wire::codec::{Reader, Wire as _};
 use hearth_common::report::Failure;
 
-use super::clock::SPOKEN_SINCE;
-use super::session::{Look, Session};
+use super::clock::QUERIES_SINCE;
+use super::session::{ClusterView, Session};
 
 /// For how many seconds each guest has run without a sign of life, if that is too long: of the boards that answer and know of it, or of `only` one.
 ///
 /// # Errors
 /// The way there is broken.
 pub fn ask(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     only: Option<BoardId>,
 ) -> Result<Vec<(GuestId, u32)>, Failure> {
     ask_owners(
-        session,
-        look,
+        client,
+        view,
         only,
         &ServiceMessage::AskSilent {},
         |message| {
@@ -38,23 +38,23 @@ pub fn ask(
 /// # Errors
 /// The way there is broken.
 pub fn ask_owners<T>(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     only: Option<BoardId>,
     question: &ServiceMessage<'_>,
     answer: impl Fn(ServiceMessage<'_>) -> Option<Vec<(GuestId, T)>>,
 ) -> Result<Vec<(GuestId, T)>, Failure> {
     let mut all = Vec::new();
-    for (board, _) in look.ledger.boards() {
-        let tells = look.speaks(board, SPOKEN_SINCE);
+    for (board, _) in view.state.boards() {
+        let tells = view.supports(board, QUERIES_SINCE);
         let is_asked = only.is_none_or(|only| only == board);
-        if !tells || !is_asked || look.ledger.owned_by(board).next().is_none() {
+        if !tells || !is_asked || view.state.owned_by(board).next().is_none() {
             continue;
         }
-        let told = session.told(board, question, &answer)?;
+        let reported = client.query(board, question, &answer)?;
         // One that has just left may be here and there.
-        let own = told.into_iter().flatten().filter(|(guest, _)| {
-            let guest = look.ledger.guest(*guest);
+        let own = reported.into_iter().flatten().filter(|(guest, _)| {
+            let guest = view.state.guest(*guest);
             guest.is_some_and(|guest| guest.owner == board)
         });
         all.extend(own);

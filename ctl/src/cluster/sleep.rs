@@ -7,7 +7,7 @@ use cluster_proto::state::types::Phase;
 use hearth_common::report::{Answer, Failure};
 
 use super::orders::Done;
-use super::reach::Reach;
+use super::reach::Target;
 use super::session::Session;
 
 /// Which guest.
@@ -16,7 +16,7 @@ pub struct Arguments {
     /// The guest.
     guest: String,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 impl Session {
@@ -25,7 +25,7 @@ impl Session {
     /// # Errors
     /// The way there is broken.
     pub fn asleep(&mut self, board: BoardId) -> Result<u64, Failure> {
-        let told = self.told(
+        let reported = self.query(
             board,
             &ServiceMessage::AskAsleep {},
             |message| match message {
@@ -33,7 +33,7 @@ impl Session {
                 _ => None,
             },
         );
-        Ok(told?.unwrap_or(0))
+        Ok(reported?.unwrap_or(0))
     }
 }
 
@@ -44,23 +44,23 @@ impl Session {
 pub fn wake(arguments: &Arguments) -> Result<Answer, Failure> {
     arguments
         .reach
-        .order(|session| wake_one(session, &arguments.guest))
+        .order(|client| wake_one(client, &arguments.guest))
 }
 
-fn wake_one(session: &mut Session, name: &str) -> Result<Answer, Failure> {
-    let look = session.look()?;
-    let guest = look.guest_called(name)?;
-    let home = look.ledger.guest(guest);
+fn wake_one(client: &mut Session, name: &str) -> Result<Answer, Failure> {
+    let view = client.view()?;
+    let guest = view.guest_named(name)?;
+    let home = view.state.guest(guest);
     let home = home.filter(|it| it.phase == Phase::Running);
     let Some(board) = home.map(|it| it.owner) else {
         return Err(Failure::Trouble(format!(
             "{name} does not run: `hearth guest start {name}` starts it"
         )));
     };
-    if !look.is_asleep(guest) {
+    if !view.is_asleep(guest) {
         return Ok(Done::new(format!("{name} does not sleep")).into());
     }
-    let awake = session.told(
+    let awake = client.query(
         board,
         &ServiceMessage::Wake { guest },
         |message| match message {
@@ -69,7 +69,7 @@ fn wake_one(session: &mut Session, name: &str) -> Result<Answer, Failure> {
             _ => None,
         },
     )?;
-    let board = look.board_name(board);
+    let board = view.board_name(board);
     match awake {
         Some(true) => Ok(Done::new(format!("{name} wakes, on {board}")).into()),
         Some(false) => Err(Failure::Trouble(format!(

@@ -8,15 +8,15 @@ use hearth_common::report::{Answer, EXIT_CODES, Failure};
 
 use super::group::view::Sources;
 use super::protect::checkpoints;
-use super::reach::Reach;
-use super::service::view::Reports;
-use super::session::{Look, Session};
+use super::reach::Target;
+use super::service::view::ServiceReports;
+use super::session::{ClusterView, Session};
 use super::troubles::clock_note;
-use super::view::View;
+use super::view::ClusterStatus;
 use super::{load, overlays, replicas, silent};
 
 /// Between two looks of `--watch`.
-const AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// To the terminal's top left corner, all below cleared (ECMA-48, CUP and ED).
 const FROM_THE_TOP: &str = "\x1b[H\x1b[J";
 
@@ -31,7 +31,7 @@ pub struct Arguments {
     #[arg(long)]
     check: bool,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// Shows how the cluster is.
@@ -39,13 +39,13 @@ pub struct Arguments {
 /// # Errors
 /// Nobody answers, or with `--check` that something is not well.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
-    let mut session = arguments.reach.open()?;
+    let mut client = arguments.reach.connect()?;
     if arguments.watch {
-        watch(&mut session, json)?;
+        watch(&mut client, json)?;
     }
-    let mut view = view(&mut session)?;
+    let mut status = query(&mut client)?;
     if let Some(silent) = arguments.reach.without_new_key()? {
-        view.notes.push(match silent.is_empty() {
+        status.notes.push(match silent.is_empty() {
             true => "all have the new key: `hearth key done` removes the former one".into(),
             false => format!(
                 "{}: no answer under the new key; pack and start them anew, one after another",
@@ -53,8 +53,8 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
             ),
         });
     }
-    let well = view.well;
-    let answer = Answer::from(view);
+    let well = status.well;
+    let answer = Answer::from(status);
     if arguments.check && !well {
         return Err(Failure::Found(answer));
     }
@@ -65,67 +65,67 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// Nobody answers.
-pub fn view(session: &mut Session) -> Result<View, Failure> {
-    view_and_look(session).map(|(view, _)| view)
+pub fn query(client: &mut Session) -> Result<ClusterStatus, Failure> {
+    query_with_view(client).map(|(status, _)| status)
 }
 
 /// The same, with what it was worked out from.
 ///
 /// # Errors
 /// Nobody answers.
-pub fn view_and_look(session: &mut Session) -> Result<(View, Look), Failure> {
-    let look = session.look()?;
-    let clock = session.cluster_time(look.source)?;
+pub fn query_with_view(client: &mut Session) -> Result<(ClusterStatus, ClusterView), Failure> {
+    let look = client.view()?;
+    let clock = client.cluster_time(look.source)?;
     let (reports, loads) = (
-        &Reports::ask(session, &look)?,
-        &load::ask_all(session, &look)?,
+        &ServiceReports::ask(client, &look)?,
+        &load::ask_all(client, &look)?,
     );
     let sources = Sources {
-        look: &look,
+        view: &look,
         reports,
         loads,
     };
-    let mut view = View {
-        lab: session.lab.clone(),
+    let mut status = ClusterStatus {
+        lab: client.lab.clone(),
         clock,
-        ..View::from_sources(session.outline.cluster.as_str(), &sources)
+        ..ClusterStatus::from_sources(client.outline.cluster.as_str(), &sources)
     };
-    view.notes.extend(clock_note(&view, &look));
+    status.notes.extend(clock_note(&status, &look));
     for (board, load) in loads {
-        view.take_load(&session.name(*board), load);
+        status.add_load(&client.board_name(*board), load);
     }
-    view.ask_alerts(session, &look)?;
-    view.ask_health(session, &look)?;
-    view.ask_damage(session, &look)?;
-    for (guest, seconds) in silent::ask(session, &look, None)? {
-        if let Some(row) = view.guest_mut(guest) {
+    status.ask_alerts(client, &look)?;
+    status.ask_health(client, &look)?;
+    status.ask_damage(client, &look)?;
+    for (guest, seconds) in silent::ask(client, &look, None)? {
+        if let Some(row) = status.guest_mut(guest) {
             row.silent_s = Some(seconds);
         }
     }
-    for (guest, disk) in overlays::ask(session, &look, None)? {
-        if let Some(row) = view.guest_mut(guest) {
+    for (guest, disk) in overlays::ask(client, &look, None)? {
+        if let Some(row) = status.guest_mut(guest) {
             row.full_disks.push(disk);
         }
     }
-    for (guest, renewing) in replicas::renewing(session, &look, None)? {
-        if let Some(row) = view.guest_mut(guest) {
+    for (guest, renewing) in replicas::ask_resyncs(client, &look, None)? {
+        if let Some(row) = status.guest_mut(guest) {
             row.volumes_renewing = Some(renewing);
         }
     }
-    for (guest, measured) in checkpoints::ask(session, &look, None)? {
-        if let Some(row) = view.guest_mut(guest) {
+    for (guest, measured) in checkpoints::ask(client, &look, None)? {
+        if let Some(row) = status.guest_mut(guest) {
             row.protection.measured = measured;
         }
     }
-    Ok((view, look))
+    Ok((status, look))
 }
 
 /// Shows it again and again until Ctrl-C: on a terminal in place, in JSON an object a line.
-fn watch(session: &mut Session, json: bool) -> Result<(), Failure> {
+fn watch(client: &mut Session, json: bool) -> Result<(), Failure> {
     let interrupt = Interrupt::catch()?;
     loop {
-        let text = match view(session) {
-            Ok(view) => Answer::from(view).line(json),
+        let text = match query(client) {
+            Ok(status) => Answer::from(status).line(json),
             Err(Failure::Trouble(trouble)) => trouble,
             Err(other) => return Err(other),
         };
@@ -135,7 +135,7 @@ fn watch(session: &mut Session, json: bool) -> Result<(), Failure> {
             ""
         };
         let shown = writeln!(stdout(), "{top}{}", text.trim_end());
-        if shown.is_err() || interrupt.wait(AGAIN) {
+        if shown.is_err() || interrupt.wait(POLL_INTERVAL) {
             return Ok(());
         }
     }

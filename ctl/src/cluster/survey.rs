@@ -4,27 +4,27 @@ use cluster_proto::ids::{BoardId, GuestId, Incarnation, StorageId};
 use cluster_proto::placement::{free_mib, missing_spare};
 use cluster_proto::state::types::{Board, Guest, Phase};
 
-use super::addresses::Learned;
-use super::group::view::{GroupView, Sources};
+use super::addresses::LearnedAddressTable;
+use super::group::view::{GroupStatus, Sources};
 use super::links::Links;
-use super::migrate::progress::MoveProgress;
+use super::migrate::progress::MigrationProgress;
 use super::migrate::stage;
-use super::protect::standing::Standing;
-use super::replicas::Replicas;
-use super::service::view::{Reports, ServiceView};
-use super::session::Look;
+use super::protect::standing::ProtectionStatus;
+use super::replicas::ReplicaSetStatus;
+use super::service::view::{ServiceReports, ServiceStatus};
+use super::session::ClusterView;
 use super::troubles::{guest_trouble, notes, troubles};
-use super::view::{BoardView, GuestView, Quorum, View};
+use super::view::{BoardStatus, ClusterStatus, GuestStatus, Quorum};
 use super::words;
 
-impl View {
+impl ClusterStatus {
     /// Of what was seen of `cluster`.
-    pub fn of(cluster: &str, look: &Look) -> Self {
-        let reports = &Reports::default();
+    pub fn of(cluster: &str, view: &ClusterView) -> Self {
+        let reports = &ServiceReports::default();
         Self::from_sources(
             cluster,
             &Sources {
-                look,
+                view,
                 reports,
                 loads: &[],
             },
@@ -33,21 +33,25 @@ impl View {
 
     /// The same, with what boards report about addresses, services and groups.
     pub fn from_sources(cluster: &str, sources: &Sources<'_>) -> Self {
-        let Sources { look, reports, .. } = *sources;
+        let Sources {
+            view: look,
+            reports,
+            ..
+        } = *sources;
         let name = |board| look.board_name(board);
         let links = Links::of(look);
         let guests: Vec<_> = look
-            .ledger
+            .state
             .guests()
-            .filter(|it| !look.ledger.is_successor(it.0) && !look.ledger.is_template(it.0))
-            .map(|(id, epoch, guest)| guest_view(look, &reports.learned, id, epoch.0, guest))
+            .filter(|it| !look.state.is_successor(it.0) && !look.state.is_template(it.0))
+            .map(|(id, epoch, guest)| guest_status(look, &reports.learned, id, epoch.0, guest))
             .collect();
         let boards: Vec<_> = look
-            .ledger
+            .state
             .boards()
-            .map(|(id, board)| board_view(look, id, board))
+            .map(|(id, board)| board_status(look, id, board))
             .collect();
-        let mut view = Self {
+        let mut status = Self {
             cluster: cluster.to_string(),
             lab: None,
             well: false,
@@ -55,49 +59,53 @@ impl View {
             notes: Vec::new(),
             founded: !look.era.is_blank(),
             leader: look.leader.map(name),
-            term: look.ledger.term.0.max(newest_term(look)),
+            term: look.state.term.0.max(newest_term(look)),
             told_by: name(look.source),
             clock: None,
             quorum: quorum(look),
-            disarmed: look.ledger.disarmed,
-            no_spare_for: missing_spare(&look.ledger).map(name),
+            disarmed: look.state.disarmed,
+            no_spare_for: missing_spare(&look.state).map(name),
             boards,
             links,
             guests,
-            services: ServiceView::all(look, reports),
-            groups: GroupView::all(sources),
+            services: ServiceStatus::all(look, reports),
+            groups: GroupStatus::all(sources),
         };
-        view.troubles = troubles(&view, look);
-        view.notes = notes(&view);
-        view.well = view.troubles.is_empty();
-        view
+        status.troubles = troubles(&status, look);
+        status.notes = notes(&status);
+        status.well = status.troubles.is_empty();
+        status
     }
 }
 
-fn newest_term(look: &Look) -> u64 {
-    let reports = look.reports.iter().flatten();
+fn newest_term(view: &ClusterView) -> u64 {
+    let reports = view.reports.iter().flatten();
     let terms = reports.map(|report| report.status.term.0);
     terms.max().unwrap_or(0)
 }
 
 /// Who votes, and who of them is there.
-pub fn quorum(look: &Look) -> Quorum {
-    let membership = &look.ledger.seats;
+pub fn quorum(view: &ClusterView) -> Quorum {
+    let membership = &view.state.seats;
     let voters = membership.iter().count();
-    let heard = |board: BoardId| match look.leader.and_then(|leader| look.report(leader)) {
-        Some(told) => {
-            look.leader == Some(board) || told.echoes.iter().any(|it| it.board == board && it.heard)
+    let heard = |board: BoardId| match view.leader.and_then(|leader| view.report(leader)) {
+        Some(reported) => {
+            view.leader == Some(board)
+                || reported
+                    .echoes
+                    .iter()
+                    .any(|it| it.board == board && it.heard)
         }
         // A leader that is out of this tool's reach may still lead the others.
-        None if look.leader.is_some() => look.is_heard(board),
-        None => look.report(board).is_some(),
+        None if view.leader.is_some() => view.is_heard(board),
+        None => view.report(board).is_some(),
     };
-    let blank = look.era.is_blank();
+    let blank = view.era.is_blank();
     // Before the founding nobody has taken a voter slot.
-    let seated = |memory: StorageId| blank || memory != StorageId(0);
+    let is_assigned = |memory: StorageId| blank || memory != StorageId(0);
     let present = membership
         .iter()
-        .filter(|(_, board, memory)| seated(*memory) && heard(*board))
+        .filter(|(_, board, memory)| is_assigned(*memory) && heard(*board))
         .count();
     // A voter slot that is empty for a moment counts for no majority.
     let taken = if blank { voters } else { membership.taken() };
@@ -110,18 +118,18 @@ pub fn quorum(look: &Look) -> Quorum {
     }
 }
 
-fn board_view(look: &Look, id: BoardId, board: &Board) -> BoardView {
-    let told = look.report(id);
-    let lives = look.reports.iter().flatten().flat_map(|it| &it.echoes);
-    let heard = lives.filter(|echo| echo.board == id && echo.heard);
-    let life = heard.map(|echo| echo.incarnation).find(|it| it.0 != 0);
+fn board_status(view: &ClusterView, id: BoardId, board: &Board) -> BoardStatus {
+    let reported = view.report(id);
+    let echoes = view.reports.iter().flatten().flat_map(|it| &it.echoes);
+    let heard = echoes.filter(|echo| echo.board == id && echo.heard);
+    let incarnation = heard.map(|echo| echo.incarnation).find(|it| it.0 != 0);
     let inside = board.tenure.0 != 0;
-    let memory = look.ledger.seats.storage_id(id).unwrap_or_default();
+    let memory = view.state.seats.storage_id(id).unwrap_or_default();
     let votes = memory != StorageId(0);
-    BoardView {
+    BoardStatus {
         name: board.name.to_string(),
         witness: board.witness,
-        answers: told.is_some(),
+        answers: reported.is_some(),
         state: match (board.witness, inside, votes) {
             (false, true, _) => "in",
             (true, _, true) => "votes",
@@ -130,14 +138,14 @@ fn board_view(look: &Look, id: BoardId, board: &Board) -> BoardView {
         drained: board.drained,
         disarmed: board.disarmed,
         votes,
-        leads: look.leader == Some(id),
-        life: life.map(|life| format!("{:016x}", life.0)),
-        rebooted: life.is_some_and(|life| {
-            inside && board.incarnation != Incarnation(0) && life != board.incarnation
+        leads: view.leader == Some(id),
+        life: incarnation.map(|incarnation| format!("{:016x}", incarnation.0)),
+        rebooted: incarnation.is_some_and(|incarnation| {
+            inside && board.incarnation != Incarnation(0) && incarnation != board.incarnation
         }),
-        leaseless_ms: told.map_or(0, |it| it.status.leaseless_ms),
+        leaseless_ms: reported.map_or(0, |it| it.status.leaseless_ms),
         memory_mib: board.capacity.memory_mib,
-        memory_free_mib: free_mib(&look.ledger, id),
+        memory_free_mib: free_mib(&view.state, id),
         cores: board.capacity.cores,
         busy_percent: None,
         temperature_c: None,
@@ -145,45 +153,51 @@ fn board_view(look: &Look, id: BoardId, board: &Board) -> BoardView {
         slowed_earlier_by: Vec::new(),
         damage: None,
         alerts: Vec::new(),
-        guests: look
-            .ledger
+        guests: view
+            .state
             .owned_by(id)
             .map(|(_, _, guest)| guest.spec.name.to_string())
             .collect(),
     }
 }
 
-fn guest_view(look: &Look, learned: &Learned, id: GuestId, epoch: u64, guest: &Guest) -> GuestView {
+fn guest_status(
+    view: &ClusterView,
+    learned: &LearnedAddressTable,
+    id: GuestId,
+    epoch: u64,
+    guest: &Guest,
+) -> GuestStatus {
     let owned = guest.phase != Phase::Unowned;
-    GuestView {
+    GuestStatus {
         name: guest.spec.name.to_string(),
         number: id.0,
-        manager: words::manager(look.ledger.manager(id)),
-        group: look.ledger.group_of(id).map(|it| look.group_name(it)),
-        addresses: learned.addresses(look, id),
+        manager: words::manager(view.state.manager(id)),
+        group: view.state.group_of(id).map(|it| view.group_name(it)),
+        addresses: learned.addresses(view, id),
         wanted: words::wanted(guest.wanted),
         phase: words::phase(guest.phase),
-        suspended: guest.phase == Phase::Running && look.is_asleep(id),
-        board: owned.then(|| look.board_name(guest.owner)),
+        suspended: guest.phase == Phase::Running && view.is_asleep(id),
+        board: owned.then(|| view.board_name(guest.owner)),
         epoch,
         vcpus: guest.spec.vcpus,
         memory_mib: guest.spec.memory_mib,
         priority: guest.spec.priority,
         failures: guest.failures,
         reason: words::guest_reason(guest),
-        moves_to: guest.moving.as_ref().map(|order| look.board_name(order.to)),
-        move_progress: MoveProgress::of(look, id),
-        changes_at_next_start: look.ledger.successor(id).is_some(),
-        stays_because: stage::given_up(guest).map(words::stay),
+        moves_to: guest.moving.as_ref().map(|order| view.board_name(order.to)),
+        move_progress: MigrationProgress::of(view, id),
+        changes_at_next_start: view.state.successor(id).is_some(),
+        stays_because: stage::abort_reason(guest).map(words::abort_reason),
         cpu_cap: guest.share.cap,
         weight: guest.share.weight,
         cpu_used_percent: None,
         cpu_waited_percent: None,
-        trouble: guest_trouble(look, id, guest),
+        trouble: guest_trouble(view, id, guest),
         silent_s: None,
-        replicas: Replicas::of(look, id),
+        replicas: ReplicaSetStatus::of(view, id),
         volumes_renewing: None,
-        protection: Standing::of(look, id),
+        protection: ProtectionStatus::of(view, id),
         full_disks: Vec::new(),
     }
 }

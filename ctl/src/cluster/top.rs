@@ -13,16 +13,16 @@ use hearth_common::terminal::Raw;
 use rustix::termios::tcgetwinsize;
 use serde::Serialize;
 
-use super::load::{ask_courses, shown, telling};
-use super::reach::Reach;
+use super::load::{ask_histories, percent_cell, reporting_boards};
+use super::reach::Target;
 use super::session::Session;
 use super::status;
 use super::table;
-use super::view::View;
+use super::view::ClusterStatus;
 use crate::row;
 
 /// Between two looks. Boards have new figures less often.
-const AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// To the terminal's top left corner; the rest of a line cleared; all below cleared (ECMA-48: CUP, EL, ED).
 const HOME: &str = "\x1b[H";
 const END_OF_LINE: &str = "\x1b[K\n";
@@ -32,8 +32,8 @@ const CTRL_C: u8 = 3;
 /// A curve's steps, the least first.
 const STEPS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// Points of a curve: each is the most of so many periods.
-const CURVE: usize = 20;
-const _: () = assert!(POINTS.is_multiple_of(CURVE));
+const SPARKLINE_WIDTH: usize = 20;
+const _: () = assert!(POINTS.is_multiple_of(SPARKLINE_WIDTH));
 
 /// Show how busy boards and guests are, the busiest first, with their last minutes; until q or Ctrl-C.
 ///
@@ -45,7 +45,7 @@ pub struct Arguments {
     #[arg(long)]
     once: bool,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// How busy a cluster is.
@@ -56,12 +56,12 @@ struct Top {
     well: bool,
     /// Seconds between two points of `course`.
     period_s: u64,
-    boards: Vec<BoardRow>,
-    guests: Vec<GuestRow>,
+    boards: Vec<BoardUsage>,
+    guests: Vec<GuestUsage>,
 }
 
 #[derive(Debug, Serialize)]
-struct BoardRow {
+struct BoardUsage {
     name: String,
     answers: bool,
     busy_percent: Option<f64>,
@@ -73,7 +73,7 @@ struct BoardRow {
 }
 
 #[derive(Debug, Serialize)]
-struct GuestRow {
+struct GuestUsage {
     name: String,
     state: &'static str,
     board: Option<String>,
@@ -90,30 +90,30 @@ struct GuestRow {
 /// # Errors
 /// Nobody answers.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
-    let mut session = arguments.reach.open()?;
+    let mut client = arguments.reach.connect()?;
     let live = !arguments.once && (json || stdout().is_terminal());
     let top = match live {
-        true => watch(&mut session, json),
-        false => look(&mut session),
+        true => watch(&mut client, json),
+        false => query(&mut client),
     };
     top.map(Answer::from)
 }
 
-fn look(session: &mut Session) -> Result<Top, Failure> {
-    let (view, look) = status::view_and_look(session)?;
-    let mut courses = Vec::new();
-    for board in telling(&look) {
-        courses.push((session.name(board), ask_courses(session, board)?));
+fn query(client: &mut Session) -> Result<Top, Failure> {
+    let (status, look) = status::query_with_view(client)?;
+    let mut histories = Vec::new();
+    for board in reporting_boards(&look) {
+        histories.push((client.board_name(board), ask_histories(client, board)?));
     }
-    Ok(Top::of(view, &courses))
+    Ok(Top::of(status, &histories))
 }
 
 /// Shows it again and again until q, Ctrl-C or another signal: on a terminal in place, in JSON an object a line. What it was like in the end.
-fn watch(session: &mut Session, json: bool) -> Result<Top, Failure> {
+fn watch(client: &mut Session, json: bool) -> Result<Top, Failure> {
     let interrupt = Interrupt::catch_all().map_err(Failure::Trouble)?;
     let screen = (!json && stdin().is_terminal()).then(Raw::screen).flatten();
     loop {
-        let top = look(session);
+        let top = query(client);
         let text = match &top {
             Ok(top) => Answer::from(top).line(json),
             Err(Failure::Trouble(trouble)) => trouble.clone(),
@@ -123,7 +123,8 @@ fn watch(session: &mut Session, json: bool) -> Result<Top, Failure> {
             true => writeln!(stdout(), "{text}"),
             false => write!(stdout(), "{}", in_place(&text, rows())),
         };
-        if written.and_then(|()| stdout().flush()).is_err() || is_left(&interrupt, screen.is_some())
+        if written.and_then(|()| stdout().flush()).is_err()
+            || has_quit(&interrupt, screen.is_some())
         {
             return top;
         }
@@ -142,9 +143,9 @@ fn in_place(text: &str, rows: usize) -> String {
 }
 
 /// Waits until it is time to look again; whether the operator has left instead.
-fn is_left(interrupt: &Interrupt, has_keys: bool) -> bool {
+fn has_quit(interrupt: &Interrupt, has_keys: bool) -> bool {
     let input = stdin();
-    match interrupt.wait_beside(AGAIN, has_keys.then(|| input.as_fd())) {
+    match interrupt.wait_beside(POLL_INTERVAL, has_keys.then(|| input.as_fd())) {
         Woken::Signal => true,
         Woken::Time => false,
         Woken::Other => {
@@ -161,22 +162,22 @@ fn is_left(interrupt: &Interrupt, has_keys: bool) -> bool {
 
 impl Top {
     /// Of what `view` shows, with the last minutes that each board tells of.
-    fn of(view: View, courses: &[(String, LoadHistories)]) -> Self {
-        let course = |board: Option<&str>, guest: Option<u16>, cores: u32| -> Vec<u32> {
-            let told = courses
+    fn of(status: ClusterStatus, histories: &[(String, LoadHistories)]) -> Self {
+        let history = |board: Option<&str>, guest: Option<u16>, cores: u32| -> Vec<u32> {
+            let reported = histories
                 .iter()
                 .find(|(name, _)| Some(name.as_str()) == board);
-            let mut of_board = told.iter().flat_map(|(_, courses)| courses);
+            let mut of_board = reported.iter().flat_map(|(_, histories)| histories);
             let found = of_board.find(|it| it.guest == guest.map(GuestId));
             let points = found.iter().flat_map(|it| &it.points);
             points
                 .map(|&point| u32::from(point) * 100 / PARTS / cores.max(1))
                 .collect()
         };
-        let boards = view.boards.into_iter().filter(|board| !board.witness);
+        let boards = status.boards.into_iter().filter(|board| !board.witness);
         let mut boards: Vec<_> = boards
-            .map(|board| BoardRow {
-                course: course(Some(&board.name), None, board.cores.into()),
+            .map(|board| BoardUsage {
+                course: history(Some(&board.name), None, board.cores.into()),
                 name: board.name,
                 answers: board.answers,
                 busy_percent: board.busy_percent,
@@ -185,10 +186,10 @@ impl Top {
                 memory_free_mib: board.memory_free_mib,
             })
             .collect();
-        let guests = view.guests.into_iter();
+        let guests = status.guests.into_iter();
         let mut guests: Vec<_> = guests
-            .map(|guest| GuestRow {
-                course: course(guest.board.as_deref(), Some(guest.number), 1),
+            .map(|guest| GuestUsage {
+                course: history(guest.board.as_deref(), Some(guest.number), 1),
                 state: guest.state(),
                 name: guest.name,
                 board: guest.board,
@@ -201,9 +202,9 @@ impl Top {
         boards.sort_by(|a, b| busiest_first(a.busy_percent, b.busy_percent));
         guests.sort_by(|a, b| busiest_first(a.cpu_used_percent, b.cpu_used_percent));
         Self {
-            cluster: view.cluster,
-            lab: view.lab,
-            well: view.well,
+            cluster: status.cluster,
+            lab: status.lab,
+            well: status.well,
             period_s: PERIOD.0 / 1_000_000,
             boards,
             guests,
@@ -217,14 +218,17 @@ fn busiest_first(a: Option<f64>, b: Option<f64>) -> std::cmp::Ordering {
 }
 
 /// A curve of percentages of which `full` is the top: each step the most of some periods, the newest at the right.
-fn curve(course: &[u32], full: u32) -> String {
-    let steps = course.rchunks(POINTS / CURVE).rev().map(|periods| {
-        let most = periods.iter().copied().max().unwrap_or(0).min(full);
-        let top = STEPS.len() as u32 - 1;
-        STEPS[((most * top + full / 2) / full.max(1)) as usize]
-    });
+fn sparkline(history: &[u32], full: u32) -> String {
+    let steps = history
+        .rchunks(POINTS / SPARKLINE_WIDTH)
+        .rev()
+        .map(|periods| {
+            let most = periods.iter().copied().max().unwrap_or(0).min(full);
+            let top = STEPS.len() as u32 - 1;
+            STEPS[((most * top + full / 2) / full.max(1)) as usize]
+        });
     let steps: String = steps.collect();
-    format!("{steps:>CURVE$}")
+    format!("{steps:>SPARKLINE_WIDTH$}")
 }
 
 impl fmt::Display for Top {
@@ -239,13 +243,13 @@ impl fmt::Display for Top {
             rows.push(row![
                 board.name,
                 if board.answers {
-                    shown(board.busy_percent)
+                    percent_cell(board.busy_percent)
                 } else {
                     "no answer".into()
                 },
                 board.cores,
                 format!("{} of {} MiB", board.memory_free_mib, board.memory_mib),
-                curve(&board.course, 100),
+                sparkline(&board.course, 100),
             ]);
         }
         table::write(f, &rows)?;
@@ -258,11 +262,11 @@ impl fmt::Display for Top {
                 guest.name,
                 guest.state,
                 guest.board.as_deref().unwrap_or("-"),
-                shown(guest.cpu_used_percent),
-                shown(guest.cpu_waited_percent),
+                percent_cell(guest.cpu_used_percent),
+                percent_cell(guest.cpu_waited_percent),
                 guest.vcpus,
                 format!("{} MiB", guest.memory_mib),
-                curve(&guest.course, 100 * u32::from(guest.vcpus.max(1))),
+                sparkline(&guest.course, 100 * u32::from(guest.vcpus.max(1))),
             ]);
         }
         table::write(f, &rows)
@@ -278,10 +282,10 @@ mod tests {
 
     #[test]
     fn a_curve_ends_now_and_shows_the_most() {
-        let blank = " ".repeat(CURVE - 2);
-        assert_eq!(curve(&[0, 100, 0, 0], 100), format!("{blank}▁█"));
-        assert_eq!(curve(&[], 100), " ".repeat(CURVE));
-        assert_eq!(curve(&[800; POINTS], 200), "█".repeat(CURVE));
+        let blank = " ".repeat(SPARKLINE_WIDTH - 2);
+        assert_eq!(sparkline(&[0, 100, 0, 0], 100), format!("{blank}▁█"));
+        assert_eq!(sparkline(&[], 100), " ".repeat(SPARKLINE_WIDTH));
+        assert_eq!(sparkline(&[800; POINTS], 200), "█".repeat(SPARKLINE_WIDTH));
     }
 
     #[test]
@@ -294,9 +298,9 @@ mod tests {
         let mut scene = Scene::new();
         let job = scene.create("job", 100);
         scene.place(job, BETA);
-        let mut view = View::of("home", &scene.0);
+        let mut status = ClusterStatus::of("home", &scene.0);
         for (board, name, guest, used) in [(ALPHA, "alpha", WEB, 10), (BETA, "beta", job, 900)] {
-            assert_eq!(scene.0.ledger.guest(guest).map(|it| it.owner), Some(board));
+            assert_eq!(scene.0.state.guest(guest).map(|it| it.owner), Some(board));
             let of = |guest| GuestLoad {
                 guest,
                 used,
@@ -308,14 +312,14 @@ mod tests {
                 memory_free_mib: 1,
                 guests: [of(guest)].into_iter().collect(),
             };
-            view.take_load(name, &load);
+            status.add_load(name, &load);
         }
-        let course = LoadHistory {
+        let history = LoadHistory {
             guest: Some(job),
             points: [16, 32].into_iter().collect(),
         };
-        let courses = [course].into_iter().collect();
-        let top = Top::of(view, &[("beta".into(), courses)]);
+        let histories = [history].into_iter().collect();
+        let top = Top::of(status, &[("beta".into(), histories)]);
         let boards: Vec<_> = top.boards.iter().map(|it| it.name.as_str()).collect();
         assert_eq!(boards, ["beta", "alpha", "gamma"]);
         let guests: Vec<_> = top.guests.iter().map(|it| it.name.as_str()).collect();

@@ -17,9 +17,9 @@ use serde_json::Value;
 use super::orders::{Done, Waited, wait_until};
 use super::protect::lack;
 use super::quick::{self, Choice};
-use super::reach::Reach;
-use super::session::{Look, Session};
-use super::view::{GuestView, View};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
+use super::view::{ClusterStatus, GuestStatus};
 use super::volumes::from_images;
 use super::volumes::provision::{Configured, Growth, Scope, survey};
 
@@ -52,7 +52,7 @@ pub struct Up {
 #[command(after_long_help = EXIT_CODES)]
 pub struct Down {
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// Starts a cluster and waits for it.
@@ -60,14 +60,14 @@ pub struct Down {
 /// # Errors
 /// What is wrong with its description, or why the lab does not run.
 pub fn up(arguments: &Up) -> Result<Answer, Failure> {
-    let description = description(arguments)?;
+    let description = configuration(arguments)?;
     let cluster = lab::cluster_of(&description)?.ok_or_else(|| {
         Failure::Trouble(format!(
             "{} describes no cluster; `hearth lab up` starts other labs",
             description.display()
         ))
     })?;
-    let reach = |lab| Reach {
+    let target = |lab| Target {
         cluster: cluster.clone(),
         key: None,
         lab,
@@ -81,8 +81,8 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
         return Ok(Done::new("the lab is down").into());
     };
     let interrupt = Interrupt::catch()?;
-    let reach = reach(Some(name.clone()));
-    let known = reach.known()?;
+    let target = target(Some(name.clone()));
+    let known = target.config()?;
     let addressed = known.addresses.iter().any(Option::is_some);
     if !addressed {
         return Ok(Done::new(format!(
@@ -90,24 +90,24 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
         ))
         .into());
     }
-    let mut session = reach.open()?;
+    let mut client = target.connect()?;
     let timeout = Some(Duration::from_secs(arguments.patience));
-    let cluster = session.outline.cluster.to_string();
+    let cluster = client.outline.cluster.to_string();
     let mut want_volumes = false;
-    let mut waited = wait_until(&mut session, &interrupt, timeout, &mut |look| {
+    let mut waited = wait_until(&mut client, &interrupt, timeout, &mut |look| {
         want_volumes = can_provide_volumes(look);
         if want_volumes {
             return Vec::new();
         }
-        still_to_come(&cluster, look)
+        pending_startup(&cluster, look)
     })?;
     if waited == Waited::Complete && want_volumes {
-        provide_volumes(&mut session, &reach.cluster)?;
-        waited = wait_until(&mut session, &interrupt, timeout, &mut |look| {
-            still_to_come(&cluster, look)
+        provide_volumes(&mut client, &target.cluster)?;
+        waited = wait_until(&mut client, &interrupt, timeout, &mut |look| {
+            pending_startup(&cluster, look)
         })?;
     }
-    let begun = |done, guests| Begun {
+    let begun = |done, guests| Started {
         done,
         forwards,
         guests,
@@ -122,9 +122,9 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
                     "cluster {cluster} is up in lab {name}: `hearth status` shows it, `hearth down` ends it"
                 ))
             };
-            let view = View::of(&cluster, &session.look()?);
-            let guests = view.guests.into_iter().filter_map(|guest| {
-                Some(Runs {
+            let status = ClusterStatus::of(&cluster, &client.view()?);
+            let guests = status.guests.into_iter().filter_map(|guest| {
+                Some(RunningGuest {
                     name: guest.name,
                     board: guest.board?,
                     protected: guest.protection.ready,
@@ -132,7 +132,7 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
             });
             Ok(begun(done, guests.collect()).into())
         }
-        Waited::Interrupted(left) | Waited::TooLong(left) => {
+        Waited::Cancelled(left) | Waited::TimedOut(left) => {
             let done = Done {
                 complete: Some(false),
                 waits_for: left,
@@ -144,7 +144,7 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
 }
 
 /// The description to start, which is made if there is none and the folder is empty. Nothing is written before it is clear that it can be started.
-fn description(arguments: &Up) -> Result<PathBuf, Failure> {
+fn configuration(arguments: &Up) -> Result<PathBuf, Failure> {
     let variable = std::env::var_os("HEARTH_CLUSTER").map(PathBuf::from);
     let here = Path::new("");
     let choice = quick::choose(arguments.lab.description.as_deref(), variable, here)?;
@@ -159,9 +159,9 @@ fn description(arguments: &Up) -> Result<PathBuf, Failure> {
                 "made {}: three boards, and a web server on one of them; they start",
                 made.join(" and ")
             );
-            Ok(here.join(quick::DESCRIPTION))
+            Ok(here.join(quick::CONFIGURATION))
         }
-        (Choice::Described(path), old) => {
+        (Choice::Existing(path), old) => {
             if let Some(old) = old {
                 eprintln!("warning: {old}");
             }
@@ -179,7 +179,7 @@ struct Forwarded {
 
 /// Where a guest runs.
 #[derive(Debug, Serialize)]
-struct Runs {
+struct RunningGuest {
     name: String,
     board: String,
     /// Whether its standby is ready.
@@ -188,18 +188,18 @@ struct Runs {
 
 /// What has been started, and what one can do with it.
 #[derive(Debug, Serialize)]
-struct Begun {
+struct Started {
     #[serde(flatten)]
     done: Done,
     lab: String,
     forwards: Vec<Forwarded>,
-    guests: Vec<Runs>,
+    guests: Vec<RunningGuest>,
     /// Whether other labs are up, which then have to be told apart.
     #[serde(skip)]
     alone: bool,
 }
 
-impl fmt::Display for Begun {
+impl fmt::Display for Started {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.done.fmt(f)?;
         if self.forwards.is_empty() {
@@ -212,7 +212,7 @@ impl fmt::Display for Begun {
                 _ => writeln!(f, "  {listen} leads to {to}")?,
             }
         }
-        let Some(Runs {
+        let Some(RunningGuest {
             name: guest,
             board,
             protected,
@@ -235,52 +235,52 @@ impl fmt::Display for Begun {
 }
 
 /// Whether all boards are there, and any guest has a volume.
-fn can_provide_volumes(look: &Look) -> bool {
-    let boards = look.ledger.boards();
+fn can_provide_volumes(view: &ClusterView) -> bool {
+    let boards = view.state.boards();
     let mut hosts = boards.filter(|it| !it.1.witness);
-    let are_in = look.leader.is_some() && hosts.all(|it| it.1.tenure.0 != 0);
-    let mut volumes = look.ledger.volumes.iter().flatten();
+    let are_in = view.leader.is_some() && hosts.all(|it| it.1.tenure.0 != 0);
+    let mut volumes = view.state.volumes.iter().flatten();
     are_in && volumes.any(|it| it.kind != VolumeKind::Ephemeral)
 }
 
 /// Creates the volumes that the cluster's guests have never had. The cluster state says which and where; the
 /// configuration only supplies their images, since changing the cluster is left to `hearth apply`.
-fn provide_volumes(session: &mut Session, description: &Path) -> Result<(), Failure> {
-    let (plan, look) = (pack::whole(description)?.0, session.look()?);
+fn provide_volumes(client: &mut Session, configuration: &Path) -> Result<(), Failure> {
+    let (plan, view) = (pack::whole(configuration)?.0, client.view()?);
     let mut configured = Vec::new();
     for planned in &plan.guests {
-        if let Ok(id) = look.guest_called(planned.guest.name.as_str()) {
+        if let Ok(id) = view.guest_named(planned.guest.name.as_str()) {
             let (guest, sources) = (&planned.guest, &planned.new_volumes);
-            configured.extend(Configured::of((&look.ledger, id), Some(id), guest, sources));
+            configured.extend(Configured::of((&view.state, id), Some(id), guest, sources));
         }
     }
-    let volumes = survey(session, &look, &configured, Scope::Listed)?;
-    pack::tell(volumes.notes);
-    pack::tell(volumes.small.iter().map(Growth::advice));
-    from_images::make(session, volumes.new)
+    let volumes = survey(client, &view, &configured, Scope::Listed)?;
+    pack::print_notes(volumes.notes);
+    pack::print_notes(volumes.small.iter().map(Growth::advice));
+    from_images::make(client, volumes.new)
 }
 
 /// What a cluster that is coming up still lacks.
-pub fn still_to_come(cluster: &str, look: &Look) -> Vec<String> {
-    let view = View::of(cluster, look);
-    let quorum = &view.quorum;
-    if !view.founded {
+pub fn pending_startup(cluster: &str, look: &ClusterView) -> Vec<String> {
+    let status = ClusterStatus::of(cluster, look);
+    let quorum = &status.quorum;
+    if !status.founded {
         return vec![format!(
             "waits for all voters: {} of {} are there",
             quorum.present, quorum.voters
         )];
     }
-    if view.leader.is_none() {
+    if status.leader.is_none() {
         return vec!["waits for a leader".into()];
     }
-    let boards = view.boards.iter().filter(|board| board.state == "out");
+    let boards = status.boards.iter().filter(|board| board.state == "out");
     let boards = boards.map(|board| format!("{} is not let in yet", board.name));
-    let is_backed_soon = |guest: &GuestView| {
+    let is_backed_soon = |guest: &GuestStatus| {
         guest.board.is_some()
             && guest.protection.lacks.is_some()
-            && !lack::lasts(look, GuestId(guest.number))
+            && !lack::is_permanent(look, GuestId(guest.number))
     };
-    let guests = view
+    let guests = status
         .guests
         .iter()
         .filter(|guest| !guest.settled() || is_backed_soon(guest));
@@ -290,7 +290,7 @@ pub fn still_to_come(cluster: &str, look: &Look) -> Vec<String> {
     });
     boards
         .chain(guests)
-        .chain(view.unready_services())
+        .chain(status.unready_services())
         .collect()
 }
 
@@ -303,7 +303,7 @@ pub fn down(arguments: &Down) -> Result<Answer, Failure> {
     let named = match named {
         Some(name) => Some(name),
         None => {
-            let known = arguments.reach.known()?;
+            let known = arguments.reach.config()?;
             let found = arguments.reach.lab_of(&known.outline);
             found.map_err(Failure::Trouble)?
         }

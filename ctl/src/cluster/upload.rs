@@ -16,7 +16,7 @@ use lab_clock::Instant;
 use super::session::Session;
 
 /// An offer of which nothing has come is made again.
-const AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A board that says nothing for so long is given up.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A board that is busy with another image is waited for.
@@ -24,7 +24,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An image on its way to a board.
 struct Upload<'a> {
-    session: &'a mut Session,
+    client: &'a mut Session,
     board: BoardId,
     image: Image,
     content: Content,
@@ -40,8 +40,8 @@ struct Upload<'a> {
 ///
 /// # Errors
 /// The board does not want it or does not answer, or the file cannot be read.
-pub fn upload(session: &mut Session, board: BoardId, found: &FoundImage) -> Result<(), Failure> {
-    upload_unless(session, board, found, None).map(drop)
+pub fn upload(client: &mut Session, board: BoardId, found: &FoundImage) -> Result<(), Failure> {
+    upload_unless(client, board, found, None).map(drop)
 }
 
 /// The same, unless it is called off; whether the board has it.
@@ -49,15 +49,15 @@ pub fn upload(session: &mut Session, board: BoardId, found: &FoundImage) -> Resu
 /// # Errors
 /// Those of [`upload`].
 pub fn upload_unless(
-    session: &mut Session,
+    client: &mut Session,
     board: BoardId,
     found: &FoundImage,
     interrupt: Option<&Interrupt>,
 ) -> Result<bool, Failure> {
     let path = found.path.as_path();
-    let content = found.open().map_err(|why| why.told(path))?;
+    let content = found.open().map_err(|why| why.into_failure(path))?;
     let mut upload = Upload {
-        session,
+        client,
         board,
         image: found.image,
         content,
@@ -71,16 +71,16 @@ pub fn upload_unless(
 
 impl Upload<'_> {
     fn run(&mut self) -> Result<bool, Failure> {
-        let begun = Instant::now();
-        let mut heard = begun;
+        let started = Instant::now();
+        let mut heard = started;
         let mut offered: Option<Instant> = None;
         loop {
-            if offered.is_none_or(|at| at.elapsed() > AGAIN) {
+            if offered.is_none_or(|at| at.elapsed() > POLL_INTERVAL) {
                 let offer = ServiceMessage::Offer {
                     digest: self.image.digest.0,
                     length: self.image.length,
                 };
-                self.session.post(self.board, &offer)?;
+                self.client.send(self.board, &offer)?;
                 offered = Some(Instant::now());
             }
             if heard.elapsed() > TIMEOUT {
@@ -89,7 +89,7 @@ impl Upload<'_> {
             if self.interrupt.is_some_and(|it| it.wait(Duration::ZERO)) {
                 return Ok(false);
             }
-            let Some((from, bytes)) = self.session.parcel(AGAIN)? else {
+            let Some((from, bytes)) = self.client.receive(POLL_INTERVAL)? else {
                 continue;
             };
             if from != self.board {
@@ -112,7 +112,7 @@ impl Upload<'_> {
                 }
                 Ok(ServiceMessage::Refuse { digest, why }) if digest == self.image.digest.0 => {
                     heard = Instant::now();
-                    self.refused(why, begun)?;
+                    self.refused(why, started)?;
                 }
                 _ => {}
             }
@@ -137,7 +137,7 @@ impl Upload<'_> {
                 number,
                 bytes,
             };
-            self.session.post(self.board, &piece)?;
+            self.client.send(self.board, &piece)?;
             self.asked = self.asked.max(u64::from(from));
         }
         let percent = self.asked * 100 / u64::from(self.image.length.max(1));
@@ -146,11 +146,11 @@ impl Upload<'_> {
     }
 
     /// What a refusal means; one that will pass is waited for.
-    fn refused(&self, why: ImageRefusal, begun: Instant) -> Result<(), Failure> {
-        let board = self.session.name(self.board);
+    fn refused(&self, why: ImageRefusal, started: Instant) -> Result<(), Failure> {
+        let board = self.client.board_name(self.board);
         let why = match why {
-            ImageRefusal::Busy | ImageRefusal::Silent if begun.elapsed() < BUSY_TIMEOUT => {
-                std::thread::sleep(AGAIN);
+            ImageRefusal::Busy | ImageRefusal::Silent if started.elapsed() < BUSY_TIMEOUT => {
+                std::thread::sleep(POLL_INTERVAL);
                 return Ok(());
             }
             ImageRefusal::Busy => "it is busy with another image".to_string(),
@@ -173,7 +173,7 @@ impl Upload<'_> {
     fn silent(&self) -> Failure {
         Failure::Trouble(format!(
             "board {} no longer answers while it is given {}: try again, what it has it keeps for a moment",
-            self.session.name(self.board),
+            self.client.board_name(self.board),
             self.path.display()
         ))
     }

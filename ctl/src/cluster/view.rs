@@ -8,18 +8,18 @@ use super::addresses::GuestAddress;
 use super::alerts::Alert;
 use super::clock::ClusterTime;
 use super::damage::BoardDamage;
-use super::group::view::{GroupView, MemberState};
+use super::group::view::{GroupStatus, MemberState};
 use super::links::Links;
-use super::migrate::progress::{self, MoveProgress};
-use super::overlays::Overlay;
-use super::protect::standing::Standing;
-use super::replicas::{Renewing, Replicas};
-use super::service::view::ServiceView;
+use super::migrate::progress::{self, MigrationProgress};
+use super::overlays::OverlayUsage;
+use super::protect::standing::ProtectionStatus;
+use super::replicas::{Renewing, ReplicaSetStatus};
+use super::service::view::ServiceStatus;
 use super::words;
 
 /// A cluster.
 #[derive(Debug, Serialize)]
-pub struct View {
+pub struct ClusterStatus {
     /// Its name.
     pub cluster: String,
     /// In which lab it is; nothing for one on this machine's network.
@@ -47,23 +47,23 @@ pub struct View {
     /// The first board whose guests would find no room if it were lost.
     pub no_spare_for: Option<String>,
     /// Boards and witnesses.
-    pub boards: Vec<BoardView>,
+    pub boards: Vec<BoardStatus>,
     /// Who hears whom.
     pub links: Links,
     /// Guests.
-    pub guests: Vec<GuestView>,
+    pub guests: Vec<GuestStatus>,
     /// Services.
-    pub services: Vec<ServiceView>,
+    pub services: Vec<ServiceStatus>,
     /// Groups.
-    pub groups: Vec<GroupView>,
+    pub groups: Vec<GroupStatus>,
 }
 
-impl View {
+impl ClusterStatus {
     /// The troubles of services and groups.
     pub fn service_troubles(&self) -> Vec<String> {
-        let services = self.services.iter().filter_map(ServiceView::trouble);
+        let services = self.services.iter().filter_map(ServiceStatus::trouble);
         services
-            .chain(self.groups.iter().filter_map(GroupView::trouble))
+            .chain(self.groups.iter().filter_map(GroupStatus::trouble))
             .collect()
     }
 
@@ -78,13 +78,13 @@ impl View {
             .iter()
             .filter(|it| it.members.iter().all(|it| it.state != MemberState::Stopped));
         services
-            .filter_map(ServiceView::trouble)
-            .chain(groups.filter_map(GroupView::trouble))
+            .filter_map(ServiceStatus::trouble)
+            .chain(groups.filter_map(GroupStatus::trouble))
             .collect()
     }
 
     /// The guest's row, if the cluster has it.
-    pub fn guest_mut(&mut self, guest: GuestId) -> Option<&mut GuestView> {
+    pub fn guest_mut(&mut self, guest: GuestId) -> Option<&mut GuestStatus> {
         self.guests.iter_mut().find(|row| row.number == guest.0)
     }
 }
@@ -104,7 +104,7 @@ pub struct Quorum {
 
 /// A board or witness.
 #[derive(Debug, Serialize)]
-pub struct BoardView {
+pub struct BoardStatus {
     /// Its name.
     pub name: String,
     /// Whether it only votes.
@@ -151,7 +151,7 @@ pub struct BoardView {
 
 /// A guest.
 #[derive(Debug, Serialize)]
-pub struct GuestView {
+pub struct GuestStatus {
     /// Its name.
     pub name: String,
     /// Its place in the cluster state.
@@ -185,7 +185,7 @@ pub struct GuestView {
     /// To which board it moves while it runs.
     pub moves_to: Option<String>,
     /// How that goes, if its board tells.
-    pub move_progress: Option<MoveProgress>,
+    pub move_progress: Option<MigrationProgress>,
     /// Whether it is described anew, for when it starts next.
     pub changes_at_next_start: bool,
     /// Why its last move was given up, if it was and no other is under way.
@@ -203,16 +203,16 @@ pub struct GuestView {
     /// For how many seconds it has run without a sign of life, if that is too long.
     pub silent_s: Option<u32>,
     /// Which boards have its replicated volumes, if it has any.
-    pub replicas: Option<Replicas>,
+    pub replicas: Option<ReplicaSetStatus>,
     /// How far the other copy of them is brought up to date, while it is.
     pub volumes_renewing: Option<Renewing>,
     /// Whether it goes on when its board is lost, and what that costs.
-    pub protection: Standing,
+    pub protection: ProtectionStatus,
     /// Disks that are full or nearly so.
-    pub full_disks: Vec<Overlay>,
+    pub full_disks: Vec<OverlayUsage>,
 }
 
-impl GuestView {
+impl GuestStatus {
     /// Whether it is as it is wanted.
     pub fn settled(&self) -> bool {
         match self.wanted {
@@ -233,7 +233,8 @@ impl GuestView {
     /// What is wrong with it, and what there is to know of its moves.
     pub fn note(&self) -> String {
         let moves = self.moves_to.iter();
-        let moves = moves.map(|to| progress::with(format!("moves to {to}"), &self.move_progress));
+        let moves =
+            moves.map(|to| progress::with_progress(format!("moves to {to}"), &self.move_progress));
         let stays = self.stays_because.iter();
         let stays = stays.map(|why| format!("its last move was given up: {why}"));
         let silent = self.silent_s.iter();

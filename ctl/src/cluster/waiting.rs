@@ -43,7 +43,7 @@ pub fn answer(done: &str, goal: &str, waited: Waited) -> Result<Answer, Failure>
             ..Done::new(format!("{done}\n{goal}"))
         }
         .into()),
-        Waited::Interrupted(waits_for) | Waited::TooLong(waits_for) => {
+        Waited::Cancelled(waits_for) | Waited::TimedOut(waits_for) => {
             let done = format!("{done}\nthe cluster keeps trying; still missing:");
             Err(Failure::Found(
                 Done {

@@ -5,24 +5,24 @@ use std::str::FromStr;
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
-use lab_clock::moment;
+use lab_clock::instant;
 
-/// For the help of options that take a [`Moment`].
+/// For the help of options that take a [`TimeSpec`].
 pub const FORMATS: &str = "\
 A moment is a time of day (02:00, the last one that was), a date and a time (\"2026-12-20 02:00\"), or so long ago: 45s, 90m, 2h, 3d.
 All in local time, which TZ changes.";
 
 /// The local time, by the clock by which this process works.
 #[derive(Clone, Debug)]
-pub struct Local {
+pub struct LocalTime {
     zone: TimeZone,
     now: Timestamp,
 }
 
-impl Local {
+impl LocalTime {
     /// Now, in the time zone of this machine, or that of `TZ`.
     pub fn now() -> Self {
-        let now = u64::try_from(moment::since_epoch().as_millis()).unwrap_or(u64::MAX);
+        let now = u64::try_from(instant::since_epoch().as_millis()).unwrap_or(u64::MAX);
         Self::at(now, TimeZone::system())
     }
 
@@ -71,18 +71,18 @@ pub fn rfc3339(unix_ms: u64) -> String {
 
 /// A moment as somebody gives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub enum TimeSpec {
     /// So many seconds ago.
     Ago(u64),
     /// The last time that it was so late.
     TimeOfDay(Time),
     /// What the clocks showed.
-    Shown(DateTime),
+    Civil(DateTime),
     /// One that names its distance from UTC.
     Exact(Timestamp),
 }
 
-impl FromStr for Moment {
+impl FromStr for TimeSpec {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -111,15 +111,15 @@ impl FromStr for Moment {
             return Ok(Self::Exact(exact));
         }
         // A date alone is the moment at which it begins.
-        let shown = text.parse::<DateTime>().map(Self::Shown);
+        let shown = text.parse::<DateTime>().map(Self::Civil);
         let help = "give 02:00, \"2026-12-20 02:00\", or 90m, 2h, 3d for so long ago";
         shown.map_err(|_| help.to_string())
     }
 }
 
-impl Moment {
+impl TimeSpec {
     /// Milliseconds since 1970. A time of day is the last one that was.
-    pub fn resolve(&self, local: &Local) -> u64 {
+    pub fn resolve(&self, local: &LocalTime) -> u64 {
         unix_ms(match self {
             Self::Ago(seconds) => {
                 let now = unix_ms(local.now);
@@ -135,13 +135,13 @@ impl Moment {
                     local.timestamp(yesterday.to_datetime(*time))
                 }
             }
-            Self::Shown(shown) => local.timestamp(*shown),
+            Self::Civil(shown) => local.timestamp(*shown),
             Self::Exact(moment) => *moment,
         })
     }
 
     /// The same for the end of a time that begins at `since`: a time of day is the first one from there on.
-    pub fn resolve_end(&self, local: &Local, since: Option<u64>) -> u64 {
+    pub fn resolve_end(&self, local: &LocalTime, since: Option<u64>) -> u64 {
         let (Self::TimeOfDay(time), Some(since)) = (self, since) else {
             return self.resolve(local);
         };
@@ -165,14 +165,14 @@ mod tests {
     const NOW: u64 = 1_797_830_895_250;
     const HOUR: u64 = 3_600_000;
 
-    fn berlin() -> Local {
+    fn berlin() -> LocalTime {
         // As TZ has it where no zone's name is known (POSIX.1-2024, 8.3).
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        Local::at(NOW, zone)
+        LocalTime::at(NOW, zone)
     }
 
     fn read(text: &str) -> String {
-        let moment: Moment = text.parse().unwrap();
+        let moment: TimeSpec = text.parse().unwrap();
         rfc3339(moment.resolve(&berlin()))
     }
 
@@ -216,7 +216,7 @@ mod tests {
             "2026-13-01",
             "1.5h",
         ] {
-            assert!(wrong.parse::<Moment>().is_err(), "{wrong}");
+            assert!(wrong.parse::<TimeSpec>().is_err(), "{wrong}");
         }
     }
 
@@ -224,8 +224,8 @@ mod tests {
     fn an_end_lies_behind_its_beginning() {
         let local = berlin();
         let span = |since: &str, until: &str| {
-            let since = since.parse::<Moment>().unwrap().resolve(&local);
-            let until = until.parse::<Moment>().unwrap();
+            let since = since.parse::<TimeSpec>().unwrap().resolve(&local);
+            let until = until.parse::<TimeSpec>().unwrap();
             (until.resolve_end(&local, Some(since)) - since) / HOUR
         };
         assert_eq!(span("22:00", "02:00"), 4);

@@ -11,17 +11,17 @@ use cluster_proto::state::types::{EventKind, Guest, Phase, Reason, Wanted};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use serde::Serialize;
 
-use super::addresses::{GuestAddress, Learned};
-use super::cards::Card;
+use super::addresses::{GuestAddress, LearnedAddressTable};
+use super::cards::NicStats;
 use super::events::happened_at;
 use super::migrate::stage;
-use super::protect::standing::Standing;
-use super::reach::Reach;
-use super::replicas::{self, Replicas};
-use super::service::view::Reports;
-use super::session::Look;
+use super::protect::standing::ProtectionStatus;
+use super::reach::Target;
+use super::replicas::{self, ReplicaSetStatus};
+use super::service::view::ServiceReports;
+use super::session::ClusterView;
 use super::survey::quorum;
-use super::when::{self, Local};
+use super::when::{self, LocalTime};
 use super::{
     balance, cards, links, load, lost_images, overlays, scale, silent, table, unstarted, words,
 };
@@ -34,19 +34,19 @@ pub struct Arguments {
     /// The guest, service or group.
     name: String,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// The explanation.
 #[derive(Debug, Serialize)]
-pub struct Explained {
+pub struct GuestExplanation {
     guest: String,
     manager: &'static str,
     group: Option<String>,
     addresses: Vec<GuestAddress>,
     /// The service or group that has the same name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    same_name: Option<services::Named>,
+    same_name: Option<services::Namesakes>,
     wanted: &'static str,
     phase: &'static str,
     board: Option<String>,
@@ -66,21 +66,21 @@ pub struct Explained {
     /// Whom it would displace there.
     would_displace: Option<String>,
     /// What keeps it from each board.
-    boards: Vec<Judged>,
+    boards: Vec<BoardVerdict>,
     no_spare_for: Option<String>,
     /// What else there is to know.
     notes: Vec<String>,
     /// What passed its network cards, if its board tells.
-    cards: Vec<Card>,
+    cards: Vec<NicStats>,
     /// Which boards have its replicated volumes, if it has any.
-    replicas: Option<Replicas>,
+    replicas: Option<ReplicaSetStatus>,
     /// Whether it goes on when its board is lost, and what that costs.
-    protection: Standing,
+    protection: ProtectionStatus,
 }
 
 /// A board, and what keeps the guest from it.
 #[derive(Debug, Serialize)]
-struct Judged {
+struct BoardVerdict {
     board: String,
     fits: bool,
     why: String,
@@ -91,66 +91,71 @@ struct Judged {
 /// # Errors
 /// Nothing has that name, or nobody answers.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    let mut session = arguments.reach.open()?;
-    let look = session.look()?;
-    let (name, reports) = (&arguments.name, Reports::ask(&mut session, &look)?);
-    let named = services::Named::ask(&mut session, &look, &reports, name)?;
-    let Ok(id) = look.guest_called(name) else {
+    let mut client = arguments.reach.connect()?;
+    let view = client.view()?;
+    let (name, reports) = (&arguments.name, ServiceReports::ask(&mut client, &view)?);
+    let named = services::Namesakes::ask(&mut client, &view, &reports, name)?;
+    let Ok(id) = view.guest_named(name) else {
         return named
             .map(Answer::from)
-            .ok_or_else(|| services::unknown(&look, name));
+            .ok_or_else(|| services::unknown(&view, name));
     };
-    let explained = explain(&look, id);
-    let mut explained = explained.ok_or_else(|| look.no_guest(name))?;
-    explained.same_name = named;
-    explained.addresses = reports.learned.addresses(&look, id);
-    explained
+    let explanation = explain(&view, id);
+    let mut explanation = explanation.ok_or_else(|| view.no_guest(name))?;
+    explanation.same_name = named;
+    explanation.addresses = reports.learned.addresses(&view, id);
+    explanation
         .notes
-        .extend(services::guest_notes(&look, &reports, id));
-    explained.cards = cards::ask(&mut session, &look, id)?;
-    let notes = explained.cards.iter().flat_map(Card::notes);
-    explained.notes.extend(notes);
-    for (board, why) in unstarted::ask(&mut session, &look, id)? {
+        .extend(services::guest_notes(&view, &reports, id));
+    explanation.cards = cards::ask(&mut client, &view, id)?;
+    let notes = explanation.cards.iter().flat_map(NicStats::notes);
+    explanation.notes.extend(notes);
+    for (board, why) in unstarted::ask(&mut client, &view, id)? {
         let note = format!("{board} could not start it: {why}");
-        explained.notes.push(note);
+        explanation.notes.push(note);
     }
-    let loads = load::ask_all(&mut session, &look)?;
-    explained.notes.extend(balance::kept(&look, &loads, id));
-    explained.notes.extend(balance::limited(&look, &loads, id));
-    let owner = look.ledger.guest(id).map(|guest| guest.owner);
-    let silent = silent::ask(&mut session, &look, owner)?;
-    if let Some((_, seconds)) = silent.iter().find(|it| it.0 == id) {
-        let notes = silent::notes(&explained.guest, *seconds);
-        explained.notes.extend(notes);
-    }
-    let full = overlays::ask(&mut session, &look, owner)?;
-    let full = full.iter().filter(|it| it.0 == id);
-    explained.notes.extend(full.flat_map(|it| it.1.notes()));
-    explained
+    let loads = load::ask_all(&mut client, &view)?;
+    explanation
         .notes
-        .extend(super::damage::of_guest(&mut session, &look, id)?);
-    let renewing = replicas::renewing(&mut session, &look, owner)?;
+        .extend(balance::why_not_moved(&view, &loads, id));
+    explanation
+        .notes
+        .extend(balance::why_capped(&view, &loads, id));
+    let owner = view.state.guest(id).map(|guest| guest.owner);
+    let silent = silent::ask(&mut client, &view, owner)?;
+    if let Some((_, seconds)) = silent.iter().find(|it| it.0 == id) {
+        let notes = silent::notes(&explanation.guest, *seconds);
+        explanation.notes.extend(notes);
+    }
+    let full = overlays::ask(&mut client, &view, owner)?;
+    let full = full.iter().filter(|it| it.0 == id);
+    explanation.notes.extend(full.flat_map(|it| it.1.notes()));
+    explanation
+        .notes
+        .extend(super::damage::of_guest(&mut client, &view, id)?);
+    let renewing = replicas::ask_resyncs(&mut client, &view, owner)?;
     let renewing = renewing.iter().filter(|it| it.0 == id);
-    (explained.notes).extend(renewing.map(|it| format!("the other copy of its volumes: {}", it.1)));
-    let protection = Standing::ask(&mut session, &look, id)?;
+    (explanation.notes)
+        .extend(renewing.map(|it| format!("the other copy of its volumes: {}", it.1)));
+    let protection = ProtectionStatus::ask(&mut client, &view, id)?;
     let lacks = protection.lacks.iter();
-    explained
+    explanation
         .notes
         .extend(lacks.map(|why| format!("it is not protected yet: {why}")));
-    explained.notes.extend(protection.notes(&look, id));
-    explained.protection = protection;
-    Ok(explained.into())
+    explanation.notes.extend(protection.notes(&view, id));
+    explanation.protection = protection;
+    Ok(explanation.into())
 }
 
 /// What there is to say of guest `id`.
-pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
-    let why = placement::why(&look.ledger, id)?;
-    let board = |board: BoardId| look.board_name(board);
-    let guest = |guest: GuestId| look.guest_name(guest);
+pub fn explain(view: &ClusterView, id: GuestId) -> Option<GuestExplanation> {
+    let why = placement::why(&view.state, id)?;
+    let board = |board: BoardId| view.board_name(board);
+    let guest = |guest: GuestId| view.guest_name(guest);
     let name = guest(id);
-    let reason = match look.is_retiring(id) {
+    let reason = match view.is_retiring(id) {
         true => "its group no longer needs it",
-        false => words::guest_reason(look.ledger.guest(id)?),
+        false => words::guest_reason(view.state.guest(id)?),
     };
     let summary = match (why.wanted, why.phase, why.owner) {
         (Wanted::Stopped, Phase::Unowned, _) => {
@@ -160,12 +165,12 @@ pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
         (_, phase, owner) => {
             let on = owner.map_or_else(|| "nowhere".into(), board);
             let phase = words::phase(phase);
-            let steered = matches!(why.reason, Reason::Balanced | Reason::Needed);
-            let strain = look.ledger.outfits[id.at()].strain.as_ref();
-            let strain = strain.filter(|_| steered);
-            match strain.and_then(|strain| balance::strained(look, id, strain)) {
+            let is_balanced = matches!(why.reason, Reason::Balanced | Reason::Needed);
+            let strain = view.state.outfits[id.at()].strain.as_ref();
+            let strain = strain.filter(|_| is_balanced);
+            match strain.and_then(|strain| balance::strain_text(view, id, strain)) {
                 Some(strain) => format!("{name} is {phase} on {on}: {reason}; {strain}"),
-                None if look.has_survived(id) => format!(
+                None if view.has_failed_over(id) => format!(
                     "{name} is {phase} on {on}, from its backup, since its board was lost: {reason}"
                 ),
                 None => format!("{name} is {phase} on {on}: {reason}"),
@@ -177,45 +182,45 @@ pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
         Choice::Displace(to, other) => (Some(board(to)), Some(guest(other))),
         Choice::Nowhere => (None, None),
     };
-    let judged = look.ledger.boards().filter_map(|(at, _)| {
+    let judged = view.state.boards().filter_map(|(at, _)| {
         let verdict = why.verdicts.get(at.at())?;
         let fits = matches!(verdict, Verdict::Fits { .. });
         let is_unknown =
-            (look.ledger.replicas(id)).is_some_and(|it| it.in_sync.is_empty() && !it.forced);
-        let mut said = match verdict {
+            (view.state.replicas(id)).is_some_and(|it| it.in_sync.is_empty() && !it.forced);
+        let mut text = match verdict {
             Verdict::NoReplica(_) if is_unknown => "has no copy of the guest's volumes".into(),
             _ => words::verdict(verdict, &board, &guest),
         };
-        if let (true, Some(cores)) = (fits, placement::shares_cores(&look.ledger, id, at)) {
-            said += &format!(", but slower: {}", words::shared(cores));
+        if let (true, Some(cores)) = (fits, placement::shares_cores(&view.state, id, at)) {
+            text += &format!(", but slower: {}", words::shared_cores(cores));
         }
         if let (true, Phase::Running, Verdict::Class(other)) = (
             fits,
             why.phase,
-            placement::verdict_live(&look.ledger, id, at),
+            placement::verdict_live(&view.state, id, at),
         ) {
             let other = words::difference(&other);
-            said += &format!(", but only afresh, not while it runs: {other}");
+            text += &format!(", but only afresh, not while it runs: {other}");
         }
-        Some(Judged {
+        Some(BoardVerdict {
             board: board(at),
             fits,
-            why: said,
+            why: text,
         })
     });
-    let came = why.owner.and_then(|owner| came(look, id, owner));
-    let mut explained = Explained {
+    let came = why.owner.and_then(|owner| arrived_at(view, id, owner));
+    let mut explanation = GuestExplanation {
         since: came.map(when::rfc3339),
-        came: came.map(|came| Local::now().show(came)),
+        came: came.map(|came| LocalTime::now().show(came)),
         guest: name,
-        manager: words::manager(look.ledger.manager(id)),
-        group: look.ledger.group_of(id).map(|it| look.group_name(it)),
-        addresses: Learned::default().addresses(look, id),
+        manager: words::manager(view.state.manager(id)),
+        group: view.state.group_of(id).map(|it| view.group_name(it)),
+        addresses: LearnedAddressTable::default().addresses(view, id),
         same_name: None,
         wanted: words::wanted(why.wanted),
         phase: words::phase(why.phase),
         board: why.owner.map(board),
-        epoch: look.ledger.epoch(id).0,
+        epoch: view.state.epoch(id).0,
         failures: why.failures,
         reason,
         summary,
@@ -225,26 +230,29 @@ pub fn explain(look: &Look, id: GuestId) -> Option<Explained> {
         no_spare_for: why.no_spare_for.map(board),
         notes: Vec::new(),
         cards: Vec::new(),
-        replicas: Replicas::of(look, id),
-        protection: Standing::of(look, id),
+        replicas: ReplicaSetStatus::of(view, id),
+        protection: ProtectionStatus::of(view, id),
     };
-    explained.notes = notes(&explained, look, id, why.owner);
-    let unreached = why.owner.and_then(|owner| links::out_of_reach(look, owner));
-    explained.notes.extend(unreached);
-    let moves = look.ledger.guest(id).map(|guest| move_notes(look, guest));
-    explained.notes.extend(moves.into_iter().flatten());
-    if look.is_asleep(id) {
-        explained.notes.push(format!(
+    explanation.notes = notes(&explanation, view, id, why.owner);
+    let unreached = why.owner.and_then(|owner| links::out_of_reach(view, owner));
+    explanation.notes.extend(unreached);
+    let moves = view
+        .state
+        .guest(id)
+        .map(|guest| migration_notes(view, guest));
+    explanation.notes.extend(moves.into_iter().flatten());
+    if view.is_asleep(id) {
+        explanation.notes.push(format!(
             "it has put itself to sleep: who speaks with it wakes it, and so does `hearth guest wake {}`",
-            explained.guest
+            explanation.guest
         ));
     }
-    Some(explained)
+    Some(explanation)
 }
 
 /// When a guest came to its board, milliseconds since 1970, as far as the cluster state remembers.
-fn came(look: &Look, id: GuestId, owner: BoardId) -> Option<u64> {
-    let events = look.ledger.events.iter();
+fn arrived_at(view: &ClusterView, id: GuestId, owner: BoardId) -> Option<u64> {
+    let events = view.state.events.iter();
     let came = events.filter(|event| {
         let came = matches!(
             event.what,
@@ -252,51 +260,56 @@ fn came(look: &Look, id: GuestId, owner: BoardId) -> Option<u64> {
         );
         came && (event.guest, event.board) == (Some(id), Some(owner))
     });
-    happened_at(look, came.last()?.index)
+    happened_at(view, came.last()?.index)
 }
 
 /// What there is to know of its moves.
-fn move_notes(look: &Look, guest: &Guest) -> Vec<String> {
+fn migration_notes(view: &ClusterView, guest: &Guest) -> Vec<String> {
     let mut notes = Vec::new();
     let name = &guest.spec.name;
     if let Some(order) = &guest.moving {
         notes.push(format!(
             "it moves to {} while it runs: {} (`hearth migrate {name} --cancel` calls that off)",
-            look.board_name(order.to),
+            view.board_name(order.to),
             words::migration_reason(order.reason)
         ));
     }
-    if let Some(why) = stage::given_up(guest) {
+    if let Some(why) = stage::abort_reason(guest) {
         let which = match guest.stays {
             1 => "its last move was given up".to_string(),
             times => format!("its last {times} moves were given up, the newest one"),
         };
-        notes.push(format!("{which}: {}", words::stay(why)));
+        notes.push(format!("{which}: {}", words::abort_reason(why)));
     }
     notes
 }
 
 /// What else there is to know.
-fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>) -> Vec<String> {
-    let mut notes = Vec::from_iter(lost_images::trouble(&look.ledger, id));
-    let name = &explained.guest;
-    if let Some(holder) = placement::pinned_by_volume(&look.ledger, id) {
+fn notes(
+    explanation: &GuestExplanation,
+    view: &ClusterView,
+    id: GuestId,
+    owner: Option<BoardId>,
+) -> Vec<String> {
+    let mut notes = Vec::from_iter(lost_images::trouble(&view.state, id));
+    let name = &explanation.guest;
+    if let Some(holder) = placement::pinned_by_volume(&view.state, id) {
         notes.push(format!(
             "a local volume of {name} is on {}: it runs there or nowhere, and does not fail over",
-            look.board_name(holder)
+            view.board_name(holder)
         ));
     }
-    notes.extend(replicas::waits(look, id));
-    if explained.failures > 0 {
+    notes.extend(replicas::why_waiting(view, id));
+    if explanation.failures > 0 {
         notes.push(format!(
             "it failed {} times of late; it is tried again after a pause that grows with each failure, up to 20 s",
-            explained.failures
+            explanation.failures
         ));
     }
-    let waits_for_volumes = look.leader.is_some() && replicas::before_placement(look, id).is_some();
-    if explained.wanted == "running" && owner.is_none() && !waits_for_volumes {
-        notes.push(match (&explained.would_go, &explained.would_displace) {
-            _ if look.leader.is_none() => {
+    let waits_for_volumes = view.leader.is_some() && replicas::before_placement(view, id).is_some();
+    if explanation.wanted == "running" && owner.is_none() && !waits_for_volumes {
+        notes.push(match (&explanation.would_go, &explanation.would_displace) {
+            _ if view.leader.is_none() => {
                 "there is no leader, and only a leader places guests: `hearth status`".into()
             }
             (Some(to), None) => format!("it is about to go to {to}"),
@@ -304,56 +317,59 @@ fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>
             (None, _) => "no board can run it: each one's reason is below".into(),
         });
     }
-    if owner.is_some() && look.leader.is_none() {
+    if owner.is_some() && view.leader.is_none() {
         notes.push("there is no leader: this is how it was when there was one".into());
     }
-    notes.extend(super::troubles::blocked_return(look));
-    if let (Some(owner), true) = (owner, explained.phase == "running") {
-        let elsewhere = placement::fits_elsewhere(&look.ledger, id, owner);
-        let name = look.board_name(owner);
-        let votes = look.ledger.seats.storage_id(owner).is_some();
-        notes.push(if votes && !quorum(look).survives_one_more_loss {
+    notes.extend(super::troubles::blocked_return(view));
+    if let (Some(owner), true) = (owner, explanation.phase == "running") {
+        let elsewhere = placement::fits_elsewhere(&view.state, id, owner);
+        let name = view.board_name(owner);
+        let votes = view.state.seats.storage_id(owner).is_some();
+        notes.push(if votes && !quorum(view).survives_one_more_loss {
             format!("if {name} is lost, too few voters are left to have it go on elsewhere: `hearth status`")
-        } else if let Some(outlook) = explained.protection.outlook() {
+        } else if let Some(outlook) = explanation.protection.outlook() {
             format!("if {name} is lost, {outlook}")
-        } else if elsewhere && !look.ledger.is_copied(id, owner) {
+        } else if elsewhere && !view.state.is_copied(id, owner) {
             format!(
                 "if {name} is lost, it cannot be started elsewhere yet: an image of it is there only, and another board is to fetch a copy"
             )
-        } else if elsewhere && has_one_copy(look, id) {
+        } else if elsewhere && has_one_copy(view, id) {
             format!("if {name} is lost, it waits for that board: no other one has all of its data yet")
         } else if elsewhere {
             format!("if {name} is lost, it is started elsewhere")
         } else {
             format!("if {name} is lost, no other board can run it as things are")
         });
-        let board = look.ledger.board(owner);
-        if look.ledger.disarmed || board.is_some_and(|board| board.disarmed) {
+        let board = view.state.board(owner);
+        if view.state.disarmed || board.is_some_and(|board| board.disarmed) {
             notes.push(format!(
                 "failover from {name} is off: `hearth arm` turns it on"
             ));
         }
     }
-    let copies = explained.replicas.as_ref().map(Replicas::to_string);
-    notes.extend(replicas::alone(look, id).or(copies));
-    notes.extend(owner.and_then(|owner| sharing(look, id, owner)));
-    notes.extend(limited(look, id).filter(|_| owner.is_some()));
-    if look.ledger.is_to_stay(id) {
+    let copies = explanation
+        .replicas
+        .as_ref()
+        .map(ReplicaSetStatus::to_string);
+    notes.extend(replicas::degraded(view, id).or(copies));
+    notes.extend(owner.and_then(|owner| shared_cores_note(view, id, owner)));
+    notes.extend(auto_cap_note(view, id).filter(|_| owner.is_some()));
+    if view.state.is_to_stay(id) {
         notes.push(format!(
             "it stays on its board when that is short of cores (`stay` in its description): `hearth migrate {name}` moves it"
         ));
     }
-    let guest = look.ledger.guest(id);
+    let guest = view.state.guest(id);
     if let Some((owner, guest)) = owner.zip(guest)
-        && look.ledger.limits(id).is_none()
-        && let Some(short) = scale::short(look, owner, (id, guest.into()))
+        && view.state.limits(id).is_none()
+        && let Some(short) = scale::shortfall(view, owner, (id, guest.into()))
     {
         let cap = guest.share.cap;
         notes.push(format!(
             "{short}: `hearth scale {name} --cpu-cap {cap}` moves it to a board where it has them, if there is one"
         ));
     }
-    if let Some(board) = &explained.no_spare_for {
+    if let Some(board) = &explanation.no_spare_for {
         notes.push(format!(
             "if {board} is lost, no other board can run all of its guests"
         ));
@@ -362,9 +378,9 @@ fn notes(explained: &Explained, look: &Look, id: GuestId, owner: Option<BoardId>
 }
 
 /// Between what a guest's cap follows its need, if it does.
-fn limited(look: &Look, id: GuestId) -> Option<String> {
-    let limits = look.ledger.limits(id)?;
-    let guest = look.ledger.guest(id)?;
+fn auto_cap_note(view: &ClusterView, id: GuestId) -> Option<String> {
+    let limits = view.state.limits(id)?;
+    let guest = view.state.guest(id)?;
     let (least, most, cap) = (limits.least, limits.most, guest.share.cap);
     Some(format!(
         "its cap follows its need from {least} to {most} %, and is {cap} %"
@@ -372,29 +388,29 @@ fn limited(look: &Look, id: GuestId) -> Option<String> {
 }
 
 /// That a guest's own vCPUs share the cores of its board, if they do, and what would help.
-fn sharing(look: &Look, id: GuestId, owner: BoardId) -> Option<String> {
-    let cores = placement::shares_cores(&look.ledger, id, owner)?;
-    let name = look.guest_name(id);
-    let has_more = |board| placement::shares_cores(&look.ledger, id, board).is_none();
-    let mut boards = look.ledger.boards().map(|it| it.0);
+fn shared_cores_note(view: &ClusterView, id: GuestId, owner: BoardId) -> Option<String> {
+    let cores = placement::shares_cores(&view.state, id, owner)?;
+    let name = view.guest_name(id);
+    let has_more = |board| placement::shares_cores(&view.state, id, board).is_none();
+    let mut boards = view.state.boards().map(|it| it.0);
     let better = boards.find(|board| {
-        let live = placement::verdict_live(&look.ledger, id, *board);
+        let live = placement::verdict_live(&view.state, id, *board);
         has_more(*board) && matches!(live, Verdict::Fits { .. })
     });
-    let help = match better.map(|board| look.board_name(board)) {
+    let help = match better.map(|board| view.board_name(board)) {
         Some(to) => format!("{to} has enough: `hearth migrate {name} --to {to}`"),
         None => format!(
             "no board that can take it has enough; room on a larger one would help, or fewer `vcpus` for {name}"
         ),
     };
-    let on = look.board_name(owner);
+    let on = view.board_name(owner);
     Some(format!(
         "it shares cores, and is slower for it: {on} {}; {help}",
-        words::shared(cores)
+        words::shared_cores(cores)
     ))
 }
 
-impl Explained {
+impl GuestExplanation {
     /// Where it is, and the first thing that there is to know beyond.
     pub fn in_short(&self) -> String {
         match self.notes.first() {
@@ -404,7 +420,7 @@ impl Explained {
     }
 }
 
-impl fmt::Display for Explained {
+impl fmt::Display for GuestExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} (epoch {})", self.summary, Epoch(self.epoch))?;
         if let Some(came) = &self.came {
@@ -427,9 +443,9 @@ impl fmt::Display for Explained {
 }
 
 /// Whether the guest's volumes are to be in step on several boards, and are on one at most.
-fn has_one_copy(look: &Look, id: GuestId) -> bool {
-    let is_replicated = look.ledger.replicas(id).is_some();
-    is_replicated && look.ledger.in_sync(id).len() <= 1
+fn has_one_copy(view: &ClusterView, id: GuestId) -> bool {
+    let is_replicated = view.state.replicas(id).is_some();
+    is_replicated && view.state.in_sync(id).len() <= 1
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ pub fn strain(strain: &Overload, board: &str, (guest, vcpus): (&str, u16)) -> St
 }
 
 /// Why a move was given up.
-pub fn stay(why: Reason) -> &'static str {
+pub fn abort_reason(why: Reason) -> &'static str {
     match why {
         Reason::None => "its board does not say why",
         Reason::Operator => "an operator called it off",
@@ -129,7 +129,7 @@ pub fn stay(why: Reason) -> &'static str {
 }
 
 /// Why a standby was given up.
-pub fn lapse(why: Reason) -> &'static str {
+pub fn standby_loss(why: Reason) -> &'static str {
     match why {
         Reason::DestinationLost => "the backup's board left the cluster or no longer answered",
         Reason::DestinationRefused => "the backup's board had no memory for the copy",
@@ -141,7 +141,7 @@ pub fn lapse(why: Reason) -> &'static str {
         }
         Reason::OldVolumes => "the copy of its volumes on the backup's board fell out of step",
         Reason::Operator => "the guest is no longer allowed on the backup's board",
-        other => stay(other),
+        other => abort_reason(other),
     }
 }
 
@@ -155,7 +155,7 @@ pub fn time_source(source: Source) -> &'static str {
 }
 
 /// What happened.
-pub fn happening(what: EventKind) -> &'static str {
+pub fn event(what: EventKind) -> &'static str {
     match what {
         EventKind::Founded => "the cluster was founded",
         EventKind::Joined => "was let in",
@@ -231,7 +231,7 @@ pub fn difference(what: &Incompatibility) -> String {
 }
 
 /// That a board has fewer cores than a guest has vCPUs: how many vCPUs, and how many cores.
-pub fn shared((need, has): (u16, u16)) -> String {
+pub fn shared_cores((need, has): (u16, u16)) -> String {
     format!("has {} for its {need} vCPUs", cores(has))
 }
 
@@ -282,7 +282,7 @@ pub fn verdict(
         }
         Verdict::Class(other) => format!("is of another class: {}", difference(other)),
         Verdict::Cores { need, has } => {
-            format!("{}, and takes it only afresh", shared((*need, *has)))
+            format!("{}, and takes it only afresh", shared_cores((*need, *has)))
         }
         Verdict::Apart(other) => {
             format!("runs {}, from which the guest is kept apart", guest(*other))

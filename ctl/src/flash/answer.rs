@@ -15,14 +15,14 @@ use super::layout::Layout;
 #[derive(Debug, Serialize)]
 pub struct Flashed {
     /// One, or each board's.
-    pub cards: Vec<Card>,
+    pub cards: Vec<SdCard>,
     /// The terms of the firmware on them.
     pub licence: &'static str,
 }
 
 /// A card, or the image of one.
 #[derive(Debug, Serialize)]
-pub struct Card {
+pub struct SdCard {
     cluster: String,
     board: String,
     /// The image's file, or the disk that was written.
@@ -43,7 +43,7 @@ struct Partition {
     used_bytes: u64,
 }
 
-impl Card {
+impl SdCard {
     /// The card that is at `path`, with so many bytes to boot from. `firmware` is what there is to say of that.
     pub fn new(
         path: PathBuf,
@@ -51,10 +51,10 @@ impl Card {
         layout: &Layout,
         (content, firmware): (u64, Option<&str>),
     ) -> Self {
-        let partition = |purpose, place: Extent, used_bytes| Partition {
+        let partition = |purpose, extent: Extent, used_bytes| Partition {
             purpose,
-            first_sector: place.first().0,
-            sectors: place.sectors(),
+            first_sector: extent.first().0,
+            sectors: extent.sectors(),
             used_bytes,
         };
         let [first, second] = layout.boot;
@@ -81,11 +81,11 @@ impl Card {
 impl fmt::Display for Flashed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The same is said of each board's package.
-        let mut told: Vec<&String> = Vec::new();
+        let mut shown: Vec<&String> = Vec::new();
         for remark in self.cards.iter().flat_map(|card| &card.remarks) {
-            if !told.contains(&remark) {
+            if !shown.contains(&remark) {
                 writeln!(f, "{remark}")?;
-                told.push(remark);
+                shown.push(remark);
             }
         }
         for card in &self.cards {
@@ -95,7 +95,7 @@ impl fmt::Display for Flashed {
     }
 }
 
-impl fmt::Display for Card {
+impl fmt::Display for SdCard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             cluster,
@@ -123,7 +123,7 @@ impl fmt::Display for Card {
 
 impl Flashed {
     /// These cards.
-    pub fn new(cards: Vec<Card>) -> Self {
+    pub fn new(cards: Vec<SdCard>) -> Self {
         let licence = firmware::LICENCE;
         Self { cards, licence }
     }

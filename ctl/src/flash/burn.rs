@@ -15,30 +15,30 @@ const TABLE: Range<u64> = 0..SECTOR_BYTES;
 
 /// Why a card is not written.
 #[derive(Debug)]
-pub enum Trouble {
+pub enum WriteError {
     /// The operator wants no more of it.
-    Stopped,
+    Cancelled,
     /// The system says no, while this was done.
     System(&'static str, io::Error),
     /// What the card gives back at this byte is not what it was given.
-    Forgot(u64),
+    Mismatch(u64),
 }
 
 /// Who wants to know how far it is: what is done, bytes of how many. Whether to go on.
-pub type Watch<'a> = dyn FnMut(&'static str, u64, u64) -> bool + 'a;
+pub type OnProgress<'a> = dyn FnMut(&'static str, u64, u64) -> bool + 'a;
 
 /// Writes these ranges of `image` to the same places of `card`. The partition table, in the first range's first sector, is taken away first
 /// and written last.
 ///
 /// # Errors
-/// [`Trouble`]; the card has no partition table then, unless that itself could not be written.
+/// [`WriteError`]; the card has no partition table then, unless that itself could not be written.
 pub fn burn(
     image: &File,
     ranges: &[Range<u64>],
     card: &File,
-    watch: &mut Watch<'_>,
-) -> Result<(), Trouble> {
-    let write = |error| Trouble::System("writing", error);
+    on_progress: &mut OnProgress<'_>,
+) -> Result<(), WriteError> {
+    let write = |error| WriteError::System("writing", error);
     let nothing = [0; SECTOR_BYTES as usize];
     card.write_all_at(&nothing, TABLE.start).map_err(write)?;
     card.sync_data().map_err(write)?;
@@ -46,8 +46,8 @@ pub fn burn(
     let total = ranges.iter().map(|range| range.end - range.start).sum();
     let mut bytes = vec![0; CHUNK];
     for_each_chunk(ranges, |range, done| {
-        if !watch("writing", done, total) {
-            return Err(Trouble::Stopped);
+        if !on_progress("writing", done, total) {
+            return Err(WriteError::Cancelled);
         }
         let bytes = read(image, &range, &mut bytes)?;
         if range.start == TABLE.start {
@@ -57,11 +57,11 @@ pub fn burn(
         card.sync_data().map_err(write)
     })?;
 
-    forget(card)?;
+    drop_cache(card)?;
     let mut back = vec![0; CHUNK];
     for_each_chunk(ranges, |range, done| {
-        if !watch("checking", done, total) {
-            return Err(Trouble::Stopped);
+        if !on_progress("checking", done, total) {
+            return Err(WriteError::Cancelled);
         }
         let bytes = read(image, &range, &mut bytes)?;
         if range.start == TABLE.start {
@@ -75,7 +75,7 @@ pub fn burn(
         .write_all_at(table, TABLE.start)
         .and_then(|()| card.sync_all());
     let checked = written.map_err(write).and_then(|()| {
-        forget(card)?;
+        drop_cache(card)?;
         compare(card, TABLE.start, table, &mut back)
     });
     // A card that fails here fails with this, too; what is told is why.
@@ -83,16 +83,16 @@ pub fn burn(
 }
 
 /// Has this system read the card itself from now on, and not what it remembers of it.
-fn forget(card: &File) -> Result<(), Trouble> {
+fn drop_cache(card: &File) -> Result<(), WriteError> {
     let forgotten = fadvise(card, 0, None, Advice::DontNeed);
-    forgotten.map_err(|error| Trouble::System("reading", error.into()))
+    forgotten.map_err(|error| WriteError::System("reading", error.into()))
 }
 
 /// Calls `each` with ranges of at most [`CHUNK`], and how many bytes came before.
 fn for_each_chunk(
     ranges: &[Range<u64>],
-    mut each: impl FnMut(Range<u64>, u64) -> Result<(), Trouble>,
-) -> Result<(), Trouble> {
+    mut each: impl FnMut(Range<u64>, u64) -> Result<(), WriteError>,
+) -> Result<(), WriteError> {
     let mut done = 0;
     for range in ranges {
         for start in range.clone().step_by(CHUNK) {
@@ -108,23 +108,23 @@ fn read<'a>(
     image: &File,
     range: &Range<u64>,
     bytes: &'a mut [u8],
-) -> Result<&'a mut [u8], Trouble> {
+) -> Result<&'a mut [u8], WriteError> {
     let bytes = &mut bytes[..(range.end - range.start) as usize];
     let read = image.read_exact_at(bytes, range.start);
-    read.map_err(|error| Trouble::System("reading the image", error))?;
+    read.map_err(|error| WriteError::System("reading the image", error))?;
     Ok(bytes)
 }
 
-fn compare(card: &File, at: u64, bytes: &[u8], back: &mut [u8]) -> Result<(), Trouble> {
+fn compare(card: &File, at: u64, bytes: &[u8], back: &mut [u8]) -> Result<(), WriteError> {
     let back = &mut back[..bytes.len()];
     let read = card.read_exact_at(back, at);
-    read.map_err(|error| Trouble::System("reading", error))?;
+    read.map_err(|error| WriteError::System("reading", error))?;
     match bytes
         .iter()
         .zip(&*back)
         .position(|(one, other)| one != other)
     {
-        Some(place) => Err(Trouble::Forgot(at + place as u64)),
+        Some(extent) => Err(WriteError::Mismatch(at + extent as u64)),
         None => Ok(()),
     }
 }
@@ -190,7 +190,7 @@ mod tests {
                 assert!(steps > 8 && start == [1; 512]);
                 return;
             }
-            assert!(matches!(done, Err(Trouble::Stopped)));
+            assert!(matches!(done, Err(WriteError::Cancelled)));
             assert_eq!(start, [0; 512], "after {steps} steps");
         }
     }
@@ -206,7 +206,7 @@ mod tests {
             true
         });
         assert!(
-            matches!(done, Err(Trouble::Forgot(at)) if at == worn),
+            matches!(done, Err(WriteError::Mismatch(at)) if at == worn),
             "{done:?}"
         );
         assert_eq!(byte(&card, 511), 0);

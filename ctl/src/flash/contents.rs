@@ -32,7 +32,7 @@ initramfs boot.cpio followkernel
 ";
 
 /// A card's beginning is written even where it is empty: a partition table of another kind may have been there.
-const BEGINNING: u64 = 1 << 20;
+const WIPED_BYTES: u64 = 1 << 20;
 
 /// What goes onto one board's card.
 pub struct Contents<'a> {
@@ -66,19 +66,19 @@ impl Contents<'_> {
     pub fn write(&self, image: &File, layout: &Layout) -> io::Result<Vec<Range<u64>>> {
         image.set_len(layout.bytes)?;
         let [first, second] = layout.boot;
-        let range = |place: Extent, length: u64| {
-            let start = place.first().0 * SECTOR_BYTES;
+        let range = |extent: Extent, length: u64| {
+            let start = extent.first().0 * SECTOR_BYTES;
             start..start + length
         };
         let choice = BootChoice::Usual(0).sector();
         let choice: Entry<'_> = ("autoboot.txt", Box::new(&choice[..CHOICE_BYTES]));
         let start = fat::make(image, layout.start, "START", self.id ^ 1, [choice])?;
         let written = vec![
-            0..BEGINNING,
+            0..WIPED_BYTES,
             range(layout.start, start),
             range(first, self.write_boot(image, first)?),
             range(second, fat::make(image, second, "UPGRADES", !self.id, [])?),
-            range(layout.volumes, make_ready(image, layout.volumes)?),
+            range(layout.volumes, init_volume_table(image, layout.volumes)?),
         ];
         image.write_all_at(&layout.record(self.id), 0)?;
         Ok(written)
@@ -88,23 +88,23 @@ impl Contents<'_> {
     ///
     /// # Errors
     /// What the system says.
-    pub fn write_boot(&self, image: &File, place: Extent) -> io::Result<u64> {
+    pub fn write_boot(&self, image: &File, extent: Extent) -> io::Result<u64> {
         let mut files: Vec<Entry<'_>> = vec![("config.txt", Box::new(CONFIG.as_bytes()))];
         for name in firmware::FILES {
             files.push((name, Box::new(self.firmware.open(name)?)));
         }
         files.push((IMAGE, Box::new(self.image)));
         files.push((PACKAGE, Box::new(File::open(self.package)?)));
-        fat::make(image, place, self.board, self.id, files)
+        fat::make(image, extent, self.board, self.id, files)
     }
 }
 
 /// Writes an empty table of volumes, as `hearth volume init` does; how many bytes of the partition have a meaning then.
-fn make_ready(image: &File, place: Extent) -> io::Result<u64> {
-    let table = Table::new(place.sectors());
+fn init_volume_table(image: &File, extent: Extent) -> io::Result<u64> {
+    let table = Table::new(extent.sectors());
     let mut table = table.ok_or_else(|| io::Error::other("the card has no room for volumes"))?;
     for copy in table.commit_pair() {
-        let at = place.first().0 + copy.start.0;
+        let at = extent.first().0 + copy.start.0;
         image.write_all_at(&copy.bytes[..], at * SECTOR_BYTES)?;
     }
     // The journal's place is in it, and empty.

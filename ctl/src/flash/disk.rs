@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use el2_hyp::volume::SECTOR_BYTES;
 
 /// Where a system has what it runs from.
-const SYSTEM_PLACES: [&str; 6] = ["/", "/boot", "/boot/efi", "/boot/firmware", "/usr", "/var"];
+const SYSTEM_MOUNTS: [&str; 6] = ["/", "/boot", "/boot/efi", "/boot/firmware", "/usr", "/var"];
 /// How deep devices may stand on each other: a file system on an encrypted volume of a group on a RAID needs four.
-const DEEPEST: u32 = 8;
+const MAX_DEPTH: u32 = 8;
 
 /// A disk, for the one who is to say yes.
 #[derive(Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl System<'_> {
         let partitions = partitions(folder).into_iter().map(|folder| Partition {
             name: name(&folder),
             bytes: bytes(&folder),
-            holds: self.holds(&value(&folder, "dev")),
+            holds: self.contents(&value(&folder, "dev")),
         });
         Disk {
             name: name(folder),
@@ -101,7 +101,7 @@ impl System<'_> {
     }
 
     /// What the system has found in a device: its kind and name.
-    fn holds(&self, number: &str) -> String {
+    fn contents(&self, number: &str) -> String {
         let known = self.0.join("run/udev/data").join(format!("b{number}"));
         let known = fs::read_to_string(known).unwrap_or_default();
         let find = |key: &str| known.lines().find_map(|line| line.strip_prefix(key));
@@ -116,18 +116,19 @@ impl System<'_> {
         let mut parts = partitions(disk);
         parts.push(disk.to_path_buf());
         for part in parts {
-            self.collect(&part, DEEPEST, &mut users);
+            self.collect(&part, MAX_DEPTH, &mut users);
         }
         let mounts = self.mounts();
         let mounted = |places: &dyn Fn(&str) -> bool| {
-            let is_on =
-                |mount: &&Mount| users.iter().any(|user| mount.is_on(user)) && places(&mount.place);
+            let is_on = |mount: &&Mount| {
+                users.iter().any(|user| mount.is_on(user)) && places(&mount.mount_point)
+            };
             mounts.iter().find(is_on)
         };
-        if let Some(mount) = mounted(&|place| SYSTEM_PLACES.contains(&place)) {
+        if let Some(mount) = mounted(&|mount_point| SYSTEM_MOUNTS.contains(&mount_point)) {
             return Err(format!(
                 "this system runs from it ({} is there): give another disk",
-                mount.place
+                mount.mount_point
             ));
         }
         let swaps = fs::read_to_string(self.0.join("proc/swaps")).unwrap_or_default();
@@ -144,9 +145,9 @@ impl System<'_> {
             ));
         }
         if let Some(mount) = mounted(&|_| true) {
-            let place = &mount.place;
+            let mount_point = &mount.mount_point;
             return Err(format!(
-                "it is mounted at {place}: `umount {place}` first, if it is the right disk"
+                "it is mounted at {mount_point}: `umount {mount_point}` first, if it is the right disk"
             ));
         }
         match users.iter().find(|user| user.is_made_of_it) {
@@ -159,7 +160,7 @@ impl System<'_> {
     }
 
     /// Adds a device, and all that stand on it.
-    fn collect(&self, folder: &Path, deepest: u32, users: &mut Vec<User>) {
+    fn collect(&self, folder: &Path, depth: u32, users: &mut Vec<User>) {
         let number = value(folder, "dev");
         let (name, alias) = (name(folder), value(folder, "dm/name"));
         users.push(User {
@@ -168,16 +169,16 @@ impl System<'_> {
             } else {
                 alias
             },
-            is_made_of_it: deepest < DEEPEST,
+            is_made_of_it: depth < MAX_DEPTH,
             number,
             name,
         });
-        if deepest == 0 {
+        if depth == 0 {
             return;
         }
         for holder in entries(&folder.join("holders")) {
             if let Ok(holder) = holder.canonicalize() {
-                self.collect(&holder, deepest - 1, users);
+                self.collect(&holder, depth - 1, users);
             }
         }
     }
@@ -211,7 +212,7 @@ impl User {
 /// A file system in use.
 struct Mount {
     number: String,
-    place: String,
+    mount_point: String,
     source: String,
 }
 
@@ -222,7 +223,7 @@ impl Mount {
         let mut front = front.split(' ');
         Some(Self {
             number: front.nth(2)?.into(),
-            place: front.nth(1)?.replace("\\040", " "),
+            mount_point: front.nth(1)?.replace("\\040", " "),
             source: back.split(' ').nth(1)?.into(),
         })
     }

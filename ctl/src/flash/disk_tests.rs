@@ -33,15 +33,15 @@ impl Fake {
         fs::write(path, text).unwrap();
     }
 
-    fn device(&self, place: &str, number: &str, sectors: u64) {
-        self.write(&format!("sys/devices/{place}/dev"), &format!("{number}\n"));
+    fn device(&self, extent: &str, number: &str, sectors: u64) {
+        self.write(&format!("sys/devices/{extent}/dev"), &format!("{number}\n"));
         self.write(
-            &format!("sys/devices/{place}/size"),
+            &format!("sys/devices/{extent}/size"),
             &format!("{sectors}\n"),
         );
         fs::create_dir_all(self.0.path().join("sys/dev/block")).unwrap();
         let link = self.0.path().join("sys/dev/block").join(number);
-        symlink(format!("../../devices/{place}"), link).unwrap();
+        symlink(format!("../../devices/{extent}"), link).unwrap();
     }
 
     fn disk(&self, name: &str, number: &str, sectors: u64, partitions: &[(&str, &str)]) {

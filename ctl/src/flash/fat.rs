@@ -18,9 +18,9 @@ const LABEL_BYTES: usize = 11;
 
 /// Every file's date, so that the same files give the same bytes: the first that there is.
 #[derive(Debug)]
-struct Beginning;
+struct FixedTime;
 
-impl TimeProvider for Beginning {
+impl TimeProvider for FixedTime {
     fn get_current_date(&self) -> Date {
         Date {
             year: 1980,
@@ -53,12 +53,12 @@ pub type Entry<'a> = (&'static str, Box<dyn Read + 'a>);
 /// What the system says.
 pub fn make<'a>(
     image: &File,
-    place: Extent,
+    extent: Extent,
     label: &str,
     id: u32,
     files: impl IntoIterator<Item = Entry<'a>>,
 ) -> io::Result<u64> {
-    let mut part = Part::new(image, place);
+    let mut part = FileRange::new(image, extent);
     let cluster = match part.length {
         LARGE.. => CLUSTER_BYTES,
         _ => SECTOR_BYTES as u32,
@@ -70,7 +70,7 @@ pub fn make<'a>(
         .volume_label(padded(label));
     fatfs::format_volume(&mut part, options)?;
     {
-        let system = FileSystem::new(&mut part, FsOptions::new().time_provider(&Beginning))?;
+        let system = FileSystem::new(&mut part, FsOptions::new().time_provider(&FixedTime))?;
         let root = system.root_dir();
         for (name, mut bytes) in files {
             let mut file = root.create_file(name)?;
@@ -92,7 +92,7 @@ fn padded(label: &str) -> [u8; LABEL_BYTES] {
 }
 
 /// A range of a file, as if it were all.
-struct Part<'a> {
+struct FileRange<'a> {
     file: &'a File,
     start: u64,
     length: u64,
@@ -101,27 +101,27 @@ struct Part<'a> {
     written: u64,
 }
 
-impl<'a> Part<'a> {
-    fn new(file: &'a File, place: Extent) -> Self {
+impl<'a> FileRange<'a> {
+    fn new(file: &'a File, extent: Extent) -> Self {
         Self {
             file,
-            start: place.first().0 * SECTOR_BYTES,
-            length: place.sectors() * SECTOR_BYTES,
+            start: extent.first().0 * SECTOR_BYTES,
+            length: extent.sectors() * SECTOR_BYTES,
             at: 0,
             written: 0,
         }
     }
 
     /// As many of `wanted` bytes as there are before the end.
-    fn room(&self, wanted: usize) -> usize {
+    fn available(&self, wanted: usize) -> usize {
         let left = self.length.saturating_sub(self.at);
         wanted.min(usize::try_from(left).unwrap_or(usize::MAX))
     }
 }
 
-impl Read for Part<'_> {
+impl Read for FileRange<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let room = self.room(bytes.len());
+        let room = self.available(bytes.len());
         let read = self
             .file
             .read_at(&mut bytes[..room], self.start + self.at)?;
@@ -130,9 +130,9 @@ impl Read for Part<'_> {
     }
 }
 
-impl Write for Part<'_> {
+impl Write for FileRange<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = self.room(bytes.len());
+        let room = self.available(bytes.len());
         let written = self.file.write_at(&bytes[..room], self.start + self.at)?;
         self.at += written as u64;
         self.written = self.written.max(self.at);
@@ -144,7 +144,7 @@ impl Write for Part<'_> {
     }
 }
 
-impl Seek for Part<'_> {
+impl Seek for FileRange<'_> {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let at = match to {
             SeekFrom::Start(at) => Some(at),

@@ -79,10 +79,10 @@ impl Layout {
             (PARTITION_TYPE, self.volumes),
         ];
         let entries = sector[ENTRIES..].chunks_exact_mut(ENTRY_BYTES);
-        for (entry, (kind, place)) in entries.zip(partitions) {
+        for (entry, (kind, extent)) in entries.zip(partitions) {
             // Both fit: the card ends before `CARD_MAX`.
             let [at, length] =
-                [place.first().0, place.sectors()].map(|it| (it as u32).to_le_bytes());
+                [extent.first().0, extent.sectors()].map(|it| (it as u32).to_le_bytes());
             entry[1..4].copy_from_slice(&NO_CHS);
             entry[4] = kind;
             entry[5..8].copy_from_slice(&NO_CHS);
@@ -111,9 +111,9 @@ mod tests {
             let [first, second] = card.boot;
             assert!(first.sectors() * SECTOR_BYTES >= 2 * content);
             let mut end = ALIGN / SECTOR_BYTES;
-            for place in [card.start, first, second, card.volumes] {
-                assert_eq!(place.first().0, end);
-                end += place.sectors();
+            for extent in [card.start, first, second, card.volumes] {
+                assert_eq!(extent.first().0, end);
+                end += extent.sectors();
             }
             assert_eq!(end * SECTOR_BYTES, card.bytes);
             assert!(bytes - card.bytes < ALIGN, "{bytes} {}", card.bytes);

@@ -24,7 +24,7 @@ use hearth_common::source::Source;
 use hearth_pack::{self as pack, Packed, Size};
 
 use crate::image::BoardImage;
-use answer::{Card, Flashed};
+use answer::{Flashed, SdCard};
 use contents::Contents;
 pub use firmware::Firmware;
 use layout::Layout;
@@ -149,7 +149,7 @@ pub fn boot_partition(
     (image, package): (&[u8], &Path),
     firmware: &Firmware,
 ) -> io::Result<u64> {
-    let place = Extent::new(Sector(0), sectors).ok_or(io::ErrorKind::InvalidInput)?;
+    let extent = Extent::new(Sector(0), sectors).ok_or(io::ErrorKind::InvalidInput)?;
     file.set_len(sectors * SECTOR_BYTES)?;
     let contents = Contents {
         board,
@@ -158,7 +158,7 @@ pub fn boot_partition(
         firmware,
         package,
     };
-    contents.write_boot(file, place)
+    contents.write_boot(file, extent)
 }
 
 /// Checks that a Raspberry Pi can load a boot package of so many bytes.
@@ -183,7 +183,7 @@ fn make(
     target: Target,
     image: &[u8],
     firmware: &Firmware,
-) -> Result<Card, Failure> {
+) -> Result<SdCard, Failure> {
     let scratch = target.scratch()?;
     let package = scratch.path().join("boot.cpio");
     let packed = pack::run(&pack::Arguments {
@@ -212,16 +212,16 @@ fn make(
     let layout = Layout::new(target.bytes(), content).map_err(|least| target.too_small(least))?;
     let path = target.fill(&scratch, board, |file| contents.write(file, &layout))?;
     let content = (content, firmware.remark());
-    Ok(Card::new(path, &packed, &layout, content))
+    Ok(SdCard::new(path, &packed, &layout, content))
 }
 
 /// Gives a key that `sudo hearth flash` has just made to whom the description belongs: he is to use it without `sudo`.
-fn leave_to_owner(description: &Path, packed: &Packed) {
-    let Ok(owner) = fs::metadata(description) else {
+fn leave_to_owner(configuration: &Path, packed: &Packed) {
+    let Ok(owner) = fs::metadata(configuration) else {
         return;
     };
     if packed.key_made {
-        for made in [packed.key.clone(), description.with_extension("lock")] {
+        for made in [packed.key.clone(), configuration.with_extension("lock")] {
             // Only root can; others have made the file as their own. A link would be given away, and not what it names.
             let _ = lchown(made, Some(owner.uid()), Some(owner.gid()));
         }

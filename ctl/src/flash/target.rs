@@ -15,7 +15,7 @@ use nix::libc::O_EXCL;
 use nix::sys::stat::{major, minor};
 use tempfile::TempDir;
 
-use super::burn::{Trouble, burn};
+use super::burn::{WriteError, burn};
 use super::disk::{Disk, System};
 
 /// Where the card goes.
@@ -45,7 +45,7 @@ fn folder_of(path: &Path) -> PathBuf {
     Path::new(".").join(path.parent().unwrap_or(Path::new("")))
 }
 
-fn trouble(path: &Path, why: impl std::fmt::Display) -> Failure {
+fn path_error(path: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::Trouble(format!("{}: {why}", path.display()))
 }
 
@@ -56,17 +56,18 @@ impl Target {
     /// Something is there.
     pub fn image(path: &Path, bytes: u64, replace: bool) -> Result<Self, Failure> {
         if !folder_of(path).is_dir() {
-            return Err(trouble(path, "there is no such folder: make it first"));
+            return Err(path_error(path, "there is no such folder: make it first"));
         }
         match fs::metadata(path) {
-            Ok(it) if it.is_dir() => Err(trouble(
+            Ok(it) if it.is_dir() => Err(path_error(
                 path,
                 "it is a folder: give the image a name, or --all for all boards' images in that folder",
             )),
-            Ok(it) if !it.is_file() => {
-                Err(trouble(path, "-o makes image files; --to writes to a disk"))
-            }
-            Ok(_) if !replace => Err(trouble(
+            Ok(it) if !it.is_file() => Err(path_error(
+                path,
+                "-o makes image files; --to writes to a disk",
+            )),
+            Ok(_) if !replace => Err(path_error(
                 path,
                 "it exists; --force replaces it, and volumes in it are lost",
             )),
@@ -84,7 +85,7 @@ impl Target {
     pub fn disk(path: &Path, takes_fixed: bool, yes: bool) -> Result<Self, Failure> {
         let found = fs::metadata(path).map_err(|error| Failure::file("find", path, error))?;
         if !found.file_type().is_block_device() {
-            return Err(trouble(
+            return Err(path_error(
                 path,
                 "it is no disk (`lsblk` lists them); -o makes an image file",
             ));
@@ -93,7 +94,7 @@ impl Target {
         let system = System(Path::new("/"));
         let disk = system
             .card(&number, takes_fixed)
-            .map_err(|why| trouble(path, why))?;
+            .map_err(|why| path_error(path, why))?;
         // With this flag the system refuses a disk that it uses itself, in whatever way, and does not begin to.
         let mut options = OpenOptions::new();
         let opened = options
@@ -104,7 +105,7 @@ impl Target {
         let file = opened.map_err(|error| match error.kind() {
             ErrorKind::PermissionDenied => {
                 let own = std::env::current_exe().unwrap_or_else(|_| "hearth".into());
-                trouble(
+                path_error(
                     path,
                     format!(
                         "only root may write to it: type `sudo {} flash` and the rest as before",
@@ -112,7 +113,7 @@ impl Target {
                     ),
                 )
             }
-            ErrorKind::ResourceBusy => trouble(
+            ErrorKind::ResourceBusy => path_error(
                 path,
                 "the system uses it: stop what does, if it is the right disk",
             ),
@@ -143,7 +144,7 @@ impl Target {
                 Size(least),
                 least >> 20
             )),
-            Self::Disk { path, disk, .. } => trouble(
+            Self::Disk { path, disk, .. } => path_error(
                 path,
                 format!(
                     "this card ({disk}) is too small: take one with at least {}",
@@ -203,7 +204,8 @@ impl Target {
                     true => _ = writeln!(stderr(), "{}", losses(&path, &disk)),
                     false => ask(&path, &disk, board)?,
                 }
-                to_card(&image, &ranges, &file).map_err(|why| trouble(&path, told(&why)))?;
+                write_sd_card(&image, &ranges, &file)
+                    .map_err(|why| path_error(&path, describe(&why)))?;
                 Ok(path)
             }
         }
@@ -213,7 +215,7 @@ impl Target {
 /// Shows what will be lost, and waits for a yes.
 fn ask(path: &Path, disk: &Disk, board: &str) -> Result<(), Failure> {
     if !stdin().is_terminal() {
-        return Err(trouble(
+        return Err(path_error(
             path,
             format!("nobody is there to be asked whether {disk} may be overwritten: --yes says so"),
         ));
@@ -221,7 +223,7 @@ fn ask(path: &Path, disk: &Disk, board: &str) -> Result<(), Failure> {
     if is_yes(&question(path, disk, board), &mut stdin().lock()) {
         Ok(())
     } else {
-        Err(trouble(
+        Err(path_error(
             path,
             "it was left as it is, since you did not say yes",
         ))
@@ -254,9 +256,9 @@ fn is_yes(question: &str, answers: &mut impl BufRead) -> bool {
 }
 
 /// Writes the card, with a line that says how far it is, and listens to Ctrl-C meanwhile.
-fn to_card(image: &File, ranges: &[Range<u64>], card: &File) -> Result<(), Trouble> {
+fn write_sd_card(image: &File, ranges: &[Range<u64>], card: &File) -> Result<(), WriteError> {
     let interrupt = Interrupt::catch_all()
-        .map_err(|error| Trouble::System("preparing", io::Error::other(error)))?;
+        .map_err(|error| WriteError::System("preparing", io::Error::other(error)))?;
     let (mut doing, mut bar) = ("", None);
     burn(image, ranges, card, &mut |what, done, total| {
         if what != doing {
@@ -270,14 +272,14 @@ fn to_card(image: &File, ranges: &[Range<u64>], card: &File) -> Result<(), Troub
 }
 
 /// Why there is no card, and what to do.
-fn told(why: &Trouble) -> String {
+fn describe(why: &WriteError) -> String {
     let (what, advice) = match why {
-        Trouble::Stopped => ("stopped".into(), "run this again to write it whole"),
-        Trouble::System(doing, error) => (
+        WriteError::Cancelled => ("stopped".into(), "run this again to write it whole"),
+        WriteError::System(doing, error) => (
             format!("{doing} failed ({error})"),
             "put it in anew and try again, or take another card",
         ),
-        Trouble::Forgot(at) => (
+        WriteError::Mismatch(at) => (
             format!("what it gives back at byte {at} is not what was written"),
             "it is worn out, or smaller than it says: take another card",
         ),
@@ -305,14 +307,14 @@ mod tests {
     #[test]
     fn a_card_that_is_not_complete_is_called_so() {
         for why in [
-            Trouble::Stopped,
-            Trouble::Forgot(7),
-            Trouble::System("writing", ErrorKind::StorageFull.into()),
+            WriteError::Cancelled,
+            WriteError::Mismatch(7),
+            WriteError::System("writing", ErrorKind::StorageFull.into()),
         ] {
             assert!(
-                told(&why).contains("no board boots from it"),
+                describe(&why).contains("no board boots from it"),
                 "{}",
-                told(&why)
+                describe(&why)
             );
         }
     }

@@ -16,17 +16,17 @@ use super::length;
 #[serde(untagged)]
 pub enum Done {
     /// A disk was made ready.
-    Init(Listed),
+    Init(VolumeList),
     /// A volume was made.
-    Created(Shown),
+    Created(VolumeReport),
     /// The volumes are these.
-    List(Listed),
+    List(VolumeList),
     /// A volume was removed.
-    Removed(Shown),
+    Removed(VolumeReport),
     /// A volume was filled.
-    Imported(Shown),
+    Imported(VolumeReport),
     /// A volume was copied.
-    Exported(Shown),
+    Exported(VolumeReport),
 }
 
 /// What is in whole MiB, for people.
@@ -36,7 +36,7 @@ fn mib(bytes: u64) -> String {
 
 /// A disk and its volumes.
 #[derive(Debug, Serialize)]
-pub struct Listed {
+pub struct VolumeList {
     disk: PathBuf,
     /// The first sector of the partition that they are in; absent if they have the whole disk.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -45,21 +45,21 @@ pub struct Listed {
     free_bytes: u64,
     /// How many of the table's two copies are whole.
     whole_copies: usize,
-    volumes: Vec<ShownVolume>,
+    volumes: Vec<VolumeInfo>,
 }
 
 /// A volume and its disk.
 #[derive(Debug, Serialize)]
-pub struct Shown {
+pub struct VolumeReport {
     disk: PathBuf,
-    volume: ShownVolume,
+    volume: VolumeInfo,
     /// The byte offsets of the 4 KiB blocks that an export found damaged.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     damaged_blocks: Vec<u64>,
 }
 
 #[derive(Debug, Serialize)]
-struct ShownVolume {
+struct VolumeInfo {
     name: String,
     bytes: u64,
     first_sector: u64,
@@ -67,7 +67,7 @@ struct ShownVolume {
     read_only: bool,
 }
 
-impl From<&Volume> for ShownVolume {
+impl From<&Volume> for VolumeInfo {
     fn from(volume: &Volume) -> Self {
         let extent = volume.extent();
         Self {
@@ -80,10 +80,10 @@ impl From<&Volume> for ShownVolume {
     }
 }
 
-impl Listed {
+impl VolumeList {
     /// The volumes of `table`, in the order in which they lie.
     pub fn new(disk: &Disk, table: &Table, whole_copies: usize) -> Self {
-        let mut volumes: Vec<ShownVolume> = table.volumes().iter().map(Into::into).collect();
+        let mut volumes: Vec<VolumeInfo> = table.volumes().iter().map(Into::into).collect();
         volumes.sort_by_key(|volume| volume.first_sector);
         let free: u64 = table.free().iter().map(Extent::sectors).sum();
         Self {
@@ -97,7 +97,7 @@ impl Listed {
     }
 }
 
-impl Shown {
+impl VolumeReport {
     /// `volume`, which is on `disk`.
     pub fn new(disk: &Path, volume: &Volume) -> Self {
         Self {
@@ -129,7 +129,7 @@ impl fmt::Display for Done {
     }
 }
 
-impl fmt::Display for Listed {
+impl fmt::Display for VolumeList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (disk, bytes) = (self.disk.display(), Size(self.bytes));
         let free = mib(self.free_bytes);
@@ -162,7 +162,7 @@ impl fmt::Display for Listed {
     }
 }
 
-impl fmt::Display for Shown {
+impl fmt::Display for VolumeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, size) = (&self.volume.name, mib(self.volume.bytes));
         write!(f, "volume {name} of {} ({size})", self.disk.display())?;

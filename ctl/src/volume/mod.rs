@@ -1,7 +1,7 @@
 //! `hearth volume`: volumes on boards' disks: of a cluster that runs ([`crate::cluster::volumes`]), or on any machine that has the disk or an image of it.
 //!
 //! The table is read and written by the board's own code, [`el2_hyp::volume::table`]; [`Disk`] brings its bytes from and to a file or block
-//! device, and [`bytes`] those of volumes. Each verb changes the disk in the order in which a crash does least: bytes first, the table last.
+//! device, and [`bytes`] those of volumes. Each command changes the disk in the order in which a crash does least: bytes first, the table last.
 
 mod answer;
 mod bytes;
@@ -18,14 +18,14 @@ use el2_hyp::volume::table::{
 };
 use el2_hyp::volume::{Extent, Label, SECTOR_BYTES};
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
-use hearth_common::whole::not_there;
-use hearth_pack::disk::{Access, Disk, Room};
-use hearth_pack::{DiskImage, Size, tell};
+use hearth_common::whole::refuse_existing;
+use hearth_pack::disk::{Access, Disk, VolumeRegion};
+use hearth_pack::{DiskImage, Size, print_notes};
 
-use crate::cluster::reach::Reach;
+use crate::cluster::reach::Target;
 use crate::cluster::volumes::{self, backup, compare, copies, grow};
 use crate::cluster::{force, relocate};
-use answer::{Done, Listed, Shown};
+use answer::{Done, VolumeList, VolumeReport};
 use bytes::OnDamage;
 use checksums::{DiskSums, EMPTY_CACHE};
 
@@ -34,7 +34,7 @@ use checksums::{DiskSums, EMPTY_CACHE};
 #[command(after_long_help = long_help())]
 pub struct Arguments {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Command,
 }
 
 fn long_help() -> String {
@@ -54,7 +54,7 @@ DISK is a raw image file or a block device. If it has partitions, the volumes ar
 (1024 bytes, and so on). A volume's size is rounded up to whole MiB.";
 
 #[derive(clap::Subcommand)]
-enum Verb {
+enum Command {
     /// Make a disk ready for volumes: a new image file, or a file or block device that exists.
     Init {
         /// The disk.
@@ -97,7 +97,7 @@ enum Verb {
         /// The disk, if its board is off.
         disk: Option<PathBuf>,
         #[command(flatten)]
-        reach: Reach,
+        reach: Target,
     },
     /// Remove a volume. Its bytes stay until their room is used again.
     #[command(visible_alias = "delete")]
@@ -169,7 +169,7 @@ enum Verb {
         #[arg(long)]
         mend: bool,
         #[command(flatten)]
-        reach: Reach,
+        reach: Target,
     },
     /// Make a volume larger, while its guest is stopped. It holds zeros behind what it held.
     ///
@@ -205,7 +205,7 @@ struct OnBoards {
     #[arg(long = "board", value_name = "BOARD", value_delimiter = ',')]
     boards: Vec<String>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// The disk, if one is named, and the volume.
@@ -215,7 +215,7 @@ fn named<'a>(first: &'a Path, name: Option<&Label>) -> (Option<&'a Path>, Label)
     }
     let text = first.to_str().unwrap_or_default();
     let name = parse_name(text).unwrap_or_else(|why| {
-        misused(&format!("{text:?} is no name for a volume of a cluster that runs: {why}. On a disk whose board is off, the name comes behind the disk"))
+        usage_error(&format!("{text:?} is no name for a volume of a cluster that runs: {why}. On a disk whose board is off, the name comes behind the disk"))
     });
     (None, name)
 }
@@ -231,17 +231,17 @@ fn named_file<'a>(
     };
     let name = parse_name(second.to_str().unwrap_or_default());
     let name =
-        name.unwrap_or_else(|why| misused(&format!("{second:?} is no volume's name: {why}")));
+        name.unwrap_or_else(|why| usage_error(&format!("{second:?} is no volume's name: {why}")));
     (Some(first), name, file)
 }
 
 /// Ends the program: what was typed makes no sense.
-fn misused(why: &str) -> ! {
+fn usage_error(why: &str) -> ! {
     clap::Error::raw(clap::error::ErrorKind::ValueValidation, format!("{why}\n")).exit()
 }
 
 /// Whoever puts a board where the disk belongs means one that runs.
-fn is_there(disk: &Path) -> Result<&Path, Failure> {
+fn existing_disk(disk: &Path) -> Result<&Path, Failure> {
     let name = disk.to_str().and_then(Label::new);
     match name.filter(|_| !disk.exists()) {
         Some(name) => Err(Failure::Trouble(format!(
@@ -253,7 +253,7 @@ fn is_there(disk: &Path) -> Result<&Path, Failure> {
 
 /// An option that does not go together with a disk, or without one.
 fn misplaced(option: &str, with_disk: bool) -> ! {
-    misused(&match with_disk {
+    usage_error(&match with_disk {
         true => format!("{option} is for the boards of a cluster that runs: leave out the disk"),
         false => format!(
             "{option} works only on a disk whose board is off: `hearth volume create DISK NAME {option} …`"
@@ -270,24 +270,24 @@ pub(crate) fn parse_name(text: &str) -> Result<Label, String> {
 /// Does what was asked.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let done = match &arguments.verb {
-        Verb::Force(arguments) => return force::run(arguments),
-        Verb::Copies(arguments) => return copies::run(arguments),
-        Verb::Grow { name, size, on } => return grow::grow(&on.reach, name, *size, &on.boards),
-        Verb::Move(arguments) => return relocate::run(arguments),
-        Verb::Init {
+        Command::Force(arguments) => return force::run(arguments),
+        Command::Copies(arguments) => return copies::run(arguments),
+        Command::Grow { name, size, on } => return grow::grow(&on.reach, name, *size, &on.boards),
+        Command::Move(arguments) => return relocate::run(arguments),
+        Command::Init {
             disk,
             size,
             force,
             whole,
         } => {
             let room = match (*whole, *force) {
-                (true, _) => Room::Whole,
-                (false, true) => Room::Forced,
-                (false, false) => Room::Found,
+                (true, _) => VolumeRegion::Whole,
+                (false, true) => VolumeRegion::Forced,
+                (false, false) => VolumeRegion::Found,
             };
             init(disk, *size, room, *force)
         }
-        Verb::Create {
+        Command::Create {
             first,
             name,
             size,
@@ -298,30 +298,34 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
         } => match (named(first, name.as_ref()), size) {
             ((Some(_), _), _) if copies.is_some() => misplaced("--copies", true),
             ((Some(_), _), _) if !on.boards.is_empty() => misplaced("--board", true),
-            ((Some(disk), name), _) => {
-                create(is_there(disk)?, &name, *size, from.as_deref(), *read_only)
-            }
+            ((Some(disk), name), _) => create(
+                existing_disk(disk)?,
+                &name,
+                *size,
+                from.as_deref(),
+                *read_only,
+            ),
             (_, _) if *read_only => misplaced("--read-only", false),
             ((None, name), size) => {
                 let holds = (*size, from.as_deref());
                 return volumes::create(&on.reach, &name, holds, (&on.boards, *copies));
             }
         },
-        Verb::List { disk: None, reach } => return volumes::list(reach),
-        Verb::List {
+        Command::List { disk: None, reach } => return volumes::list(reach),
+        Command::List {
             disk: Some(disk), ..
-        } => list(is_there(disk)?),
-        Verb::Remove {
+        } => list(existing_disk(disk)?),
+        Command::Remove {
             first,
             name,
             yes,
             on,
         } => match named(first, name.as_ref()) {
             (Some(_), _) if !on.boards.is_empty() => misplaced("--board", true),
-            (Some(disk), name) => remove(is_there(disk)?, &name),
+            (Some(disk), name) => remove(existing_disk(disk)?, &name),
             (None, name) => return volumes::remove(&on.reach, &name, &on.boards, *yes),
         },
-        Verb::Import {
+        Command::Import {
             first,
             second,
             image,
@@ -334,7 +338,7 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
                 return backup::import(&on.reach, &name, (image, *yes), &on.boards);
             }
         },
-        Verb::Export {
+        Command::Export {
             first,
             second,
             image,
@@ -348,20 +352,20 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
                 return backup::write_file(&on.reach, &name, (image, *force, *salvage), &on.boards);
             }
         },
-        Verb::Check {
+        Command::Check {
             name,
             mend: repair,
             reach,
         } => return compare::check(reach, name, *repair),
-        Verb::RepairTable { disk } => repair_table(is_there(disk)?),
-        Verb::Snapshot { name, new, on } => {
+        Command::RepairTable { disk } => repair_table(existing_disk(disk)?),
+        Command::Snapshot { name, new, on } => {
             return backup::snapshot(&on.reach, (name, new), &on.boards);
         }
     };
     done.map(Answer::from)
 }
 
-fn init(path: &Path, size: Option<u64>, room: Room, force: bool) -> Result<Done, Failure> {
+fn init(path: &Path, size: Option<u64>, room: VolumeRegion, force: bool) -> Result<Done, Failure> {
     let shown = path.display();
     let disk = match (path.exists(), size) {
         (true, None) => Disk::open(path, Access::Write, room)?,
@@ -378,20 +382,20 @@ fn init(path: &Path, size: Option<u64>, room: Room, force: bool) -> Result<Done,
         }
     };
     if !force {
-        refuse_what_is_there(&disk)?;
+        check_empty(&disk)?;
     }
     let Some(mut table) = Table::new(disk.sectors()) else {
         let least = Size(MIN_DISK_SECTORS * SECTOR_BYTES);
         let what = format!("{shown} is too small for a volume; a disk has at least {least}");
         return Err(Failure::Trouble(what));
     };
-    forget_journal(&disk)?;
+    clear_journal(&disk)?;
     disk.commit(&mut table)?;
-    Ok(Done::Init(Listed::new(&disk, &table, 2)))
+    Ok(Done::Init(VolumeList::new(&disk, &table, 2)))
 }
 
 /// Clears what a board remembers there of its cluster, and of its volumes. Where nothing is, nothing is written, so that a new image stays sparse.
-fn forget_journal(disk: &Disk) -> Result<(), Failure> {
+fn clear_journal(disk: &Disk) -> Result<(), Failure> {
     // The marks lie behind each of the journal's areas.
     let mut area = vec![0; JOURNAL_SECTORS as usize * SECTOR_BYTES as usize + REGION_BYTES];
     for start in JOURNAL_START {
@@ -406,7 +410,7 @@ fn forget_journal(disk: &Disk) -> Result<(), Failure> {
 }
 
 /// What the disk says of its replicated volumes.
-fn read_marks(disk: &Disk) -> MetadataTable {
+fn read_replica_metadata(disk: &Disk) -> MetadataTable {
     let mut places = [[0; REGION_BYTES]; 2];
     for (place, start) in places.iter_mut().zip(metadata::START) {
         for (sector, at) in place.chunks_mut(SECTOR_BYTES as usize).zip(start.0..) {
@@ -421,8 +425,8 @@ fn read_marks(disk: &Disk) -> MetadataTable {
 }
 
 /// Clears what the disk says of a volume's part in replication: from now on its bytes are others than the cluster knows. Volumes of the same replica are of no use without it.
-fn forget_mark(disk: &Disk, table: &Table, name: &Label) -> Result<(), Failure> {
-    let marks = read_marks(disk);
+fn clear_replica_metadata(disk: &Disk, table: &Table, name: &Label) -> Result<(), Failure> {
+    let marks = read_replica_metadata(disk);
     let replica = |name: &Label| ReplicaMetadata::read(marks.find(name)?).map(|mark| mark.name);
     let own = replica(name).filter(|replica| *replica != 0);
     let others = table.volumes().iter().map(|it| it.name());
@@ -435,7 +439,7 @@ fn forget_mark(disk: &Disk, table: &Table, name: &Label) -> Result<(), Failure> 
 }
 
 /// Whether overwriting the disk's start could be a pity.
-fn refuse_what_is_there(disk: &Disk) -> Result<(), Failure> {
+fn check_empty(disk: &Disk) -> Result<(), Failure> {
     let shown = disk.path().display();
     if Table::is_present(&disk.copies()?) {
         return Err(Failure::Trouble(format!(
@@ -458,7 +462,7 @@ fn create(
     from: Option<&Path>,
     read_only: bool,
 ) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Write, Room::Found)?;
+    let disk = Disk::open(path, Access::Write, VolumeRegion::Found)?;
     let mut table = disk.table()?;
     let mut image = from.map(open_image).transpose()?;
     let length = image.as_ref().map_or(0, DiskImage::length);
@@ -477,9 +481,9 @@ fn create(
         .clone();
     checksums::erase(&disk, &table, &volume)?;
     bytes::fill(&disk, volume.extent(), image.as_mut())?;
-    forget_mark(&disk, &table, name)?;
+    clear_replica_metadata(&disk, &table, name)?;
     disk.commit(&mut table)?;
-    Ok(Done::Created(Shown::new(path, &volume)))
+    Ok(Done::Created(VolumeReport::new(path, &volume)))
 }
 
 fn cannot_create(path: &Path, name: &Label, error: CreateError) -> Failure {
@@ -501,44 +505,44 @@ fn cannot_create(path: &Path, name: &Label, error: CreateError) -> Failure {
 }
 
 fn list(path: &Path) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Read, Room::Found)?;
+    let disk = Disk::open(path, Access::Read, VolumeRegion::Found)?;
     let (table, condition) = disk.inspect_table()?;
     if condition == Condition::MaybeOutdated {
-        tell([format!(
+        print_notes([format!(
             "this table may lack the last change, so no board uses it; `hearth volume repair-table {}` accepts it",
             path.display()
         )]);
     }
     let whole = Table::whole_copies(&disk.copies()?);
-    Ok(Done::List(Listed::new(&disk, &table, whole)))
+    Ok(Done::List(VolumeList::new(&disk, &table, whole)))
 }
 
 fn repair_table(path: &Path) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Write, Room::Found)?;
+    let disk = Disk::open(path, Access::Write, VolumeRegion::Found)?;
     let (mut table, condition) = disk.inspect_table()?;
     if condition == Condition::MaybeOutdated {
         // A volume may be back at its former place, and must not pass for an in-sync replica there.
         for volume in table.volumes() {
-            forget_mark(&disk, &table, volume.name())?;
+            clear_replica_metadata(&disk, &table, volume.name())?;
         }
     }
     if condition != Condition::Paired {
         disk.commit(&mut table)?;
     }
-    Ok(Done::List(Listed::new(&disk, &table, 2)))
+    Ok(Done::List(VolumeList::new(&disk, &table, 2)))
 }
 
 fn remove(path: &Path, name: &Label) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Write, Room::Found)?;
+    let disk = Disk::open(path, Access::Write, VolumeRegion::Found)?;
     let mut table = disk.table()?;
     let volume = find(path, &table, name)?.clone();
     table.remove(name);
     disk.commit(&mut table)?;
-    Ok(Done::Removed(Shown::new(path, &volume)))
+    Ok(Done::Removed(VolumeReport::new(path, &volume)))
 }
 
 fn import(path: &Path, name: &Label, image: &Path) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Write, Room::Found)?;
+    let disk = Disk::open(path, Access::Write, VolumeRegion::Found)?;
     let table = disk.table()?;
     let volume = find(path, &table, name)?;
     let mut image = open_image(image)?;
@@ -549,10 +553,10 @@ fn import(path: &Path, name: &Label, image: &Path) -> Result<Done, Failure> {
             format!("the image has {image}, and volume {name} {room}; make a greater volume");
         return Err(Failure::Trouble(what));
     }
-    forget_mark(&disk, &table, name)?;
+    clear_replica_metadata(&disk, &table, name)?;
     checksums::erase(&disk, &table, volume)?;
     bytes::fill(&disk, volume.extent(), Some(&mut image))?;
-    Ok(Done::Imported(Shown::new(path, volume)))
+    Ok(Done::Imported(VolumeReport::new(path, volume)))
 }
 
 fn export(
@@ -561,16 +565,16 @@ fn export(
     (image, force): (&Path, bool),
     salvage: bool,
 ) -> Result<Done, Failure> {
-    let disk = Disk::open(path, Access::Read, Room::Found)?;
+    let disk = Disk::open(path, Access::Read, VolumeRegion::Found)?;
     let table = disk.table()?;
     let volume = find(path, &table, name)?;
-    not_there(image, force)?;
+    refuse_existing(image, force)?;
     let mut cache = EMPTY_CACHE;
     let mut sums = DiskSums::new(&disk, &table, &mut cache);
     let is_stamped = sums
         .as_mut()
         .map_or(Ok(false), |it| it.is_stamped(volume))?;
-    let mark = read_marks(&disk)
+    let mark = read_replica_metadata(&disk)
         .find(name)
         .and_then(|it| ReplicaMetadata::read(it));
     let is_replica = mark.is_some_and(|it| it.name != 0 && it.members.iter().count() > 1);
@@ -583,7 +587,7 @@ fn export(
     };
     let damaged = bytes::export(&disk, volume, (sums, on_damage), image)?;
     let is_sound = damaged.is_empty();
-    let done = Done::Exported(Shown::new(path, volume).with_damage(damaged));
+    let done = Done::Exported(VolumeReport::new(path, volume).with_damage(damaged));
     match salvage && !is_sound {
         true => Err(Failure::Found(done.into())),
         false => Ok(done),
@@ -593,7 +597,7 @@ fn export(
 /// The image at `path`; says what the operator should know of it.
 fn open_image(path: &Path) -> Result<DiskImage, Failure> {
     let image = DiskImage::open(path)?;
-    tell(image.note());
+    print_notes(image.note());
     Ok(image)
 }
 

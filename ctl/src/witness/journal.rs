@@ -25,7 +25,7 @@ const NEW: &str = "journal.new";
 
 /// What was on disk.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum RecoveredState {
     /// Nothing.
     Nothing,
     /// These records.
@@ -115,18 +115,24 @@ fn put(file: &mut File, record: &[u8]) -> io::Result<()> {
 ///
 /// # Errors
 /// What the system says; that is no answer to what is in it.
-pub fn read(folder: &Path) -> io::Result<Found> {
+pub fn read(folder: &Path) -> io::Result<RecoveredState> {
     let mut bytes = Vec::new();
     match File::open(folder.join(CURRENT)) {
         Ok(file) => file.take(MAX_BYTES + 1).read_to_end(&mut bytes)?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok(RecoveredState::Nothing);
+        }
         Err(error) => return Err(error),
     };
     if bytes.len() as u64 > MAX_BYTES {
-        return Ok(Found::Unreadable("it is longer than any journal".into()));
+        return Ok(RecoveredState::Unreadable(
+            "it is longer than any journal".into(),
+        ));
     }
     let Some(mut rest) = bytes.strip_prefix(&HEAD) else {
-        return Ok(Found::Unreadable("it does not begin like one".into()));
+        return Ok(RecoveredState::Unreadable(
+            "it does not begin like one".into(),
+        ));
     };
     let mut records = Vec::new();
     while let Some((length, behind)) = rest.split_first_chunk::<LENGTH>() {
@@ -135,7 +141,7 @@ pub fn read(folder: &Path) -> io::Result<Found> {
             break; // The file grew, and its bytes did not get there.
         }
         if length == 0 || length > MAX_RECORD {
-            return Ok(Found::Unreadable(format!(
+            return Ok(RecoveredState::Unreadable(format!(
                 "record {} has a length of {length}",
                 records.len() + 1
             )));
@@ -146,7 +152,7 @@ pub fn read(folder: &Path) -> io::Result<Found> {
         records.push(record.to_vec());
         rest = behind;
     }
-    Ok(Found::Records(records))
+    Ok(RecoveredState::Records(records))
 }
 
 /// Puts a journal that cannot be read aside, so that whoever wants to know can look at it. Returns where it is now.
@@ -173,7 +179,7 @@ mod tests {
 
     fn records(folder: &Path) -> Vec<Vec<u8>> {
         match read(folder).unwrap() {
-            Found::Records(records) => records,
+            RecoveredState::Records(records) => records,
             other => panic!("{other:?}"),
         }
     }
@@ -184,7 +190,7 @@ mod tests {
         let mut journal = Journal::open(folder.path()).unwrap();
         journal.write(Place::Begin, b"a").unwrap();
         journal.write(Place::Append, b"bb").unwrap();
-        assert_eq!(read(folder.path()).unwrap(), Found::Nothing);
+        assert_eq!(read(folder.path()).unwrap(), RecoveredState::Nothing);
         journal.write(Place::Complete, b"ccc").unwrap();
         folder
     }
@@ -233,7 +239,7 @@ mod tests {
         let whole = fs::read(&path).unwrap();
         let unreadable = |bytes: &[u8]| {
             fs::write(&path, bytes).unwrap();
-            matches!(read(folder.path()).unwrap(), Found::Unreadable(_))
+            matches!(read(folder.path()).unwrap(), RecoveredState::Unreadable(_))
         };
         assert!(unreadable(b"") && unreadable(b"HEARTHJL") && unreadable(&[0; 64]));
         let mut other = whole.clone();
@@ -246,7 +252,7 @@ mod tests {
         }
         let aside = put_aside(folder.path()).unwrap();
         assert!(aside.exists() && !path.exists());
-        assert_eq!(read(folder.path()).unwrap(), Found::Nothing);
+        assert_eq!(read(folder.path()).unwrap(), RecoveredState::Nothing);
     }
 
     #[test]

@@ -28,14 +28,14 @@ use hearth_common::state;
 use hearth_common::wire::{GROUP, PORT, UdpWire, Wire};
 use hearth_lab as lab;
 use hearth_pack::{self as pack, secret};
-use lab_clock::{Instant, moment};
+use lab_clock::{Instant, instant};
 use serde::Serialize;
 
 use crate::cluster::clock::own_ms;
 use crate::cluster::orders::Done;
-use crate::cluster::reach::Reach;
+use crate::cluster::reach::Target;
 use host::Host;
-use journal::{Found, Journal};
+use journal::{Journal, RecoveredState};
 
 type Voter = Agent<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>;
 
@@ -73,7 +73,7 @@ pub struct Arguments {
     #[arg(long = "peer", value_name = "ADDRESS:PORT")]
     peers: Vec<SocketAddrV4>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// Who the witness is.
@@ -97,7 +97,7 @@ struct Identity {
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     let identity = match &arguments.package {
         Some(package) => from_package(package)?,
-        None => from_description(arguments)?,
+        None => from_configuration(arguments)?,
     };
     let folder = match &arguments.folder {
         Some(folder) => folder.clone(),
@@ -106,7 +106,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     let _lock = lock(&folder)?;
     let interrupt = Interrupt::catch()?;
     let trouble = |error: io::Error| Failure::file("use the memory in", &folder, error);
-    let mut teller = Teller::new(&identity, json);
+    let mut teller = Reporter::new(&identity, json);
     // First of all, since a witness of a lab lives by the lab's time, and its node's time never goes back.
     let (wire, everyone) = wire(arguments, &identity.name).map_err(Failure::Trouble)?;
     let mut agent = begin(&identity, &folder, &mut teller).map_err(trouble)?;
@@ -122,7 +122,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
         written: 0,
         broken: None,
     };
-    teller.say(format!(
+    teller.report(format!(
         "witness {} of cluster {} listens; its memory is in {}",
         identity.name,
         identity.cluster,
@@ -171,31 +171,31 @@ fn turn(agent: &mut Voter, host: &mut Host) {
 
 /// The moment, on a clock that goes on while this machine sleeps.
 fn now() -> Micros {
-    Micros(u64::try_from(moment::since_boot().as_micros()).unwrap_or(u64::MAX))
+    Micros(u64::try_from(instant::since_boot().as_micros()).unwrap_or(u64::MAX))
 }
 
 /// A node with the memory that is in `folder`, or, if that cannot be read, with a new one.
-fn begin(identity: &Identity, folder: &Path, teller: &mut Teller) -> io::Result<Box<Voter>> {
+fn begin(identity: &Identity, folder: &Path, teller: &mut Reporter) -> io::Result<Box<Voter>> {
     let unreadable = match journal::read(folder)? {
-        Found::Nothing => return boot(identity),
-        Found::Records(records) => {
+        RecoveredState::Nothing => return boot(identity),
+        RecoveredState::Records(records) => {
             let mut agent = boot(identity)?;
             let recalled = agent
                 .node_mut()
                 .replay_journal(records.iter().map(Vec::as_slice));
             match recalled {
                 Ok(Recovered::Remembered) => {
-                    teller.say("it remembers what it promised".to_string());
+                    teller.report("it remembers what it promised".to_string());
                     return Ok(agent);
                 }
                 Ok(Recovered::Nothing) => return boot(identity),
                 Err(error) => format!("{error:?}"),
             }
         }
-        Found::Unreadable(why) => why,
+        RecoveredState::Unreadable(why) => why,
     };
     let aside = journal::put_aside(folder)?;
-    teller.say(format!(
+    teller.report(format!(
         "its memory cannot be read ({unreadable}) and is now {}; it begins as a newcomer",
         aside.display()
     ));
@@ -261,8 +261,8 @@ fn from_package(path: &Path) -> Result<Identity, Failure> {
 }
 
 /// From the cluster's description, as `hearth pack` reads it.
-fn from_description(arguments: &Arguments) -> Result<Identity, Failure> {
-    let known = arguments.reach.known()?;
+fn from_configuration(arguments: &Arguments) -> Result<Identity, Failure> {
+    let known = arguments.reach.config()?;
     let outline = &known.outline;
     let witnesses = outline.used().filter(|board| board.witness);
     let names: Vec<_> = witnesses.map(|board| board.name.as_str()).collect();
@@ -354,7 +354,7 @@ fn lock(folder: &Path) -> Result<File, Failure> {
 }
 
 /// Says what changes.
-struct Teller {
+struct Reporter {
     json: bool,
     names: Vec<String>,
     own: BoardId,
@@ -363,17 +363,17 @@ struct Teller {
 
 /// Something that a witness says.
 #[derive(Serialize)]
-struct Said {
+struct LogLine {
     says: String,
 }
 
-impl std::fmt::Display for Said {
+impl std::fmt::Display for LogLine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.says)
     }
 }
 
-impl Teller {
+impl Reporter {
     fn new(identity: &Identity, json: bool) -> Self {
         Self {
             json,
@@ -383,9 +383,9 @@ impl Teller {
         }
     }
 
-    fn say(&self, says: String) {
+    fn report(&self, says: String) {
         let line = if self.json {
-            Answer::from(Said { says }).json()
+            Answer::from(LogLine { says }).json()
         } else {
             says
         };
@@ -395,14 +395,14 @@ impl Teller {
     }
 
     /// Says `now` of `what`, unless that was said last.
-    fn say_of(&mut self, what: &str, now: String) {
+    fn report_change(&mut self, what: &str, now: String) {
         let place = self.said.iter().position(|(of, _)| of == what);
         match place {
             Some(at) if self.said[at].1 == now => return,
             Some(at) => self.said[at].1.clone_from(&now),
             None => self.said.push((what.to_string(), now.clone())),
         }
-        self.say(now);
+        self.report(now);
     }
 
     fn name(&self, board: BoardId) -> String {
@@ -413,7 +413,7 @@ impl Teller {
     fn watch(&mut self, agent: &Voter) {
         let node = agent.node();
         let leader = node.leader().map(|leader| self.name(leader));
-        self.say_of(
+        self.report_change(
             "leader",
             match leader {
                 _ if node.era().is_blank() => "the cluster is not founded yet".into(),
@@ -423,21 +423,21 @@ impl Teller {
         );
         if node.counters().journals_dropped > 0 {
             let dropped = "its journal lacked what it had acknowledged, so it joins as a newcomer";
-            self.say_of("its journal", dropped.into());
+            self.report_change("its journal", dropped.into());
         }
         let votes = if node.votes() {
             "it votes"
         } else {
             "it has no vote"
         };
-        self.say_of("votes", votes.into());
+        self.report_change("votes", votes.into());
         for at in 0..self.names.len() {
             // A description has at most 16.
             let board = BoardId(at as u8);
             if let Some(peer) = node.peer(board).filter(|_| board != self.own) {
                 let name = self.name(board);
                 let heard = if peer.heard { "hears" } else { "does not hear" };
-                self.say_of(&name, format!("it {heard} {name}"));
+                self.report_change(&name, format!("it {heard} {name}"));
             }
         }
     }

@@ -11,10 +11,10 @@ use super::{NAMES, THREE, named};
 fn a_description_is_carried_out_and_an_older_one_is_not() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     boards.well();
-    let description = boards.path("cluster.toml");
+    let configuration = boards.path("cluster.toml");
     let same = boards.says(0, &["apply"]);
     assert!(same.contains("is as its description says"), "{same}");
-    let before = fs::read_to_string(&description).unwrap();
+    let before = fs::read_to_string(&configuration).unwrap();
     let lock = fs::read_to_string(boards.path("cluster.lock")).unwrap();
 
     let after = before.replace(
@@ -22,7 +22,7 @@ fn a_description_is_carried_out_and_an_older_one_is_not() {
         "name = 'shop'\nwas = 'web'\npriority = 7\nstay = true",
     );
     let mail = "\n[[guest]]\nname = 'mail'\nmemory = 16\nkernel = 'kernel'\nentropy = false\nstay = true\n";
-    fs::write(&description, after + mail).unwrap();
+    fs::write(&configuration, after + mail).unwrap();
     let asked = boards.says(3, &["apply"]);
     assert!(asked.contains("--yes carries it out"), "{asked}");
     let shown = boards.says(0, &["apply", "--dry-run"]);
@@ -46,7 +46,7 @@ fn a_description_is_carried_out_and_an_older_one_is_not() {
     assert!(again.contains("is as its description says"), "{again}");
 
     // Somebody has an older copy of both files.
-    fs::write(&description, before).unwrap();
+    fs::write(&configuration, before).unwrap();
     fs::write(boards.path("cluster.lock"), lock).unwrap();
     let refused = boards.says(3, &["apply", "--yes"]);
     assert!(refused.contains("was carried out already"), "{refused}");
@@ -56,11 +56,11 @@ fn a_description_is_carried_out_and_an_older_one_is_not() {
 fn a_guest_that_fits_no_board_is_not_stopped_for_it() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     boards.well();
-    let description = boards.path("cluster.toml");
-    let text = fs::read_to_string(&description).unwrap();
+    let configuration = boards.path("cluster.toml");
+    let text = fs::read_to_string(&configuration).unwrap();
     let large = text.replace("memory = 64", "memory = 60000");
     assert_ne!(large, text);
-    fs::write(&description, large).unwrap();
+    fs::write(&configuration, large).unwrap();
     let refused = boards.says(3, &["apply", "--yes", "--restart"]);
     assert!(refused.contains("Nothing was changed"), "{refused}");
     boards.well();
@@ -72,9 +72,9 @@ fn why_no_board_can_start_a_guest_is_told() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     boards.well();
     boards.start_nothing(Some(WHY));
-    let description = boards.path("cluster.toml");
-    let text = fs::read_to_string(&description).unwrap();
-    fs::write(&description, text.replace("memory = 64", "memory = 66")).unwrap();
+    let configuration = boards.path("cluster.toml");
+    let text = fs::read_to_string(&configuration).unwrap();
+    fs::write(&configuration, text.replace("memory = 64", "memory = 66")).unwrap();
     let applied = boards.says(3, &["apply", "--yes", "--restart"]);
     assert!(applied.contains(&format!("(alpha: {WHY})")), "{applied}");
     let why = boards.says(0, &["why", "web"]);

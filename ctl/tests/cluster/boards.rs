@@ -696,7 +696,7 @@ impl Boards {
         command(self.folder.path(), &all)
     }
 
-    /// The JSON of a verb that succeeds, tried again until `good` is content with it.
+    /// The JSON of a command that succeeds, tried again until `good` is content with it.
     pub fn eventually(&self, arguments: &[&str], good: impl Fn(&Value) -> bool) -> Value {
         let mut all = arguments.to_vec();
         all.push("--json");
@@ -721,7 +721,7 @@ impl Boards {
         self.eventually(&["status"], |status| status["well"] == true)
     }
 
-    /// What a verb prints that ends with `code`.
+    /// What a command prints that ends with `code`.
     pub fn says(&self, code: i32, arguments: &[&str]) -> String {
         let output = self.hearth(arguments);
         let text = [&output.stdout[..], &output.stderr].concat();

@@ -1,4 +1,4 @@
-//! The verbs for a running cluster as an operator uses them, against boards that speak the real protocol over UDP.
+//! The commands for a running cluster as an operator uses them, against boards that speak the real protocol over UDP.
 
 mod apply;
 mod boards;

@@ -8,7 +8,7 @@ use super::boards::Boards;
 use super::{NAMES, THREE, named};
 
 /// The cluster with such a volume for `web`, on alpha and beta.
-fn description() -> String {
+fn configuration() -> String {
     let disk = "[[guest.disk]]\nvolume = 'data'\ncopies = 2\n[[guest]]\nname = 'db'";
     THREE.replace("[[guest]]\nname = 'db'", disk)
 }
@@ -20,7 +20,7 @@ fn standing(guest: &Value) -> [&Value; 2] {
 
 #[test]
 fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
-    let boards = Boards::start(&description(), &NAMES, &[]);
+    let boards = Boards::start(&configuration(), &NAMES, &[]);
     let status = boards.well();
     let web = named(&status, "guests", "web");
     assert_eq!(standing(web), ["current", "current"], "{web:#}");
@@ -106,7 +106,7 @@ fn a_guest_waits_for_a_board_with_all_its_data_or_goes_on_by_force() {
 /// These boards say nothing of their disks.
 #[test]
 fn a_copy_that_is_given_up_is_not_removed_unless_another_one_is_seen() {
-    let three = description().replace("copies = 2", "copies = 3");
+    let three = configuration().replace("copies = 2", "copies = 3");
     let boards = Boards::start(&three, &NAMES, &[]);
     boards.well();
     let text = boards.says(0, &["volume", "copies", "data", "2", "--yes"]);
@@ -127,7 +127,7 @@ fn a_guest_with_such_a_volume_is_made_while_the_cluster_runs() {
     assert_eq!(names, ["alpha", "gamma"]);
 
     // By the description, from a volume on one board.
-    let one = description().replace("copies = 2\n", "");
+    let one = configuration().replace("copies = 2\n", "");
     fs::write(boards.path("cluster.toml"), format!("{one}{table}")).unwrap();
     let refused = boards.says(3, &["apply", "--yes", "--restart"]);
     let why = "has no disk with volumes. Nothing was changed";
@@ -136,7 +136,7 @@ fn a_guest_with_such_a_volume_is_made_while_the_cluster_runs() {
     boards.says(0, &["apply", "--yes", "--restart"]);
     fs::write(
         boards.path("cluster.toml"),
-        format!("{}{table}", description()),
+        format!("{}{table}", configuration()),
     )
     .unwrap();
     let asked = boards.says(3, &["apply", "--restart"]);

@@ -93,7 +93,7 @@ fn device_tree(kernel: &std::path::Path, initrd: &std::path::Path, command_line:
     let layout = Kernel::new(&kernel[..HEAD_BYTES.min(kernel.len())], kernel.len() as u64)
         .and_then(|kernel| kernel.layout(memory, Some(initrd)))
         .expect("a kernel that fits");
-    let description = Description {
+    let configuration = Description {
         machine: Version::LATEST,
         memory,
         vcpus: 1,
@@ -108,5 +108,5 @@ fn device_tree(kernel: &std::path::Path, initrd: &std::path::Path, command_line:
             rng: [0x5a; 32],
         }),
     };
-    fdt::build(&description).expect("a device tree")
+    fdt::build(&configuration).expect("a device tree")
 }

@@ -36,84 +36,84 @@ const USAGE: &str = "usage: scripts/bench boot|traps|io|migrate|moves|protect|ch
 
 /// What can be counted.
 struct Subject {
-    verb: &'static str,
+    command: &'static str,
     figures: &'static [Figure],
     measure: fn() -> Measured,
 }
 
 const SUBJECTS: [Subject; 15] = [
     Subject {
-        verb: "boot",
+        command: "boot",
         figures: &BOOT,
         measure: || measure::all().into(),
     },
     Subject {
-        verb: "traps",
+        command: "traps",
         figures: TRAPS,
         measure: || measure::traps().into(),
     },
     Subject {
-        verb: "io",
+        command: "io",
         figures: &IO,
         measure: || [io::all(), io_linux::all(Clock::Board)].concat().into(),
     },
     Subject {
-        verb: "migrate",
+        command: "migrate",
         figures: &MIGRATE,
         measure: migrate::all,
     },
     Subject {
-        verb: "moves",
+        command: "moves",
         figures: MOVES,
         measure: migrate::moves,
     },
     Subject {
-        verb: "protect",
+        command: "protect",
         figures: &PROTECT,
         measure: protect::all,
     },
     Subject {
-        verb: "checkpoints",
+        command: "checkpoints",
         figures: CHECKPOINTS,
         measure: protect::counted,
     },
     Subject {
-        verb: "volumes",
+        command: "volumes",
         figures: &VOLUMES,
         measure: || volumes::all().and(drbd::all()),
     },
     Subject {
-        verb: "replicas",
+        command: "replicas",
         figures: REPLICAS,
         measure: volumes::all,
     },
     Subject {
-        verb: "drbd",
+        command: "drbd",
         figures: DRBD,
         measure: drbd::all,
     },
     Subject {
-        verb: "services",
+        command: "services",
         figures: &SERVICES,
         measure: services::all,
     },
     Subject {
-        verb: "connections",
+        command: "connections",
         figures: CONNECTIONS,
         measure: services::connections::all,
     },
     Subject {
-        verb: "announcer",
+        command: "announcer",
         figures: ANNOUNCER,
         measure: services::failover::all,
     },
     Subject {
-        verb: "balancers",
+        command: "balancers",
         figures: BALANCERS,
         measure: services::balancers::all,
     },
     Subject {
-        verb: "wall",
+        command: "wall",
         figures: RATIOS,
         measure: || io_linux::all(Clock::Wall).into(),
     },
@@ -121,7 +121,7 @@ const SUBJECTS: [Subject; 15] = [
 
 /// What `migrate --counted` counts.
 const MIGRATE_COUNTED: Subject = Subject {
-    verb: "migrate --counted",
+    command: "migrate --counted",
     figures: &MIGRATE,
     measure: migrate::counted,
 };
@@ -134,16 +134,16 @@ struct Options {
 
 /// What the command line asks for.
 fn options(mut words: impl Iterator<Item = String>) -> Option<Options> {
-    let verb = words.next()?;
+    let command = words.next()?;
     let mut options = Options {
-        subject: SUBJECTS.iter().find(|subject| subject.verb == verb)?,
+        subject: SUBJECTS.iter().find(|subject| subject.command == command)?,
         json: false,
         runs: 1,
     };
     while let Some(word) = words.next() {
         match word.as_str() {
             "--json" => options.json = true,
-            "--counted" if verb == "migrate" => options.subject = &MIGRATE_COUNTED,
+            "--counted" if command == "migrate" => options.subject = &MIGRATE_COUNTED,
             "--runs" => {
                 options.runs = words.next()?.parse().ok().filter(|n| (1..=9).contains(n))?
             }
@@ -265,7 +265,7 @@ mod tests {
 
     fn parse(words: &str) -> Option<(&str, bool, u32)> {
         options(words.split_whitespace().map(String::from))
-            .map(|o| (o.subject.verb, o.json, o.runs))
+            .map(|o| (o.subject.command, o.json, o.runs))
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Boards in a lab that are a cluster, in the hands of an operator: the tool's verbs, in a folder with the cluster's description.
+//! Boards in a lab that are a cluster, in the hands of an operator: the tool's commands, in a folder with the cluster's description.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ const LAST_LINES: usize = 12;
 #[derive(Debug)]
 pub struct Cluster {
     folder: PathBuf,
-    description: PathBuf,
+    configuration: PathBuf,
     lab: String,
     _slots: Slots,
 }
@@ -32,18 +32,18 @@ impl Cluster {
     /// If the description cannot be written.
     pub fn new(test: &str, package: &Package) -> Self {
         let cluster = Self::of(test, Path::new("cluster.toml"));
-        fs::write(&cluster.description, package.description()).expect("the description");
+        fs::write(&cluster.configuration, package.configuration()).expect("the description");
         cluster
     }
 
     /// With a description that lies in its folder, unless its path is absolute.
-    fn of(test: &str, description: &Path) -> Self {
+    fn of(test: &str, configuration: &Path) -> Self {
         let folder = paths::results().join(test);
         // Of a drill's traces only this run's.
         let _ = fs::remove_dir_all(folder.join("drill"));
         fs::create_dir_all(folder.join("drill")).expect("a folder");
         Self {
-            description: folder.join(description),
+            configuration: folder.join(configuration),
             folder,
             lab: format!("{}-{}", test.replace('_', "-"), std::process::id()),
             _slots: slots::take(1),
@@ -71,8 +71,15 @@ impl Cluster {
     #[track_caller]
     fn start(self, guest: &str, options: &[&str]) -> Self {
         let image = paths::image().display().to_string();
-        let description = self.description.display().to_string();
-        let up = ["lab", "up", &description, "--folder=lab", "--image", &image];
+        let configuration = self.configuration.display().to_string();
+        let up = [
+            "lab",
+            "up",
+            &configuration,
+            "--folder=lab",
+            "--image",
+            &image,
+        ];
         self.good(&[&up, options].concat());
         self.settles(guest);
         self
@@ -94,7 +101,7 @@ impl Cluster {
         &self.folder
     }
 
-    /// A verb, to be run.
+    /// A command, to be run.
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(paths::tool());
         command
@@ -103,11 +110,11 @@ impl Cluster {
             .env("HEARTH_LAB", &self.lab)
             .env(OWNER, std::process::id().to_string())
             .env("HEARTH_DRILL", self.folder.join("drill"))
-            .env("HEARTH_CLUSTER", &self.description);
+            .env("HEARTH_CLUSTER", &self.configuration);
         command
     }
 
-    /// Runs a verb.
+    /// Runs a command.
     ///
     /// # Panics
     /// If the tool does not start.
@@ -115,7 +122,7 @@ impl Cluster {
         self.command(words).output().expect("hearth started")
     }
 
-    /// What a verb says that is to succeed.
+    /// What a command says that is to succeed.
     ///
     /// # Panics
     /// If it does not.

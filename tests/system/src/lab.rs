@@ -27,8 +27,8 @@ impl Lab {
     #[track_caller]
     pub fn up(test: &str, package: &Package, boards: usize, cores: usize) -> Self {
         let slots = slots::take(boards * cores);
-        let description = paths::results().join(test).with_extension("toml");
-        std::fs::write(&description, package.description()).expect("the description written");
+        let configuration = paths::results().join(test).with_extension("toml");
+        std::fs::write(&configuration, package.configuration()).expect("the description written");
         let lab = Self {
             name: format!("{}-{}", test.replace('_', "-"), std::process::id()),
             _slots: slots,
@@ -39,12 +39,12 @@ impl Lab {
             &format!("--smp={cores}"),
             &format!("--image={}", paths::image().display()),
             &format!("--folder={}", paths::results().join(test).display()),
-            &description.display().to_string(),
+            &configuration.display().to_string(),
         ]);
         lab
     }
 
-    /// Runs a verb of `hearth lab`.
+    /// Runs a command of `hearth lab`.
     ///
     /// # Panics
     /// If the tool does not start.
@@ -57,7 +57,7 @@ impl Lab {
             .expect("hearth started")
     }
 
-    /// Runs a verb that is to succeed; gives what it says.
+    /// Runs a command that is to succeed; gives what it says.
     ///
     /// # Panics
     /// If it does not.

@@ -260,7 +260,7 @@ impl Package {
     }
 
     /// The cluster's file. All guests' lines come behind their names, unless the first has the console.
-    pub fn description(&self) -> String {
+    pub fn configuration(&self) -> String {
         let console = if self.focused { "focus" } else { "all" };
         let mut text = format!("[cluster]\nname = \"tests\"\nconsole = {console:?}\n");
         if let Some(key) = self.escape {
@@ -307,12 +307,12 @@ impl Package {
     /// If `hearth pack` refuses.
     pub fn pack(&self, test: &str) -> PathBuf {
         let stem = paths::results().join(test);
-        let description = stem.with_extension("toml");
+        let configuration = stem.with_extension("toml");
         let package = stem.with_extension("cpio");
-        fs::write(&description, self.description()).expect("the description written");
+        fs::write(&configuration, self.configuration()).expect("the description written");
         let output = Command::new(paths::tool())
             .arg("pack")
-            .arg(&description)
+            .arg(&configuration)
             .arg("-o")
             .arg(&package)
             .output()

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::paths;
 
-/// Runs a verb of the operator's tool.
+/// Runs a command of the operator's tool.
 ///
 /// # Panics
 /// If it does not succeed.

@@ -28,13 +28,13 @@ impl Drop for Image {
 /// The card that `hearth flash` makes of a description, for its only board or the one that is named.
 fn flash(test: &str, text: &str, board: &[&str]) -> Image {
     let stem = paths::results().join(test);
-    let description = stem.with_extension("toml");
-    fs::write(&description, text).expect("the description written");
+    let configuration = stem.with_extension("toml");
+    fs::write(&configuration, text).expect("the description written");
     let image = Image(stem.with_extension("img"));
     let firmware = paths::material("start4.elf");
     let output = Command::new(paths::tool())
         .arg("flash")
-        .arg(description)
+        .arg(configuration)
         .args(board)
         .args(["--force", "-o"])
         .arg(&image.0)
@@ -54,10 +54,10 @@ fn flash(test: &str, text: &str, board: &[&str]) -> Image {
 fn a_card_has_what_a_pi_loads() {
     let name = "flash_files";
     let package = Package::of([Guest::bare_metal("psci", 4)]);
-    let image = flash(name, &package.description(), &[]);
+    let image = flash(name, &package.configuration(), &[]);
     // A package has its description's date, so that is not written a second time.
-    let [description, packed] = ["toml", "cpio"].map(|kind| image.0.with_extension(kind));
-    hearth(&["pack", &shown(&description), "-o", &shown(&packed)]);
+    let [configuration, packed] = ["toml", "cpio"].map(|kind| image.0.with_extension(kind));
+    hearth(&["pack", &shown(&configuration), "-o", &shown(&packed)]);
     let card = Card::open(&image.0);
     let boots = card.boots(false);
     for name in [
@@ -111,7 +111,7 @@ fn a_pi_boots_from_its_card_and_finds_there_what_it_left() {
     let package = Package::of([writer]).on(&["alpha", "beta"]);
     // A board knows its memory by its address, which is random without a network card.
     let alpha = "name = \"alpha\"\n";
-    let text = package.description();
+    let text = package.configuration();
     let text = text.replace(alpha, &format!("{alpha}mac = \"02:00:5e:10:20:30\"\n"));
     let image = flash(name, &text, &["--board", "alpha"]);
     let path = shown(&image.0);

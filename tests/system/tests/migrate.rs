@@ -173,7 +173,7 @@ fn a_guest_is_started_anew_when_its_board_is_lost_in_the_middle_of_a_move() {
     judge(&cluster, test, "2", "6s");
 }
 
-/// A move whose destination is lost in the middle, by these verbs with its name, and comes back by others.
+/// A move whose destination is lost in the middle, by these commands with its name, and comes back by others.
 fn stays_when_the_destination_is_lost(test: &str, lose: &[&str], find: &[&str]) {
     let (cluster, at) = asked(test);
     let order = in_flight(&cluster, at);

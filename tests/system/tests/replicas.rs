@@ -103,19 +103,19 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
         cluster.is_in_sync();
         assert_eq!(whole(&compared()), whole(&before), "{:?}", compared());
     }
-    let description = cluster.folder().join("cluster.toml");
-    let three = fs::read_to_string(&description).expect("it was written");
+    let configuration = cluster.folder().join("cluster.toml");
+    let three = fs::read_to_string(&configuration).expect("it was written");
     let one = three
         .replace("min_copies = 2", "")
         .replace("copies = 3", "");
-    fs::write(&description, one).expect("it is written");
+    fs::write(&configuration, one).expect("it is written");
     let refused = cluster.run(&["apply", "--yes"]);
     let why = String::from_utf8_lossy(&refused.stderr);
     assert!(
         why.contains("`hearth volume copies data 1` comes first"),
         "the copy that stays could fall behind: {refused:?}"
     );
-    fs::write(&description, three).expect("it is written");
+    fs::write(&configuration, three).expect("it is written");
     let checked = cluster.good(&["volume", "check", "data"]);
     assert!(
         checked.contains("all three copies of data are the same"),
@@ -439,10 +439,10 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
             &format!("{tag}={wanted}."),
         );
     };
-    let all = |verb| {
+    let all = |command| {
         BOARDS
             .iter()
-            .for_each(|it| drop(cluster.good(&["lab", verb, it])))
+            .for_each(|it| drop(cluster.good(&["lab", command, it])))
     };
     cluster.is_in_sync();
     cluster.said(cluster.owner(GUEST), "hearth-guest: vdb has");

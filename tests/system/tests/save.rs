@@ -74,7 +74,7 @@ fn in_flight(cluster: &Cluster, to: &str) -> Child {
     order
 }
 
-/// A verb that ends with this exit code; what it says.
+/// A command that ends with this exit code; what it says.
 #[track_caller]
 fn ends(cluster: &Cluster, words: &[&str], code: i32) -> String {
     let output = cluster.run(words);
@@ -383,7 +383,7 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
     let test = "save_new_cluster";
     let folder = system::paths::results().join(test);
     let _ = fs::remove_dir_all(&folder);
-    let (image, description) = (folder.join("seed.img"), folder.join("cluster.toml"));
+    let (image, configuration) = (folder.join("seed.img"), folder.join("cluster.toml"));
     let guest = Guest::bare_metal("count", 1).named("former").memory(192);
     let guest = guest
         .with("mib=8 kib=32")
@@ -410,9 +410,9 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
         fs::remove_file(folder.join(file)).expect("the first cluster has made it");
     }
     cluster.good(&up);
-    let text = fs::read_to_string(&description).expect("the description");
+    let text = fs::read_to_string(&configuration).expect("the description");
     let renamed = text.replace("name = \"former\"", "name = \"mover\"\nwas = \"former\"");
-    fs::write(&description, renamed).expect("the description");
+    fs::write(&configuration, renamed).expect("the description");
     cluster.good(&["apply", "--yes", "--restart"]);
     let restore = [
         "guest", "restore", "mover", "--from", FILE, "--force", "--yes",

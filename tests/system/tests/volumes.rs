@@ -71,7 +71,7 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
         .with_volumes_on(owner);
     let judge = judge.key_of_device("volume = \"judge\"").volume("then");
     let describe = |guests: Vec<Guest>| {
-        let text = Package::of(guests).on(&BOARDS).description();
+        let text = Package::of(guests).on(&BOARDS).configuration();
         fs::write(file("cluster.toml"), text).expect("the description");
         cluster.good(&["apply", "--yes", "--restart"]);
     };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hearth_common::wire::Wire;
 use lab_clock::Instant;
 
-use super::trace::{Moment, Seen, now};
+use super::trace::{Observation, Timestamp, now};
 
 /// The longest identity, bytes.
 const MAX_IDENTITY: usize = 64;
@@ -42,12 +42,12 @@ impl<W: Wire> Client<W> {
     ///
     /// # Errors
     /// If the wire is broken.
-    pub fn turn(&mut self, mut note: impl FnMut(Moment, Seen)) -> io::Result<()> {
+    pub fn turn(&mut self, mut note: impl FnMut(Timestamp, Observation)) -> io::Result<()> {
         let left = self.next.saturating_duration_since(Instant::now());
         if left.is_zero() {
             self.number += 1;
             let number = self.number;
-            note(now(), Seen::Asked { number });
+            note(now(), Observation::Asked { number });
             self.wire
                 .send(self.service, number.to_string().as_bytes())?;
             // A client that was held up does not ask the more afterwards.
@@ -65,13 +65,13 @@ impl<W: Wire> Client<W> {
 }
 
 /// Reads an answer; none in anything else.
-pub fn parse(bytes: &[u8]) -> Option<Seen> {
+pub fn parse(bytes: &[u8]) -> Option<Observation> {
     let text = std::str::from_utf8(bytes).ok()?;
     let mut words = text.split_ascii_whitespace();
     let boot = words.next().filter(|boot| boot.len() <= MAX_IDENTITY)?;
     let counter = words.next()?.parse().ok()?;
     let number = words.next()?.parse().ok()?;
-    words.next().is_none().then(|| Seen::Answered {
+    words.next().is_none().then(|| Observation::Answered {
         number,
         boot: boot.into(),
         counter,
@@ -81,7 +81,7 @@ pub fn parse(bytes: &[u8]) -> Option<Seen> {
 /// The number of the question that an answer is to; none in anything else.
 pub fn question(bytes: &[u8]) -> Option<u64> {
     match parse(bytes)? {
-        Seen::Answered { number, .. } => Some(number),
+        Observation::Answered { number, .. } => Some(number),
         _ => None,
     }
 }
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn answers_are_read() {
-        let answer = Seen::Answered {
+        let answer = Observation::Answered {
             number: 7,
             boot: "3f-a".into(),
             counter: 12,
@@ -146,8 +146,8 @@ mod tests {
         let (mut asked, mut answered) = (0, Vec::new());
         while asked < 10 {
             let note = |_, seen| match seen {
-                Seen::Asked { number } => asked = number,
-                Seen::Answered { number, .. } => answered.push(number),
+                Observation::Asked { number } => asked = number,
+                Observation::Answered { number, .. } => answered.push(number),
                 _ => {}
             };
             client.turn(note).expect("a wire");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use lab_clock::Instant;
 use serde::{Deserialize, Serialize};
 
-use crate::Happening;
+use crate::LabEventKind;
 
 /// What a core does in a microsecond of its board's time under `-icount shift=0`, instructions.
 const PER_MICROSECOND: f64 = 1000.0;
@@ -213,7 +213,7 @@ fn ask<T>(
         let journal = crate::events(lab, next)?;
         next = journal.next;
         for happened in journal.happened {
-            let Happening::Said { board, line } = happened.what else {
+            let LabEventKind::Said { board, line } = happened.what else {
                 continue;
             };
             if let Some(at) = boards.iter().position(|it| *it == board) {

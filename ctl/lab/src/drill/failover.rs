@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::cost::{Cost, Late};
-use super::trace::{Boots, Moment, Record, Seen, View, board_that};
+use super::trace::{Boots, Observation, Record, Timestamp, View, board_that};
 use super::view::Viewer;
 use crate::protocol::KILLED;
 
@@ -126,10 +126,10 @@ impl fmt::Display for Figures {
 /// A kill in a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Kill {
-    at: Moment,
+    at: Timestamp,
     board: String,
     /// Until the next one.
-    end: Moment,
+    end: Timestamp,
     owned: bool,
     led: bool,
 }
@@ -146,7 +146,7 @@ pub fn figures(records: &[Record], guest: &str) -> Figures {
         if kill.owned {
             let line_of = |words: &str| {
                 records.iter().filter(within).find(|record| {
-                    matches!(&record.what, Seen::Said { board, line }
+                    matches!(&record.what, Observation::Said { board, line }
                         if *board != kill.board && line.contains(words))
                 })
             };
@@ -162,7 +162,7 @@ pub fn figures(records: &[Record], guest: &str) -> Figures {
         }
         if kill.led {
             let led = records.iter().filter(within).find(|record| {
-                matches!(&record.what, Seen::View(View { leader: Some(leader), .. })
+                matches!(&record.what, Observation::View(View { leader: Some(leader), .. })
                     if *leader != kill.board)
             });
             leader.extend(led.map(|led| led.at - kill.at));
@@ -208,8 +208,8 @@ fn kills(records: &[Record]) -> Vec<Kill> {
     for record in records {
         match &record.what {
             // While nobody answers the last that was known stands.
-            Seen::View(now) if now.owner.is_some() => view = now.clone(),
-            Seen::Lab { what } => {
+            Observation::View(now) if now.owner.is_some() => view = now.clone(),
+            Observation::Lab { what } => {
                 let Some(board) = board_that(what, KILLED) else {
                     continue;
                 };
@@ -219,7 +219,7 @@ fn kills(records: &[Record]) -> Vec<Kill> {
                 kills.push(Kill {
                     at: record.at,
                     board: board.into(),
-                    end: Moment::MAX,
+                    end: Timestamp::MAX,
                     owned: view.owner.as_deref() == Some(board),
                     led: view.leader.as_deref() == Some(board),
                 });
@@ -230,16 +230,16 @@ fn kills(records: &[Record]) -> Vec<Kill> {
     kills
 }
 
-fn last_answer(records: &[Record], at: Moment) -> Option<Moment> {
+fn last_answer(records: &[Record], at: Timestamp) -> Option<Timestamp> {
     let before = records.iter().rev().skip_while(|record| record.at > at);
-    let mut answers = before.filter(|record| matches!(record.what, Seen::Answered { .. }));
+    let mut answers = before.filter(|record| matches!(record.what, Observation::Answered { .. }));
     answers.next().map(|record| record.at)
 }
 
 /// When the first answer came of an identity that had not answered before the kill.
-fn first_of_new_boot(records: &[Record], kill: &Kill) -> Option<Moment> {
+fn first_of_new_boot(records: &[Record], kill: &Kill) -> Option<Timestamp> {
     let identity = |record: &Record| match &record.what {
-        Seen::Answered { boot, .. } => Some(boot.clone()),
+        Observation::Answered { boot, .. } => Some(boot.clone()),
         _ => None,
     };
     let before = records
@@ -309,7 +309,7 @@ pub fn kill_often(
     };
     let (mut lost, mut is_leaders_turn) = (0, false);
     while lost < losses {
-        let (owner, leader) = viewer.look_for(guest, LIMIT, whole)?;
+        let (owner, leader) = viewer.wait_for(guest, LIMIT, whole)?;
         if viewer.is_protected(guest) {
             return Err(format!(
                 "{guest} is protected, and this measures how a guest boots anew: `hearth protect {guest} --off` first"
@@ -322,7 +322,7 @@ pub fn kill_often(
         lost += is_lost;
         let boots = booted.count()? + is_lost;
         crate::kill(lab, victim)?;
-        viewer.look_for(guest, LIMIT, |view| {
+        viewer.wait_for(guest, LIMIT, |view| {
             let other = |name: &Option<String>| name.as_ref().is_some_and(|name| name != victim);
             let goes_on = other(&view.owner) && view.phase == "running" && other(&view.leader);
             Ok((goes_on && booted.count()? >= boots).then_some(()))
@@ -330,7 +330,7 @@ pub fn kill_often(
         std::thread::sleep(REST);
         crate::restart(lab, victim)?;
     }
-    viewer.look_for(guest, LIMIT, whole).map(drop)
+    viewer.wait_for(guest, LIMIT, whole).map(drop)
 }
 
 /// A number from 0 to 1 (xorshift64*, S. Vigna 2016).
@@ -346,36 +346,36 @@ fn chance(dice: &mut u64) -> f64 {
 mod tests {
     use super::*;
 
-    fn view(leader: &str, owner: &str) -> Seen {
-        Seen::View(View {
+    fn view(leader: &str, owner: &str) -> Observation {
+        Observation::View(View {
             leader: Some(leader.into()),
             owner: Some(owner.into()),
             ..View::default()
         })
     }
 
-    fn answer(boot: &str) -> Seen {
-        Seen::Answered {
+    fn answer(boot: &str) -> Observation {
+        Observation::Answered {
             number: 1,
             boot: boot.into(),
             counter: 1,
         }
     }
 
-    fn lab(what: &str) -> Seen {
-        Seen::Lab { what: what.into() }
+    fn lab(what: &str) -> Observation {
+        Observation::Lab { what: what.into() }
     }
 
-    fn said(board: &str, line: &str) -> Seen {
-        Seen::Said {
+    fn said(board: &str, line: &str) -> Observation {
+        Observation::Said {
             board: board.into(),
             line: line.into(),
         }
     }
 
     /// Each with its moment, milliseconds.
-    fn records(seen: impl IntoIterator<Item = (u64, Seen)>) -> Vec<Record> {
-        let record = |(ms, what): (u64, Seen)| Record {
+    fn records(seen: impl IntoIterator<Item = (u64, Observation)>) -> Vec<Record> {
+        let record = |(ms, what): (u64, Observation)| Record {
             at: ms * 1000,
             what,
         };

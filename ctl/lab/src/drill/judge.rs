@@ -17,7 +17,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::connections::verdict::{ConnectionLimits, ConnectionVerdict};
-use super::trace::{Moment, Record, Seen, board_that};
+use super::trace::{Observation, Record, Timestamp, board_that};
 use crate::protocol::{PAUSED, STARTS, STARVED};
 
 /// Violations of one kind that are told one by one.
@@ -101,8 +101,8 @@ pub struct Verdict {
 #[derive(Clone, Copy, Debug)]
 struct Answer {
     number: u64,
-    asked: Moment,
-    came: Moment,
+    asked: Timestamp,
+    came: Timestamp,
     boot: usize,
     counter: u64,
 }
@@ -121,24 +121,28 @@ pub fn judge(records: &[Record], limits: &Limits) -> Verdict {
     }
     counts_go_up(&answers, &mut verdict);
     (verdict.stall, verdict.unasked) = longest_times(records, &answers, start, limits);
-    places(records, &asked, &mut verdict);
+    check_placement(records, &asked, &mut verdict);
     keep_limits(limits, &mut verdict);
     verdict
 }
 
 /// When each question was asked, by its number.
-type Questions = HashMap<u64, Moment>;
+type Questions = HashMap<u64, Timestamp>;
 
 /// All questions and answers, with their boots numbered in the order in which they were first heard.
-fn answers(records: &[Record], start: Moment, verdict: &mut Verdict) -> (Questions, Vec<Answer>) {
+fn answers(
+    records: &[Record],
+    start: Timestamp,
+    verdict: &mut Verdict,
+) -> (Questions, Vec<Answer>) {
     let mut asked = Questions::new();
     let mut answered = HashMap::new();
     let mut boots: HashMap<&str, usize> = HashMap::new();
     let mut answers = Vec::new();
     for record in records {
         match &record.what {
-            Seen::Asked { number } => drop(asked.insert(*number, record.at)),
-            Seen::Answered {
+            Observation::Asked { number } => drop(asked.insert(*number, record.at)),
+            Observation::Answered {
                 number,
                 boot,
                 counter,
@@ -179,7 +183,7 @@ fn answers(records: &[Record], start: Moment, verdict: &mut Verdict) -> (Questio
 }
 
 /// Adds violations of a kind, the first few by their words.
-fn tell(verdict: &mut Verdict, kind: &str, found: Vec<String>) {
+fn report_violations(verdict: &mut Verdict, kind: &str, found: Vec<String>) {
     let more = found.len().saturating_sub(MAX_TOLD);
     verdict.violations.extend(
         found
@@ -195,7 +199,7 @@ fn tell(verdict: &mut Verdict, kind: &str, found: Vec<String>) {
 /// An older identity answers nothing that is asked after a newer one has answered.
 fn one_identity_at_a_time(answers: &[Answer], verdict: &mut Verdict) {
     // When each identity first answered. They are numbered in that order.
-    let mut first: Vec<Moment> = Vec::new();
+    let mut first: Vec<Timestamp> = Vec::new();
     let mut found = Vec::new();
     for answer in answers {
         if answer.boot == first.len() {
@@ -211,7 +215,7 @@ fn one_identity_at_a_time(answers: &[Answer], verdict: &mut Verdict) {
             ));
         }
     }
-    tell(verdict, "two copies at once", found);
+    report_violations(verdict, "two copies at once", found);
 }
 
 /// Within one identity, counts go up from an answer to a later question, and no count is given twice.
@@ -251,25 +255,25 @@ fn counts_go_up(answers: &[Answer], verdict: &mut Verdict) {
             }
         }
     }
-    tell(verdict, "an acknowledged answer is lost", lost);
-    tell(verdict, "two copies of one identity", twice);
+    report_violations(verdict, "an acknowledged answer is lost", lost);
+    report_violations(verdict, "two copies of one identity", twice);
 }
 
 /// Without an answer, and without a question.
 fn longest_times(
     records: &[Record],
     answers: &[Answer],
-    start: Moment,
+    start: Timestamp,
     limits: &Limits,
 ) -> (Stall, Stall) {
-    let is_start = |record: &&Record| matches!(&record.what, Seen::Lab { what } if board_that(what, STARTS).is_some());
+    let is_start = |record: &&Record| matches!(&record.what, Observation::Lab { what } if board_that(what, STARTS).is_some());
     let powered = records
         .iter()
         .filter(|it| limits.from_power && is_start(it));
     let powered: Vec<_> = powered.map(|record| record.at).collect();
     let asked = records
         .iter()
-        .filter(|record| matches!(record.what, Seen::Asked { .. }))
+        .filter(|record| matches!(record.what, Observation::Asked { .. }))
         .map(|record| record.at);
     // The watch ends with its last question: what comes after it only completes that.
     let came = answers.iter().map(|answer| answer.came);
@@ -278,9 +282,13 @@ fn longest_times(
 }
 
 /// The longest time between two moments; at each of `anew` the count begins again.
-fn longest(moments: impl Iterator<Item = Moment>, again: &[Moment], start: Moment) -> Stall {
+fn longest(
+    moments: impl Iterator<Item = Timestamp>,
+    again: &[Timestamp],
+    start: Timestamp,
+) -> Stall {
     let mut longest = Stall::default();
-    let mut before: Option<Moment> = None;
+    let mut before: Option<Timestamp> = None;
     for moment in moments {
         if let Some(before) = before {
             let begun = again.iter().filter(|at| **at <= moment);
@@ -299,7 +307,7 @@ fn longest(moments: impl Iterator<Item = Moment>, again: &[Moment], start: Momen
 }
 
 /// Owners, leaders and links, leases that ended, and whether the card was heard in more places than it had owners.
-fn places(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
+fn check_placement(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
     // The first and the last epoch of each history.
     let mut epochs: HashMap<u64, (u64, u64)> = HashMap::new();
     let (mut led, mut owned) = (None, None);
@@ -307,7 +315,7 @@ fn places(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
     let mut paused = HashMap::new();
     for record in records {
         match &record.what {
-            Seen::View(view) => {
+            Observation::View(view) => {
                 note(&mut verdict.leaders, &mut led, &view.leader, view.term);
                 note(&mut verdict.owners, &mut owned, &view.owner, view.epoch);
                 if view.owner.is_some() {
@@ -317,7 +325,7 @@ fn places(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
                     *last = (*last).max(epoch);
                 }
             }
-            Seen::Lab { what } => {
+            Observation::Lab { what } => {
                 if let Some(board) = board_that(what, PAUSED) {
                     paused.insert(board, record.at);
                 }
@@ -326,7 +334,7 @@ fn places(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
                     *longest = wait.max(*longest);
                 }
             }
-            Seen::Frame { link, answers } if verdict.links.last() != Some(link) => {
+            Observation::Frame { link, answers } if verdict.links.last() != Some(link) => {
                 let question = answers.and_then(|number| asked.get(&number));
                 let moments = question.zip(paused.get(link.as_str()));
                 match moments.is_some_and(|(asked, paused)| asked < paused) {
@@ -334,7 +342,7 @@ fn places(records: &[Record], asked: &Questions, verdict: &mut Verdict) {
                     false => verdict.links.push(link.clone()),
                 }
             }
-            Seen::Said { board, line } if line == LAPSED => {
+            Observation::Said { board, line } if line == LAPSED => {
                 *verdict.lapses.entry(board.clone()).or_default() += 1;
             }
             _ => {}

@@ -5,11 +5,11 @@ use crate::drill::trace::View;
 #[derive(Default)]
 struct Trace {
     records: Vec<Record>,
-    now: Moment,
+    now: Timestamp,
 }
 
 impl Trace {
-    fn add(&mut self, what: Seen) -> &mut Self {
+    fn add(&mut self, what: Observation) -> &mut Self {
         self.now += 1000;
         self.records.push(Record { at: self.now, what });
         self
@@ -21,11 +21,11 @@ impl Trace {
     }
 
     fn ask(&mut self, number: u64) -> &mut Self {
-        self.add(Seen::Asked { number })
+        self.add(Observation::Asked { number })
     }
 
     fn answer(&mut self, number: u64, boot: &str, counter: u64) -> &mut Self {
-        self.add(Seen::Answered {
+        self.add(Observation::Answered {
             number,
             boot: boot.into(),
             counter,
@@ -37,7 +37,7 @@ impl Trace {
     }
 
     fn view(&mut self, owner: &str, epoch: u64) -> &mut Self {
-        self.add(Seen::View(View {
+        self.add(Observation::View(View {
             leader: Some("alpha".into()),
             owner: Some(owner.into()),
             epoch,
@@ -46,7 +46,7 @@ impl Trace {
     }
 
     fn frame(&mut self, link: &str) -> &mut Self {
-        self.add(Seen::Frame {
+        self.add(Observation::Frame {
             link: link.into(),
             answers: None,
         })
@@ -54,14 +54,14 @@ impl Trace {
 
     /// The card is heard there by its answer to a question.
     fn frame_with(&mut self, link: &str, answers: u64) -> &mut Self {
-        self.add(Seen::Frame {
+        self.add(Observation::Frame {
             link: link.into(),
             answers: Some(answers),
         })
     }
 
     fn lab(&mut self, what: &str) -> &mut Self {
-        self.add(Seen::Lab { what: what.into() })
+        self.add(Observation::Lab { what: what.into() })
     }
 
     fn verdict(&self) -> Verdict {
@@ -297,7 +297,7 @@ fn a_cluster_that_is_founded_anew_counts_anew() {
     trace.view("alpha", 1).frame("alpha").both(1, "one", 1);
     trace.frame("beta").both(2, "two", 1);
     trace.is_wrong("two copies at once: the guest had 1 owners");
-    trace.add(Seen::View(View {
+    trace.add(Observation::View(View {
         owner: Some("beta".into()),
         era: 7,
         epoch: 1,
@@ -398,7 +398,7 @@ fn many_violations_are_counted() {
 #[test]
 fn who_leads_or_owns_anew_is_another() {
     let view = |term, epoch| {
-        Seen::View(View {
+        Observation::View(View {
             leader: Some("alpha".into()),
             owner: Some("beta".into()),
             term,
@@ -413,7 +413,7 @@ fn who_leads_or_owns_anew_is_another() {
     let mut seen = trace();
     seen.both(1, "one", 1).add(view(1, 1));
     // Whoever is not known is not another.
-    seen.add(Seen::View(View::default())).add(view(1, 1));
+    seen.add(Observation::View(View::default())).add(view(1, 1));
     assert_eq!(judge(&seen.records, &steady).violations, [""; 0]);
     let verdict = judge(&seen.add(view(2, 1)).records, &steady);
     assert_eq!(verdict.leaders, ["alpha", "alpha"]);
@@ -425,7 +425,7 @@ fn who_leads_or_owns_anew_is_another() {
 
 #[test]
 fn leases_that_lapse_are_counted() {
-    let said = |board: &str, line: &str| Seen::Said {
+    let said = |board: &str, line: &str| Observation::Said {
         board: board.into(),
         line: line.into(),
     };

@@ -1,6 +1,6 @@
 //! A drill's timeline as lanes with segments, without saying how they are drawn.
 
-use super::trace::{Moment, Record, Seen, View};
+use super::trace::{Observation, Record, Timestamp, View};
 
 /// A time without answers that is shown as a stall, microseconds.
 const STALL: u64 = 100_000;
@@ -109,7 +109,7 @@ pub fn lanes(records: &[Record]) -> Lanes {
     let (Some(first), Some(last)) = (records.first(), records.last()) else {
         return Lanes::default();
     };
-    let since = |at: Moment| at - first.at;
+    let since = |at: Timestamp| at - first.at;
     let mut boots = Growing::new("boot");
     let mut links = Growing::new("heard on");
     let mut owners = Growing::new("owner");
@@ -123,13 +123,13 @@ pub fn lanes(records: &[Record]) -> Lanes {
     for record in records {
         let at = since(record.at);
         match &record.what {
-            Seen::Asked { .. }
-            | Seen::Said { .. }
-            | Seen::Failed { .. }
-            | Seen::Broke { .. }
-            | Seen::Survived { .. } => {}
-            Seen::Holding { .. } => is_service = true,
-            Seen::Answered { boot, .. } => {
+            Observation::Asked { .. }
+            | Observation::Said { .. }
+            | Observation::Failed { .. }
+            | Observation::Broke { .. }
+            | Observation::Survived { .. } => {}
+            Observation::Holding { .. } => is_service = true,
+            Observation::Answered { boot, .. } => {
                 let shown = boot.char_indices().nth(IDENTITY);
                 let shown = shown.map_or(boot.as_str(), |(end, _)| &boot[..end]);
                 // The back ends of a service answer in turns.
@@ -138,12 +138,12 @@ pub fn lanes(records: &[Record]) -> Lanes {
                 quiet = Some(at);
                 all.answers.push(at);
             }
-            Seen::View(View { leader, owner, .. }) => {
+            Observation::View(View { leader, owner, .. }) => {
                 leaders.is(at, leader.as_deref());
                 owners.is(at, owner.as_deref());
             }
-            Seen::Frame { link, .. } => links.is(at, Some(link)),
-            Seen::Lab { what } => mark(&mut all.marks, at, what),
+            Observation::Frame { link, .. } => links.is(at, Some(link)),
+            Observation::Lab { what } => mark(&mut all.marks, at, what),
         }
     }
     all.stalls
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn what_is_so_goes_on_until_something_else_is() {
         let view = |leader: Option<&str>| {
-            Seen::View(View {
+            Observation::View(View {
                 leader: leader.map(String::from),
                 ..View::default()
             })
@@ -191,7 +191,7 @@ mod tests {
             view(Some("alpha")),
             view(None),
             view(Some("beta")),
-            Seen::Lab {
+            Observation::Lab {
                 what: "all links: cut".into(),
             },
         ];
@@ -220,7 +220,7 @@ mod tests {
     fn a_stall_is_shown_from_answer_to_answer_and_to_the_end() {
         let answer = |at| Record {
             at,
-            what: Seen::Answered {
+            what: Observation::Answered {
                 number: 1,
                 boot: "0123456789".into(),
                 counter: 1,
@@ -228,7 +228,7 @@ mod tests {
         };
         let end = Record {
             at: 1_000_000,
-            what: Seen::Asked { number: 2 },
+            what: Observation::Asked { number: 2 },
         };
         let lanes = lanes(&[answer(0), answer(50_000), answer(200_000), end]);
         let stall = |from_us, length_us| Stall { from_us, length_us };

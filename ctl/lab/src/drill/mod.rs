@@ -8,7 +8,7 @@
 //!                     trace.jsonl ──► judge ──► verdict.json ──► page
 //! ```
 //!
-//! A drill itself is a script of this tool's verbs (`scripts/drills`). Read [`trace`], then [`mod@judge`], which is pure logic; [`client`], [`view`] and [`mod@watch`], which
+//! A drill itself is a script of this tool's commands (`scripts/drills`). Read [`trace`], then [`mod@judge`], which is pure logic; [`client`], [`view`] and [`mod@watch`], which
 //! make the trace; [`lane`], [`page`] and [`report`], the report; [`failover`] and [`mod@cost`], the figures.
 //! For a service with several back ends, [`connections`] takes the place of [`client`].
 
@@ -55,7 +55,7 @@ const LATE: &str = "late.json";
 #[command(after_long_help = EXAMPLE)]
 pub struct Arguments {
     #[command(subcommand)]
-    verb: Verb,
+    verb: DrillCommand,
 }
 
 const EXAMPLE: &str = "\
@@ -68,7 +68,7 @@ For example, with a lab that is up (scripts/drills has whole drills):
 
 /// What to do.
 #[derive(Subcommand)]
-enum Verb {
+enum DrillCommand {
     Watch(Watch),
     Until(Until),
     /// Print the name of the board that owns a guest, or announces a service.
@@ -276,24 +276,26 @@ struct Page {
 /// What keeps it from being done, or a violation that was found.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     match &arguments.verb {
-        Verb::Watch(verb) => watch(verb).map(Answer::from).map_err(Failure::Trouble),
-        Verb::Until(verb) => until(verb).map(Answer::from).map_err(Failure::Trouble),
-        Verb::Owner(Guest { guest, of }) => name(of, guest, |view| view.owner),
-        Verb::Leader(of) => name(of, "", |view| view.leader),
-        Verb::Follow(verb) => follow(&verb.guest, json)
+        DrillCommand::Watch(command) => watch(command).map(Answer::from).map_err(Failure::Trouble),
+        DrillCommand::Until(command) => until(command).map(Answer::from).map_err(Failure::Trouble),
+        DrillCommand::Owner(Guest { guest, of }) => name(of, guest, |view| view.owner),
+        DrillCommand::Leader(of) => name(of, "", |view| view.leader),
+        DrillCommand::Follow(command) => follow(&command.guest, json)
             .map(Answer::from)
             .map_err(Failure::Trouble),
-        Verb::Judge(verb) => judge(verb),
-        Verb::Failover(verb) => measure(verb),
-        Verb::Cost(verb) => cost(verb).map(Answer::from).map_err(Failure::Trouble),
-        Verb::Late(verb) => match late(verb).map_err(Failure::Trouble)? {
-            late if verb.judge && late.over().is_some() => Err(Failure::Found(Answer::from(late))),
+        DrillCommand::Judge(command) => judge(command),
+        DrillCommand::Failover(command) => measure(command),
+        DrillCommand::Cost(command) => cost(command).map(Answer::from).map_err(Failure::Trouble),
+        DrillCommand::Late(command) => match late(command).map_err(Failure::Trouble)? {
+            late if command.judge && late.over().is_some() => {
+                Err(Failure::Found(Answer::from(late)))
+            }
             late => Ok(Answer::from(late)),
         },
-        Verb::Page(verb) => report::write(&verb.folders, &verb.output)
+        DrillCommand::Page(command) => report::write(&command.folders, &command.output)
             .map(Answer::from)
             .map_err(Failure::Trouble),
-        Verb::Record => watch::record()
+        DrillCommand::Record => watch::record()
             .map(|()| Answer::from(Done("the watch has ended".into())))
             .map_err(Failure::Trouble),
     }
@@ -309,18 +311,18 @@ impl fmt::Display for Done {
     }
 }
 
-fn watch(verb: &Watch) -> Result<Done, String> {
-    let lab = crate::choose(verb.lab.as_deref())?;
-    watch::begin(&watch::Order {
+fn watch(command: &Watch) -> Result<Done, String> {
+    let lab = crate::choose(command.lab.as_deref())?;
+    watch::begin(&watch::WatchSpec {
         lab,
-        guest: verb.guest.clone(),
-        service: verb.service,
-        every: verb.every,
-        connections: verb.connections,
-        folder: absolute(&verb.folder)?,
-        patience: verb.timeout,
+        guest: command.guest.clone(),
+        service: command.service,
+        every: command.every,
+        connections: command.connections,
+        folder: absolute(&command.folder)?,
+        patience: command.timeout,
     })?;
-    Ok(Done(format!("{} answers, and is watched", verb.guest)))
+    Ok(Done(format!("{} answers, and is watched", command.guest)))
 }
 
 fn viewer(of: &Of) -> Result<Viewer, String> {
@@ -329,17 +331,17 @@ fn viewer(of: &Of) -> Result<Viewer, String> {
     viewer.ok_or_else(|| format!("the boards of lab {lab} are in no cluster"))
 }
 
-fn until(verb: &Until) -> Result<Now, String> {
-    let mut boots = match (verb.boots, &verb.folder) {
+fn until(command: &Until) -> Result<Now, String> {
+    let mut boots = match (command.boots, &command.folder) {
         (Some(wanted), Some(folder)) => Some((wanted, Boots::open(&folder.join(watch::TRACE))?)),
         _ => None,
     };
-    let now = viewer(&verb.of)?.look_for(&verb.guest, verb.timeout, |view| {
+    let now = viewer(&command.of)?.wait_for(&command.guest, command.timeout, |view| {
         let booted = match &mut boots {
             Some((wanted, boots)) => boots.count()? >= *wanted,
             None => true,
         };
-        Ok((booted && verb.holds(&view)).then_some(Now(view)))
+        Ok((booted && command.holds(&view)).then_some(Now(view)))
     });
     now.map_err(|trouble| match &boots {
         Some((wanted, boots)) => format!(
@@ -353,7 +355,7 @@ fn until(verb: &Until) -> Result<Now, String> {
 /// The name of a board that has a part.
 fn name(of: &Of, guest: &str, part: fn(View) -> Option<String>) -> Result<Answer, Failure> {
     viewer(of)
-        .and_then(|mut viewer| viewer.look_for(guest, NAME, |view| Ok(part(view))))
+        .and_then(|mut viewer| viewer.wait_for(guest, NAME, |view| Ok(part(view))))
         .map(|name| Answer::from(Done(name)))
         .map_err(Failure::Trouble)
 }
@@ -363,7 +365,7 @@ fn follow(guest: &Guest, json: bool) -> Result<Done, String> {
     let mut viewer = viewer(&guest.of)?;
     let mut before = None;
     loop {
-        let Ok(view) = viewer.look(&guest.guest) else {
+        let Ok(view) = viewer.observe(&guest.guest) else {
             return Ok(Done("the lab has ended".into()));
         };
         if before != view {
@@ -380,22 +382,22 @@ fn follow(guest: &Guest, json: bool) -> Result<Done, String> {
     }
 }
 
-fn measure(verb: &Failover) -> Result<Answer, Failure> {
-    let Guest { guest, of } = &verb.guest;
+fn measure(command: &Failover) -> Result<Answer, Failure> {
+    let Guest { guest, of } = &command.guest;
     let kill = || {
         let lab = crate::choose(of.lab.as_deref())?;
         let (_, boards) = crate::packages(&lab)?;
         let mut viewer = viewer(of)?;
-        let mut booted = Boots::open(&verb.folder.join(watch::TRACE))?;
-        let so = (boards.len(), verb.kills, verb.seed);
+        let mut booted = Boots::open(&command.folder.join(watch::TRACE))?;
+        let so = (boards.len(), command.kills, command.seed);
         failover::kill_often(&lab, &mut viewer, guest, &mut booted, so)?;
-        trace::read(&watch::end(&verb.folder)?)
+        trace::read(&watch::end(&command.folder)?)
     };
     let records = kill().map_err(Failure::Trouble)?;
     let mut figures = failover::figures(&records, guest);
     figures.add(
-        left(&verb.folder, COST).map_err(Failure::Trouble)?,
-        left(&verb.folder, LATE).map_err(Failure::Trouble)?,
+        left(&command.folder, COST).map_err(Failure::Trouble)?,
+        left(&command.folder, LATE).map_err(Failure::Trouble)?,
     );
     let verdict = judge::judge(&records, &Limits::default());
     figures.over.extend(verdict.violations);
@@ -405,17 +407,17 @@ fn measure(verb: &Failover) -> Result<Answer, Failure> {
     }
 }
 
-fn cost(verb: &CostOf) -> Result<cost::Cost, String> {
-    let lab = crate::choose(verb.of.lab.as_deref())?;
-    let cost = cost::count(&lab, verb.span)?;
-    leave(&verb.folder, COST, &cost)?;
+fn cost(command: &CostOf) -> Result<cost::Cost, String> {
+    let lab = crate::choose(command.of.lab.as_deref())?;
+    let cost = cost::count(&lab, command.span)?;
+    leave(&command.folder, COST, &cost)?;
     Ok(cost)
 }
 
-fn late(verb: &LateOf) -> Result<cost::Late, String> {
-    let lab = crate::choose(verb.of.lab.as_deref())?;
+fn late(command: &LateOf) -> Result<cost::Late, String> {
+    let lab = crate::choose(command.of.lab.as_deref())?;
     let late = cost::late(&lab)?;
-    if let Some(folder) = &verb.folder {
+    if let Some(folder) = &command.folder {
         leave(folder, LATE, &late)?;
     }
     Ok(late)
@@ -453,20 +455,20 @@ fn absolute(path: &Path) -> Result<PathBuf, String> {
         .map_err(|error| format!("cannot tell where {} is: {error}", path.display()))
 }
 
-fn judge(verb: &Judge) -> Result<Answer, Failure> {
-    let trace = watch::end(&verb.folder).map_err(Failure::Trouble)?;
+fn judge(command: &Judge) -> Result<Answer, Failure> {
+    let trace = watch::end(&command.folder).map_err(Failure::Trouble)?;
     let records = trace::read(&trace).map_err(Failure::Trouble)?;
     // 584,000 years fit.
     let micros = |time: Duration| time.as_micros() as u64;
     let limits = Limits {
-        stall: verb.stall.map(micros),
-        from_power: verb.from_power,
-        boots: verb.boots,
-        steady: verb.steady,
-        connections: verb.connections.clone(),
+        stall: command.stall.map(micros),
+        from_power: command.from_power,
+        boots: command.boots,
+        steady: command.steady,
+        connections: command.connections.clone(),
     };
     let verdict = judge::judge(&records, &limits);
-    let path = verb.folder.join(VERDICT);
+    let path = command.folder.join(VERDICT);
     let text = serde_json::to_string_pretty(&verdict)
         .map_err(|error| Failure::file("write", &path, error))?;
     fs::write(&path, text).map_err(|error| Failure::file("write", &path, error))?;

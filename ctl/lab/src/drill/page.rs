@@ -274,28 +274,28 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::judge::{Limits, judge};
-    use super::super::trace::{Seen, View};
+    use super::super::trace::{Observation, View};
     use super::*;
 
     fn drill(what: &str) -> Drill {
         let seen = [
-            Seen::View(View {
+            Observation::View(View {
                 leader: Some("alpha".into()),
                 owner: Some("alpha".into()),
                 ..View::default()
             }),
-            Seen::Asked { number: 1 },
-            Seen::Answered {
+            Observation::Asked { number: 1 },
+            Observation::Answered {
                 number: 1,
                 boot: "one".into(),
                 counter: 1,
             },
-            Seen::Lab { what: what.into() },
-            Seen::Frame {
+            Observation::Lab { what: what.into() },
+            Observation::Frame {
                 link: "beta".into(),
                 answers: None,
             },
-            Seen::Asked { number: 2 },
+            Observation::Asked { number: 2 },
         ];
         let at = |(n, what)| Record {
             at: 1_000_000 * (n as u64 + 1),

@@ -7,11 +7,11 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::Path;
 
 use cluster_proto::ids::Epoch;
-use lab_clock::moment;
+use lab_clock::instant;
 use serde::{Deserialize, Serialize};
 
 /// A moment: microseconds after the Unix epoch, by the lab's clock.
-pub type Moment = u64;
+pub type Timestamp = u64;
 
 /// The board of which the lab says that it `does` this.
 pub(super) fn board_that<'a>(what: &'a str, does: &str) -> Option<&'a str> {
@@ -20,25 +20,25 @@ pub(super) fn board_that<'a>(what: &'a str, does: &str) -> Option<&'a str> {
 }
 
 /// This moment.
-pub fn now() -> Moment {
+pub fn now() -> Timestamp {
     // 584,000 years fit.
-    moment::since_epoch().as_micros() as u64
+    instant::since_epoch().as_micros() as u64
 }
 
 /// Something that was seen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// When.
-    pub at: Moment,
+    pub at: Timestamp,
     /// What.
     #[serde(flatten)]
-    pub what: Seen,
+    pub what: Observation,
 }
 
 /// What can be seen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "seen", rename_all = "kebab-case")]
-pub enum Seen {
+pub enum Observation {
     /// The client asked the guest's service.
     Asked {
         /// With this number.
@@ -185,7 +185,7 @@ impl Writer {
     ///
     /// # Errors
     /// What the system says.
-    pub fn add(&mut self, at: Moment, what: Seen) -> io::Result<()> {
+    pub fn add(&mut self, at: Timestamp, what: Observation) -> io::Result<()> {
         serde_json::to_writer(&mut self.out, &Record { at, what })?;
         self.out.write_all(b"\n")
     }
@@ -238,7 +238,7 @@ impl Boots {
         {
             let record: Record =
                 serde_json::from_str(&self.line).map_err(|error| trouble(&error))?;
-            if let Seen::Answered { boot, .. } = record.what {
+            if let Observation::Answered { boot, .. } = record.what {
                 self.identities.insert(boot);
             }
             self.line.clear();
@@ -288,7 +288,7 @@ mod tests {
         let answer = |boot: &str| {
             let record = Record {
                 at: 1,
-                what: Seen::Answered {
+                what: Observation::Answered {
                     number: 1,
                     boot: boot.into(),
                     counter: 1,

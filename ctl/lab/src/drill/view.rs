@@ -38,7 +38,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const LEAST: Duration = Duration::from_millis(1);
 
 /// A board as the package describes it, and the conversation with it.
-struct Place {
+struct BoardEndpoint {
     id: BoardId,
     name: String,
     address: SocketAddrV4,
@@ -59,7 +59,7 @@ pub struct Viewer {
     keys: Vec<FrameKey>,
     wire: LabWire,
     began: Instant,
-    boards: Vec<Place>,
+    boards: Vec<BoardEndpoint>,
     cluster_state: Box<FullClusterState>,
     /// The history that the cluster state belongs to.
     era: Era,
@@ -110,7 +110,7 @@ impl Viewer {
             };
             // A manifest has at most 16 boards.
             let id = BoardId(at as u8);
-            boards.push(Place {
+            boards.push(BoardEndpoint {
                 id,
                 name: board.name.as_str().to_string(),
                 address: SocketAddrV4::new(address.address(), PORT),
@@ -135,8 +135,8 @@ impl Viewer {
     ///
     /// # Errors
     /// If the wire is broken.
-    pub fn look(&mut self, guest: &str) -> Result<Option<View>, String> {
-        let heard = self.hear_all()?;
+    pub fn observe(&mut self, guest: &str) -> Result<Option<View>, String> {
+        let heard = self.query_all()?;
         self.is_current = false;
         if heard.len() * 2 <= self.boards.len() && self.keys.len() > 1 {
             // Most boards may take the other key by now.
@@ -178,7 +178,7 @@ impl Viewer {
     /// The configured address of the guest or service with this name, if the cluster has one and answers.
     pub fn address_of(&mut self, name: &str) -> Option<Ipv4Addr> {
         let has_members = |view: View| Ok((!view.members.is_empty()).then_some(()));
-        self.look_for(name, LOOKUP_TIMEOUT, has_members).ok()?;
+        self.wait_for(name, LOOKUP_TIMEOUT, has_members).ok()?;
         let state = &self.cluster_state;
         let address = match state.guests().find(|it| it.2.spec.name == name) {
             Some((guest, ..)) => state.nic_addresses(guest).iter().flatten().next()?.address,
@@ -203,7 +203,7 @@ impl Viewer {
     ///
     /// # Errors
     /// If that takes too long, the wire is broken, or `found` fails.
-    pub fn look_for<T>(
+    pub fn wait_for<T>(
         &mut self,
         guest: &str,
         timeout: Duration,
@@ -212,7 +212,7 @@ impl Viewer {
         let late = Instant::now() + timeout;
         let mut last = View::default();
         while Instant::now() < late {
-            if let Some(view) = self.look(guest)? {
+            if let Some(view) = self.observe(guest)? {
                 last = view.clone();
                 if let Some(found) = found(view)? {
                     return Ok(found);
@@ -295,7 +295,7 @@ impl Viewer {
     }
 
     /// What every board says of itself; those that are off say nothing.
-    fn hear_all(&mut self) -> Result<Vec<(BoardId, Status)>, String> {
+    fn query_all(&mut self) -> Result<Vec<(BoardId, Status)>, String> {
         let mut heard: Vec<(BoardId, Status)> = Vec::new();
         for at in 0..self.boards.len() {
             let board = self.boards[at].id;
@@ -374,7 +374,7 @@ impl Viewer {
             && let Some(at) = self.boards.iter().position(|it| it.address == from)
         {
             let mut out = Out::default();
-            let Place { id, client, .. } = &mut self.boards[at];
+            let BoardEndpoint { id, client, .. } = &mut self.boards[at];
             if let Some(reply) = client.receive(now, &datagram, &mut out.sink()) {
                 take(*id, reply);
             }

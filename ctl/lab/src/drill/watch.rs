@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, question};
 use super::connections::{self, Clients};
-use super::trace::{Moment, Seen, Writer, now};
+use super::trace::{Observation, Timestamp, Writer, now};
 use super::view::Viewer;
 use crate::frames::FrameWire;
-use crate::{Happening, LabWire, events};
+use crate::{LabEventKind, LabWire, events};
 
 /// What was seen, in the drill's folder.
 pub const TRACE: &str = "trace.jsonl";
@@ -45,7 +45,7 @@ const LAST_LOOK: Duration = Duration::from_secs(3);
 
 /// What to watch.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Order {
+pub struct WatchSpec {
     /// The lab.
     pub lab: String,
     /// The guest.
@@ -66,12 +66,12 @@ pub struct Order {
 ///
 /// # Errors
 /// Why it does not watch, or that the service does not answer.
-pub fn begin(order: &Order) -> Result<(), String> {
+pub fn begin(order: &WatchSpec) -> Result<(), String> {
     let trouble = |error: std::io::Error| format!("cannot start the watch: {error}");
     fs::create_dir_all(&order.folder).map_err(trouble)?;
     crate::capture(&order.lab, order.folder.join(FRAMES))?;
     let log = order.folder.join(LOG);
-    let told = process::begin(&["drill", "record"], order, &log).map_err(trouble)?;
+    let told = process::spawn(&["drill", "record"], order, &log).map_err(trouble)?;
     match told.as_str() {
         "watching" => Ok(()),
         "" => Err(format!("the watch ended; {} may say why", log.display())),
@@ -84,18 +84,18 @@ pub fn begin(order: &Order) -> Result<(), String> {
 /// # Errors
 /// Why it could not watch.
 pub fn record() -> Result<(), String> {
-    let order = process::take_order()?;
+    let order = process::read_request()?;
     let told = follow(&order, |line| {
-        process::tell(line);
+        process::report_start(line);
     });
     if let Err(trouble) = &told {
-        process::tell(trouble);
+        process::report_start(trouble);
     }
     told
 }
 
 /// Watches, and tells when the service has answered first.
-fn follow(order: &Order, mut tell: impl FnMut(&str)) -> Result<(), String> {
+fn follow(order: &WatchSpec, mut tell: impl FnMut(&str)) -> Result<(), String> {
     let trouble = |error: std::io::Error| format!("cannot write the trace: {error}");
     let path = order.folder.join(TRACE);
     let process = order.folder.join(PROCESS);
@@ -124,7 +124,7 @@ fn follow(order: &Order, mut tell: impl FnMut(&str)) -> Result<(), String> {
         Some(held) => connect(order, held, notes.clone(), Arc::clone(&ended))?,
         None => ask(order, notes.clone(), Arc::clone(&ended))?,
     }
-    look(order, notes.clone(), Arc::clone(&ended))?;
+    observe(order, notes.clone(), Arc::clone(&ended))?;
     view(order, notes, Arc::clone(&ended))?;
 
     let late = Instant::now() + order.patience;
@@ -133,7 +133,7 @@ fn follow(order: &Order, mut tell: impl FnMut(&str)) -> Result<(), String> {
     loop {
         match seen.recv_timeout(FLUSH) {
             Ok((at, what)) => {
-                let first = !answered && matches!(what, Seen::Answered { .. });
+                let first = !answered && matches!(what, Observation::Answered { .. });
                 writer.add(at, what).map_err(trouble)?;
                 if first {
                     answered = true;
@@ -159,10 +159,10 @@ fn follow(order: &Order, mut tell: impl FnMut(&str)) -> Result<(), String> {
     }
 }
 
-type Note = (Moment, Seen);
+type Note = (Timestamp, Observation);
 
 /// The client, in a thread of its own.
-fn ask(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<(), String> {
+fn ask(order: &WatchSpec, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<(), String> {
     let wire = LabWire::connect(&order.lab, crate::Ask::default())?;
     let mut client = Client::new(wire, order.service, order.every);
     thread::spawn(move || {
@@ -178,7 +178,7 @@ fn ask(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<(),
 
 /// The TCP clients, in a thread of their own.
 fn connect(
-    order: &Order,
+    order: &WatchSpec,
     held: u16,
     notes: Sender<Note>,
     ended: Arc<AtomicBool>,
@@ -207,7 +207,7 @@ fn connect(
 }
 
 /// Looks at what happens to the lab, in a thread of its own.
-fn look(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<(), String> {
+fn observe(order: &WatchSpec, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<(), String> {
     let order = order.clone();
     let mut next = 0;
     let mut turn = move || -> Result<bool, String> {
@@ -215,17 +215,17 @@ fn look(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<()
         next = journal.next;
         for happened in journal.happened {
             let what = match happened.what {
-                Happening::Lab(what) => Seen::Lab { what },
-                Happening::Said { board, line } => Seen::Said { board, line },
-                Happening::Heard {
+                LabEventKind::Lab(what) => Observation::Lab { what },
+                LabEventKind::Said { board, line } => Observation::Said { board, line },
+                LabEventKind::Heard {
                     guest,
                     link,
                     datagram,
-                } if guest == order.guest => Seen::Frame {
+                } if guest == order.guest => Observation::Frame {
                     link,
                     answers: datagram.and_then(|text| question(text.as_bytes())),
                 },
-                Happening::Heard { .. } => continue,
+                LabEventKind::Heard { .. } => continue,
             };
             if notes.send((happened.at_us, what)).is_err() {
                 return Ok(false);
@@ -250,7 +250,7 @@ fn look(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<()
 const AGAIN: Duration = Duration::from_millis(500);
 
 /// Looks at the boards' cluster, if they are in one, in a thread of its own.
-fn view(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<(), String> {
+fn view(order: &WatchSpec, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<(), String> {
     let Some(mut viewer) = Viewer::of_lab(&order.lab)? else {
         return Ok(());
     };
@@ -263,7 +263,7 @@ fn view(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<()
             // Who the owner is at the end is seen after the last frame was heard.
             let is_over = ended.load(Ordering::Relaxed);
             let late = is_over.then(|| *late.get_or_insert_with(|| Instant::now() + LAST_LOOK));
-            let Ok(view) = viewer.look(&guest) else {
+            let Ok(view) = viewer.observe(&guest) else {
                 return;
             };
             if view.is_some() {
@@ -276,7 +276,10 @@ fn view(order: &Order, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Result<()
             // While nobody answers, nothing is known.
             let view = view.unwrap_or_default();
             if before.as_ref() != Some(&view) {
-                if notes.send((now(), Seen::View(view.clone()))).is_err() {
+                if notes
+                    .send((now(), Observation::View(view.clone())))
+                    .is_err()
+                {
                     return;
                 }
                 before = Some(view);

@@ -30,7 +30,7 @@ use smoltcp::wire::{
 use super::protocol::ForwardState;
 use super::switch::pipe::Time;
 use connection::{Connection, Left};
-pub use wire::Card;
+pub use wire::Nic;
 
 /// Forwards that a lab may have.
 const MAX_FORWARDS: usize = 64;
@@ -76,7 +76,7 @@ struct Question {
 
 /// The forwarder.
 pub struct Forwarder {
-    card: Card,
+    card: Nic,
     interface: Interface,
     sockets: SocketSet<'static>,
     epoll: Epoll,
@@ -100,7 +100,7 @@ impl Forwarder {
     /// # Errors
     /// What the system says.
     pub fn new(address: Option<Ipv4Cidr>, seed: u64, now: Time) -> io::Result<Self> {
-        let mut card = Card::default();
+        let mut card = Nic::default();
         let mut config = Config::new(EthernetAddress(MAC).into());
         config.random_seed = seed;
         let mut interface = Interface::new(config, &mut card, instant(now));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use smoltcp::socket::tcp::{Socket, State};
 
 use super::super::switch::random::Seed;
-use super::super::switch::{Place, PortId, Segment, Switch, Wire};
+use super::super::switch::{PortId, Segment, Switch, TapPoint, Wire};
 use super::*;
 
 const GUEST: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 5);
@@ -25,7 +25,7 @@ impl Wire for Out {
         self.0.push((port, frame.to_vec()));
     }
 
-    fn look(&mut self, _: Time, _: Place, _: PortId, _: &[u8]) {}
+    fn look(&mut self, _: Time, _: TapPoint, _: PortId, _: &[u8]) {}
 }
 
 /// A guest that listens, on one of two boards, and the forwarder; all in one thread and on the test's clock.
@@ -36,7 +36,7 @@ struct World {
     /// On which board the guest is.
     home: usize,
     forwarder: Forwarder,
-    card: Card,
+    card: Nic,
     interface: Interface,
     sockets: SocketSet<'static>,
     guest: SocketHandle,
@@ -47,7 +47,7 @@ impl World {
     fn new() -> Self {
         let mut switch = Switch::new(Seed(1));
         let [lab, a, b] = ["lab", "a", "b"].map(|name| switch.add(name, Segment::Network));
-        let mut card = Card::default();
+        let mut card = Nic::default();
         let config = Config::new(EthernetAddress(GUEST_MAC).into());
         let mut interface = Interface::new(config, &mut card, Instant::ZERO);
         interface.update_ip_addrs(|own| own.push(IpCidr::new(GUEST.into(), 24)).unwrap());

@@ -14,7 +14,7 @@ const MAX_FRAME: usize = 1514;
 
 /// The card.
 #[derive(Debug, Default)]
-pub struct Card {
+pub struct Nic {
     received: VecDeque<Vec<u8>>,
     sent: VecDeque<Vec<u8>>,
     spare: Vec<Vec<u8>>,
@@ -22,7 +22,7 @@ pub struct Card {
     pub dropped: u64,
 }
 
-impl Card {
+impl Nic {
     /// A frame from the switch.
     pub fn push(&mut self, frame: &[u8]) {
         if self.received.len() == MAX_QUEUE {
@@ -35,7 +35,7 @@ impl Card {
         self.received.push_back(buffer);
     }
 
-    /// The next frame for the switch; [`Card::recycle`] takes it back.
+    /// The next frame for the switch; [`Nic::recycle`] takes it back.
     pub fn pop(&mut self) -> Option<Vec<u8>> {
         self.sent.pop_front()
     }
@@ -92,7 +92,7 @@ impl TxToken for Sender<'_> {
     }
 }
 
-impl Device for Card {
+impl Device for Nic {
     type RxToken<'a> = Received<'a>;
     type TxToken<'a> = Sender<'a>;
 

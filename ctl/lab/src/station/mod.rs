@@ -1,11 +1,11 @@
 //! A UDP station of the lab's network: how tools of this machine, and a witness, exchange datagrams with boards.
 //!
 //! A [`Station`] has a MAC address, IP addresses, and ARP (RFC 826). It sends datagrams, multicast ones too, and shows those that came for it; who they
-//! are for is told by its [`Desk`]: tools take ports there. Like the switch it is pure logic: it is told the time, takes frames and leaves frames.
+//! are for is told by its [`Demux`]: tools take ports there. Like the switch it is pure logic: it is told the time, takes frames and leaves frames.
 //!
 //! smoltcp's own UDP would let a datagram to a board that is dead hold up all behind it; here only what is for the same board waits.
 
-mod desk;
+mod demux;
 #[cfg(test)]
 mod tests;
 pub mod time;
@@ -20,7 +20,7 @@ use smoltcp::wire::{
 };
 
 use super::switch::pipe::Time;
-pub use desk::Desk;
+pub use demux::Demux;
 
 /// The longest datagram: 1,500 bytes of IP without its and UDP's headers.
 pub const MAX_DATAGRAM: usize = 1500 - 20 - 8;
@@ -196,7 +196,7 @@ impl Station {
             self.asked.clear();
         }
         self.asked.insert(to, now);
-        self.say_arp(
+        self.send_arp(
             ArpOperation::Request,
             own,
             EthernetAddress::BROADCAST,
@@ -205,7 +205,7 @@ impl Station {
         );
     }
 
-    fn say_arp(
+    fn send_arp(
         &mut self,
         operation: ArpOperation,
         own: Ipv4Addr,
@@ -327,7 +327,7 @@ impl Station {
             self.learn(now, address, mac);
         }
         if asked && operation == ArpOperation::Request {
-            self.say_arp(ArpOperation::Reply, target, mac, address, mac);
+            self.send_arp(ArpOperation::Reply, target, mac, address, mac);
         }
         Some(())
     }

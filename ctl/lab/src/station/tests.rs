@@ -170,27 +170,27 @@ fn a_station_is_in_few_networks_and_not_its_own_peer() {
 
 #[test]
 fn ports_belong_to_one_taker_and_groups_to_all() {
-    let mut desk = Desk::default();
-    let first = desk.open(1, None, vec![GROUP]).unwrap();
-    let second = desk.open(2, None, vec![]).unwrap();
+    let mut demux = Demux::default();
+    let first = demux.open(1, None, vec![GROUP]).unwrap();
+    let second = demux.open(2, None, vec![]).unwrap();
     assert_ne!(first, second);
-    assert!(desk.open(3, Some(first), vec![]).is_err());
-    assert!(desk.open(3, Some(0), vec![]).is_err());
+    assert!(demux.open(3, Some(first), vec![]).is_err());
+    assert!(demux.open(3, Some(0), vec![]).is_err());
     let no_group = SocketAddrV4::new(BOARD, 7266);
-    assert!(desk.open(3, None, vec![no_group]).is_err());
-    assert_eq!(desk.open(3, Some(7266), vec![GROUP]), Ok(7266));
-    let takers = |to: SocketAddrV4, desk: &Desk| {
+    assert!(demux.open(3, None, vec![no_group]).is_err());
+    assert_eq!(demux.open(3, Some(7266), vec![GROUP]), Ok(7266));
+    let takers = |to: SocketAddrV4, demux: &Demux| {
         let payload = &b""[..];
         let from = no_group;
-        let mut takers: Vec<_> = desk.takers(&Datagram { from, to, payload }).collect();
+        let mut takers: Vec<_> = demux.takers(&Datagram { from, to, payload }).collect();
         takers.sort_unstable();
         takers
     };
-    assert_eq!(takers(GROUP, &desk), [1, 3]);
-    assert!(takers(SocketAddrV4::new(*GROUP.ip(), 1), &desk).is_empty());
-    assert_eq!(takers(SocketAddrV4::new(BOARD, second), &desk), [2]);
-    assert_eq!(desk.close(1).map(|taken| taken.port), Some(first));
-    assert!(takers(SocketAddrV4::new(BOARD, first), &desk).is_empty());
+    assert_eq!(takers(GROUP, &demux), [1, 3]);
+    assert!(takers(SocketAddrV4::new(*GROUP.ip(), 1), &demux).is_empty());
+    assert_eq!(takers(SocketAddrV4::new(BOARD, second), &demux), [2]);
+    assert_eq!(demux.close(1).map(|taken| taken.port), Some(first));
+    assert!(takers(SocketAddrV4::new(BOARD, first), &demux).is_empty());
     // It is not given again at once.
-    assert_ne!(desk.open(4, None, vec![]), Ok(first));
+    assert_ne!(demux.open(4, None, vec![]), Ok(first));
 }

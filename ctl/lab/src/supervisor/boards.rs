@@ -14,7 +14,7 @@ use super::{END, START, Supervisor, Token};
 
 impl Supervisor<'_> {
     /// The console has something to say, or takes what is typed.
-    pub fn hear_console(&mut self, board: usize) {
+    pub fn on_console(&mut self, board: usize) {
         let entry = &mut self.boards[board];
         entry.type_on();
         let ended = entry.listen();
@@ -28,7 +28,7 @@ impl Supervisor<'_> {
     }
 
     /// QEMU's control says something, or has ended.
-    pub fn hear_control(&mut self, board: usize, flags: EpollFlags) {
+    pub fn on_control(&mut self, board: usize, flags: EpollFlags) {
         self.boards[board].greet();
         self.check_clock(board);
         self.news = true;

@@ -17,7 +17,7 @@ use super::super::station::Datagram;
 use super::super::switch::pipe::Time;
 use super::super::value;
 use super::super::{datagrams, frames};
-use super::{Seat, Supervisor, Token};
+use super::{AccessPoint, Supervisor, Token};
 
 /// Connections that a lab has at once.
 const MAX_CLIENTS: usize = 64;
@@ -177,7 +177,7 @@ impl Supervisor<'_> {
     }
 
     /// A client has sent something, takes something, or is gone.
-    pub fn hear_client(&mut self, number: u64, flags: EpollFlags) {
+    pub fn on_client(&mut self, number: u64, flags: EpollFlags) {
         self.news = true;
         if flags.intersects(EpollFlags::EPOLLIN | EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR)
             && !self.read_client(number)
@@ -215,9 +215,9 @@ impl Supervisor<'_> {
                 client.inbox.extend(&chunk[..length]);
                 self.take_request(number);
             }
-            Mode::Datagrams(seat) => {
+            Mode::Datagrams(access_point) => {
                 client.inbox.extend(&chunk[..length]);
-                return self.send_datagrams(number, seat);
+                return self.send_datagrams(number, access_point);
             }
             Mode::Frames(_) => {
                 client.inbox.extend(&chunk[..length]);
@@ -271,43 +271,42 @@ impl Supervisor<'_> {
 
     /// Joins a client to a station.
     fn open_datagrams(&mut self, number: u64, ask: Ask) {
-        let seat = self.seat(ask.witness.as_deref());
-        let opened = seat.and_then(|seat| {
-            let desk = &mut self.membership[seat].desk;
-            let port = desk.open(number, ask.port, ask.groups)?;
-            Ok((seat, port))
+        let access_point = self.access_point(ask.witness.as_deref());
+        let opened = access_point.and_then(|access_point| {
+            let demux = &mut self.membership[access_point].demux;
+            let port = demux.open(number, ask.port, ask.groups)?;
+            Ok((access_point, port))
         });
         let clock = self.clock.path();
         let Some(client) = self.clients.get_mut(&number) else {
             return;
         };
         match opened {
-            Ok((seat, port)) => {
+            Ok((access_point, port)) => {
                 client.answer(Ok(value(Opened { port, clock })));
-                client.mode = Mode::Datagrams(seat);
+                client.mode = Mode::Datagrams(access_point);
             }
             Err(trouble) => client.answer(Err(trouble)),
         }
     }
 
     /// The voter slot of a witness, or of everybody else.
-    fn seat(&self, witness: Option<&str>) -> Result<usize, String> {
+    fn access_point(&self, witness: Option<&str>) -> Result<usize, String> {
         let Some(name) = witness else {
             return Ok(0);
         };
         let port = self.switch.find(name);
-        let seat = self
-            .membership
-            .iter()
-            .position(|seat| Some(seat.port) == port && seat.port != self.forwarder_port);
-        seat.ok_or_else(|| format!("lab {} has no witness {name}", self.plan.name))
+        let access_point = self.membership.iter().position(|access_point| {
+            Some(access_point.port) == port && access_point.port != self.forwarder_port
+        });
+        access_point.ok_or_else(|| format!("lab {} has no witness {name}", self.plan.name))
     }
 
     /// Sends the datagrams that a client has given whole; whether they were any.
-    fn send_datagrams(&mut self, number: u64, seat: usize) -> bool {
+    fn send_datagrams(&mut self, number: u64, access_point: usize) -> bool {
         let now = self.now();
-        let Seat { station, desk, .. } = &mut self.membership[seat];
-        let (Some(client), Some(port)) = (self.clients.get_mut(&number), desk.port(number)) else {
+        let AccessPoint { station, demux, .. } = &mut self.membership[access_point];
+        let (Some(client), Some(port)) = (self.clients.get_mut(&number), demux.port(number)) else {
             return false;
         };
         loop {
@@ -348,8 +347,8 @@ impl Supervisor<'_> {
     }
 
     fn drop_client(&mut self, number: u64) {
-        for seat in &mut self.membership {
-            seat.desk.close(number);
+        for access_point in &mut self.membership {
+            access_point.demux.close(number);
         }
         if let Some(client) = self.clients.remove(&number)
             && let Mode::Waiting(Waiting::Echo(_, question, _)) = client.mode
@@ -478,7 +477,7 @@ impl Supervisor<'_> {
     }
 
     /// The lab has ended: tells those who wait for that, and the others that nothing comes any more.
-    pub fn say_farewell(&mut self) {
+    pub fn notify_shutdown(&mut self) {
         let name = self.plan.name.clone();
         for client in self.clients.values_mut() {
             match client.mode {

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use super::super::pcap::CaptureState;
 use super::super::plan::LAB_LINK;
 use super::super::protocol::{
-    Condition, DirectionState, KILLED, LinkState, LinksState, PAUSED, Request, Said,
+    Condition, ConsoleLog, DirectionState, KILLED, LinkState, LinksState, PAUSED, Request,
 };
 use super::super::switch::faults::Faults;
 use super::super::switch::{Direction, Mac, PortId, Segment};
@@ -119,7 +119,7 @@ impl Supervisor<'_> {
             Request::Log { board, lines } => {
                 let said = &self.boards[self.board(&board)?].said;
                 let bytes = said.read(said.last_lines(lines), usize::MAX);
-                Ok(Reply::Now(value(Said {
+                Ok(Reply::Now(value(ConsoleLog {
                     text: String::from_utf8_lossy(&bytes).into_owned(),
                     at: said.end(),
                 })))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use smoltcp::wire::{EthernetFrame, EthernetProtocol, IpProtocol, Ipv4Packet, UdpPacket};
 
-use super::super::protocol::{Happened, Happening, Journal, STARVED};
+use super::super::protocol::{Journal, LabEvent, LabEventKind, STARVED};
 use super::Supervisor;
 
 /// Entries that are kept; the oldest go first.
@@ -16,21 +16,21 @@ const MAX_ANSWER: usize = 4096;
 /// The entries, numbered from the lab's beginning.
 #[derive(Debug, Default)]
 pub struct Entries {
-    entries: VecDeque<Happened>,
+    entries: VecDeque<LabEvent>,
     /// The number of the first that is kept.
     first: u64,
 }
 
 impl Entries {
     /// Adds one.
-    pub fn add(&mut self, at: Duration, what: Happening) {
+    pub fn add(&mut self, at: Duration, what: LabEventKind) {
         if self.entries.len() == MAX_ENTRIES {
             self.entries.pop_front();
             self.first += 1;
         }
         // 584,000 years fit.
         let at_us = at.as_micros() as u64;
-        self.entries.push_back(Happened { at_us, what });
+        self.entries.push_back(LabEvent { at_us, what });
     }
 
     /// Those from this number on, as many as an answer holds.
@@ -56,7 +56,7 @@ impl Supervisor<'_> {
         let now = Duration::from_nanos(self.now().0);
         eprintln!("{:.6} {what}", now.as_secs_f64());
         self.journal
-            .add(self.clock.epoch() + now, Happening::Lab(what.into()));
+            .add(self.clock.epoch() + now, LabEventKind::Lab(what.into()));
     }
 
     /// Notes which boards this machine has kept from a core.
@@ -76,7 +76,7 @@ impl Supervisor<'_> {
         let entry = &mut self.boards[board];
         for line in entry.take_lines() {
             let board = entry.plan.name.clone();
-            self.journal.add(now, Happening::Said { board, line });
+            self.journal.add(now, LabEventKind::Said { board, line });
         }
     }
 
@@ -87,7 +87,7 @@ impl Supervisor<'_> {
             let Some(guest) = guests.find(|guest| guest.macs.contains(&heard.mac.0)) else {
                 continue;
             };
-            let what = Happening::Heard {
+            let what = LabEventKind::Heard {
                 guest: guest.name.clone(),
                 link: self.switch.name(heard.port).into(),
                 datagram: datagram(&heard.frame),
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(entries.from(7).next, 0);
         for n in 0..MAX_ENTRIES + 10 {
             let at = Duration::from_micros(n as u64);
-            entries.add(at, Happening::Lab(String::new()));
+            entries.add(at, LabEventKind::Lab(String::new()));
         }
         let journal = entries.from(0);
         assert_eq!((journal.lost, journal.happened[0].at_us), (10, 10));

@@ -44,7 +44,7 @@ use super::switch::random::Seed;
 use super::switch::{PortId, Segment, Switch};
 use clients::Client;
 use journal::Entries;
-use network::{STATION_MAC, Seat};
+use network::{AccessPoint, STATION_MAC};
 use token::Token;
 use trials::Trial;
 
@@ -86,7 +86,7 @@ struct Supervisor<'r> {
     forward: bool,
     forward_due: Option<Time>,
     /// The stations by which clients exchange datagrams with boards: the first shares the forwarder's link, each witness has one.
-    membership: Vec<Seat>,
+    membership: Vec<AccessPoint>,
     /// It shares the forwarder's link, too.
     time_server: TimeServer,
     clients: HashMap<u64, Client>,
@@ -174,11 +174,12 @@ impl<'r> Supervisor<'r> {
         switch.set_all_faults(plan.faults);
         let mut ports = Ports::new(switch.ports().count(), Rc::clone(&epoll), clock.epoch());
         ports.plug_inside(forwarder_port);
-        let mut membership = vec![Seat::new(forwarder_port, STATION_MAC, None)];
+        let mut membership = vec![AccessPoint::new(forwarder_port, STATION_MAC, None)];
         for board in &boards {
             let witness = board.plan.witness();
-            membership
-                .extend(witness.map(|it| Seat::new(board.port, board.plan.mac, Some(it.address))));
+            membership.extend(
+                witness.map(|it| AccessPoint::new(board.port, board.plan.mac, Some(it.address))),
+            );
         }
         let address = plan
             .address
@@ -271,14 +272,14 @@ impl<'r> Supervisor<'r> {
         }
         self.ports.end_captures(None);
         self.listener = None;
-        self.say_farewell();
+        self.notify_shutdown();
         self.trouble.take().map_or(Ok(()), Err)
     }
 
     fn event(&mut self, token: Token, flags: EpollFlags) {
         match token {
-            Token::Network(board) => self.hear_network(Some(self.boards[board].port), flags),
-            Token::Second(board) => self.hear_network(self.boards[board].second, flags),
+            Token::Network(board) => self.on_network(Some(self.boards[board].port), flags),
+            Token::Second(board) => self.on_network(self.boards[board].second, flags),
             Token::Forwarder => self.forward = true,
             Token::Timer => {
                 // It is armed anew for whatever is due next.
@@ -286,12 +287,12 @@ impl<'r> Supervisor<'r> {
                 self.armed = None;
                 self.news = true;
             }
-            Token::Console(board) => self.hear_console(board),
-            Token::Control(board) => self.hear_control(board, flags),
+            Token::Console(board) => self.on_console(board),
+            Token::Control(board) => self.on_control(board, flags),
             Token::Signals => self.take_signals(),
             Token::Owner => self.lose_owner(),
             Token::Listener => self.accept(),
-            Token::Client(number) => self.hear_client(number, flags),
+            Token::Client(number) => self.on_client(number, flags),
         }
     }
 

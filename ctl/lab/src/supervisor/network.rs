@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use nix::sys::epoll::EpollFlags;
 
-use super::super::station::{Desk, Station};
+use super::super::station::{Demux, Station};
 use super::super::switch::PortId;
 use super::super::switch::pipe::Time;
 use super::Supervisor;
@@ -15,18 +15,18 @@ const BATCHES: usize = 4;
 pub const STATION_MAC: [u8; 6] = [0x02, 0x68, 0x6c, 0xff, 0xff, 0x02];
 
 /// A place for clients on the lab's network.
-pub struct Seat {
+pub struct AccessPoint {
     pub port: PortId,
     pub station: Station,
-    pub desk: Desk,
+    pub demux: Demux,
 }
 
-impl Seat {
+impl AccessPoint {
     pub fn new(port: PortId, mac: [u8; 6], address: Option<Ipv4Addr>) -> Self {
         Self {
             port,
             station: Station::new(mac, address),
-            desk: Desk::default(),
+            demux: Demux::default(),
         }
     }
 }
@@ -39,8 +39,8 @@ impl Supervisor<'_> {
             return;
         }
         self.forward = false;
-        for seat in 0..self.membership.len() {
-            self.turn_seat(now, seat);
+        for access_point in 0..self.membership.len() {
+            self.poll_access_point(now, access_point);
         }
         if let Err(error) = self.forwarder.turn(now) {
             eprintln!("forwarder: {error}");
@@ -57,17 +57,17 @@ impl Supervisor<'_> {
     }
 
     /// Takes the frames that came for a station of this process.
-    fn turn_seat(&mut self, now: Time, number: usize) {
+    fn poll_access_point(&mut self, now: Time, number: usize) {
         let port = self.membership[number].port;
         while let Some(frame) = self.ports.take(port) {
             if port == self.forwarder_port && self.time_server.receive(now, &frame) {
                 self.ports.recycle(frame);
                 continue;
             }
-            let seat = &mut self.membership[number];
-            let meant = seat.station.is_meant(&frame);
-            if let Some(datagram) = seat.station.receive(now, &frame) {
-                let takers: Vec<_> = seat.desk.takers(&datagram).collect();
+            let access_point = &mut self.membership[number];
+            let meant = access_point.station.is_meant(&frame);
+            if let Some(datagram) = access_point.station.receive(now, &frame) {
+                let takers: Vec<_> = access_point.demux.takers(&datagram).collect();
                 self.hand_out(takers, &datagram);
             }
             if port == self.forwarder_port && !meant {
@@ -84,15 +84,16 @@ impl Supervisor<'_> {
             let port = self.forwarder_port;
             self.switch.input(now, port, &frame, &mut self.ports);
         }
-        for seat in &mut self.membership {
-            while let Some(frame) = seat.station.take() {
-                self.switch.input(now, seat.port, &frame, &mut self.ports);
+        for access_point in &mut self.membership {
+            while let Some(frame) = access_point.station.take() {
+                self.switch
+                    .input(now, access_point.port, &frame, &mut self.ports);
             }
         }
     }
 
     /// A card of a board takes frames again, or has sent some.
-    pub fn hear_network(&mut self, port: Option<PortId>, flags: EpollFlags) {
+    pub fn on_network(&mut self, port: Option<PortId>, flags: EpollFlags) {
         let Some(port) = port else { return };
         if flags.contains(EpollFlags::EPOLLOUT) {
             self.ports.drain(port);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::super::plan::What;
+use super::super::plan::BoardKind;
 use super::super::switch::pipe::Time;
 use super::Supervisor;
 use super::clients::{Reply, Waiting, done};
@@ -14,7 +14,7 @@ use super::clients::{Reply, Waiting, done};
 /// What a board goes back to.
 #[derive(Debug)]
 pub struct Trial {
-    former: What,
+    former: BoardKind,
     /// When it does.
     until: Time,
 }

@@ -20,7 +20,7 @@ pub struct Probability(u32);
 
 impl Probability {
     /// Whether a die that shows `face` of `2^64` says yes.
-    pub fn says_yes(self, face: u64) -> bool {
+    pub fn occurs(self, face: u64) -> bool {
         let scaled = (u128::from(face) * u128::from(WHOLE)) >> 64;
         scaled < u128::from(self.0)
     }
@@ -389,8 +389,8 @@ mod tests {
     fn never_and_always_are_exact() {
         let at = |parts| Probability::try_from(parts).unwrap();
         for face in [0, 1, u64::MAX / 2, u64::MAX] {
-            assert!(!at(0).says_yes(face));
-            assert!(at(WHOLE).says_yes(face));
+            assert!(!at(0).occurs(face));
+            assert!(at(WHOLE).occurs(face));
         }
         assert!(Probability::try_from(WHOLE + 1).is_err());
         assert!(serde_json::from_str::<Faults>(r#"{"loss":1000001}"#).is_err());

@@ -26,7 +26,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use faults::Faults;
-use pipe::{Counters, Passage, Pipe, Time, Verdict};
+use pipe::{Counters, Pipe, Time, Transit, Verdict};
 use random::Seed;
 use stations::Stations;
 
@@ -93,7 +93,7 @@ impl fmt::Display for Mac {
 
 /// Where a frame can be looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum TapPoint {
     /// As a board sent it, before the link's faults.
     Sent,
     /// In the switch, once.
@@ -107,7 +107,7 @@ pub trait Wire {
     /// A frame for who is at `port`.
     fn deliver(&mut self, port: PortId, frame: &[u8]);
     /// A frame is at this place of this port's link.
-    fn look(&mut self, at: Time, place: Place, port: PortId, frame: &[u8]);
+    fn look(&mut self, at: Time, place: TapPoint, port: PortId, frame: &[u8]);
 }
 
 /// A frame under way.
@@ -269,7 +269,7 @@ impl Switch {
             self.links[port.0].malformed += 1;
             return;
         }
-        wire.look(now, Place::Sent, port, frame);
+        wire.look(now, TapPoint::Sent, port, frame);
         if self.pass(now, port, Direction::From, frame) {
             self.switch(now, port, frame, wire);
         }
@@ -300,7 +300,7 @@ impl Switch {
 
     /// Learns who sent the frame, and sends it on.
     fn switch(&mut self, at: Time, port: PortId, frame: &[u8], wire: &mut impl Wire) {
-        wire.look(at, Place::Switched, port, frame);
+        wire.look(at, TapPoint::Switched, port, frame);
         let (to, from) = addresses(frame);
         self.stations.learn(at, from, port, frame);
         let segment = self.segment(port);
@@ -324,7 +324,7 @@ impl Switch {
     }
 
     fn deliver(at: Time, port: PortId, frame: &[u8], wire: &mut impl Wire) {
-        wire.look(at, Place::Received, port, frame);
+        wire.look(at, TapPoint::Received, port, frame);
         wire.deliver(port, frame);
     }
 
@@ -348,7 +348,7 @@ impl Switch {
         port: PortId,
         direction: Direction,
         frame: &[u8],
-        passage: &Passage,
+        passage: &Transit,
     ) {
         let mut copy = self.spare.pop().unwrap_or_default();
         copy.clear();
@@ -361,7 +361,7 @@ impl Switch {
         }
         let pipe = self.pipe_mut(port, direction);
         pipe.hold(frame.len());
-        let life = pipe.life();
+        let life = pipe.generation();
         self.sequence += 1;
         self.events.push(Event {
             due,

@@ -62,12 +62,12 @@ pub enum Verdict {
     /// It comes out at once and as it is.
     Straight,
     /// It comes out later, or otherwise than it came in.
-    Altered(Passage),
+    Altered(Transit),
 }
 
 /// How a frame passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Passage {
+pub struct Transit {
     /// When it comes out.
     pub due: Time,
     /// When it comes out once more.
@@ -92,7 +92,7 @@ pub struct Pipe {
     frames: usize,
     bytes: usize,
     /// Goes up whenever the line is interrupted: what was under way before is lost.
-    life: u32,
+    generation: u32,
     /// What happened.
     pub counters: Counters,
 }
@@ -108,7 +108,7 @@ impl Pipe {
             last: Time(0),
             frames: 0,
             bytes: 0,
-            life: 0,
+            generation: 0,
             counters: Counters::default(),
         }
     }
@@ -130,12 +130,12 @@ impl Pipe {
 
     /// Loses what is under way.
     pub fn lose(&mut self) {
-        self.life = self.life.wrapping_add(1);
+        self.generation = self.generation.wrapping_add(1);
     }
 
     /// Which of its lives it is in; see [`Pipe::leave`].
-    pub fn life(&self) -> u32 {
-        self.life
+    pub fn generation(&self) -> u32 {
+        self.generation
     }
 
     /// Decides about a frame. What is [`Verdict::Altered`] must be held with [`Pipe::hold`].
@@ -158,10 +158,10 @@ impl Pipe {
             faults.duplicate,
             faults.reorder,
         ]
-        .map(|probability| probability.says_yes(dice.next()));
+        .map(|probability| probability.occurs(dice.next()));
         let bit = dice.below(length as u64 * 8);
         let jitter = dice.below(faults.jitter.nanos().saturating_add(1));
-        let tampered = faults.tamper.says_yes(dice.next());
+        let tampered = faults.tamper.occurs(dice.next());
         let place = dice.next();
 
         if faults.cut {
@@ -203,7 +203,7 @@ impl Pipe {
         self.counters.tampered += u64::from(datagram.is_some());
         self.counters.duplicated += u64::from(doubled);
         self.counters.reordered += u64::from(held);
-        Verdict::Altered(Passage {
+        Verdict::Altered(Transit {
             due,
             again,
             flip,
@@ -234,14 +234,14 @@ impl Pipe {
     }
 
     /// Accounts for a frame that was held in that life and has arrived; whether it comes out.
-    pub fn leave(&mut self, length: usize, life: u32) -> bool {
+    pub fn leave(&mut self, length: usize, generation: u32) -> bool {
         self.frames -= 1;
         self.bytes -= length;
-        if life == self.life {
+        if generation == self.generation {
             self.counters.passed += 1;
         } else {
             self.counters.cut += 1;
         }
-        life == self.life
+        generation == self.generation
     }
 }

@@ -16,7 +16,7 @@ impl Wire for Out {
         self.0.push((port, frame.to_vec()));
     }
 
-    fn look(&mut self, _: Time, _: Place, _: PortId, _: &[u8]) {}
+    fn look(&mut self, _: Time, _: TapPoint, _: PortId, _: &[u8]) {}
 }
 
 const MS: u64 = 1_000_000;

@@ -10,8 +10,8 @@ use super::groups::GroupChanges;
 use super::machine::Machine;
 use super::managers::adoption;
 use super::services::{self, KeptGuests};
-use super::steps::NEXT;
-use crate::cluster::protect::against;
+use super::steps::SUCCESSOR_SUFFIX;
+use crate::cluster::protect::volume_conflict;
 
 /// One thing to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub enum Step {
         by: Option<GuestId>,
     },
     /// A change that waited for the guest's next start is not wanted any more.
-    Forget { guest: GuestId, by: GuestId },
+    DropPending { guest: GuestId, by: GuestId },
     /// A guest is not described any more.
     Delete { guest: GuestId },
     /// A group is configured differently, or is new.
@@ -71,7 +71,7 @@ impl Step {
             | Self::Protect { .. }
             | Self::SetRules { .. }
             | Self::Replace { .. }
-            | Self::Forget { .. }
+            | Self::DropPending { .. }
             | Self::Delete { .. } => "guest",
             Self::SetGroup { .. } | Self::Roll { .. } | Self::DeleteGroup { .. } => "group",
             Self::SetService | Self::DeleteService { .. } => "service",
@@ -107,7 +107,7 @@ pub struct Goal<'a> {
 pub fn changes(
     now: &FullClusterState,
     goal: &Goal<'_>,
-    geared: &dyn Fn(GuestId) -> Option<DeviceSpec>,
+    device_specs: &dyn Fn(GuestId) -> Option<DeviceSpec>,
 ) -> Vec<Change> {
     let left = now
         .boards()
@@ -131,7 +131,10 @@ pub fn changes(
     let mut kept = KeptGuests::new();
     for ((id, _, wanted), (former, device_spec)) in goal.cluster_state.guests().zip(&goal.guests) {
         let names = [Some(wanted.spec.name.as_str()), former.as_deref()];
-        let known = names.into_iter().flatten().find_map(|name| find(now, name));
+        let known = names
+            .into_iter()
+            .flatten()
+            .find_map(|name| find_guest(now, name));
         let Some((guest, has)) = known else {
             all.push(Change {
                 step: Step::Create,
@@ -141,7 +144,10 @@ pub fn changes(
             continue;
         };
         kept.insert(guest, wanted.spec.name.to_string());
-        let device_spec_now = now.device_spec(guest).cloned().or_else(|| geared(guest));
+        let device_spec_now = now
+            .device_spec(guest)
+            .cloned()
+            .or_else(|| device_specs(guest));
         let device_spec_now = device_spec_now.unwrap_or_else(|| device_spec.clone());
         let present = Machine {
             state: now,
@@ -155,25 +161,26 @@ pub fn changes(
             spec: &wanted.spec,
             device_spec,
         };
-        all.extend(at_once(&present, &configured));
+        all.extend(live_change(&present, &configured));
         let kind = goal.cluster_state.protection_state(id).wanted;
-        let mut protection = protection(now, (guest, &wanted.spec.name), kind);
+        let mut protection = protection_change(now, (guest, &wanted.spec.name), kind);
         // It follows the guest's new volumes if its present ones do not allow it.
-        let allows = |id| against(now, id, kind).is_none();
+        let allows = |id| volume_conflict(now, id, kind).is_none();
         all.extend(
             protection.take_if(|_| allows(guest) && now.successor(guest).is_none_or(allows)),
         );
         let rules = goal.cluster_state.replicas(id).map(|it| it.rules);
-        all.extend(rules.and_then(|rules| other_rules(now, (guest, &wanted.spec.name), rules)));
-        all.extend(at_next_start(&present, &configured));
+        all.extend(rules.and_then(|rules| rules_change(now, (guest, &wanted.spec.name), rules)));
+        all.extend(restart_change(&present, &configured));
         all.extend(protection);
     }
     let groups = GroupChanges::between(now, goal.cluster_state);
     let new = all.iter().find(|it| it.step == Step::Create);
     let gone = removed_guests(now, &kept, new.map(|it| it.name.as_str()));
     // What an interrupted command left behind has a name that this one may need.
-    let (leftovers, gone): (Vec<_>, Vec<_>) =
-        gone.into_iter().partition(|it| it.name.ends_with(NEXT));
+    let (leftovers, gone): (Vec<_>, Vec<_>) = gone
+        .into_iter()
+        .partition(|it| it.name.ends_with(SUCCESSOR_SUFFIX));
     all.splice(..0, leftovers);
     all.extend(groups.set);
     all.extend(services::removed(now, goal.cluster_state));
@@ -184,7 +191,7 @@ pub fn changes(
     all.extend(gone);
     all.extend(left);
     let lease_ms = (now.terms.lease_ms, goal.cluster_state.terms.lease_ms);
-    all.extend(differ("patience", lease_ms).map(|timeout| Change {
+    all.extend(difference("patience", lease_ms).map(|timeout| Change {
         step: Step::Pack,
         name: "cluster".into(),
         text: format!("{timeout} ms, once all boards are packed anew"),
@@ -247,103 +254,103 @@ pub fn is_standalone(state: &FullClusterState, id: GuestId) -> bool {
 }
 
 /// The [standalone](is_standalone) guest of that name.
-pub fn find<'a>(state: &'a FullClusterState, name: &str) -> Option<(GuestId, &'a Guest)> {
+pub fn find_guest<'a>(state: &'a FullClusterState, name: &str) -> Option<(GuestId, &'a Guest)> {
     let mut guests = state.guests().filter(|it| is_standalone(state, it.0));
     let found = guests.find(|it| it.2.spec.name == name)?;
     Some((found.0, found.2))
 }
 
 /// `what: before -> after`, where they differ.
-pub fn differ<T: PartialEq + std::fmt::Display>(
+pub fn difference<T: PartialEq + std::fmt::Display>(
     what: &str,
     (now, wanted): (T, T),
 ) -> Option<String> {
     (now != wanted).then(|| format!("{what} {now} -> {wanted}"))
 }
 
-fn protection(
+fn protection_change(
     now: &FullClusterState,
     (guest, name): (GuestId, &str),
     wanted: Protection,
 ) -> Option<Change> {
     let has = now.protection_state(guest).wanted;
-    let says = differ("protect", (protect::name(has), protect::name(wanted)))?;
+    let differences = difference("protect", (protect::name(has), protect::name(wanted)))?;
     Some(Change {
         step: Step::Protect { guest, wanted },
         name: name.into(),
-        text: format!("guest {name}: {says}"),
+        text: format!("guest {name}: {differences}"),
     })
 }
 
-fn other_rules(
+fn rules_change(
     now: &FullClusterState,
     (guest, name): (GuestId, &str),
     rules: ReplicaRules,
 ) -> Option<Change> {
     let has = now.replicas(guest)?.rules;
-    let says = [
-        differ("copies", (has.copies, rules.copies)),
-        differ("min_copies", (has.min_copies, rules.min_copies)),
-        differ("patience", (has.patience_s, rules.patience_s)),
-        differ(
+    let differences = [
+        difference("copies", (has.copies, rules.copies)),
+        difference("min_copies", (has.min_copies, rules.min_copies)),
+        difference("patience", (has.patience_s, rules.patience_s)),
+        difference(
             "replace_after",
             (has.replace_after_s, rules.replace_after_s),
         ),
     ];
-    let says: Vec<_> = says.into_iter().flatten().collect();
-    (!says.is_empty()).then(|| Change {
+    let differences: Vec<_> = differences.into_iter().flatten().collect();
+    (!differences.is_empty()).then(|| Change {
         step: Step::SetRules { guest, rules },
         name: name.into(),
-        text: format!("guest {name}: its volumes' {}", says.join("; ")),
+        text: format!("guest {name}: its volumes' {}", differences.join("; ")),
     })
 }
 
-fn at_once(present: &Machine<'_>, configured: &Machine<'_>) -> Option<Change> {
+fn live_change(present: &Machine<'_>, configured: &Machine<'_>) -> Option<Change> {
     let (old, new, guest) = (present.spec, configured.spec, present.id);
     let state = |wanted: Wanted| match wanted {
         Wanted::Running => "running",
         Wanted::Stopped => "stopped",
     };
     let name = (old.name != new.name).then(|| format!("is called {}", new.name));
-    let mut says = Vec::from_iter(adoption(present.state.manager(guest)));
-    says.extend(name);
-    says.extend(present.placement_differences(configured));
+    let mut differences = Vec::from_iter(adoption(present.state.manager(guest)));
+    differences.extend(name);
+    differences.extend(present.placement_differences(configured));
     // Whoever stopped or started it by hand did so after that was described.
     if new.wanted != old.wanted && new.wanted != present.state.guest(guest)?.wanted {
-        says.push(format!("is to be {}", state(new.wanted)));
+        differences.push(format!("is to be {}", state(new.wanted)));
     }
-    (!says.is_empty()).then(|| Change {
+    (!differences.is_empty()).then(|| Change {
         step: Step::Revise { guest },
         name: new.name.to_string(),
-        text: format!("guest {}: {}", old.name, says.join("; ")),
+        text: format!("guest {}: {}", old.name, differences.join("; ")),
     })
 }
 
-fn at_next_start(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change> {
+fn restart_change(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change> {
     let (now, guest) = (present.state, present.id);
     let home = |board| now.current_home(guest, board);
-    let says = present.device_differences(wanted, &home);
+    let differences = present.device_differences(wanted, &home);
     let name = wanted.spec.name.to_string();
-    let waits = now.successor(guest);
-    if says.is_empty() {
-        return waits.map(|by| Change {
-            step: Step::Forget { guest, by },
+    let pending = now.successor(guest);
+    if differences.is_empty() {
+        return pending.map(|by| Change {
+            step: Step::DropPending { guest, by },
             text: format!("guest {name}: stays as it is, also when it starts next"),
             name,
         });
     }
     let same = |by: &GuestId| {
-        let heir = now
+        let successor = now
             .device_spec(*by)
             .and_then(|device_spec| Machine::of(now, *by, device_spec));
-        heir.is_some_and(|heir| heir.device_differences(wanted, &home).is_empty())
+        successor.is_some_and(|successor| successor.device_differences(wanted, &home).is_empty())
     };
     Some(Change {
         step: Step::Replace {
             guest,
-            by: waits.filter(same),
+            by: pending.filter(same),
         },
-        text: format!("guest {name}: {}", says.join("; ")),
+        text: format!("guest {name}: {}", differences.join("; ")),
         name,
     })
 }
@@ -357,14 +364,14 @@ mod tests {
     use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
 
     /// What there is to do so that `now` is as `goal`, in words.
-    fn said(now: &Scene, goal: &Scene, former: Option<&str>) -> Vec<String> {
-        let guests = goal.0.ledger.guests();
+    fn planned(now: &Scene, goal: &Scene, former: Option<&str>) -> Vec<String> {
+        let guests = goal.0.state.guests();
         let guests = guests
             .map(|_| (former.map(String::from), DeviceSpec::PLAIN))
             .collect();
-        let state = &goal.0.ledger;
+        let state = &goal.0.state;
         let all = changes(
-            &now.0.ledger,
+            &now.0.state,
             &Goal {
                 cluster_state: state,
                 guests,
@@ -375,28 +382,28 @@ mod tests {
     }
 
     fn spec(scene: &mut Scene) -> &mut GuestSpec {
-        let guest = scene.0.ledger.guests[WEB.at()].guest.as_mut();
+        let guest = scene.0.state.guests[WEB.at()].guest.as_mut();
         &mut guest.expect("it is there").spec
     }
 
     #[test]
     fn a_cluster_that_is_as_described_needs_nothing() {
-        assert_eq!(said(&Scene::new(), &Scene::new(), None), [""; 0]);
+        assert_eq!(planned(&Scene::new(), &Scene::new(), None), [""; 0]);
     }
 
     #[test]
     fn boards_and_guests_come_and_go() {
         let (mut now, mut goal) = (Scene::new(), Scene::new());
         now.create("old", 100);
-        goal.0.ledger.boards[GAMMA.at()] = None;
-        goal.0.ledger.boards[5] = Some(Board {
+        goal.0.state.boards[GAMMA.at()] = None;
+        goal.0.state.boards[5] = Some(Board {
             name: "delta".try_into().unwrap(),
             ..goal.board(ALPHA).clone()
         });
         goal.board(BETA).name = "bert".try_into().unwrap();
         goal.create("db", 100);
         assert_eq!(
-            said(&now, &goal, None),
+            planned(&now, &goal, None),
             [
                 "board beta is called bert",
                 "board delta is new",
@@ -414,9 +421,9 @@ mod tests {
         (wanted.priority, wanted.allowed) = (9, BoardSet(0b11));
         (wanted.memory_mib, wanted.vcpus) = (500, 2);
         wanted.command_line = "quiet".try_into().unwrap();
-        goal.0.ledger.outfits[WEB.at()].stay = true;
+        goal.0.state.outfits[WEB.at()].stay = true;
         assert_eq!(
-            said(&now, &goal, None),
+            planned(&now, &goal, None),
             [
                 "guest web: priority 1 -> 9; may run on: everywhere -> alpha, beta; stay false -> true",
                 "guest web: memory 400 MiB -> 500 MiB; vCPUs 1 -> 2; another command line"
@@ -429,10 +436,10 @@ mod tests {
         let (now, mut goal) = (Scene::new(), Scene::new());
         spec(&mut goal).name = "shop".try_into().unwrap();
         assert_eq!(
-            said(&now, &goal, Some("web")),
+            planned(&now, &goal, Some("web")),
             ["guest web: is called shop"]
         );
-        let apart = said(&now, &goal, None);
+        let apart = planned(&now, &goal, None);
         let removed = "guest web is stopped and removed (if it is called shop now, write `was = \"web\"` there)";
         assert_eq!(apart, ["guest shop is new", removed]);
     }

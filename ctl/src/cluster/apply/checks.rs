@@ -6,8 +6,8 @@ use cluster_proto::state::types::VolumeKind;
 use hearth_common::report::Failure;
 use hearth_pack::FullClusterState;
 
-use super::changes::{Change, Step, find};
-use crate::cluster::session::Look;
+use super::changes::{Change, Step, find_guest};
+use crate::cluster::session::ClusterView;
 use crate::cluster::volumes::provision::{Absent, refusal};
 use crate::cluster::volumes::{board_names, names_of};
 use crate::cluster::{protect, replicas};
@@ -32,8 +32,8 @@ fn moved_home(
 }
 
 /// Whether each guest finds all of its data on the boards that its volumes are to be on.
-pub fn data_for_all(
-    look: &Look,
+pub fn check_data(
+    view: &ClusterView,
     wanted: &FullClusterState,
     found: &[Change],
 ) -> Result<(), Failure> {
@@ -41,29 +41,30 @@ pub fn data_for_all(
         let Step::Replace { guest, .. } = step else {
             continue;
         };
-        let home = find(wanted, name).and_then(|it| moved_home(&look.ledger, *guest, wanted, it.0));
-        if let Some(home) = home.map(|it| look.board_name(it)) {
+        let home =
+            find_guest(wanted, name).and_then(|it| moved_home(&view.state, *guest, wanted, it.0));
+        if let Some(home) = home.map(|it| view.board_name(it)) {
             return Err(Failure::Trouble(format!(
                 "the volumes of guest {name} are on {home}: give it `board = \"{home}\"` before its disks change. Nothing was changed"
             )));
         }
-        let id = find(wanted, name).map(|it| it.0);
+        let id = find_guest(wanted, name).map(|it| it.0);
         let names = id.map(|it| names_of(wanted, it)).unwrap_or_default();
-        let mut replicated = look.ledger.replicated(*guest);
+        let mut replicated = view.state.replicated(*guest);
         let Some(kept) = replicated.find(|it| names.iter().any(|name| name.as_str() == it.name))
         else {
             continue;
         };
         let holder = id.and_then(|it| pinned_by_volume(wanted, it));
         // Until it starts anew, the copy that is to stay could fall behind.
-        if holder.is_some() && look.is_owned(*guest) {
+        if holder.is_some() && view.is_owned(*guest) {
             return Err(Failure::Trouble(format!(
                 "guest {name} runs, and is to keep one copy of its volumes: `hearth volume copies {} 1` comes first, or `hearth guest stop {name} --wait`. Nothing was changed",
                 kept.name
             )));
         }
-        if let Some(holder) = holder.filter(|it| replicas::lacks_data(look, *guest, *it)) {
-            let holder = look.board_name(holder);
+        if let Some(holder) = holder.filter(|it| replicas::lacks_data(view, *guest, *it)) {
+            let holder = view.board_name(holder);
             return Err(Failure::Trouble(format!(
                 "guest {name} is to have its volumes on {holder} only, which does not have all of its data: `hearth why {name}` names a `board` that has. Nothing was changed"
             )));
@@ -73,11 +74,11 @@ pub fn data_for_all(
 }
 
 /// Whether each guest can be protected as it is described without starting anew.
-pub fn protection_for_all(look: &Look, found: &[Change]) -> Result<(), Failure> {
+pub fn check_protection(view: &ClusterView, found: &[Change]) -> Result<(), Failure> {
     for Change { step, name, .. } in found {
         if let Step::Protect { guest, wanted } = *step
-            && look.is_owned(guest)
-            && let Some((why, _)) = protect::against(&look.ledger, guest, wanted)
+            && view.is_owned(guest)
+            && let Some((why, _)) = protect::volume_conflict(&view.state, guest, wanted)
         {
             return Err(Failure::Trouble(format!(
                 "guest {name} cannot be protected before it has its new disks: {why}. --restart does both. Nothing was changed"
@@ -88,7 +89,11 @@ pub fn protection_for_all(look: &Look, found: &[Change]) -> Result<(), Failure> 
 }
 
 /// Whether there is a volume for each guest that is to be restarted: else it would be stopped, and not come back.
-pub fn volumes_for_all(look: &Look, found: &[Change], absent: &[Absent]) -> Result<(), Failure> {
+pub fn check_volumes(
+    view: &ClusterView,
+    found: &[Change],
+    absent: &[Absent],
+) -> Result<(), Failure> {
     let is_restarted = |absent: &&Absent| {
         let mut replaced = found.iter().filter(|it| it.name == absent.guest);
         replaced.any(|it| matches!(it.step, Step::Replace { .. }))
@@ -103,7 +108,7 @@ pub fn volumes_for_all(look: &Look, found: &[Change], absent: &[Absent]) -> Resu
         ),
         false => format!(
             "is not there: {} does not answer, or has no disk with volumes",
-            board_names(look, absent.silent)
+            board_names(view, absent.silent)
         ),
     };
     Err(refusal(format!(
@@ -113,7 +118,7 @@ pub fn volumes_for_all(look: &Look, found: &[Change], absent: &[Absent]) -> Resu
 
 /// Whether the boards that are to be removed will hold no guest's volume by then. The cluster would refuse that too,
 /// but only after the board has been drained.
-pub fn boards_can_go(look: &Look, found: &[Change]) -> Result<(), Failure> {
+pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<(), Failure> {
     for (at, Change { step, name, .. }) in found.iter().enumerate() {
         let Step::Dismiss { board } = *step else {
             continue;
@@ -126,12 +131,12 @@ pub fn boards_can_go(look: &Look, found: &[Change]) -> Result<(), Failure> {
                 _ => false,
             })
         };
-        let volumes = look.ledger.volumes.iter().flatten();
-        let mut there = volumes.filter(|it| look.ledger.boards_of(it).has(board));
+        let volumes = view.state.volumes.iter().flatten();
+        let mut there = volumes.filter(|it| view.state.boards_of(it).has(board));
         let stays =
-            there.find(|it| !look.ledger.is_successor(it.guest) && !changes_before(it.guest));
+            there.find(|it| !view.state.is_successor(it.guest) && !changes_before(it.guest));
         if let Some(volume) = stays {
-            let guest = look.guest_name(volume.guest);
+            let guest = view.guest_name(volume.guest);
             let advice = match volume.kind {
                 VolumeKind::Replicated => {
                     format!("`hearth volume move {guest} --from {name}` moves that copy")

@@ -7,7 +7,7 @@ use hearth_common::report::Failure;
 use hearth_pack::parse::{GroupSize, Ipv4Range};
 use hearth_pack::{FullClusterState, options_text, protect};
 
-use super::changes::{Change, Step, differ};
+use super::changes::{Change, Step, difference};
 use super::machine::Machine;
 use super::managers::adoption;
 
@@ -67,20 +67,20 @@ impl GroupChanges {
         let outdated = old
             .active()
             .filter(|it| new_template || old.outdated.has(it) || !keeps_address(it));
-        let says = [
+        let differences = [
             adoption(old.spec.manager),
-            differ("size", (size(&old.spec), size(&new.spec))),
-            differ("busy", (old.spec.busy_percent, new.spec.busy_percent)),
-            differ("addresses", (addresses(&old.spec), addresses(&new.spec))),
+            difference("size", (size(&old.spec), size(&new.spec))),
+            difference("busy", (old.spec.busy_percent, new.spec.busy_percent)),
+            difference("addresses", (addresses(&old.spec), addresses(&new.spec))),
         ];
-        let says: Vec<_> = says.into_iter().flatten().chain(template).collect();
-        if !says.is_empty() {
+        let differences: Vec<_> = differences.into_iter().flatten().chain(template).collect();
+        if !differences.is_empty() {
             let step = Step::SetGroup {
                 group: Some(group),
                 new_template,
             };
             self.set
-                .push(change(step, new, &format!(": {}", says.join("; "))));
+                .push(change(step, new, &format!(": {}", differences.join("; "))));
         }
         if !outdated.is_empty() || old.is_rolling() {
             let text = ": its outdated members are replaced, one at a time";
@@ -121,17 +121,17 @@ fn template_differences(
 ) -> Vec<String> {
     let protection =
         |state: &FullClusterState, id| protect::name(state.protection_state(id).wanted);
-    let protection = differ("protect", (protection(now, old), protection(goal, new)));
+    let protection = difference("protect", (protection(now, old), protection(goal, new)));
     let (old_device_spec, new_device_spec) = (device_spec(now, old), device_spec(goal, new));
     let machines =
         Machine::of(now, old, &old_device_spec).zip(Machine::of(goal, new, &new_device_spec));
     let Some((old, new)) = machines else {
         return Vec::new();
     };
-    let mut says = old.device_differences(&new, &|board| board);
-    says.extend(old.placement_differences(&new));
-    says.extend(protection);
-    says
+    let mut differences = old.device_differences(&new, &|board| board);
+    differences.extend(old.placement_differences(&new));
+    differences.extend(protection);
+    differences
 }
 
 fn device_spec(state: &FullClusterState, id: GuestId) -> DeviceSpec {

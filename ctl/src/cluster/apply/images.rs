@@ -33,17 +33,13 @@ pub fn lost(now: &FullClusterState, plan: &Plan) -> Vec<Change> {
 ///
 /// # Errors
 /// No board takes it.
-pub fn upload(
-    session: &mut Session,
-    mut files: GuestFiles,
-    digest: &Digest,
-) -> Result<(), Failure> {
+pub fn upload(client: &mut Session, mut files: GuestFiles, digest: &Digest) -> Result<(), Failure> {
     // Other guests may need it while this one's boards are down. Boards fetch it from each other.
     files.guest.allowed = 0;
     let mut images = files.all();
     images.retain(|it| it.image.digest.0 == *digest);
-    let look = session.look()?;
-    upload_images(session, &look, &files, &images)
+    let view = client.view()?;
+    upload_images(client, &view, &files, &images)
 }
 
 /// What to do about images that have been uploaded since `before` and are in no board's package, if there are any.

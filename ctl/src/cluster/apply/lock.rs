@@ -5,35 +5,35 @@ use std::path::Path;
 
 use cluster_proto::ids::GuestId;
 use hearth_common::report::Failure;
-use hearth_pack::{FullClusterState, Lock, tell};
+use hearth_pack::{FullClusterState, Lock, print_notes};
 
-use super::changes::find;
-use crate::cluster::session::Look;
+use super::changes::find_guest;
+use crate::cluster::session::ClusterView;
 
 /// The lock beside `description`, unless it is missing or empty.
 ///
 /// # Errors
 /// It cannot be read.
-pub fn kept(description: &Path) -> Result<Option<Lock>, Failure> {
-    Ok(Lock::read(description)?.filter(|lock| !lock.boards.is_empty()))
+pub fn read(configuration: &Path) -> Result<Option<Lock>, Failure> {
+    Ok(Lock::read(configuration)?.filter(|lock| !lock.boards.is_empty()))
 }
 
 /// The lock beside `description`. If there is none, it is rebuilt from the cluster and written.
 ///
 /// # Errors
 /// It cannot be read or written.
-pub fn kept_or_rebuilt(description: &Path, look: &Look) -> Result<Lock, Failure> {
-    if let Some(lock) = kept(description)? {
+pub fn read_or_rebuild(configuration: &Path, view: &ClusterView) -> Result<Lock, Failure> {
+    if let Some(lock) = read(configuration)? {
         return Ok(lock);
     }
-    let state = &look.ledger;
+    let state = &view.state;
     let last = state.boards().map(|it| it.0.at()).max();
     let names = state.boards[..=last.unwrap_or(0)].iter();
     let names = names.map(|it| it.as_ref().map(|it| it.name.to_string()));
     let mut lock = Lock {
         edition: state.terms.edition,
         boards: names.map(Option::unwrap_or_default).collect(),
-        ..Lock::read(description)?.unwrap_or_default()
+        ..Lock::read(configuration)?.unwrap_or_default()
     };
     for (id, _, guest) in state
         .guests()
@@ -42,10 +42,10 @@ pub fn kept_or_rebuilt(description: &Path, look: &Look) -> Result<Lock, Failure>
         let newest = state.successor(id).unwrap_or(id);
         lock.pin(&guest.spec.name, &addresses(state, newest));
     }
-    lock.write(description)?;
-    tell([format!(
+    lock.write(configuration)?;
+    print_notes([format!(
         "{} was missing, and is rebuilt from the running cluster: keep it with the configuration",
-        description.with_extension("lock").display()
+        configuration.with_extension("lock").display()
     )]);
     Ok(lock)
 }
@@ -55,19 +55,20 @@ pub fn kept_or_rebuilt(description: &Path, look: &Look) -> Result<Lock, Failure>
 /// # Errors
 /// Which guest, and how to get the lock back.
 pub fn refuse_if_lost(
-    description: &Path,
-    look: &Look,
+    configuration: &Path,
+    view: &ClusterView,
     goal: &FullClusterState,
 ) -> Result<(), Failure> {
-    if kept(description)?.is_some() {
+    if read(configuration)?.is_some() {
         return Ok(());
     }
-    for (place, _, guest) in goal.guests() {
-        let present = find(&look.ledger, &guest.spec.name).map(|it| addresses(&look.ledger, it.0));
-        if present.is_some_and(|it| it != addresses(goal, place)) {
+    for (slot, _, guest) in goal.guests() {
+        let present =
+            find_guest(&view.state, &guest.spec.name).map(|it| addresses(&view.state, it.0));
+        if present.is_some_and(|it| it != addresses(goal, slot)) {
             return Err(Failure::Trouble(format!(
                 "{} is missing, and without it guest {} would get other Ethernet addresses. Put it back, or have `hearth apply --dry-run` rebuild it. Nothing was changed",
-                description.with_extension("lock").display(),
+                configuration.with_extension("lock").display(),
                 guest.spec.name
             )));
         }

@@ -5,7 +5,7 @@ use cluster_proto::manifest::MAX_NICS;
 use cluster_proto::state::types::{DeviceSpec, GuestSpec, Volume, VolumeKind};
 use hearth_pack::{FullClusterState, address_text, written};
 
-use super::changes::differ;
+use super::changes::difference;
 
 /// A guest in the cluster's state, or in the one that the configuration would begin with.
 pub struct Machine<'a> {
@@ -44,15 +44,15 @@ impl<'a> Machine<'a> {
         };
         let prefer_apart = |it: &Self| it.state.prefer_apart(it.id);
         let stay = |it: &Self| it.state.is_to_stay(it.id);
-        let says = [
-            differ("priority", (old.priority, new.priority)),
-            differ("apart", (old.apart, new.apart)),
-            differ("prefer_apart", (prefer_apart(self), prefer_apart(wanted))),
+        let differences = [
+            difference("priority", (old.priority, new.priority)),
+            difference("apart", (old.apart, new.apart)),
+            difference("prefer_apart", (prefer_apart(self), prefer_apart(wanted))),
             (old.allowed != new.allowed)
                 .then(|| format!("may run on: {} -> {}", boards(old), boards(new))),
-            differ("stay", (stay(self), stay(wanted))),
+            difference("stay", (stay(self), stay(wanted))),
         ];
-        says.into_iter().flatten().collect()
+        differences.into_iter().flatten().collect()
     }
 
     /// The differences that need a restart. `home` says where the volumes are now that are configured on a board.
@@ -79,27 +79,27 @@ impl<'a> Machine<'a> {
         };
         let macs = replaced("address", self.macs(), wanted.macs());
         let serials = replaced("serial", serials(old_device_spec), serials(device_spec));
-        let says = [
-            differ("memory", (mib(old), mib(new))),
-            differ("vCPUs", (old.vcpus, new.vcpus)),
+        let differences = [
+            difference("memory", (mib(old), mib(new))),
+            difference("vCPUs", (old.vcpus, new.vcpus)),
             another(old.kernel != new.kernel, "another kernel"),
             another(old.initrd != new.initrd, "another initrd"),
             another(old.command_line != new.command_line, "another command line"),
             another(nics, &format!("other network cards{macs}")),
             another(rules && !nics, "other rules for its network cards"),
             another(disks, &format!("other disks{serials}")),
-            differ(
+            difference(
                 "virtio console",
                 (old_device_spec.virtio_console, device_spec.virtio_console),
             ),
-            differ(
+            difference(
                 "random numbers",
                 (old_device_spec.entropy, device_spec.entropy),
             ),
         ];
-        let addresses =
-            (0..MAX_NICS).map(|nic| differ("address", (self.address(nic), wanted.address(nic))));
-        says.into_iter().chain(addresses).flatten().collect()
+        let addresses = (0..MAX_NICS)
+            .map(|nic| difference("address", (self.address(nic), wanted.address(nic))));
+        differences.into_iter().chain(addresses).flatten().collect()
     }
 
     /// Its NICs' MAC addresses. A template's are blank: members get their own, so only their number matters.
@@ -139,6 +139,6 @@ impl<'a> Machine<'a> {
 /// " (what a -> b)" for each value of `now` whose place another one takes; empty if there is none.
 fn replaced(what: &str, now: Vec<String>, wanted: Vec<String>) -> String {
     let pairs = now.into_iter().zip(wanted);
-    let differences = pairs.filter_map(|pair| differ(what, pair));
+    let differences = pairs.filter_map(|pair| difference(what, pair));
     differences.map(|it| format!(" ({it})")).collect()
 }

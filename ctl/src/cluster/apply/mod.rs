@@ -1,12 +1,12 @@
 //! `hearth apply`: makes a cluster that runs as its description says. [`changes`] works out what that takes, [`checks`]
-//! and [`fits`] refuse what would fail halfway, and [`steps`] does it. [`lock`] rebuilds a lost `cluster.lock`.
+//! and [`capacity`] refuse what would fail halfway, and [`steps`] does it. [`lock`] rebuilds a lost `cluster.lock`.
 //!
 //! [`machine`], [`groups`] and [`services`] compare one kind of thing each, and [`managers`] says which are the file's.
 //! A [`rehearsal`] finds clashes between them, and [`rollout`] has their steps. [`images`] restores lost images.
 
+mod capacity;
 mod changes;
 mod checks;
-mod fits;
 mod groups;
 mod images;
 pub mod lock;
@@ -32,14 +32,14 @@ use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::{self as pack, FullClusterState, Plan, Size};
 use serde::Serialize;
 
-use super::agreed::{Question, confirmed};
-use super::reach::Reach;
-use super::session::{Look, Session};
+use super::agreed::{Prompt, confirmed};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
 use super::volumes::from_images;
 use super::volumes::provision::{Configured, Growth, Provision, Scope, survey};
-use changes::{Change, Goal, Step, changes, find, is_standalone};
-use checks::{boards_can_go, data_for_all, protection_for_all, volumes_for_all};
-use fits::all_fit;
+use capacity::check_capacity;
+use changes::{Change, Goal, Step, changes, find_guest, is_standalone};
+use checks::{check_data, check_protection, check_removed_boards, check_volumes};
 use managers::{Unmanaged, unmanaged};
 use rehearsal::rehearsed;
 pub use steps::successor_name;
@@ -62,9 +62,9 @@ and a cluster that has lost all memory begins from its packages.";
 
 const DEFAULT_TIMEOUT_S: u64 = 120;
 
-const QUESTION: Question = Question {
-    asks: "carry that out?",
-    nobody: "--yes carries it out, --dry-run only shows it",
+const QUESTION: Prompt = Prompt {
+    question: "carry that out?",
+    unattended: "--yes carries it out, --dry-run only shows it",
 };
 
 /// Make a cluster that runs as its description says.
@@ -88,7 +88,7 @@ pub struct Arguments {
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     timeout: u64,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
     /// Carry out only what follows from giving this board's name to new hardware.
     #[arg(skip)]
     replaced: Option<BoardId>,
@@ -96,14 +96,14 @@ pub struct Arguments {
 
 impl Arguments {
     /// For `hearth board replace`, which does not ask, and so must leave all other differences alone.
-    pub fn replacing(reach: &Reach, board: BoardId) -> Self {
+    pub fn replacing(target: &Target, board: BoardId) -> Self {
         Self {
             file: None,
             dry_run: false,
             yes: true,
             restart: false,
             timeout: DEFAULT_TIMEOUT_S,
-            reach: reach.clone(),
+            reach: target.clone(),
             replaced: Some(board),
         }
     }
@@ -111,7 +111,7 @@ impl Arguments {
 
 /// A change, as it is told.
 #[derive(Debug, Serialize)]
-struct Told {
+struct PlannedChange {
     /// What is changed: "cluster", "board" (also a witness), "guest", "volume", "image", "group" or "service".
     kind: &'static str,
     /// Its name.
@@ -128,7 +128,7 @@ struct Applied {
     /// In words.
     done: String,
     /// What differed.
-    changes: Vec<Told>,
+    changes: Vec<PlannedChange>,
     /// Whether it was carried out.
     applied: bool,
     /// The description's number.
@@ -145,7 +145,7 @@ impl fmt::Display for Applied {
         if !self.applied {
             self.changes
                 .iter()
-                .try_for_each(|told| writeln!(f, "  {told}"))?;
+                .try_for_each(|line| writeln!(f, "  {line}"))?;
         }
         writeln!(f, "{}", self.done)?;
         self.next
@@ -157,7 +157,7 @@ impl fmt::Display for Applied {
     }
 }
 
-impl fmt::Display for Told {
+impl fmt::Display for PlannedChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let when = if self.at_next_start {
             " (when it starts next; --restart: now)"
@@ -173,47 +173,47 @@ impl fmt::Display for Told {
 /// # Errors
 /// What is wrong with it, that nobody answers, or that the cluster refuses something.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    let mut reach = arguments.reach.clone();
+    let mut target = arguments.reach.clone();
     if let Some(file) = &arguments.file {
-        reach.cluster.clone_from(file);
+        target.cluster.clone_from(file);
     }
-    if lock::kept(&reach.cluster)?.is_none() {
-        lock::kept_or_rebuilt(&reach.cluster, &reach.look_without_lock()?)?;
+    if lock::read(&target.cluster)?.is_none() {
+        lock::read_or_rebuild(&target.cluster, &target.view_without_lock()?)?;
     }
-    reach.order(|session| apply(session, &reach, arguments))
+    target.order(|client| apply(client, &target, arguments))
 }
 
-fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<Answer, Failure> {
-    let (mut plan, mut lock) = pack::whole(&reach.cluster)?;
-    let look = session.look()?;
+fn apply(client: &mut Session, target: &Target, arguments: &Arguments) -> Result<Answer, Failure> {
+    let (mut plan, mut lock) = pack::whole(&target.cluster)?;
+    let view = client.view()?;
     let wanted = plan.first_cluster_state().map_err(Failure::Trouble)?;
-    let mut found = compare(session, &look, &plan, &wanted)?;
+    let mut found = compare(client, &view, &plan, &wanted)?;
     let kept = lock.clone();
     // No board has a longer lease than that any more.
-    lock.patience = Some(look.ledger.terms.promise_ms);
+    lock.patience = Some(view.state.terms.promise_ms);
     plan.count(&mut lock)?;
     // A refused plan must not reach the lock: a board that was left out by mistake would lose its number.
     let keep_lock = || match arguments.dry_run || lock == kept {
         true => Ok(()),
-        false => lock.write(&reach.cluster),
+        false => lock.write(&target.cluster),
     };
     let edition = lock.edition;
-    if edition < look.ledger.terms.edition {
+    if edition < view.state.terms.edition {
         return Err(Failure::Trouble(format!(
             "this description is number {edition}, and number {} was carried out already: get that one, with its cluster.lock, and change it",
-            look.ledger.terms.edition
+            view.state.terms.edition
         )));
     }
     let mut volumes = match arguments.replaced {
-        Some(board) => only_replacement(&look, board, &mut found),
+        Some(board) => only_replacement(&view, board, &mut found),
         None => survey(
-            session,
-            &look,
-            &configured(&look, &plan, &wanted),
+            client,
+            &view,
+            &configured(&view, &plan, &wanted),
             Scope::Cluster,
         )?,
     };
-    let needs_stop = |it: &mut Growth| it.guest.is_some_and(|guest| is_to_run(&look, guest));
+    let needs_stop = |it: &mut Growth| it.guest.is_some_and(|guest| is_to_run(&view, guest));
     let postponed = volumes
         .small
         .extract_if(.., |it| !arguments.restart && needs_stop(it));
@@ -228,16 +228,16 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         )
     }));
     if arguments.replaced.is_none() {
-        found = rehearsed(&look, &plan, &wanted, found, arguments.restart)?;
-        found.splice(..0, images::lost(&look.ledger, &plan));
+        found = rehearsed(&view, &plan, &wanted, found, arguments.restart)?;
+        found.splice(..0, images::lost(&view.state, &plan));
     }
     let mut answer = Applied {
         done: String::new(),
-        changes: lines(&look, &volumes, &found, arguments.restart),
+        changes: lines(&view, &volumes, &found, arguments.restart),
         applied: false,
         edition,
         next: volumes.notes,
-        unmanaged: unmanaged(&look.ledger, &plan),
+        unmanaged: unmanaged(&view.state, &plan),
     };
     let is_lost = volumes.absent.iter().any(|it| it.is_lost);
     let finish = |answer: Applied| match is_lost {
@@ -254,14 +254,14 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         answer.done = format!("the cluster is as its description says{except}");
         return finish(answer);
     }
-    known_by_all(session, &look)?;
-    all_fit(&look, &wanted, &found, arguments.restart)?;
-    data_for_all(&look, &wanted, &found)?;
-    boards_can_go(&look, &found)?;
+    check_releases(client, &view)?;
+    check_capacity(&view, &wanted, &found, arguments.restart)?;
+    check_data(&view, &wanted, &found)?;
+    check_removed_boards(&view, &found)?;
     if arguments.restart {
-        volumes_for_all(&look, &found, &volumes.absent)?;
+        check_volumes(&view, &found, &volumes.absent)?;
     } else {
-        protection_for_all(&look, &found)?;
+        check_protection(&view, &found)?;
     }
     if arguments.dry_run || !confirmed(&answer.changes, QUESTION, arguments.yes)? {
         answer.done = "nothing was changed".into();
@@ -269,10 +269,10 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
     }
     keep_lock()?;
     // Guests that need them start with what follows.
-    from_images::make(session, volumes.new)?;
+    from_images::make(client, volumes.new)?;
     let interrupt = Interrupt::catch()?;
-    let mut carrying = steps::Carrying {
-        session,
+    let mut carrying = steps::Executor {
+        client,
         plan: &plan,
         wanted: &wanted,
         edition,
@@ -281,12 +281,12 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
         timeout: Duration::from_secs(arguments.timeout),
         interrupt: &interrupt,
     };
-    carrying.all(&volumes.small)?;
-    let checked = carrying.confirm_checks(&look.ledger);
+    carrying.run(&volumes.small)?;
+    let checked = carrying.confirm_checks(&view.state);
     answer.applied = true;
     answer.done = if let Some(board) = arguments.replaced {
-        format!("{} is replaced:", look.board_name(board))
-    } else if answer.changes.iter().any(|told| told.at_next_start) {
+        format!("{} is replaced:", view.board_name(board))
+    } else if answer.changes.iter().any(|line| line.at_next_start) {
         format!("description {edition} is carried out, but for what waits for a start:")
     } else if found.iter().any(|it| it.step == Step::Pack) {
         format!(
@@ -295,37 +295,41 @@ fn apply(session: &mut Session, reach: &Reach, arguments: &Arguments) -> Result<
     } else {
         format!("the cluster is as its description says (number {edition}){except}")
     };
-    answer.next.extend(next(&found, reach, arguments.restart));
-    let after = session.look()?;
+    answer
+        .next
+        .extend(manual_steps(&found, target, arguments.restart));
+    let after = client.view()?;
     answer.next.extend(misplaced(&after));
     answer
         .next
-        .extend(images::unpackaged(&look.ledger, &after.ledger));
+        .extend(images::unpackaged(&view.state, &after.state));
     if found.iter().any(|it| it.step.concerns_packages()) {
-        answer.next.extend(packed_before(session, &look, &wanted));
+        answer
+            .next
+            .extend(outdated_packages(client, &view, &wanted));
     }
-    checked.inspect_err(|_| pack::tell(&answer.next))?;
+    checked.inspect_err(|_| pack::print_notes(&answer.next))?;
     finish(answer)
 }
 
 /// The volumes of all guests of the configuration.
-fn configured(look: &Look, plan: &Plan, wanted: &FullClusterState) -> Vec<Configured> {
+fn configured(view: &ClusterView, plan: &Plan, wanted: &FullClusterState) -> Vec<Configured> {
     let mut all = Vec::new();
-    for ((place, ..), planned) in wanted.guests().zip(&plan.guests) {
+    for ((slot, ..), planned) in wanted.guests().zip(&plan.guests) {
         let names = [Some(&planned.guest.name), planned.former.as_ref()];
         let mut names = names.into_iter().flatten();
-        let id = names.find_map(|name| Some(find(&look.ledger, name.as_str())?.0));
+        let id = names.find_map(|name| Some(find_guest(&view.state, name.as_str())?.0));
         let (guest, sources) = (&planned.guest, &planned.new_volumes);
-        all.extend(Configured::of((wanted, place), id, guest, sources));
+        all.extend(Configured::of((wanted, slot), id, guest, sources));
     }
     all
 }
 
 /// Drops the changes that do not follow from replacing `board`, and notes that they are left.
-fn only_replacement(look: &Look, board: BoardId, found: &mut Vec<Change>) -> Provision {
-    let name = look.board_name(board);
+fn only_replacement(view: &ClusterView, board: BoardId, found: &mut Vec<Change>) -> Provision {
+    let name = view.board_name(board);
     let names_it = |id: GuestId| {
-        look.ledger
+        view.state
             .guest(id)
             .is_some_and(|it| it.spec.allowed.has(board))
     };
@@ -342,19 +346,24 @@ fn only_replacement(look: &Look, board: BoardId, found: &mut Vec<Change>) -> Pro
 }
 
 /// The plan: first what happens to volumes, then to boards and guests.
-fn lines(look: &Look, volumes: &Provision, found: &[Change], restart: bool) -> Vec<Told> {
-    let line = |name: &str, change, waits: bool| Told {
+fn lines(
+    view: &ClusterView,
+    volumes: &Provision,
+    found: &[Change],
+    restart: bool,
+) -> Vec<PlannedChange> {
+    let line = |name: &str, change, waits: bool| PlannedChange {
         kind: "volume",
         name: name.into(),
         change,
         at_next_start: waits && !restart,
     };
-    let new = (volumes.new.iter()).map(|it| line(it.name(), it.told(look), false));
+    let new = (volumes.new.iter()).map(|it| line(it.name(), it.describe(view), false));
     let grown = volumes.small.iter().map(|it| {
         let (name, from, to) = (it.name.as_str(), Size(it.from), Size(it.to));
-        let stopped = it.guest.filter(|guest| is_to_run(look, *guest));
+        let stopped = it.guest.filter(|guest| is_to_run(view, *guest));
         let stopped =
-            stopped.map(|it| format!("; guest {} is stopped meanwhile", look.guest_name(it)));
+            stopped.map(|it| format!("; guest {} is stopped meanwhile", view.guest_name(it)));
         let stopped = stopped.unwrap_or_default();
         line(
             name,
@@ -366,7 +375,7 @@ fn lines(look: &Look, volumes: &Provision, found: &[Change], restart: bool) -> V
     let effects = effects.map(|it| line(&it.name, it.text.clone(), it.at_next_start));
     let changes = found.iter().map(|it| {
         let waits = matches!(it.step, Step::Replace { .. });
-        Told {
+        PlannedChange {
             kind: it.step.kind(),
             ..line(&it.name, it.text.clone(), waits)
         }
@@ -375,36 +384,44 @@ fn lines(look: &Look, volumes: &Provision, found: &[Change], restart: bool) -> V
 }
 
 /// Whether a guest runs, or is about to.
-fn is_to_run(look: &Look, id: GuestId) -> bool {
+fn is_to_run(view: &ClusterView, id: GuestId) -> bool {
     let is_wanted = |it: &Guest| it.wanted == Wanted::Running;
-    look.is_owned(id) || look.ledger.guest(id).is_some_and(is_wanted)
+    view.is_owned(id) || view.state.guest(id).is_some_and(is_wanted)
 }
 
 /// The names of the boards that say something of themselves of which `is_so` holds; nothing if there are none.
-fn boards_where(session: &Session, look: &Look, is_so: impl Fn(&Status) -> bool) -> Option<String> {
-    let reports = (0..).zip(&look.reports);
-    let found = reports.filter(|it| it.1.as_ref().is_some_and(|it| is_so(&it.status)));
-    let names: Vec<_> = found.map(|it| session.name(BoardId(it.0))).collect();
+fn boards_where(
+    client: &Session,
+    view: &ClusterView,
+    predicate: impl Fn(&Status) -> bool,
+) -> Option<String> {
+    let reports = (0..).zip(&view.reports);
+    let found = reports.filter(|it| it.1.as_ref().is_some_and(|it| predicate(&it.status)));
+    let names: Vec<_> = found.map(|it| client.board_name(BoardId(it.0))).collect();
     (!names.is_empty()).then(|| names.join(", "))
 }
 
 /// Which boards begin from another description than this one, should the cluster lose all memory.
-fn packed_before(session: &Session, look: &Look, wanted: &FullClusterState) -> Option<String> {
+fn outdated_packages(
+    client: &Session,
+    view: &ClusterView,
+    wanted: &FullClusterState,
+) -> Option<String> {
     let manifest = wanted.package_digest();
-    let older = boards_where(session, look, |status| status.manifest != manifest)?;
+    let older = boards_where(client, view, |status| status.manifest != manifest)?;
     Some(format!(
         "{older}: `hearth upgrade` packs them anew, one after another. Who votes follows when all have the same description; and if all lose power and none remembers anything, they begin as they were packed"
     ))
 }
 
 /// What the operator has to do beside it.
-fn next(found: &[Change], reach: &Reach, restart: bool) -> Vec<String> {
-    let description = reach.cluster.display();
+fn manual_steps(found: &[Change], target: &Target, restart: bool) -> Vec<String> {
+    let configuration = target.cluster.display();
     let mut next = Vec::new();
     for Change { step, name, .. } in found {
         match step {
             Step::Admit { .. } => next.push(format!(
-                "{name}: `hearth pack {description} --board {name} -o {name}.cpio`, and start it with that"
+                "{name}: `hearth pack {configuration} --board {name} -o {name}.cpio`, and start it with that"
             )),
             Step::Dismiss { .. } => next.push(format!("{name}: switch it off")),
             Step::Replace { .. } if !restart => next.push(format!(
@@ -417,23 +434,23 @@ fn next(found: &[Change], reach: &Reach, restart: bool) -> Vec<String> {
 }
 
 /// The guests that run where they may not any more. They stay until somebody moves them, or their board is lost.
-fn misplaced(look: &Look) -> Vec<String> {
+fn misplaced(view: &ClusterView) -> Vec<String> {
     let is_misplaced = |guest: &Guest| {
         let allowed = guest.spec.allowed;
         guest.phase == Phase::Running && !allowed.is_empty() && !allowed.has(guest.owner)
     };
-    let guests = look.ledger.guests().map(|it| it.2);
-    let told = |guest: &Guest| {
-        let (name, board) = (&guest.spec.name, look.board_name(guest.owner));
+    let guests = view.state.guests().map(|it| it.2);
+    let line = |guest: &Guest| {
+        let (name, board) = (&guest.spec.name, view.board_name(guest.owner));
         format!("{name} runs on {board}, where it may not run any more: `hearth migrate {name}`")
     };
-    guests.filter(|it| is_misplaced(it)).map(told).collect()
+    guests.filter(|it| is_misplaced(it)).map(line).collect()
 }
 
 /// What `plan`, whose cluster begins with the cluster state `wanted`, wants otherwise than the cluster is.
 fn compare(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     plan: &Plan,
     wanted: &FullClusterState,
 ) -> Result<Vec<Change>, Failure> {
@@ -445,24 +462,24 @@ fn compare(
         cluster_state: wanted,
         guests: guests.collect(),
     };
-    let mut geared = std::collections::HashMap::new();
-    for (guest, _, _) in look
-        .ledger
+    let mut device_specs = std::collections::HashMap::new();
+    for (guest, _, _) in view
+        .state
         .guests()
-        .filter(|it| look.ledger.device_spec(it.0).is_none() && is_standalone(&look.ledger, it.0))
+        .filter(|it| view.state.device_spec(it.0).is_none() && is_standalone(&view.state, it.0))
     {
-        if let Some(device_spec) = session.device_spec(look.source, guest)? {
-            geared.insert(guest, device_spec);
+        if let Some(device_spec) = client.device_spec(view.source, guest)? {
+            device_specs.insert(guest, device_spec);
         }
     }
-    Ok(changes(&look.ledger, &goal, &|guest| {
-        geared.get(&guest).cloned()
+    Ok(changes(&view.state, &goal, &|guest| {
+        device_specs.get(&guest).cloned()
     }))
 }
 
 /// Whether all boards know the orders that this takes.
-fn known_by_all(session: &Session, look: &Look) -> Result<(), Failure> {
-    match boards_where(session, look, |status| status.speaks < VERSION_6) {
+fn check_releases(client: &Session, view: &ClusterView) -> Result<(), Failure> {
+    match boards_where(client, view, |status| status.speaks < VERSION_6) {
         None => Ok(()),
         Some(old) => Err(Failure::Trouble(format!(
             "{old}: of an older release, which cannot be changed while it runs. Start all boards from the present image first"
@@ -481,7 +498,7 @@ mod tests {
     fn a_guest_that_runs_where_it_may_not_is_named() {
         let mut scene = Scene::new();
         let mut allow = |boards| {
-            let guest = scene.0.ledger.guests[WEB.at()].guest.as_mut();
+            let guest = scene.0.state.guests[WEB.at()].guest.as_mut();
             let guest = guest.expect("it is there");
             (guest.phase, guest.owner) = (Phase::Running, ALPHA);
             guest.spec.allowed = boards;

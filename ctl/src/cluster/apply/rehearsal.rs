@@ -9,13 +9,13 @@ use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_common::report::Failure;
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, Plan, has_port};
 
-use super::changes::{Change, Step, find};
-use super::steps::not_described;
+use super::changes::{Change, Step, find_guest};
+use super::steps::not_configured;
 use super::{groups, services};
 use crate::cluster::create::{GUEST_KEYS, Purpose, check_addresses, check_name, rehearse_guest};
 use crate::cluster::orders::rehearse;
 use crate::cluster::release::require_services;
-use crate::cluster::session::Look;
+use crate::cluster::session::ClusterView;
 use crate::cluster::volumes::provision::refusal;
 
 /// The changes in an order that works. A cluster without addresses, groups or services has nothing that could clash.
@@ -23,13 +23,13 @@ use crate::cluster::volumes::provision::refusal;
 /// # Errors
 /// No order works, or a board's release lacks what the configuration uses.
 pub fn rehearsed(
-    look: &Look,
+    view: &ClusterView,
     plan: &Plan,
     wanted: &FullClusterState,
     found: Vec<Change>,
     restart: bool,
 ) -> Result<Vec<Change>, Failure> {
-    if look.ledger.terms.version < SERVICES_SINCE {
+    if view.state.terms.version < SERVICES_SINCE {
         if wanted.terms.version < SERVICES_SINCE {
             return Ok(found);
         }
@@ -38,9 +38,9 @@ pub fn rehearsed(
             (_, [_, ..]) => "groups",
             _ => GUEST_KEYS,
         };
-        require_services(look, what)?;
+        require_services(view, what)?;
     }
-    let state = look.ledger.clone();
+    let state = view.state.clone();
     Rehearsal {
         state,
         plan,
@@ -101,7 +101,7 @@ impl Rehearsal<'_> {
                 self.create(name, Purpose::Stopped).map(drop)
             }
             Step::Revise { guest } => {
-                if find(&self.state, name).is_none() {
+                if find_guest(&self.state, name).is_none() {
                     check_name(&self.state, name).map_err(Failure::Trouble)?;
                 }
                 if let Some(guest) = &mut self.state.guests[guest.at()].guest {
@@ -110,7 +110,7 @@ impl Rehearsal<'_> {
                 Ok(())
             }
             Step::Replace { guest, .. } => self.replace(guest, name),
-            Step::Forget { by: guest, .. } | Step::Delete { guest } => {
+            Step::DropPending { by: guest, .. } | Step::Delete { guest } => {
                 self.stop(guest);
                 self.order(Operation::DeleteGuest { guest })
             }
@@ -150,16 +150,16 @@ impl Rehearsal<'_> {
     }
 
     /// A guest or template of the configuration, allowed everywhere: boards that are new are not in this state.
-    fn files(&self, place: Option<GuestId>, name: &str) -> Result<GuestFiles, Failure> {
-        let mut files = place
+    fn files(&self, slot: Option<GuestId>, name: &str) -> Result<GuestFiles, Failure> {
+        let mut files = slot
             .and_then(|it| self.plan.files(it.at()))
-            .ok_or_else(|| not_described(name))?;
+            .ok_or_else(|| not_configured(name))?;
         files.guest.allowed = 0;
         Ok(files)
     }
 
     fn create(&mut self, name: &str, purpose: Purpose) -> Result<GuestId, Failure> {
-        let mut files = self.files(find(self.wanted, name).map(|it| it.0), name)?;
+        let mut files = self.files(find_guest(self.wanted, name).map(|it| it.0), name)?;
         // Whether these work depends on the boards' disks, which other checks ask.
         files.guest.disks.clear();
         files.guest.protect = Protection::None;
@@ -191,7 +191,7 @@ impl Rehearsal<'_> {
         group: Option<GroupId>,
         new_template: bool,
     ) -> Result<(), Failure> {
-        let wanted = groups::named(self.wanted, name).ok_or_else(|| not_described(name))?;
+        let wanted = groups::named(self.wanted, name).ok_or_else(|| not_configured(name))?;
         let files = self.files(Some(wanted.template), name)?;
         if let Some((range, nic)) = wanted.spec.addresses.as_ref().zip(files.guest.nics.first()) {
             self.check_address(&Claim::members(name, range, nic.rules.vlan))?;
@@ -229,7 +229,7 @@ impl Rehearsal<'_> {
     }
 
     fn set_service(&mut self, name: &str) -> Result<(), Failure> {
-        let spec = services::named(self.wanted, name).ok_or_else(|| not_described(name))?;
+        let spec = services::named(self.wanted, name).ok_or_else(|| not_configured(name))?;
         self.check_address(&Claim::service(name, spec.address.into(), spec.vlan))?;
         let others = || {
             self.state

@@ -6,43 +6,43 @@ use hearth_common::report::Failure;
 use hearth_pack::FullClusterState;
 
 use super::changes::Step;
-use super::steps::{Carrying, not_described, unfinished};
+use super::steps::{Executor, not_configured, unfinished};
 use super::{groups, services};
 use crate::cluster::create::Purpose;
 use crate::cluster::group::follow_roll;
-use crate::cluster::orders::{Waited, order};
+use crate::cluster::orders::{Waited, submit};
 use crate::cluster::service::recheck::Recheck;
 
-impl Carrying<'_> {
+impl Executor<'_> {
     pub(super) fn set_group(
         &mut self,
         name: &str,
         group: Option<GroupId>,
         new_template: bool,
     ) -> Result<(), Failure> {
-        let wanted = groups::named(self.wanted, name).ok_or_else(|| not_described(name))?;
+        let wanted = groups::named(self.wanted, name).ok_or_else(|| not_configured(name))?;
         let template = new_template.then(|| self.create(wanted.template, Purpose::Template));
         let template = template.transpose()?;
-        let done = order(
-            self.session,
+        let done = submit(
+            self.client,
             groups::operation(&wanted.spec, group, template)?,
         );
         if let (Err(_), Some(guest)) = (&done, template) {
             // If this fails, too, the next `apply` removes it.
-            let _ = order(self.session, Operation::DeleteGuest { guest });
+            let _ = submit(self.client, Operation::DeleteGuest { guest });
         }
         done.map(drop)
     }
 
     pub(super) fn roll(&mut self, name: &str, group: GroupId) -> Result<(), Failure> {
-        order(self.session, Operation::RollGroup { group, all: false })?;
+        submit(self.client, Operation::RollGroup { group, all: false })?;
         match self.follow(group)? {
             Waited::Complete => Ok(()),
-            Waited::Interrupted(left) => Err(unfinished(
+            Waited::Cancelled(left) => Err(unfinished(
                 "interrupted, and the cluster goes on replacing members",
                 &left,
             )),
-            Waited::TooLong(left) => Err(Failure::Trouble(format!(
+            Waited::TimedOut(left) => Err(Failure::Trouble(format!(
                 "group {name} gets no healthy new member: {}. The old members that are left go on serving, and the \
                  cluster keeps trying (`hearth why {name}`). Correct the configuration, \
                  and apply it again with --restart",
@@ -54,26 +54,26 @@ impl Carrying<'_> {
     /// Follows a roll for as long as it gets further within each timeout.
     fn follow(&mut self, group: GroupId) -> Result<Waited, Failure> {
         let mut before = self
-            .session
-            .look()?
-            .ledger
+            .client
+            .view()?
+            .state
             .group(group)
             .map(|it| it.replacing);
         loop {
-            let waited = follow_roll(self.session, self.interrupt, group, Some(self.timeout))?;
-            let Waited::TooLong(_) = waited else {
+            let waited = follow_roll(self.client, self.interrupt, group, Some(self.timeout))?;
+            let Waited::TimedOut(_) = waited else {
                 return Ok(waited);
             };
-            let look = self.session.look()?;
-            let now = look.ledger.group(group);
+            let view = self.client.view()?;
+            let now = view.state.group(group);
             // The cluster ends draining by itself, but that may take longer than the timeout.
             let drains = |it: &Group| {
-                look.ledger
+                view.state
                     .services()
                     .any(|(_, service)| !(service.draining & it.retiring).is_empty())
             };
             if now.map(|it| it.replacing) == before
-                && !(look.leader.is_some() && now.is_some_and(drains))
+                && !(view.leader.is_some() && now.is_some_and(drains))
             {
                 return Ok(waited);
             }
@@ -83,11 +83,11 @@ impl Carrying<'_> {
 
     pub(super) fn delete_group(&mut self, name: &str, group: GroupId) -> Result<(), Failure> {
         // One that was being deleted already may be gone, and its slot taken.
-        if self.session.look()?.ledger.group_named(name) == Some(group) {
-            order(self.session, Operation::DeleteGroup { group })?;
+        if self.client.view()?.state.group_named(name) == Some(group) {
+            submit(self.client, Operation::DeleteGroup { group })?;
         }
-        self.wait(|_, look| {
-            let left = groups::named(&look.ledger, name).map(|it| it.members.len());
+        self.wait(|_, view| {
+            let left = groups::named(&view.state, name).map(|it| it.members.len());
             Ok(Vec::from_iter(
                 left.map(|it| format!("members left in group {name}: {it}")),
             ))
@@ -98,8 +98,8 @@ impl Carrying<'_> {
         let wanted = self.wanted;
         // The board that answers may not know yet of back ends that were just created.
         self.wait(
-            |session, look| match services::operation(&look.ledger, wanted, name) {
-                Some(operation) => order(session, operation).map(|_| Vec::new()),
+            |client, view| match services::operation(&view.state, wanted, name) {
+                Some(operation) => submit(client, operation).map(|_| Vec::new()),
                 None => Ok(vec![format!("service {name} waits for its back ends")]),
             },
         )
@@ -112,10 +112,10 @@ impl Carrying<'_> {
         let specs = changed.filter_map(|it| services::named(self.wanted, &it.name));
         let mut failures = Vec::new();
         for mut recheck in specs.filter_map(|it| Recheck::of(before, &it.name, &it.check)) {
-            match recheck.wait(self.session, self.interrupt, Some(self.timeout))? {
+            match recheck.wait(self.client, self.interrupt, Some(self.timeout))? {
                 Waited::Complete => {}
-                Waited::TooLong(why) => failures.extend(why),
-                Waited::Interrupted(_) => {
+                Waited::TimedOut(why) => failures.extend(why),
+                Waited::Cancelled(_) => {
                     failures.push(
                         "the wait for health checks was interrupted: see `hearth service list`"
                             .into(),
@@ -135,13 +135,13 @@ impl Carrying<'_> {
 
     /// The services in which a guest is healthy, and should be again after a restart because they do not change.
     pub(super) fn served_by(&mut self, guest: GuestId) -> Result<Vec<ServiceId>, Failure> {
-        let look = self.session.look()?;
+        let view = self.client.view()?;
         let changes = |name: &str| {
             self.changes
                 .iter()
                 .any(|it| it.step == Step::SetService && it.name == name)
         };
-        let services = look.ledger.services();
+        let services = view.state.services();
         let served = services.filter(|(_, it)| it.healthy.has(guest) && !changes(&it.spec.name));
         Ok(served.map(|it| it.0).collect())
     }
@@ -152,8 +152,8 @@ impl Carrying<'_> {
         guest: GuestId,
         services: &[ServiceId],
     ) -> Result<(), Failure> {
-        self.wait(|_, look| {
-            let (state, name) = (&look.ledger, look.guest_name(guest));
+        self.wait(|_, view| {
+            let (state, name) = (&view.state, view.guest_name(guest));
             let waiting = state.services().filter(|(id, it)| {
                 services.contains(id)
                     && state.backend_nic(*id, guest).is_some()
@@ -167,10 +167,10 @@ impl Carrying<'_> {
 
     /// Waits until a guest that was taken out of services has finished its connections. The cluster limits that.
     pub(super) fn wait_drained(&mut self, guest: GuestId) -> Result<(), Failure> {
-        self.wait(|_, look| {
-            let drains = look.ledger.services().any(|it| it.1.draining.has(guest));
+        self.wait(|_, view| {
+            let drains = view.state.services().any(|it| it.1.draining.has(guest));
             Ok(Vec::from_iter(drains.then(|| {
-                format!("{} finishes its connections", look.guest_name(guest))
+                format!("{} finishes its connections", view.guest_name(guest))
             })))
         })
     }

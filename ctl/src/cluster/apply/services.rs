@@ -8,7 +8,7 @@ use cluster_proto::state::types::{Backends, Manager, Operation, ServiceSpec};
 use hearth_pack::parse::port_text;
 use hearth_pack::{FullClusterState, check_text};
 
-use super::changes::{Change, Step, differ, find};
+use super::changes::{Change, Step, difference, find_guest};
 use super::managers::adoption;
 
 /// The configuration's names for the guests of the cluster that it keeps.
@@ -42,20 +42,21 @@ pub fn changed(now: &FullClusterState, goal: &FullClusterState, kept: &KeptGuest
                 ports(new)
             ),
             Some(old) => {
-                let moved = differ("address", (address(old), address(new)));
-                let says = [
+                let moved = difference("address", (address(old), address(new)));
+                let differences = [
                     adoption(old.manager),
                     moved.map(|it| format!("{it} (its connections break)")),
-                    differ("ports", (ports(old), ports(new))),
-                    differ("to", (backends(now, old, kept), to)),
-                    differ("sticky", (old.sticky, new.sticky)),
-                    differ(
+                    difference("ports", (ports(old), ports(new))),
+                    difference("to", (backends(now, old, kept), to)),
+                    difference("sticky", (old.sticky, new.sticky)),
+                    difference(
                         "health check",
                         (check_text(&old.check), check_text(&new.check)),
                     ),
                 ];
-                let says: Vec<_> = says.into_iter().flatten().collect();
-                (!says.is_empty()).then(|| format!("service {name}: {}", says.join("; ")))?
+                let differences: Vec<_> = differences.into_iter().flatten().collect();
+                (!differences.is_empty())
+                    .then(|| format!("service {name}: {}", differences.join("; ")))?
             }
         };
         Some(Change {
@@ -118,7 +119,7 @@ pub fn operation(now: &FullClusterState, goal: &FullClusterState, name: &str) ->
     match &mut spec.backends {
         Backends::Group { group } => *group = now.group_named(&goal.group(*group)?.spec.name)?,
         Backends::Guests { guests } => {
-            let present = |id| Some(find(now, &goal.guest(id)?.spec.name)?.0);
+            let present = |id| Some(find_guest(now, &goal.guest(id)?.spec.name)?.0);
             *guests = guests.iter().map(present).collect::<Option<_>>()?;
         }
     }

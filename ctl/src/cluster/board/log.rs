@@ -11,7 +11,7 @@ use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use serde::Serialize;
 
 use crate::cluster::orders::Done;
-use crate::cluster::reach::Reach;
+use crate::cluster::reach::Target;
 use crate::cluster::session::Session;
 
 /// The pause between two requests of `--follow`.
@@ -34,12 +34,12 @@ pub struct Arguments {
     #[arg(long)]
     follow: bool,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// A part of a board's log.
 #[derive(Debug, Default, Serialize)]
-struct Excerpt {
+struct LogExcerpt {
     board: String,
     /// Whether the board answers; only `--follow` goes on without.
     answers: bool,
@@ -50,7 +50,7 @@ struct Excerpt {
     lines: Vec<String>,
 }
 
-impl fmt::Display for Excerpt {
+impl fmt::Display for LogExcerpt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (board, dropped) = (&self.board, self.dropped_bytes);
         if !self.answers {
@@ -92,14 +92,14 @@ impl Cursor {
     }
 
     /// Adds a chunk to `excerpt`, and returns whether to ask for more at once.
-    fn take(&mut self, chunk: Chunk, excerpt: &mut Excerpt) -> bool {
+    fn take(&mut self, chunk: Chunk, excerpt: &mut LogExcerpt) -> bool {
         let before = self.incarnation.replace(chunk.incarnation);
         if before.is_some_and(|it| it != chunk.incarnation) {
             // The request named a position of the former boot.
             *self = Self::default();
-            *excerpt = Excerpt {
+            *excerpt = LogExcerpt {
                 restarted: true,
-                ..Excerpt::default()
+                ..LogExcerpt::default()
             };
             return true;
         }
@@ -123,13 +123,13 @@ impl Cursor {
 }
 
 /// Reads one board's log.
-struct Reader {
-    session: Session,
+struct LogReader {
+    client: Session,
     board: BoardId,
     cursor: Cursor,
 }
 
-impl Reader {
+impl LogReader {
     /// The next chunk; none if the board does not answer at all.
     fn chunk(&mut self) -> Result<Option<Chunk>, Failure> {
         let cursor = &self.cursor;
@@ -137,7 +137,7 @@ impl Reader {
             from: cursor.position,
         };
         for _ in 0..ATTEMPTS {
-            let chunk = self.session.told(self.board, &request, |it| match it {
+            let chunk = self.client.query(self.board, &request, |it| match it {
                 ServiceMessage::Log {
                     incarnation,
                     from,
@@ -152,19 +152,19 @@ impl Reader {
                 .filter(|chunk| cursor.wants(chunk)),
                 _ => None,
             })?;
-            if chunk.is_some() || self.session.peers(self.board)?.is_none() {
+            if chunk.is_some() || self.client.peers(self.board)?.is_none() {
                 return Ok(chunk);
             }
         }
         Err(Failure::Trouble(format!(
             "{} answers, but runs an older release that keeps no log: `hearth upgrade` gives it this one",
-            self.session.name(self.board)
+            self.client.board_name(self.board)
         )))
     }
 
     /// What the board has written since the last call.
-    fn read(&mut self) -> Result<Excerpt, Failure> {
-        let mut excerpt = Excerpt::default();
+    fn read(&mut self) -> Result<LogExcerpt, Failure> {
+        let mut excerpt = LogExcerpt::default();
         let answers = loop {
             let Some(chunk) = self.chunk()? else {
                 break false;
@@ -173,8 +173,8 @@ impl Reader {
                 break true;
             }
         };
-        Ok(Excerpt {
-            board: self.session.name(self.board),
+        Ok(LogExcerpt {
+            board: self.client.board_name(self.board),
             answers,
             ..excerpt
         })
@@ -208,15 +208,15 @@ impl Reader {
 /// It is no board, has an older release, or (without `--follow`) does not answer.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     let name = &arguments.name;
-    let session = arguments.reach.open()?;
-    let board = session.board(name)?;
-    if session.outline.boards[board.at()].witness {
+    let client = arguments.reach.connect()?;
+    let board = client.board(name)?;
+    if client.outline.boards[board.at()].witness {
         return Err(Failure::Trouble(format!(
             "{name} is a witness, and keeps no log: see what `hearth witness` prints on its machine"
         )));
     }
-    let mut reader = Reader {
-        session,
+    let mut reader = LogReader {
+        client,
         board,
         cursor: Cursor::default(),
     };
@@ -227,16 +227,14 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
     if excerpt.answers {
         return Ok(excerpt.into());
     }
-    Err(Failure::Trouble(
-        match reader.session.outline.boards.len() {
-            1 => format!(
-                "{name} does not answer: a board that stands alone has its serial console only"
-            ),
-            _ => format!(
-                "{name} does not answer: it is off or cut off, or was packed with another key; --follow waits for it"
-            ),
-        },
-    ))
+    Err(Failure::Trouble(match reader.client.outline.boards.len() {
+        1 => {
+            format!("{name} does not answer: a board that stands alone has its serial console only")
+        }
+        _ => format!(
+            "{name} does not answer: it is off or cut off, or was packed with another key; --follow waits for it"
+        ),
+    }))
 }
 
 #[cfg(test)]
@@ -254,7 +252,7 @@ mod tests {
 
     #[test]
     fn only_whole_lines_are_shown_and_the_rest_is_counted() {
-        let (mut cursor, mut excerpt) = (Cursor::default(), Excerpt::default());
+        let (mut cursor, mut excerpt) = (Cursor::default(), LogExcerpt::default());
         assert!(cursor.take(chunk(1, 100, "ne\ntwo\nthr", 113), &mut excerpt));
         assert!(!cursor.wants(&chunk(1, 100, "ne\n", 113)));
         assert!(!cursor.take(chunk(1, 110, "ee\n", 113), &mut excerpt));
@@ -264,8 +262,8 @@ mod tests {
 
     #[test]
     fn a_new_boot_is_read_from_its_beginning() {
-        let (mut cursor, mut excerpt) = (Cursor::default(), Excerpt::default());
-        cursor.take(chunk(1, 0, "old\n", 4), &mut Excerpt::default());
+        let (mut cursor, mut excerpt) = (Cursor::default(), LogExcerpt::default());
+        cursor.take(chunk(1, 0, "old\n", 4), &mut LogExcerpt::default());
         assert!(cursor.take(chunk(2, 4, "er\n", 7), &mut excerpt));
         assert_eq!(cursor.position, 0);
         assert!(!cursor.take(chunk(2, 0, "longer\n", 7), &mut excerpt));

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use hearth_common::report::Failure;
 
-use super::super::session::{Look, Session};
-use super::super::when::{self, Local};
+use super::super::session::{ClusterView, Session};
+use super::super::when::{self, LocalTime};
 use super::super::{alerts, damage};
-use super::{Period, Told};
+use super::{EventRecord, Period};
 
 /// Asks boards what they have to report, and returns each report once.
 #[derive(Default)]
@@ -24,25 +24,25 @@ impl ReportedEvents {
     /// The network is broken.
     pub(super) fn merge(
         &mut self,
-        session: &mut Session,
-        look: &Look,
+        client: &mut Session,
+        view: &ClusterView,
         period: Period,
-        events: &mut Vec<Told>,
+        events: &mut Vec<EventRecord>,
     ) -> Result<(), Failure> {
         let within = period.since.unwrap_or(0)..=period.until.unwrap_or(u64::MAX);
-        let mut add = |key, event: Told| {
+        let mut add = |key, event: EventRecord| {
             if self.seen.insert(key) && event.at.is_some_and(|at| within.contains(&at)) {
                 let slot = events.iter().position(|it| it.at > event.at);
                 events.insert(slot.unwrap_or(events.len()), event);
             }
         };
-        let boards = damage::ask_all(session, look)?;
+        let boards = damage::ask_all(client, view)?;
         for damage in boards.into_iter().flat_map(|(_, it)| it.findings) {
-            let event = Told {
+            let event = EventRecord {
                 what: "damaged".into(),
                 reason: damage.outcome,
                 guest: damage.guest.clone(),
-                ..event(look, &damage.board, damage.at, damage.to_string())
+                ..event(view, &damage.board, damage.at, damage.to_string())
             };
             let finding = &damage.finding;
             add(
@@ -50,7 +50,7 @@ impl ReportedEvents {
                 event,
             );
         }
-        for alert in alerts::ask_all(session, look)? {
+        for alert in alerts::ask_all(client, view)? {
             let board = &alert.board;
             let raised = ("alert", alert.raised, alert.to_string());
             let cleared = alert.cleared.map(|at| {
@@ -60,9 +60,9 @@ impl ReportedEvents {
             });
             for (what, at, text) in [raised].into_iter().chain(cleared) {
                 let key = (board.clone(), text.clone(), at.on_board.0);
-                let event = Told {
+                let event = EventRecord {
                     what: what.into(),
-                    ..event(look, board, at.unix_ms, text)
+                    ..event(view, board, at.unix_ms, text)
                 };
                 add(key, event);
             }
@@ -72,11 +72,11 @@ impl ReportedEvents {
 }
 
 /// An event of that board at `at`, in milliseconds since 1970.
-fn event(look: &Look, board: &str, at: u64, text: String) -> Told {
+fn event(view: &ClusterView, board: &str, at: u64, text: String) -> EventRecord {
     // No log entry made it happen. It gets the index of the event before it, so that indexes never go back.
-    let indexes = look.ledger.events.iter().map(|event| event.index);
-    let is_earlier = |index: &_| super::happened_at(look, *index).is_none_or(|it| it <= at);
-    Told {
+    let indexes = view.state.events.iter().map(|event| event.index);
+    let is_earlier = |index: &_| super::happened_at(view, *index).is_none_or(|it| it <= at);
+    EventRecord {
         index: indexes
             .take_while(is_earlier)
             .last()
@@ -94,6 +94,6 @@ fn event(look: &Look, board: &str, at: u64, text: String) -> Told {
         time: Some(when::rfc3339(at)),
         seen: None,
         at: Some(at),
-        when: Local::now().show(at),
+        when: LocalTime::now().show(at),
     }
 }

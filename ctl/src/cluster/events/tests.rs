@@ -5,8 +5,8 @@ use cluster_proto::state::types::{CapLimits, Command, Operation, Wanted};
 use super::super::scene::{BETA, GAMMA, Scene, WEB};
 use super::*;
 
-fn event(index: u64, text: &str) -> Told {
-    Told {
+fn event(index: u64, text: &str) -> EventRecord {
+    EventRecord {
         index,
         what: "ran".into(),
         reason: "",
@@ -26,19 +26,19 @@ fn event(index: u64, text: &str) -> Told {
 }
 
 /// Events with these times, of log entries from 1 on.
-fn at(times: &[Option<u64>]) -> Vec<Told> {
-    let told = |(index, at): (u64, &Option<u64>)| Told {
+fn at(times: &[Option<u64>]) -> Vec<EventRecord> {
+    let reported = |(index, at): (u64, &Option<u64>)| EventRecord {
         at: *at,
         ..event(index, "it happened")
     };
-    (1..).zip(times).map(told).collect()
+    (1..).zip(times).map(reported).collect()
 }
 
 #[test]
 fn a_period_has_what_happened_in_it() {
     let events = at(&[None, None, Some(10), Some(20), Some(30), None]);
     let chosen = |since, until| {
-        let chosen = Period { since, until }.choose(events.clone());
+        let chosen = Period { since, until }.select(events.clone());
         chosen.iter().map(|it| it.index).collect::<Vec<_>>()
     };
     assert_eq!(chosen(None, None), [1, 2, 3, 4, 5, 6]);
@@ -50,48 +50,50 @@ fn a_period_has_what_happened_in_it() {
     assert_eq!(chosen(Some(11), Some(29)), [4]);
     let nobody = at(&[None, None]);
     let since = Some(5);
-    assert!(Period { since, until: None }.choose(nobody).is_empty());
+    assert!(Period { since, until: None }.select(nobody).is_empty());
 }
 
 #[test]
 fn what_has_just_happened_is_shown_when_it_has_a_time_or_at_the_next_look() {
-    let mut follower = Follower::default();
-    let shown = |follower: &mut Follower, times: &[Option<u64>]| follower.dated(at(times)).len();
-    assert_eq!(shown(&mut follower, &[None, Some(1), None]), 2);
-    assert_eq!(shown(&mut follower, &[None, Some(1), Some(2)]), 3);
-    assert_eq!(shown(&mut follower, &[None, Some(1), Some(2), None]), 3);
+    let mut deduplicator = Deduplicator::default();
+    let shown = |deduplicator: &mut Deduplicator, times: &[Option<u64>]| {
+        deduplicator.dated(at(times)).len()
+    };
+    assert_eq!(shown(&mut deduplicator, &[None, Some(1), None]), 2);
+    assert_eq!(shown(&mut deduplicator, &[None, Some(1), Some(2)]), 3);
+    assert_eq!(shown(&mut deduplicator, &[None, Some(1), Some(2), None]), 3);
     assert_eq!(
-        shown(&mut follower, &[None, Some(1), Some(2), None, None]),
+        shown(&mut deduplicator, &[None, Some(1), Some(2), None, None]),
         4
     );
     assert_eq!(
-        shown(&mut follower, &[None, Some(1), Some(2), None, None]),
+        shown(&mut deduplicator, &[None, Some(1), Some(2), None, None]),
         5
     );
 }
 
 #[test]
 fn only_what_is_new_is_shown_and_has_a_time() {
-    let mut follower = Follower::default();
+    let mut deduplicator = Deduplicator::default();
     let era = |generation| Era {
         generation,
         nonce: 1,
     };
     let (a, b, c) = (event(1, "a"), event(1, "b"), event(2, "c"));
-    let first = follower.take(era(1), vec![a.clone()], None);
+    let first = deduplicator.take(era(1), vec![a.clone()], None);
     assert_eq!((first.len(), &first[0]), (1, &a));
     // Another one of the same log entry.
-    let next = follower.take(era(1), vec![a.clone(), b.clone()], Some(7));
+    let next = deduplicator.take(era(1), vec![a.clone(), b.clone()], Some(7));
     assert_eq!(
         (next.len(), next[0].seen, &next[0].text),
         (1, Some(7), &b.text)
     );
-    assert!(follower.take(era(1), vec![a, b], Some(8)).is_empty());
+    assert!(deduplicator.take(era(1), vec![a, b], Some(8)).is_empty());
     // The one that was shown last has fallen out of the ring.
-    let next = follower.take(era(1), vec![c.clone()], Some(9));
+    let next = deduplicator.take(era(1), vec![c.clone()], Some(9));
     assert_eq!(next.len(), 1);
     // A new history counts anew.
-    let next = follower.take(era(2), vec![event(1, "d")], Some(9));
+    let next = deduplicator.take(era(2), vec![event(1, "d")], Some(9));
     assert_eq!(next.len(), 1);
     assert!(c.to_string().ends_with("     2  c"));
 }
@@ -99,14 +101,14 @@ fn only_what_is_new_is_shown_and_has_a_time() {
 #[test]
 fn a_move_and_its_end_have_a_line_each() {
     let mut scene = Scene::new();
-    let before = told(&scene.0).len();
+    let before = records(&scene.0).len();
     scene.migrate(BETA);
-    scene.give_up(Reason::DestinationRefused);
+    scene.abort_migration(Reason::DestinationRefused);
     scene.migrate(BETA);
-    scene.order(Operation::CancelMove { guest: WEB });
+    scene.submit(Operation::CancelMove { guest: WEB });
     scene.migrate(GAMMA);
-    scene.hand(true, Reason::None);
-    let events = told(&scene.0);
+    scene.hand_over(true, Reason::None);
+    let events = records(&scene.0);
     let lines: Vec<_> = events[before..].iter().map(|it| it.text.as_str()).collect();
     assert_eq!(
         lines,
@@ -125,20 +127,20 @@ fn a_move_and_its_end_have_a_line_each() {
 #[test]
 fn each_step_of_scaling_names_the_cap() {
     let mut scene = Scene::new();
-    let before = told(&scene.0).len();
+    let before = records(&scene.0).len();
     let scale = |cap| Operation::Scale {
         guest: WEB,
         weight: None,
         cap: Some(cap),
     };
-    scene.order(scale(60));
+    scene.submit(scale(60));
     let (least, most) = (50, 100);
     let limits = Some(CapLimits { least, most });
-    scene.order(Operation::Limit { guest: WEB, limits });
-    let (guest, epoch, cap) = (WEB, scene.0.ledger.epoch(WEB), 90);
-    scene.decree(Command::Cap { guest, epoch, cap });
-    scene.order(scale(0));
-    let events = told(&scene.0);
+    scene.submit(Operation::Limit { guest: WEB, limits });
+    let (guest, epoch, cap) = (WEB, scene.0.state.epoch(WEB), 90);
+    scene.apply(Command::Cap { guest, epoch, cap });
+    scene.submit(scale(0));
+    let events = records(&scene.0);
     let lines: Vec<_> = events[before..].iter().map(|it| it.text.as_str()).collect();
     assert_eq!(
         lines,
@@ -156,24 +158,24 @@ fn each_step_of_scaling_names_the_cap() {
 #[test]
 fn each_order_has_a_line_that_names_what_it_was_and_for_whom() {
     let mut scene = Scene::new();
-    let before = told(&scene.0).len();
+    let before = records(&scene.0).len();
     let guest = scene.create("old", 10);
-    scene.order(Operation::DeleteGuest { guest });
+    scene.submit(Operation::DeleteGuest { guest });
     // It takes the other's place.
     assert_eq!(scene.create("new", 10), guest);
     let (wanted, board) = (Wanted::Running, GAMMA);
-    scene.order(Operation::Want { guest, wanted });
-    scene.order(Operation::Restart { guest: WEB });
+    scene.submit(Operation::Want { guest, wanted });
+    scene.submit(Operation::Restart { guest: WEB });
     for on in [true, false] {
-        scene.order(Operation::Drain {
+        scene.submit(Operation::Drain {
             board,
             on,
             downtime: None,
         });
-        scene.order(Operation::Disarm { board, on });
-        scene.order(Operation::DisarmAll { on });
+        scene.submit(Operation::Disarm { board, on });
+        scene.submit(Operation::DisarmAll { on });
     }
-    let events = told(&scene.0);
+    let events = records(&scene.0);
     let lines: Vec<_> = events[before..].iter().map(|it| it.text.as_str()).collect();
     assert_eq!(
         lines,
@@ -196,7 +198,7 @@ fn each_order_has_a_line_that_names_what_it_was_and_for_whom() {
 fn a_lost_backup_is_told_from_lost_memory() {
     let scene = Scene::new();
     let line = |reason| {
-        let last = scene.0.ledger.events.iter().last().unwrap().clone();
+        let last = scene.0.state.events.iter().last().unwrap().clone();
         text(
             &Event {
                 what: EventKind::Unbacked,
@@ -217,7 +219,7 @@ fn a_lost_backup_is_told_from_lost_memory() {
 
 #[test]
 fn only_an_ordered_reform_is_put_down_to_an_operator() {
-    let mut event = Scene::new().0.ledger.events.iter().last().unwrap().clone();
+    let mut event = Scene::new().0.state.events.iter().last().unwrap().clone();
     event.what = EventKind::Founded;
     let mut said = |reason| {
         event.reason = reason;

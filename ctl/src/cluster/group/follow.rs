@@ -7,7 +7,7 @@ use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
 
 use super::text::member_state;
-use super::view::{GroupState, GroupView, MemberState};
+use super::view::{GroupState, GroupStatus, MemberState};
 use crate::cluster::orders::{Waited, wait_asking};
 use crate::cluster::session::Session;
 
@@ -17,31 +17,31 @@ use crate::cluster::session::Session;
 /// # Errors
 /// The network is broken.
 pub fn follow_roll(
-    session: &mut Session,
+    client: &mut Session,
     interrupt: &Interrupt,
     group: GroupId,
     timeout: Option<Duration>,
 ) -> Result<Waited, Failure> {
     let mut stuck = None;
-    let waited = wait_asking(session, interrupt, timeout, &mut |session, look| {
+    let waited = wait_asking(client, interrupt, timeout, &mut |client, look| {
         let name = look.group_name(group);
-        let view = GroupView::ask(session, look)?
+        let status = GroupStatus::ask(client, look)?
             .into_iter()
             .find(|it| it.name == name);
-        Ok(match view {
-            Some(view) if view.state == GroupState::Stuck => {
-                stuck = Some(pending(&view));
+        Ok(match status {
+            Some(status) if status.state == GroupState::Stuck => {
+                stuck = Some(pending(&status));
                 Vec::new()
             }
-            Some(view) => pending(&view),
+            Some(status) => pending(&status),
             None => Vec::new(),
         })
     })?;
-    Ok(stuck.map_or(waited, Waited::TooLong))
+    Ok(stuck.map_or(waited, Waited::TimedOut))
 }
 
-fn pending(group: &GroupView) -> Vec<String> {
-    let GroupView {
+fn pending(group: &GroupStatus) -> Vec<String> {
+    let GroupStatus {
         name,
         state,
         ready,

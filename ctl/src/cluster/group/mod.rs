@@ -17,17 +17,17 @@ use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::parse::{self, GroupSize, Ipv4Range};
 
-use super::addresses::Learned;
-use super::agreed::{Question, confirmed};
-use super::naming::new_name;
+use super::addresses::LearnedAddressTable;
+use super::agreed::{Prompt, confirmed};
+use super::naming::parse_name;
 use super::orders::{Done, Waited};
-use super::reach::Reach;
+use super::reach::Target;
 use super::session::Session;
 use super::waiting::{self, WaitOptions};
 pub use follow::follow_roll;
 use operations::{GroupRequest, plan_change, plan_delete};
 use text::GroupList;
-use view::GroupView;
+use view::GroupStatus;
 
 const ABOUT: &str = "\
 Examples:
@@ -39,9 +39,9 @@ Members are called web-1, web-2 and so on, and run on different boards where tha
 guest's configuration and images, not its memory or what it has written. --restart and --delete wait unless you give \
 --no-wait; other changes wait with --wait.";
 
-const DELETE: Question = Question {
-    asks: "Delete the group?",
-    nobody: "--yes deletes the group and these guests",
+const DELETE: Prompt = Prompt {
+    question: "Delete the group?",
+    unattended: "--yes deletes the group and these guests",
 };
 
 /// List, create, resize, restart and delete groups: copies of a guest, whose number follows their load.
@@ -51,7 +51,7 @@ const DELETE: Question = Question {
 #[command(mut_group("WaitOptions", |it| it.requires("name")))]
 pub struct Arguments {
     /// The group. Without options it is only shown.
-    #[arg(value_parser = new_name)]
+    #[arg(value_parser = parse_name)]
     name: Option<Name>,
     /// How many members it has: a number, or a range such as 2..5.
     #[arg(long, group = "change", value_parser = parse::size)]
@@ -77,7 +77,7 @@ pub struct Arguments {
     #[command(flatten)]
     wait: WaitOptions,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 impl Arguments {
@@ -99,29 +99,29 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     match &arguments.name {
         Some(name) if !arguments.only_lists() => arguments
             .reach
-            .order(|session| change(session, name, arguments)),
-        name => list(&mut arguments.reach.open()?, name.as_deref()),
+            .order(|client| change(client, name, arguments)),
+        name => list(&mut arguments.reach.connect()?, name.as_deref()),
     }
 }
 
-fn list(session: &mut Session, name: Option<&str>) -> Result<Answer, Failure> {
-    let look = session.look()?;
-    let mut groups = GroupView::ask(session, &look)?;
+fn list(client: &mut Session, name: Option<&str>) -> Result<Answer, Failure> {
+    let view = client.view()?;
+    let mut groups = GroupStatus::ask(client, &view)?;
     if let Some(name) = name {
-        look.group_called(name)?;
+        view.group_named(name)?;
         groups.retain(|it| it.name == name);
     }
     Ok(GroupList { groups }.into())
 }
 
-fn change(session: &mut Session, name: &Name, arguments: &Arguments) -> Result<Answer, Failure> {
-    let look = session.look()?;
+fn change(client: &mut Session, name: &Name, arguments: &Arguments) -> Result<Answer, Failure> {
+    let view = client.view()?;
     let plan = if arguments.delete {
-        if !confirmed(&plan_delete(&look, name)?.destroys, DELETE, arguments.yes)? {
+        if !confirmed(&plan_delete(&view, name)?.destroys, DELETE, arguments.yes)? {
             return Ok(Done::new("nothing was changed").into());
         }
         // Another group may have taken its slot while the question was open.
-        plan_delete(&session.look()?, name)?
+        plan_delete(&client.view()?, name)?
     } else {
         let request = GroupRequest {
             name: name.clone(),
@@ -131,23 +131,23 @@ fn change(session: &mut Session, name: &Name, arguments: &Arguments) -> Result<A
             from: arguments.from.clone(),
             restart: arguments.restart,
         };
-        let learned = Learned::ask(session, &look)?;
-        plan_change(&session.outline, &look, &learned, &request)?
+        let learned = LearnedAddressTable::ask(client, &view)?;
+        plan_change(&client.outline, &view, &learned, &request)?
     };
-    let done = plan.execute(session)?;
+    let done = plan.execute(client)?;
     if !arguments.wait.waits(arguments.restart || arguments.delete) {
         return Ok(Done::new(done).into());
     }
-    let waited = match session.look()?.ledger.group_named(name) {
+    let waited = match client.view()?.state.group_named(name) {
         Some(group) => follow_roll(
-            session,
+            client,
             &Interrupt::catch()?,
             group,
             arguments.wait.timeout(),
         )?,
         None => Waited::Complete,
     };
-    let goal = match session.look()?.ledger.group_named(name) {
+    let goal = match client.view()?.state.group_named(name) {
         Some(_) => format!("all members of {name} are ready"),
         None => format!("{name} and its members are gone"),
     };

@@ -12,11 +12,11 @@ use hearth_pack::parse::{GroupSize, Ipv4Range};
 use hearth_pack::{AddressMap, Claim, DEFAULT_BUSY_PERCENT, Outline};
 
 use super::view::services_of;
-use crate::cluster::addresses::Learned;
+use crate::cluster::addresses::LearnedAddressTable;
 use crate::cluster::naming::template_name;
-use crate::cluster::orders::{Plan, rehearse};
+use crate::cluster::orders::{Batch, rehearse};
 use crate::cluster::release::require_services;
-use crate::cluster::session::Look;
+use crate::cluster::session::ClusterView;
 use crate::cluster::words;
 
 /// A change of a group, or a new group. What is left out stays as it is.
@@ -42,18 +42,18 @@ pub struct GroupRequest {
 /// What is wrong with the request, and what to do about it.
 pub fn plan_change(
     outline: &Outline,
-    look: &Look,
-    learned: &Learned,
+    view: &ClusterView,
+    learned: &LearnedAddressTable,
     request: &GroupRequest,
-) -> Result<Plan, Failure> {
-    require_services(look, "groups")?;
+) -> Result<Batch, Failure> {
+    require_services(view, "groups")?;
     let planner = Planner {
         outline,
-        look,
+        view,
         learned,
         request,
     };
-    match look.group_called(&request.name) {
+    match view.group_named(&request.name) {
         Ok((id, group)) => planner.update(id, group),
         Err(unknown) if request.size.is_none() && request.from.is_none() => Err(unknown),
         Err(_) => planner.create(),
@@ -64,9 +64,9 @@ pub fn plan_change(
 ///
 /// # Errors
 /// There is no such group, or a service uses it.
-pub fn plan_delete(look: &Look, name: &str) -> Result<Plan, Failure> {
-    let (group, state) = look.group_called(name)?;
-    if let Some(service) = services_of(look, group).first() {
+pub fn plan_delete(view: &ClusterView, name: &str) -> Result<Batch, Failure> {
+    let (group, state) = view.group_named(name)?;
+    if let Some(service) = services_of(view, group).first() {
         return Err(Failure::Trouble(format!(
             "service {service} uses group {name}: run `hearth service delete {service}` first"
         )));
@@ -75,31 +75,31 @@ pub fn plan_delete(look: &Look, name: &str) -> Result<Plan, Failure> {
         "group {name} is being deleted{}",
         words::undone_by_apply(state.spec.manager)
     );
-    let members = look
+    let members = view
         .in_name_order(state.members)
         .into_iter()
-        .map(|it| look.guest_name(it));
-    Ok(Plan {
+        .map(|it| view.guest_name(it));
+    Ok(Batch {
         destroys: members
             .map(|it| format!("guest {it} is stopped and deleted"))
             .collect(),
-        ..Plan::checked(look, summary, vec![Operation::DeleteGroup { group }])?
+        ..Batch::checked(view, summary, vec![Operation::DeleteGroup { group }])?
     })
 }
 
 struct Planner<'a> {
     outline: &'a Outline,
-    look: &'a Look,
-    learned: &'a Learned,
+    view: &'a ClusterView,
+    learned: &'a LearnedAddressTable,
     request: &'a GroupRequest,
 }
 
 impl Planner<'_> {
-    fn create(&self) -> Result<Plan, Failure> {
-        let (look, name) = (self.look, &self.request.name);
+    fn create(&self) -> Result<Batch, Failure> {
+        let (view, name) = (self.view, &self.request.name);
         let guest = match &self.request.from {
-            Some(from) => look.guest_called(from)?,
-            None => look.guest_called(name).map_err(|_| {
+            Some(from) => view.guest_named(from)?,
+            None => view.guest_named(name).map_err(|_| {
                 Failure::Trouble(format!(
                     "there is no group {name}: to create it, name the guest to copy with --from"
                 ))
@@ -121,24 +121,24 @@ impl Planner<'_> {
             .and_then(|()| self.check_copyable(guest))
             .and_then(|()| self.check_addresses(&spec, guest, GuestSet::EMPTY))
             .map_err(Failure::Trouble)?;
-        let original = look.guest_name(guest);
+        let original = view.guest_name(guest);
         let mut summary = format!(
             "created group {name}: {}\nits members are copies of guest {original}, which itself stays as it is",
             settings(&spec)
         );
-        if spec.addresses.is_none() && look.ledger.nic_address(guest, 0).is_some() {
+        if spec.addresses.is_none() && view.state.nic_address(guest, 0).is_some() {
             summary += "\nthey do not inherit its address: they need --addresses, or your network's DHCP server";
         }
         let template = Template::Copy { guest };
-        Plan::checked(
-            look,
+        Batch::checked(
+            view,
             summary,
             vec![Operation::CreateGroup { spec, template }],
         )
     }
 
-    fn update(&self, id: GroupId, group: &Group) -> Result<Plan, Failure> {
-        let (look, name) = (self.look, &self.request.name);
+    fn update(&self, id: GroupId, group: &Group) -> Result<Batch, Failure> {
+        let (view, name) = (self.view, &self.request.name);
         if group.deleting {
             return Err(Failure::Trouble(format!(
                 "group {name} is being deleted: try again when it is gone"
@@ -148,11 +148,11 @@ impl Planner<'_> {
             .request
             .from
             .as_ref()
-            .map(|it| look.guest_called(it))
+            .map(|it| view.guest_named(it))
             .transpose()?;
-        let from = from.filter(|guest| !are_alike(look, *guest, group.template));
+        let from = from.filter(|guest| !are_alike(view, *guest, group.template));
         let spec = self.changed(group.spec.clone())?;
-        let mut after = look.ledger.clone();
+        let mut after = view.state.clone();
         let (mut lines, mut operations) = (Vec::new(), Vec::new());
         if from.is_some() || spec != group.spec {
             let model = from.unwrap_or(group.template);
@@ -191,7 +191,7 @@ impl Planner<'_> {
         } else if operations.is_empty() {
             lines.push(format!("group {name} already has these settings"));
         }
-        Plan::checked(look, lines.join("\n"), operations)
+        Batch::checked(view, lines.join("\n"), operations)
     }
 
     /// `spec` with the requested settings.
@@ -221,7 +221,7 @@ impl Planner<'_> {
     }
 
     fn check_new(&self) -> Result<(), String> {
-        let (state, name) = (&self.look.ledger, self.request.name.as_str());
+        let (state, name) = (&self.view.state, self.request.name.as_str());
         if state.groups().count() == GROUPS {
             return Err(format!(
                 "a cluster has at most {GROUPS} groups: delete one first"
@@ -233,7 +233,7 @@ impl Planner<'_> {
             ));
         }
         let template = template_name(name);
-        if self.look.guest_called(&template).is_ok() {
+        if self.view.guest_named(&template).is_ok() {
             return Err(format!(
                 "the group needs the name {template} for itself, and a guest has it: choose another name"
             ));
@@ -242,11 +242,11 @@ impl Planner<'_> {
     }
 
     fn check_copyable(&self, guest: GuestId) -> Result<(), String> {
-        let mut volumes = self.look.ledger.volumes.iter().flatten();
+        let mut volumes = self.view.state.volumes.iter().flatten();
         match volumes.find(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral) {
             Some(volume) => Err(format!(
                 "guest {} has the volume {}, and members cannot keep data: copy a guest whose disks are images",
-                self.look.guest_name(guest),
+                self.view.guest_name(guest),
                 volume.name
             )),
             None => Ok(()),
@@ -255,14 +255,14 @@ impl Planner<'_> {
 
     /// Checks that copies of `model` have a NIC for each service of the group.
     fn check_serves(&self, group: GroupId, model: GuestId) -> Result<(), String> {
-        let state = &self.look.ledger;
+        let state = &self.view.state;
         let mut using = state
             .services()
             .filter(|it| it.1.spec.backends == Backends::Group { group });
         match using.find(|it| state.backend_nic(it.0, model).is_none()) {
             Some((_, service)) => Err(format!(
                 "guest {} has no {}, so its copies could not serve {}",
-                self.look.guest_name(model),
+                self.view.guest_name(model),
                 words::nic_in(service.spec.vlan),
                 service.spec.name
             )),
@@ -280,15 +280,15 @@ impl Planner<'_> {
         let Some(addresses) = &spec.addresses else {
             return Ok(());
         };
-        let (look, range) = (self.look, Ipv4Range::from(addresses));
-        let nic = look.ledger.nics(model).next();
+        let (view, range) = (self.view, Ipv4Range::from(addresses));
+        let nic = view.state.nics(model).next();
         let vlan = nic
             .ok_or("the members have no NIC, so they cannot have addresses")?
             .vlan;
-        AddressMap::of(&self.outline.boards, &look.ledger)
+        AddressMap::of(&self.outline.boards, &view.state)
             .check(&Claim::group(&spec.name, range, vlan))?;
         self.learned
-            .check_unused(look, range.first..=range.last, vlan, members)
+            .check_unused(view, range.first..=range.last, vlan, members)
     }
 }
 
@@ -316,8 +316,8 @@ fn settings(spec: &GroupSpec) -> String {
 }
 
 /// Whether copies of one guest would be like those of the other.
-fn are_alike(look: &Look, one: GuestId, other: GuestId) -> bool {
-    let state = &look.ledger;
+fn are_alike(view: &ClusterView, one: GuestId, other: GuestId) -> bool {
+    let state = &view.state;
     let inherited = |id| {
         let guest = state.guest(id)?;
         let spec = GuestSpec {

@@ -10,7 +10,7 @@ use hearth_pack::parse;
 use super::roll::why_stuck;
 use crate::cluster::scene::{BETA, Scene, WEB};
 use crate::cluster::service::view::recovering;
-use crate::cluster::view::View;
+use crate::cluster::view::ClusterStatus;
 
 const APP: GroupId = GroupId(0);
 const MINUTE_MS: u64 = 60_000;
@@ -18,7 +18,7 @@ const MINUTE_MS: u64 = 60_000;
 /// A group whose only member runs, and is a healthy back end.
 fn serving() -> (Scene, GuestId) {
     let mut scene = Scene::new();
-    let state = &mut scene.0.ledger;
+    let state = &mut scene.0.state;
     state.guests[WEB.at()].guest.as_mut().unwrap().spec.mac = [2; 6];
     let group = GroupSpec {
         name: "app".try_into().unwrap(),
@@ -43,29 +43,29 @@ fn serving() -> (Scene, GuestId) {
         manager: Manager::Command,
     };
     state.create_service(&service).unwrap();
-    let member = scene.0.guest_called("app-1").unwrap();
+    let member = scene.0.guest_named("app-1").unwrap();
     scene.place(member, BETA);
-    scene.0.ledger.services[0].as_mut().unwrap().healthy = GuestSet::of(member);
+    scene.0.state.services[0].as_mut().unwrap().healthy = GuestSet::of(member);
     (scene, member)
 }
 
 #[test]
 fn a_roll_is_stuck_when_its_new_member_takes_too_long_or_keeps_failing() {
     let (mut scene, _) = serving();
-    scene.order(Operation::RollGroup {
+    scene.submit(Operation::RollGroup {
         group: APP,
         all: true,
     });
-    let (index, at) = (scene.0.ledger.index, 1_900_000_000_000);
-    scene.0.ledger.marks.push(LogTimestamp { index, at });
+    let (index, at) = (scene.0.state.index, 1_900_000_000_000);
+    scene.0.state.marks.push(LogTimestamp { index, at });
     let after = |scene: &Scene, minutes| why_stuck(&scene.0, APP, None, at + minutes * MINUTE_MS);
     assert_eq!(after(&scene, 4), None);
     assert_eq!(
         after(&scene, 5).unwrap(),
         "app-2 is not ready after 5 minutes"
     );
-    let new = scene.0.guest_called("app-2").unwrap();
-    scene.0.ledger.guests[new.at()]
+    let new = scene.0.guest_named("app-2").unwrap();
+    scene.0.state.guests[new.at()]
         .guest
         .as_mut()
         .unwrap()
@@ -76,10 +76,10 @@ fn a_roll_is_stuck_when_its_new_member_takes_too_long_or_keeps_failing() {
 #[test]
 fn up_and_upgrade_wait_only_for_back_ends_that_should_come_back() {
     let (mut scene, guest) = serving();
-    let before = View::of("home", &scene.0);
+    let before = ClusterStatus::of("home", &scene.0);
     assert!(before.unready_services().is_empty());
-    scene.order(Operation::Restart { guest });
-    let restarted = View::of("home", &scene.0);
+    scene.submit(Operation::Restart { guest });
+    let restarted = ClusterStatus::of("home", &scene.0);
     assert_eq!(restarted.unready_services().len(), 2);
     assert_eq!(
         recovering(&before.services, &scene.0),
@@ -87,11 +87,11 @@ fn up_and_upgrade_wait_only_for_back_ends_that_should_come_back() {
     );
     assert!(recovering(&restarted.services, &scene.0).is_empty());
 
-    scene.order(Operation::Want {
+    scene.submit(Operation::Want {
         guest,
         wanted: Wanted::Stopped,
     });
-    let stopped = View::of("home", &scene.0);
+    let stopped = ClusterStatus::of("home", &scene.0);
     assert_eq!(stopped.service_troubles().len(), 2);
     assert!(stopped.unready_services().is_empty());
     assert!(recovering(&before.services, &scene.0).is_empty());

@@ -5,8 +5,8 @@ use std::fmt;
 use hearth_pack::parse::GroupSize;
 use serde::Serialize;
 
-use super::view::{GroupState, GroupView, MemberState, MemberView};
-use crate::cluster::load::shown;
+use super::view::{GroupState, GroupStatus, MemberState, MemberStatus};
+use crate::cluster::load::percent_cell;
 use crate::cluster::table::{self, or_dash};
 use crate::cluster::words;
 use crate::row;
@@ -15,7 +15,7 @@ use crate::row;
 #[derive(Debug, Serialize)]
 pub struct GroupList {
     /// The groups.
-    pub groups: Vec<GroupView>,
+    pub groups: Vec<GroupStatus>,
 }
 
 impl fmt::Display for GroupList {
@@ -35,7 +35,7 @@ impl fmt::Display for GroupList {
 }
 
 /// Writes a table with a row for each group.
-pub fn write_groups(f: &mut fmt::Formatter<'_>, groups: &[GroupView]) -> fmt::Result {
+pub fn write_groups(f: &mut fmt::Formatter<'_>, groups: &[GroupStatus]) -> fmt::Result {
     let mut rows = vec![row![
         "GROUP",
         "STATE",
@@ -54,13 +54,13 @@ pub fn write_groups(f: &mut fmt::Formatter<'_>, groups: &[GroupView]) -> fmt::Re
                 max: it.max,
             },
         );
-        let target = shown((it.min < it.max).then_some(it.busy_target.into()));
+        let target = percent_cell((it.min < it.max).then_some(it.busy_target.into()));
         row![
             it.name,
             it.state,
             ready,
             size,
-            shown(it.busy_percent),
+            percent_cell(it.busy_percent),
             target,
             or_dash(&it.addresses),
             it.manager
@@ -69,7 +69,7 @@ pub fn write_groups(f: &mut fmt::Formatter<'_>, groups: &[GroupView]) -> fmt::Re
     table::write(f, &rows)
 }
 
-fn write_members(f: &mut fmt::Formatter<'_>, groups: &[GroupView]) -> fmt::Result {
+fn write_members(f: &mut fmt::Formatter<'_>, groups: &[GroupStatus]) -> fmt::Result {
     if groups.iter().all(|it| it.members.is_empty()) {
         return Ok(());
     }
@@ -88,7 +88,7 @@ fn write_members(f: &mut fmt::Formatter<'_>, groups: &[GroupView]) -> fmt::Resul
 }
 
 /// A member's state, with the reason if it is not ready.
-pub fn member_state(member: &MemberView) -> String {
+pub fn member_state(member: &MemberStatus) -> String {
     let state = match member.state {
         MemberState::Ready if member.outdated => "ready, with an earlier configuration",
         MemberState::Ready => "ready",
@@ -118,7 +118,7 @@ impl fmt::Display for GroupState {
 }
 
 /// The explanation that `why` gives.
-impl fmt::Display for GroupView {
+impl fmt::Display for GroupStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             name,

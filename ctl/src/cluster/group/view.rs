@@ -13,9 +13,9 @@ use serde::Serialize;
 use super::roll;
 use crate::cluster::clock::own_ms;
 use crate::cluster::lost_images;
-use crate::cluster::service::view::{BackendState, Reports, ServiceView};
-use crate::cluster::session::{Look, Session};
-use crate::cluster::troubles::{guest_trouble, nearest};
+use crate::cluster::service::view::{BackendState, ServiceReports, ServiceStatus};
+use crate::cluster::session::{ClusterView, Session};
+use crate::cluster::troubles::{guest_trouble, nearest_fit};
 use crate::cluster::{load, words};
 
 /// What a group is doing.
@@ -56,7 +56,7 @@ pub enum MemberState {
 
 /// A group.
 #[derive(Debug, Serialize)]
-pub struct GroupView {
+pub struct GroupStatus {
     /// Its name.
     pub name: String,
     /// Who manages it.
@@ -86,12 +86,12 @@ pub struct GroupView {
     /// The number of members that the roll has yet to replace.
     pub to_replace: usize,
     /// Its members.
-    pub members: Vec<MemberView>,
+    pub members: Vec<MemberStatus>,
 }
 
 /// A member of a group.
 #[derive(Debug, Serialize)]
-pub struct MemberView {
+pub struct MemberStatus {
     /// The guest's name.
     pub guest: String,
     /// Its board.
@@ -109,25 +109,25 @@ pub struct MemberView {
 /// What the view of a group is made from.
 pub struct Sources<'a> {
     /// The cluster state.
-    pub look: &'a Look,
+    pub view: &'a ClusterView,
     /// The boards' reports.
-    pub reports: &'a Reports,
+    pub reports: &'a ServiceReports,
     /// The boards' loads.
     pub loads: &'a [(BoardId, BoardLoad)],
 }
 
-impl GroupView {
+impl GroupStatus {
     /// All groups, with what their boards report.
     ///
     /// # Errors
     /// The network is broken.
-    pub fn ask(session: &mut Session, look: &Look) -> Result<Vec<Self>, Failure> {
+    pub fn ask(client: &mut Session, view: &ClusterView) -> Result<Vec<Self>, Failure> {
         let (reports, loads) = (
-            &Reports::ask(session, look)?,
-            &load::ask_all(session, look)?,
+            &ServiceReports::ask(client, view)?,
+            &load::ask_all(client, view)?,
         );
         Ok(Self::all(&Sources {
-            look,
+            view,
             reports,
             loads,
         }))
@@ -135,23 +135,23 @@ impl GroupView {
 
     /// All groups.
     pub fn all(sources: &Sources<'_>) -> Vec<Self> {
-        let groups = sources.look.ledger.groups();
+        let groups = sources.view.state.groups();
         groups
             .map(|(id, group)| Self::of(sources, id, group))
             .collect()
     }
 
     fn of(sources: &Sources<'_>, id: GroupId, group: &Group) -> Self {
-        let (look, spec) = (sources.look, &group.spec);
-        let names = services_of(look, id);
-        let service = |name: &String| ServiceView::named(look, sources.reports, name);
+        let (view, spec) = (sources.view, &group.spec);
+        let names = services_of(view, id);
+        let service = |name: &String| ServiceStatus::named(view, sources.reports, name);
         let services: Vec<_> = names.iter().filter_map(service).collect();
-        let members = look.in_name_order(group.members).into_iter();
-        let members = members.filter_map(|guest| MemberView::of(sources, &services, id, guest));
-        let guests = group.members.iter().filter_map(|it| look.ledger.guest(it));
-        let ready = look.ledger.ready_members(id).len();
-        let obstacle = obstacle(look, id, group);
-        let stuck = roll::why_stuck(look, id, obstacle.as_deref(), own_ms());
+        let members = view.in_name_order(group.members).into_iter();
+        let members = members.filter_map(|guest| MemberStatus::of(sources, &services, id, guest));
+        let guests = group.members.iter().filter_map(|it| view.state.guest(it));
+        let ready = view.state.ready_members(id).len();
+        let obstacle = obstacle(view, id, group);
+        let stuck = roll::why_stuck(view, id, obstacle.as_deref(), own_ms());
         let state = if group.deleting {
             GroupState::Deleting
         } else if stuck.is_some() {
@@ -214,7 +214,7 @@ impl GroupView {
     /// What is good to know about a group that has no trouble.
     pub fn note(&self) -> Option<String> {
         let name = &self.name;
-        let is_outdated = |it: &MemberView| it.outdated && it.state != MemberState::Draining;
+        let is_outdated = |it: &MemberStatus| it.outdated && it.state != MemberState::Draining;
         match &self.reason {
             _ if self.trouble().is_some() => None,
             Some(reason) => Some(format!("group {name} cannot add a member: {reason}")),
@@ -226,15 +226,15 @@ impl GroupView {
     }
 }
 
-impl MemberView {
+impl MemberStatus {
     fn of(
         sources: &Sources<'_>,
-        services: &[ServiceView],
+        services: &[ServiceStatus],
         id: GroupId,
         guest: GuestId,
     ) -> Option<Self> {
-        let look = sources.look;
-        let (group, known) = (look.ledger.group(id)?, look.ledger.guest(guest)?);
+        let view = sources.view;
+        let (group, known) = (view.state.group(id)?, view.state.guest(guest)?);
         let name = known.spec.name.to_string();
         let mut backends = services.iter().flat_map(|it| &it.backends);
         let failing =
@@ -243,21 +243,21 @@ impl MemberView {
         let (state, reason) = match failing {
             _ if group.retiring.has(guest) => (MemberState::Draining, None),
             _ if known.wanted == Wanted::Stopped => (MemberState::Stopped, None),
-            _ if look.ledger.ready_members(id).has(guest) => (MemberState::Ready, None),
+            _ if view.state.ready_members(id).has(guest) => (MemberState::Ready, None),
             Some(it) if it.state == BackendState::Checking => {
                 (MemberState::Starting, it.reason.clone())
             }
             Some(it) => (MemberState::Unhealthy, it.reason.clone()),
             None if known.phase == Phase::Starting => (
                 MemberState::Starting,
-                lost_images::trouble(&look.ledger, guest),
+                lost_images::trouble(&view.state, guest),
             ),
-            None => (MemberState::Starting, guest_trouble(look, guest, known)),
+            None => (MemberState::Starting, guest_trouble(view, guest, known)),
         };
         Some(Self {
             guest: name,
-            board: look.owner(guest).map(|board| look.board_name(board)),
-            address: sources.reports.learned.ipv4(look, guest, 0),
+            board: view.owner(guest).map(|board| view.board_name(board)),
+            address: sources.reports.learned.ipv4(view, guest, 0),
             state,
             reason,
             outdated: group.outdated.has(guest),
@@ -266,27 +266,27 @@ impl MemberView {
 }
 
 /// The names of the services whose back ends are the group's members.
-pub fn services_of(look: &Look, group: GroupId) -> Vec<String> {
-    let specs = look.ledger.services().map(|it| &it.1.spec);
+pub fn services_of(view: &ClusterView, group: GroupId) -> Vec<String> {
+    let specs = view.state.services().map(|it| &it.1.spec);
     let using = specs.filter(|it| it.backends == Backends::Group { group });
     using.map(|it| it.name.to_string()).collect()
 }
 
-fn obstacle(look: &Look, id: GroupId, group: &Group) -> Option<String> {
-    Some(match look.ledger.group_obstacle(id)? {
+fn obstacle(view: &ClusterView, id: GroupId, group: &Group) -> Option<String> {
+    Some(match view.state.group_obstacle(id)? {
         GroupObstacle::NoSlot => {
             format!("the cluster has reached its limit of {GUESTS} guests, or that of volumes")
         }
         GroupObstacle::NoAddress => "its range has no free address".into(),
         GroupObstacle::NoRoom => format!(
             "no board can run another member: {}",
-            nearest(look, group.template)
+            nearest_fit(view, group.template)
         ),
     })
 }
 
 fn busy_percent(sources: &Sources<'_>, id: GroupId) -> Option<f64> {
-    let state = &sources.look.ledger;
+    let state = &sources.view.state;
     let busy = |member| {
         let guest = state.guest(member)?;
         let board = sources.loads.iter().find(|it| it.0 == guest.owner)?;

@@ -1,27 +1,32 @@
 //! The metrics of damage on boards' disks.
 
-use super::text::{Kind, Page};
+use super::text::{MetricKind, Page};
 use crate::cluster::damage::BoardDamage;
-use crate::cluster::view::View;
+use crate::cluster::view::ClusterStatus;
 
 /// A metric's kind, name, help and value.
-type Metric = (Kind, &'static str, &'static str, fn(&BoardDamage) -> u64);
+type Metric = (
+    MetricKind,
+    &'static str,
+    &'static str,
+    fn(&BoardDamage) -> u64,
+);
 
 const METRICS: [Metric; 3] = [
     (
-        Kind::Counter,
+        MetricKind::Counter,
         "hearth_board_damage_found_total",
         "Damaged blocks, table copies and journals that the board has found on its disk.",
         |it| it.found,
     ),
     (
-        Kind::Counter,
+        MetricKind::Counter,
         "hearth_board_damage_repaired_total",
         "The part of that damage which was repaired.",
         |it| it.repaired,
     ),
     (
-        Kind::Gauge,
+        MetricKind::Gauge,
         "hearth_board_damage_unrepaired",
         "The part of that damage which is still there.",
         |it| it.unrepaired,
@@ -29,10 +34,10 @@ const METRICS: [Metric; 3] = [
 ];
 
 /// Adds them to the page, for the boards that report damage.
-pub fn add(page: &mut Page, view: &View) {
+pub fn add(page: &mut Page, status: &ClusterStatus) {
     for (kind, name, help, value) in METRICS {
         page.begin(kind, name, help);
-        for board in &view.boards {
+        for board in &status.boards {
             if let Some(damage) = &board.damage {
                 page.add(&[("board", &board.name)], value(damage) as f64);
             }

@@ -6,12 +6,12 @@ use cluster_proto::service::load::Counts;
 use cluster_proto::state::types::Phase;
 use el2_hyp::switch::counters::LOSSES;
 
-use super::text::{Kind, Page};
-use crate::cluster::view::{BoardView, GuestView, View};
+use super::text::{MetricKind, Page};
+use crate::cluster::view::{BoardStatus, ClusterStatus, GuestStatus};
 use crate::cluster::words;
 
 /// What a board has counted of itself or of a guest.
-pub struct Counted {
+pub struct CounterSet {
     /// The board.
     pub board: String,
     /// The guest; none: the board itself.
@@ -55,69 +55,69 @@ const GUEST_STATES: [&str; 6] = [
     "suspended",
 ];
 
-fn number(yes: bool) -> f64 {
+fn flag_value(yes: bool) -> f64 {
     f64::from(u8::from(yes))
 }
 
 /// Any count as Prometheus has them: above 2^53 the last digits are lost.
-fn many(count: u64) -> f64 {
+fn count_value(count: u64) -> f64 {
     count as f64
 }
 
 fn seconds(microseconds: u64) -> f64 {
-    many(microseconds) / 1e6
+    count_value(microseconds) / 1e6
 }
 
 const MIB: f64 = 1_048_576.0;
 
 /// All that there is.
-pub fn page(view: &View, counted: &[Counted]) -> Page {
+pub fn page(status: &ClusterStatus, counted: &[CounterSet]) -> Page {
     let mut page = Page::default();
-    cluster(&mut page, view);
-    boards(&mut page, view);
-    guests(&mut page, view);
-    super::protection::add(&mut page, view);
-    super::damage::add(&mut page, view);
-    super::services::add(&mut page, view);
+    cluster(&mut page, status);
+    boards(&mut page, status);
+    guests(&mut page, status);
+    super::protection::add(&mut page, status);
+    super::damage::add(&mut page, status);
+    super::services::add(&mut page, status);
     counts(&mut page, counted);
     page
 }
 
-fn cluster(page: &mut Page, view: &View) {
-    let name = [("cluster", view.cluster.as_str())];
+fn cluster(page: &mut Page, status: &ClusterStatus) {
+    let name = [("cluster", status.cluster.as_str())];
     page.begin(
-        Kind::Gauge,
+        MetricKind::Gauge,
         "hearth_cluster_well",
         "Whether nothing is wrong, as hearth status says.",
     );
-    page.add(&name, number(view.well));
+    page.add(&name, flag_value(status.well));
     page.begin(
-        Kind::Gauge,
+        MetricKind::Gauge,
         "hearth_cluster_voters_present",
         "Voters that are there.",
     );
-    page.add(&name, view.quorum.present as f64);
+    page.add(&name, status.quorum.present as f64);
     page.begin(
-        Kind::Gauge,
+        MetricKind::Gauge,
         "hearth_cluster_voters_needed",
         "Voters that must be there for anything to be agreed.",
     );
-    page.add(&name, view.quorum.needed as f64);
+    page.add(&name, status.quorum.needed as f64);
 }
 
 /// A gauge of boards: its name, its help, and what it is for a board, if it is anything.
-type OfBoard = (&'static str, &'static str, fn(&BoardView) -> Option<f64>);
+type BoardGauge = (&'static str, &'static str, fn(&BoardStatus) -> Option<f64>);
 
 /// Likewise of guests.
-type OfGuest = (&'static str, &'static str, fn(&GuestView) -> Option<f64>);
+type GuestGauge = (&'static str, &'static str, fn(&GuestStatus) -> Option<f64>);
 
-fn boards(page: &mut Page, view: &View) {
+fn boards(page: &mut Page, status: &ClusterStatus) {
     page.begin(
-        Kind::Gauge,
+        MetricKind::Gauge,
         "hearth_board_state",
         "Whether the board is in that state; it can be in several.",
     );
-    for board in &view.boards {
+    for board in &status.boards {
         let is = |state| match state {
             "drained" => board.drained,
             "disarmed" => board.disarmed,
@@ -128,18 +128,18 @@ fn boards(page: &mut Page, view: &View) {
         for state in BOARD_STATES {
             page.add(
                 &[("board", &board.name), ("state", state)],
-                number(is(state)),
+                flag_value(is(state)),
             );
         }
     }
-    let gauges: [OfBoard; 6] = [
+    let gauges: [BoardGauge; 6] = [
         ("hearth_board_up", "Whether the board answers.", |board| {
-            Some(number(board.answers))
+            Some(flag_value(board.answers))
         }),
         (
             "hearth_board_leader",
             "Whether the board leads the cluster.",
-            |board| Some(number(board.leads)),
+            |board| Some(flag_value(board.leads)),
         ),
         ("hearth_board_cores", "Cores of the board.", |board| {
             of_hardware(board, board.cores.into())
@@ -161,8 +161,8 @@ fn boards(page: &mut Page, view: &View) {
         ),
     ];
     for (name, help, value) in gauges {
-        page.begin(Kind::Gauge, name, help);
-        for board in &view.boards {
+        page.begin(MetricKind::Gauge, name, help);
+        for board in &status.boards {
             if let Some(value) = value(board) {
                 page.add(&[("board", &board.name)], value);
             }
@@ -171,7 +171,7 @@ fn boards(page: &mut Page, view: &View) {
 }
 
 /// What a board has, if it is one that runs guests, and there.
-fn of_hardware(board: &BoardView, value: f64) -> Option<f64> {
+fn of_hardware(board: &BoardStatus, value: f64) -> Option<f64> {
     (board.answers && !board.witness).then_some(value)
 }
 
@@ -184,22 +184,22 @@ fn label(state: &'static str) -> &'static str {
     }
 }
 
-fn guests(page: &mut Page, view: &View) {
+fn guests(page: &mut Page, status: &ClusterStatus) {
     page.begin(
-        Kind::Gauge,
+        MetricKind::Gauge,
         "hearth_guest_state",
         "Whether the guest is in that state; it is in one.",
     );
-    for guest in &view.guests {
+    for guest in &status.guests {
         let own = label(guest.state());
         for state in GUEST_STATES {
             page.add(
                 &[("guest", &guest.name), ("state", state)],
-                number(state == own),
+                flag_value(state == own),
             );
         }
     }
-    let gauges: [OfGuest; 5] = [
+    let gauges: [GuestGauge; 5] = [
         (
             "hearth_guest_vcpus",
             "Virtual processors of the guest.",
@@ -227,8 +227,8 @@ fn guests(page: &mut Page, view: &View) {
         ),
     ];
     for (name, help, value) in gauges {
-        page.begin(Kind::Gauge, name, help);
-        for guest in &view.guests {
+        page.begin(MetricKind::Gauge, name, help);
+        for guest in &status.guests {
             if let Some(value) = value(guest) {
                 page.add(&[("guest", &guest.name)], value);
             }
@@ -250,71 +250,71 @@ const COUNTERS: [Counter; 10] = [
         "hearth_board_network_transmit_frames_total",
         "hearth_guest_network_transmit_frames_total",
         "Frames that it sent.",
-        |counts| many(counts.frames_sent),
+        |counts| count_value(counts.frames_sent),
     ),
     (
         "hearth_board_network_transmit_bytes_total",
         "hearth_guest_network_transmit_bytes_total",
         "Bytes of the frames that it sent.",
-        |counts| many(counts.bytes_sent),
+        |counts| count_value(counts.bytes_sent),
     ),
     (
         "hearth_board_network_receive_frames_total",
         "hearth_guest_network_receive_frames_total",
         "Frames that it got.",
-        |counts| many(counts.frames_received),
+        |counts| count_value(counts.frames_received),
     ),
     (
         "hearth_board_network_receive_bytes_total",
         "hearth_guest_network_receive_bytes_total",
         "Bytes of the frames that it got.",
-        |counts| many(counts.bytes_received),
+        |counts| count_value(counts.bytes_received),
     ),
     (
         "hearth_board_disk_reads_total",
         "hearth_guest_disk_reads_total",
         "Reads of its disks.",
-        |counts| many(counts.reads),
+        |counts| count_value(counts.reads),
     ),
     (
         "hearth_board_disk_read_bytes_total",
         "hearth_guest_disk_read_bytes_total",
         "Bytes that were read of its disks.",
-        |counts| many(counts.bytes_read),
+        |counts| count_value(counts.bytes_read),
     ),
     (
         "hearth_board_disk_writes_total",
         "hearth_guest_disk_writes_total",
         "Writes to its disks.",
-        |counts| many(counts.writes),
+        |counts| count_value(counts.writes),
     ),
     (
         "hearth_board_disk_written_bytes_total",
         "hearth_guest_disk_written_bytes_total",
         "Bytes that were written to its disks.",
-        |counts| many(counts.bytes_written),
+        |counts| count_value(counts.bytes_written),
     ),
     (
         "hearth_board_disk_errors_total",
         "hearth_guest_disk_errors_total",
         "What its disks failed to do.",
-        |counts| many(counts.disk_errors),
+        |counts| count_value(counts.disk_errors),
     ),
 ];
 
-fn counts(page: &mut Page, counted: &[Counted]) {
+fn counts(page: &mut Page, counted: &[CounterSet]) {
     for (of_board, of_guest, help, value) in COUNTERS {
-        page.begin(Kind::Counter, of_board, help);
+        page.begin(MetricKind::Counter, of_board, help);
         for it in counted.iter().filter(|it| it.guest.is_none()) {
             page.add(&[("board", &it.board)], value(&it.counts));
         }
-        page.begin(Kind::Counter, of_guest, help);
+        page.begin(MetricKind::Counter, of_guest, help);
         for (it, guest) in of_guests(counted) {
             page.add(&[("board", &it.board), ("guest", guest)], value(&it.counts));
         }
     }
     page.begin(
-        Kind::Counter,
+        MetricKind::Counter,
         "hearth_guest_cpu_wait_seconds_total",
         "Time that the guest's processors waited for a core while others ran, added up.",
     );
@@ -324,7 +324,7 @@ fn counts(page: &mut Page, counted: &[Counted]) {
     }
     let dropped = "Frames that were dropped, from it or on their way to it.";
     page.begin(
-        Kind::Counter,
+        MetricKind::Counter,
         "hearth_board_network_dropped_frames_total",
         dropped,
     );
@@ -334,7 +334,7 @@ fn counts(page: &mut Page, counted: &[Counted]) {
         }
     }
     page.begin(
-        Kind::Counter,
+        MetricKind::Counter,
         "hearth_guest_network_dropped_frames_total",
         dropped,
     );
@@ -346,7 +346,7 @@ fn counts(page: &mut Page, counted: &[Counted]) {
     }
 }
 
-fn of_guests(counted: &[Counted]) -> impl Iterator<Item = (&Counted, &str)> {
+fn of_guests(counted: &[CounterSet]) -> impl Iterator<Item = (&CounterSet, &str)> {
     let guests = counted.iter();
     guests.filter_map(|it| Some((it, it.guest.as_deref()?)))
 }
@@ -355,7 +355,7 @@ fn of_guests(counted: &[Counted]) -> impl Iterator<Item = (&Counted, &str)> {
 fn reasons(counts: &Counts) -> impl Iterator<Item = (&'static str, f64)> {
     counts.dropped.iter().map(|it| {
         let name = REASONS.get(usize::from(it.reason));
-        (*name.unwrap_or(&"other"), many(it.frames))
+        (*name.unwrap_or(&"other"), count_value(it.frames))
     })
 }
 
@@ -368,9 +368,9 @@ mod tests {
 
     /// A cluster in which `alpha` answers.
     fn scene() -> String {
-        let mut view = View::of("home", &Scene::new().0);
-        view.boards[0].answers = true;
-        view.boards[0].busy_percent = Some(96.0);
+        let mut status = ClusterStatus::of("home", &Scene::new().0);
+        status.boards[0].answers = true;
+        status.boards[0].busy_percent = Some(96.0);
         let counts = Counts {
             used_us: 1_500_000,
             waited_us: 250_000,
@@ -389,12 +389,12 @@ mod tests {
                 .collect(),
         };
         let guests = [None, Some("web".to_string())];
-        let counted = guests.map(|guest| Counted {
+        let counted = guests.map(|guest| CounterSet {
             board: "alpha".into(),
             guest,
             counts: counts.clone(),
         });
-        page(&view, &counted).to_string()
+        page(&status, &counted).to_string()
     }
 
     #[test]

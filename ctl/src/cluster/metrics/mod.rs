@@ -1,6 +1,6 @@
 //! `hearth metrics`: what a cluster's boards have counted, for Prometheus.
 //!
-//! - here: the verb. - [`families`]: what there is, by name. - [`text`]: how that is written. - [`serve`]: how it is fetched.
+//! - here: the command. - [`families`]: what there is, by name. - [`text`]: how that is written. - [`serve`]: how it is fetched.
 
 mod damage;
 mod families;
@@ -19,10 +19,10 @@ use cluster_proto::wire::codec::whole;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use serde::{Serialize, Serializer};
 
-use super::reach::Reach;
+use super::reach::Target;
 use super::session::Session;
 use super::{load, status};
-use families::Counted;
+use families::CounterSet;
 use text::Page;
 
 /// Print what the boards have counted, or give it to Prometheus.
@@ -33,7 +33,7 @@ pub struct Arguments {
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<SocketAddr>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// What there is, as it is printed.
@@ -56,51 +56,51 @@ impl Serialize for Metrics {
 /// # Errors
 /// Nobody answers, or the address cannot be had.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    let reach = &arguments.reach;
+    let target = &arguments.reach;
     let Some(address) = arguments.listen else {
-        let page = page(&mut reach.open()?)?;
+        let page = page(&mut target.connect()?)?;
         return Ok(Answer::from(Metrics(page)));
     };
     // What is wrong with the description is told now, and not to Prometheus.
-    reach.known()?;
-    let mut session: Option<Session> = None;
+    target.config()?;
+    let mut client: Option<Session> = None;
     serve::serve(address, || {
-        let mut open = match session.take() {
+        let mut open = match client.take() {
             Some(open) => open,
-            None => reach.open()?,
+            None => target.connect()?,
         };
         let page = page(&mut open)?;
         // One in which nobody answered is begun anew.
-        session = Some(open);
+        client = Some(open);
         Ok(page.to_string())
     })
 }
 
 /// Asks all boards.
-fn page(session: &mut Session) -> Result<Page, Failure> {
-    let (view, look) = status::view_and_look(session)?;
+fn page(client: &mut Session) -> Result<Page, Failure> {
+    let (status, look) = status::query_with_view(client)?;
     let mut counted = Vec::new();
-    for board in load::telling(&look) {
-        let name = session.name(board);
-        let counts = ask_counts(session, board, None)?;
-        counted.extend(counts.map(|counts| Counted {
+    for board in load::reporting_boards(&look) {
+        let name = client.board_name(board);
+        let counts = ask_counts(client, board, None)?;
+        counted.extend(counts.map(|counts| CounterSet {
             board: name.clone(),
             guest: None,
             counts,
         }));
-        let guests: Vec<_> = look.ledger.owned_by(board).map(|it| it.0).collect();
+        let guests: Vec<_> = look.state.owned_by(board).map(|it| it.0).collect();
         for guest in guests {
-            let counts = ask_counts(session, board, Some(guest))?;
-            let of = look.ledger.guest(guest);
+            let counts = ask_counts(client, board, Some(guest))?;
+            let of = look.state.guest(guest);
             let guest = of.map(|it| it.spec.name.to_string());
-            counted.extend(counts.map(|counts| Counted {
+            counted.extend(counts.map(|counts| CounterSet {
                 board: name.clone(),
                 guest,
                 counts,
             }));
         }
     }
-    Ok(families::page(&view, &counted))
+    Ok(families::page(&status, &counted))
 }
 
 /// What a board has counted of itself, or of one of its guests.
@@ -108,11 +108,11 @@ fn page(session: &mut Session) -> Result<Page, Failure> {
 /// # Errors
 /// The way there is broken.
 fn ask_counts(
-    session: &mut Session,
+    client: &mut Session,
     board: BoardId,
     guest: Option<GuestId>,
 ) -> Result<Option<Counts>, Failure> {
-    let told = session.told(
+    let reported = client.query(
         board,
         &ServiceMessage::AskCounts { guest },
         |message| match message {
@@ -120,5 +120,5 @@ fn ask_counts(
             _ => None,
         },
     );
-    Ok(told?.flatten())
+    Ok(reported?.flatten())
 }

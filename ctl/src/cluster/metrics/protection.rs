@@ -1,11 +1,15 @@
 //! What there is for Prometheus of guests' protection.
 
-use super::text::{Kind, Page};
-use crate::cluster::protect::standing::Standing;
-use crate::cluster::view::View;
+use super::text::{MetricKind, Page};
+use crate::cluster::protect::standing::ProtectionStatus;
+use crate::cluster::view::ClusterStatus;
 
 /// A gauge: its name, its help, and what it is for a guest, if it is anything.
-type Gauge = (&'static str, &'static str, fn(&Standing) -> Option<f64>);
+type Gauge = (
+    &'static str,
+    &'static str,
+    fn(&ProtectionStatus) -> Option<f64>,
+);
 
 const GAUGES: [Gauge; 8] = [
     (
@@ -51,10 +55,10 @@ const GAUGES: [Gauge; 8] = [
 ];
 
 /// Adds them to the page.
-pub fn add(page: &mut Page, view: &View) {
+pub fn add(page: &mut Page, status: &ClusterStatus) {
     for (name, help, value) in GAUGES {
-        page.begin(Kind::Gauge, name, help);
-        for guest in &view.guests {
+        page.begin(MetricKind::Gauge, name, help);
+        for guest in &status.guests {
             if let Some(value) = value(&guest.protection) {
                 page.add(&[("guest", &guest.name)], value);
             }

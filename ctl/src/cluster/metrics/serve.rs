@@ -69,17 +69,17 @@ fn parse(bytes: &[u8]) -> Option<Request> {
 
 fn read(stream: &mut TcpStream) -> io::Result<Request> {
     let until = Instant::now() + TIMEOUT;
-    let mut room = [0; MAX_REQUEST];
+    let mut buffer = [0; MAX_REQUEST];
     let mut used = 0;
     loop {
         let left = until.saturating_duration_since(Instant::now());
         // Zero would be for ever.
         stream.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;
-        match stream.read(&mut room[used..])? {
+        match stream.read(&mut buffer[used..])? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             more => used += more,
         }
-        if let Some(request) = parse(&room[..used]) {
+        if let Some(request) = parse(&buffer[..used]) {
             return Ok(request);
         }
         if left.is_zero() {

@@ -1,15 +1,20 @@
 //! The metrics of services, their back ends, and groups.
 
-use super::text::Kind::{self, Counter, Gauge};
+use super::text::MetricKind::{self, Counter, Gauge};
 use super::text::Page;
-use crate::cluster::group::view::{GroupState, GroupView};
-use crate::cluster::service::view::{BackendState, BackendView, ServiceView};
-use crate::cluster::view::View;
+use crate::cluster::group::view::{GroupState, GroupStatus};
+use crate::cluster::service::view::{BackendState, BackendStatus, ServiceStatus};
+use crate::cluster::view::ClusterStatus;
 
 /// A metric's kind, name, help and value.
-type Metric<T> = (Kind, &'static str, &'static str, fn(&T) -> Option<f64>);
+type Metric<T> = (
+    MetricKind,
+    &'static str,
+    &'static str,
+    fn(&T) -> Option<f64>,
+);
 
-const SERVICES: [Metric<ServiceView>; 5] = [
+const SERVICES: [Metric<ServiceStatus>; 5] = [
     (
         Gauge,
         "hearth_service_up",
@@ -39,7 +44,7 @@ const SERVICES: [Metric<ServiceView>; 5] = [
     ),
 ];
 
-const ANNOUNCERS: [Metric<ServiceView>; 3] = [
+const ANNOUNCERS: [Metric<ServiceStatus>; 3] = [
     (
         Gauge,
         "hearth_service_announcer",
@@ -60,7 +65,7 @@ const ANNOUNCERS: [Metric<ServiceView>; 3] = [
     ),
 ];
 
-const BACKENDS: [Metric<BackendView>; 3] = [
+const BACKENDS: [Metric<BackendStatus>; 3] = [
     (
         Gauge,
         "hearth_service_backend_healthy",
@@ -81,7 +86,7 @@ const BACKENDS: [Metric<BackendView>; 3] = [
     ),
 ];
 
-const GROUPS: [Metric<GroupView>; 8] = [
+const GROUPS: [Metric<GroupStatus>; 8] = [
     (
         Gauge,
         "hearth_group_size",
@@ -127,8 +132,8 @@ const GROUPS: [Metric<GroupView>; 8] = [
 ];
 
 /// Adds them to the page.
-pub fn add(page: &mut Page, view: &View) {
-    let services = || view.services.iter();
+pub fn add(page: &mut Page, status: &ClusterStatus) {
+    let services = || status.services.iter();
     add_all(
         page,
         &SERVICES,
@@ -151,7 +156,7 @@ pub fn add(page: &mut Page, view: &View) {
     add_all(
         page,
         &GROUPS,
-        view.groups.iter().map(|it| (it, [("group", &*it.name)])),
+        status.groups.iter().map(|it| (it, [("group", &*it.name)])),
     );
 }
 

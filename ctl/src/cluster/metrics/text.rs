@@ -7,7 +7,7 @@ use serde::Serialize;
 /// What a metric is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum MetricKind {
     /// It goes up and down.
     Gauge,
     /// It only grows, or begins anew.
@@ -16,11 +16,11 @@ pub enum Kind {
 
 /// All samples of one name.
 #[derive(Debug, Serialize)]
-pub struct Family {
+pub struct MetricFamily {
     name: &'static str,
     help: &'static str,
     #[serde(rename = "type")]
-    kind: Kind,
+    kind: MetricKind,
     samples: Vec<Sample>,
 }
 
@@ -32,12 +32,12 @@ struct Sample {
 
 /// What one scrape gets.
 #[derive(Debug, Default)]
-pub struct Page(Vec<Family>);
+pub struct Page(Vec<MetricFamily>);
 
 impl Page {
     /// Begins a family, to which [`add`](Self::add) adds. One without samples is left out.
-    pub fn begin(&mut self, kind: Kind, name: &'static str, help: &'static str) {
-        self.0.push(Family {
+    pub fn begin(&mut self, kind: MetricKind, name: &'static str, help: &'static str) {
+        self.0.push(MetricFamily {
             name,
             help,
             kind,
@@ -58,7 +58,7 @@ impl Page {
     }
 
     /// The families that have samples.
-    pub fn families(&self) -> Vec<&Family> {
+    pub fn families(&self) -> Vec<&MetricFamily> {
         let all = self.0.iter();
         all.filter(|family| !family.samples.is_empty()).collect()
     }
@@ -75,8 +75,8 @@ impl fmt::Display for Page {
         for family in self.families() {
             let name = family.name;
             let kind = match family.kind {
-                Kind::Gauge => "gauge",
-                Kind::Counter => "counter",
+                MetricKind::Gauge => "gauge",
+                MetricKind::Counter => "counter",
             };
             writeln!(f, "# HELP {name} {}\n# TYPE {name} {kind}", family.help)?;
             for sample in &family.samples {
@@ -102,10 +102,10 @@ mod tests {
     #[test]
     fn a_page_is_as_prometheus_reads_it() {
         let mut page = Page::default();
-        page.begin(Kind::Gauge, "up", "Whether it is up.");
+        page.begin(MetricKind::Gauge, "up", "Whether it is up.");
         page.add(&[], 1.0);
-        page.begin(Kind::Gauge, "nothing", "It is left out.");
-        page.begin(Kind::Counter, "work_seconds_total", "Work done.");
+        page.begin(MetricKind::Gauge, "nothing", "It is left out.");
+        page.begin(MetricKind::Counter, "work_seconds_total", "Work done.");
         page.add(&[("board", "al\"p\\ha\n"), ("guest", "web")], 1.5);
         page.add(&[("board", "beta")], 9_007_199_254_740_991.0);
         assert_eq!(

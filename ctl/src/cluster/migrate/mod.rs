@@ -16,12 +16,12 @@ use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use lab_clock::Instant;
 
 use super::orders::{Done, Waited, share_cores, wait_until};
-use super::reach::Reach;
+use super::reach::Target;
 use super::relocate;
-use super::session::{Look, Session};
+use super::session::{ClusterView, Session};
 use super::volumes::copies;
-use follow::Followed;
-use stage::{Watched, refusal};
+use follow::Tracker;
+use stage::{MigrationWatch, refusal};
 
 const ABOUT: &str = "\
 The guest runs on while its memory and its disks' changes are copied, stands still for a moment, and goes on on the other board, with its connections. If
@@ -67,7 +67,7 @@ pub struct Arguments {
     #[arg(long, value_name = "MS", value_parser = downtime())]
     downtime: Option<u16>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// What `--downtime` takes.
@@ -80,16 +80,16 @@ pub(super) fn downtime() -> clap::builder::RangedI64ValueParser<u16> {
 /// # Errors
 /// It is refused, nobody answers, or the guest is known not to have moved.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    arguments.reach.order(|session| migrate(session, arguments))
+    arguments.reach.order(|client| migrate(client, arguments))
 }
 
-fn migrate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
+fn migrate(client: &mut Session, arguments: &Arguments) -> Result<Answer, Failure> {
     let to = arguments.to.as_deref();
-    let to = to.map(|name| session.board(name)).transpose()?;
-    let look = session.look()?;
-    let guest = look.guest_called(&arguments.guest)?;
+    let to = to.map(|name| client.board(name)).transpose()?;
+    let view = client.view()?;
+    let guest = view.guest_named(&arguments.guest)?;
     if arguments.cancel {
-        return cancel(session, &look, guest);
+        return cancel(client, &view, guest);
     }
     let timeout = arguments.patience.map(Duration::from_secs);
     let order = Order {
@@ -97,31 +97,31 @@ fn migrate(session: &mut Session, arguments: &Arguments) -> Result<Answer, Failu
         to,
         downtime: arguments.downtime,
     };
-    if pinned_by_volume(&look.ledger, guest).is_some() {
-        return copies::move_along(session, &look, (guest, to), |session, to| {
-            let (look, order) = (
-                session.look()?,
+    if pinned_by_volume(&view.state, guest).is_some() {
+        return copies::move_along(client, &view, (guest, to), |client, to| {
+            let (view, order) = (
+                client.view()?,
                 Order {
                     to: Some(to),
                     ..order
                 },
             );
-            follow(session, &look, order, (&Interrupt::catch()?, timeout))
+            follow(client, &view, order, (&Interrupt::catch()?, timeout))
         });
     }
-    let mut look = look;
+    let mut view = view;
     if let Some(to) = to {
-        relocate::bring(session, &look, guest, to)?;
-        look = session.look()?;
+        relocate::bring(client, &view, guest, to)?;
+        view = client.view()?;
     }
     let interrupt = arguments.follow.then(Interrupt::catch).transpose()?;
     if let Some(interrupt) = interrupt {
-        return follow(session, &look, order, (&interrupt, timeout));
+        return follow(client, &view, order, (&interrupt, timeout));
     }
-    let (mut followed, begun) = begin(session, &look, order)?;
+    let (mut followed, started) = begin(client, &view, order)?;
     // The order stands, even if nobody tells now what came of it.
-    if let Ok(look) = session.look() {
-        followed.see(&look, begun.elapsed());
+    if let Ok(view) = client.view() {
+        followed.update(&view, started.elapsed());
     }
     followed.answer()
 }
@@ -142,81 +142,81 @@ pub(super) struct Order {
 /// # Errors
 /// It is refused, nobody answers, the guest did not move, or that took too long.
 pub(super) fn follow(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     order: Order,
     (interrupt, timeout): (&Interrupt, Option<Duration>),
 ) -> Result<Answer, Failure> {
-    let (mut followed, begun) = begin(session, look, order)?;
-    let waited = wait_until(session, interrupt, timeout, &mut |look| {
-        followed.see(look, begun.elapsed());
-        let line = (!followed.ended()).then(|| followed.line(begun.elapsed()));
+    let (mut followed, started) = begin(client, view, order)?;
+    let waited = wait_until(client, interrupt, timeout, &mut |view| {
+        followed.update(view, started.elapsed());
+        let line = (!followed.ended()).then(|| followed.line(started.elapsed()));
         line.into_iter().collect()
     })?;
     match waited {
         Waited::Complete => {
-            followed.ask_downtime(session)?;
+            followed.ask_downtime(client)?;
             followed.answer()
         }
-        Waited::Interrupted(_) => Ok(followed.unfinished().into()),
-        Waited::TooLong(_) => Err(Failure::Found(followed.unfinished().into())),
+        Waited::Cancelled(_) => Ok(followed.unfinished().into()),
+        Waited::TimedOut(_) => Err(Failure::Found(followed.unfinished().into())),
     }
 }
 
 /// Orders a move, which is watched from `look` on; and when that was.
 fn begin(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     Order {
         guest,
         to,
         downtime,
     }: Order,
-) -> Result<(Followed, Instant), Failure> {
-    share_cores(session, look, guest, (to, None))?;
-    let followed = Followed::new(Watched::before_order(look, guest, to), look);
-    let begun = Instant::now();
+) -> Result<(Tracker, Instant), Failure> {
+    share_cores(client, view, guest, (to, None))?;
+    let followed = Tracker::new(MigrationWatch::before_order(view, guest, to), view);
+    let started = Instant::now();
     let operation = Operation::Migrate {
         guest,
         to,
         downtime,
     };
-    order(session, guest, to, operation)?;
-    Ok((followed, begun))
+    order(client, guest, to, operation)?;
+    Ok((followed, started))
 }
 
 /// Has `operation`, which concerns a move of `guest`, carried out.
 fn order(
-    session: &mut Session,
+    client: &mut Session,
     guest: GuestId,
     to: Option<BoardId>,
     operation: Operation,
 ) -> Result<(), Failure> {
-    match session.order(operation)? {
+    match client.propose(operation)? {
         Outcome::Done { .. } => Ok(()),
         Outcome::Refused { why } => Err(Failure::Trouble(format!(
             "the cluster refuses: {}",
-            refusal(&session.look()?, guest, to, why)
+            refusal(&client.view()?, guest, to, why)
         ))),
     }
 }
 
 /// Calls off the move of `guest`, as `look` showed it before.
-fn cancel(session: &mut Session, look: &Look, guest: GuestId) -> Result<Answer, Failure> {
-    order(session, guest, None, Operation::CancelMove { guest })?;
-    Ok(Done::new(called_off(look, guest)).into())
+fn cancel(client: &mut Session, view: &ClusterView, guest: GuestId) -> Result<Answer, Failure> {
+    order(client, guest, None, Operation::CancelMove { guest })?;
+    Ok(Done::new(called_off(view, guest)).into())
 }
 
 /// What there is to say of a move that was called off.
-fn called_off(look: &Look, id: GuestId) -> String {
-    let name = look.guest_name(id);
-    let Some(guest) = look.ledger.guest(id) else {
+fn called_off(view: &ClusterView, id: GuestId) -> String {
+    let name = view.guest_name(id);
+    let Some(guest) = view.state.guest(id) else {
         return format!("{name} is no more");
     };
-    let on = look.board_name(guest.owner);
-    let to = guest.moving.as_ref().map(|order| look.board_name(order.to));
+    let on = view.board_name(guest.owner);
+    let to = guest.moving.as_ref().map(|order| view.board_name(order.to));
     let to = to.map_or_else(String::new, |to| format!(" to {to}"));
-    let board = look.ledger.board(guest.owner);
+    let board = view.state.board(guest.owner);
     let again = if board.is_some_and(|board| board.drained) {
         format!("; {on} is drained, so it is moved again after a pause: `hearth undrain {on}`")
     } else {
@@ -239,10 +239,10 @@ mod tests {
             "web stays on alpha: its move to gamma is called off"
         );
         scene.board(ALPHA).drained = true;
-        let said = called_off(&scene.0, WEB);
+        let text = called_off(&scene.0, WEB);
         assert!(
-            said.ends_with("after a pause: `hearth undrain alpha`"),
-            "{said}"
+            text.ends_with("after a pause: `hearth undrain alpha`"),
+            "{text}"
         );
     }
 }

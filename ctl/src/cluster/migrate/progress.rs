@@ -7,15 +7,15 @@ use cluster_proto::service::progress::{Progress, Step};
 use hearth_common::report::Failure;
 use serde::Serialize;
 
-use super::super::session::{Look, Session};
-use super::stage::Watched;
+use super::super::session::{ClusterView, Session};
+use super::stage::MigrationWatch;
 
 /// Bytes of a megabyte.
 const MB: f64 = 1e6;
 
 /// How a move goes that is under way.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct MoveProgress {
+pub struct MigrationProgress {
     /// `waiting` for the destination, `copying`, `stopped` for the rest, or `handing over`.
     pub step: &'static str,
     /// Rounds that are over.
@@ -32,11 +32,11 @@ pub struct MoveProgress {
     pub guest_speed: u8,
 }
 
-impl MoveProgress {
+impl MigrationProgress {
     /// How the move of a guest goes that is under way, if its board tells.
-    pub fn of(look: &Look, guest: GuestId) -> Option<Self> {
-        let (_, told) = look.moves.iter().find(|(of, _)| *of == guest)?;
-        let step = match told.step {
+    pub fn of(view: &ClusterView, guest: GuestId) -> Option<Self> {
+        let (_, reported) = view.migrations.iter().find(|(of, _)| *of == guest)?;
+        let step = match reported.step {
             Step::Knocks => "waiting",
             Step::Copies => "copying",
             Step::Stopped => "stopped",
@@ -44,20 +44,20 @@ impl MoveProgress {
             // What else a board may say is no move under way from it.
             _ => return None,
         };
-        let known = told.left_ms != Progress::UNKNOWN;
+        let known = reported.left_ms != Progress::UNKNOWN;
         Some(Self {
             step,
-            rounds: told.rounds,
-            sent_bytes: told.sent,
-            left_bytes: told.left,
-            mb_per_second: tenths(told.rate as f64 / MB),
-            seconds_left: known.then(|| tenths(f64::from(told.left_ms) / 1e3)),
-            guest_speed: told.speed,
+            rounds: reported.rounds,
+            sent_bytes: reported.sent,
+            left_bytes: reported.left,
+            mb_per_second: tenths(reported.rate as f64 / MB),
+            seconds_left: known.then(|| tenths(f64::from(reported.left_ms) / 1e3)),
+            guest_speed: reported.speed,
         })
     }
 }
 
-impl fmt::Display for MoveProgress {
+impl fmt::Display for MigrationProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.step {
             "waiting" => return f.write_str("waits to be let in"),
@@ -83,10 +83,10 @@ impl fmt::Display for MoveProgress {
 }
 
 /// What is said of a move, with how it goes behind it.
-pub fn with(said: String, going: &Option<MoveProgress>) -> String {
-    match going {
-        Some(going) => format!("{said} ({going})"),
-        None => said,
+pub fn with_progress(text: String, progress: &Option<MigrationProgress>) -> String {
+    match progress {
+        Some(progress) => format!("{text} ({progress})"),
+        None => text,
     }
 }
 
@@ -106,8 +106,8 @@ pub struct Downtime {
 impl Downtime {
     /// What the two ends of a move told.
     fn of(source: &Progress, destination: &Progress) -> Option<Self> {
-        let told = (source.step, destination.step, source.id, source.epoch);
-        if told != (Step::Left, Step::GoesOn, destination.id, destination.epoch) {
+        let reported = (source.step, destination.step, source.id, source.epoch);
+        if reported != (Step::Left, Step::GoesOn, destination.id, destination.epoch) {
             return None;
         }
         let ms = |us: u32| (f64::from(us) / 10.0).round() / 100.0;
@@ -124,12 +124,12 @@ impl Downtime {
     ///
     /// # Errors
     /// The way to them is broken.
-    pub fn ask(session: &mut Session, watched: &Watched) -> Result<Option<Self>, Failure> {
+    pub fn ask(client: &mut Session, watched: &MigrationWatch) -> Result<Option<Self>, Failure> {
         let Some(to) = watched.to else {
             return Ok(None);
         };
-        let source = session.progress(watched.from, watched.guest)?;
-        let destination = session.progress(to, watched.guest)?;
+        let source = client.migration_progress(watched.from, watched.guest)?;
+        let destination = client.migration_progress(to, watched.guest)?;
         let both = source.zip(destination);
         let both = both.filter(|(source, _)| watched.is(source.id));
         Ok(both.and_then(|(source, destination)| Self::of(&source, &destination)))
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
     use crate::cluster::scene::{GAMMA, Scene, WEB};
 
-    fn told(step: Step) -> Progress {
+    fn reported(step: Step) -> Progress {
         Progress {
             rounds: 1,
             sent: 51_600_000,
@@ -176,30 +176,30 @@ mod tests {
     fn a_move_under_way_is_told_in_numbers() {
         let mut scene = Scene::new();
         scene.migrate(GAMMA);
-        assert_eq!(MoveProgress::of(&scene.0, WEB), None);
-        scene.0.moves = vec![(WEB, told(Step::Copies))];
-        let going = MoveProgress::of(&scene.0, WEB);
+        assert_eq!(MigrationProgress::of(&scene.0, WEB), None);
+        scene.0.migrations = vec![(WEB, reported(Step::Copies))];
+        let progress = MigrationProgress::of(&scene.0, WEB);
         assert_eq!(
-            with("web moves".into(), &going),
+            with_progress("web moves".into(), &progress),
             "web moves (round 2: 12.3 MB left, at 45.7 MB in a second, some 0.3 s; slowed to 80 %)"
         );
-        scene.0.moves[0].1.left_ms = Progress::UNKNOWN;
-        let going = MoveProgress::of(&scene.0, WEB).expect("told");
-        assert_eq!((going.seconds_left, going.guest_speed), (None, 80));
-        scene.0.moves[0].1.step = Step::Left;
-        assert_eq!(MoveProgress::of(&scene.0, WEB), None);
+        scene.0.migrations[0].1.left_ms = Progress::UNKNOWN;
+        let progress = MigrationProgress::of(&scene.0, WEB).expect("told");
+        assert_eq!((progress.seconds_left, progress.guest_speed), (None, 80));
+        scene.0.migrations[0].1.step = Step::Left;
+        assert_eq!(MigrationProgress::of(&scene.0, WEB), None);
     }
 
     #[test]
     fn a_stop_has_its_parts_if_both_ends_tell_of_the_same_move() {
-        let (source, destination) = (told(Step::Left), told(Step::GoesOn));
+        let (source, destination) = (reported(Step::Left), reported(Step::GoesOn));
         let downtime = Downtime::of(&source, &destination).expect("both tell");
         assert_eq!(
             downtime.to_string(),
             "still for 7.1 ms: 0.0 to stop, 5.3 for what was left, 1.7 to hand over"
         );
         assert_eq!(downtime.ms, 7.06);
-        assert_eq!(Downtime::of(&source, &told(Step::Whole)), None);
+        assert_eq!(Downtime::of(&source, &reported(Step::Whole)), None);
         let other = Progress {
             id: MigrationId(8),
             ..destination

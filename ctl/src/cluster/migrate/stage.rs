@@ -4,18 +4,18 @@ use cluster_proto::ids::{BoardId, Epoch, GuestId, Index, MigrationId};
 use cluster_proto::placement::{Verdict, choose_live, pinned_by_volume, verdict, verdict_live};
 use cluster_proto::state::types::{Denied, Event, EventKind, Guest, Origin, Phase, Reason, Wanted};
 
-use super::super::session::Look;
+use super::super::session::ClusterView;
 use super::super::words;
 
 /// Why the last move of a guest was given up, if it was, the guest runs on, and no other move is under way.
-pub fn given_up(guest: &Guest) -> Option<Reason> {
+pub fn abort_reason(guest: &Guest) -> Option<Reason> {
     let stays = guest.phase == Phase::Running && guest.stays > 0 && guest.moving.is_none();
     stays.then_some(guest.stay)
 }
 
 /// A move that was ordered, and is watched.
 #[derive(Clone, Debug)]
-pub struct Watched {
+pub struct MigrationWatch {
     /// Whose.
     pub guest: GuestId,
     /// From which board.
@@ -36,13 +36,13 @@ pub enum Stage {
     /// Whoever tells does not know of the order yet.
     Ordered,
     /// The guest runs and is copied.
-    Copied,
+    Copying,
     /// It was handed over to the destination, which starts what arrived.
-    Handed,
+    HandedOver,
     /// It runs at the destination.
     Moved,
     /// The move was given up, and the guest stays.
-    Stays(Reason),
+    Aborted(Reason),
     /// The guest left its board otherwise, before it was handed over or after.
     Ended {
         /// Whether it was handed over before.
@@ -54,23 +54,23 @@ pub enum Stage {
     Gone,
 }
 
-impl Watched {
+impl MigrationWatch {
     /// The move of `guest` that is about to be ordered, to that board if one is named; or the one that is under way already.
-    pub fn before_order(look: &Look, guest: GuestId, to: Option<BoardId>) -> Self {
-        let known = look.ledger.guest(guest);
+    pub fn before_order(view: &ClusterView, guest: GuestId, to: Option<BoardId>) -> Self {
+        let known = view.state.guest(guest);
         let order = known.and_then(|known| known.moving.as_ref());
         Self {
             guest,
             from: known.map_or(BoardId(0), |known| known.owner),
             to,
-            epoch: look.ledger.epoch(guest),
+            epoch: view.state.epoch(guest),
             id: None,
-            since: order.map_or(look.ledger.index, |order| Index(order.id.0 - 1)),
+            since: order.map_or(view.state.index, |order| Index(order.id.0 - 1)),
         }
     }
 
     /// The epoch of the guest once it is handed over.
-    pub fn next(&self) -> Epoch {
+    pub fn next_epoch(&self) -> Epoch {
         Epoch(self.epoch.0 + 1)
     }
 
@@ -80,13 +80,13 @@ impl Watched {
     }
 
     /// How far it is.
-    pub fn stage(&mut self, look: &Look) -> Stage {
-        let Some(guest) = look.ledger.guest(self.guest) else {
+    pub fn stage(&mut self, view: &ClusterView) -> Stage {
+        let Some(guest) = view.state.guest(self.guest) else {
             return Stage::Gone;
         };
-        let epoch = look.ledger.epoch(self.guest);
+        let epoch = view.state.epoch(self.guest);
         if self.id.is_none() {
-            self.learn(look, guest);
+            self.identify(view, guest);
         }
         let Some(id) = self.id else {
             return Stage::Ordered;
@@ -95,36 +95,40 @@ impl Watched {
         if epoch == self.epoch && runs {
             let same = guest.moving.as_ref().is_some_and(|order| order.id == id);
             return if same {
-                Stage::Copied
+                Stage::Copying
             } else {
-                Stage::Stays(guest.stay)
+                Stage::Aborted(guest.stay)
             };
         }
-        if epoch == self.next() {
+        if epoch == self.next_epoch() {
             match (&guest.origin, guest.phase) {
                 // The move was given up, and a standby has taken over since.
                 (Origin::Arrived { id: by }, _) if *by != id => {}
-                (Origin::Arrived { .. }, Phase::Starting) => return Stage::Handed,
+                (Origin::Arrived { .. }, Phase::Starting) => return Stage::HandedOver,
                 (Origin::Arrived { .. }, Phase::Running) => return Stage::Moved,
-                (Origin::Kept {}, Phase::Running) => return Stage::Stays(guest.stay),
+                (Origin::Kept {}, Phase::Running) => return Stage::Aborted(guest.stay),
                 _ => {}
             }
         }
         // More than the move has happened since.
-        let handed = self.has(look, EventKind::Handed);
-        if handed && self.has(look, EventKind::Ran) {
+        let handed = self.has_event(view, EventKind::Handed);
+        if handed && self.has_event(view, EventKind::Ran) {
             return Stage::Moved;
         }
         Stage::Ended {
             handed,
-            reason: self.left(look, handed).unwrap_or(guest.reason),
+            reason: self.departure_reason(view, handed).unwrap_or(guest.reason),
         }
     }
 
     /// Why the guest left its board, or the destination if it was handed over.
-    fn left(&self, look: &Look, handed: bool) -> Option<Reason> {
-        let at = if handed { self.next() } else { self.epoch };
-        let mut events = look.ledger.events.iter();
+    fn departure_reason(&self, view: &ClusterView, handed: bool) -> Option<Reason> {
+        let at = if handed {
+            self.next_epoch()
+        } else {
+            self.epoch
+        };
+        let mut events = view.state.events.iter();
         let left = events.find(|event| {
             matches!(event.what, EventKind::Leaving | EventKind::Left)
                 && (event.guest, event.epoch) == (Some(self.guest), at)
@@ -133,8 +137,8 @@ impl Watched {
     }
 
     /// Which move it is, if `look` shows it.
-    fn learn(&mut self, look: &Look, guest: &Guest) {
-        let now = look.ledger.epoch(self.guest);
+    fn identify(&mut self, view: &ClusterView, guest: &Guest) {
+        let now = view.state.epoch(self.guest);
         let ordered = |event: &&Event| {
             event.what == EventKind::Moving
                 && event.guest == Some(self.guest)
@@ -143,7 +147,7 @@ impl Watched {
         let found = match &guest.moving {
             Some(order) => Some((order.id, order.to, now)),
             None => {
-                let newest = look.ledger.events.iter().filter(ordered).last();
+                let newest = view.state.events.iter().filter(ordered).last();
                 newest
                     .and_then(|event| Some((MigrationId(event.index.0), event.board?, event.epoch)))
             }
@@ -157,36 +161,36 @@ impl Watched {
     }
 
     /// Whether that happened to the guest in the epoch after the move.
-    fn has(&self, look: &Look, what: EventKind) -> bool {
-        let mut events = look.ledger.events.iter();
+    fn has_event(&self, view: &ClusterView, what: EventKind) -> bool {
+        let mut events = view.state.events.iter();
         events.any(|event| {
-            (event.what, event.guest, event.epoch) == (what, Some(self.guest), self.next())
+            (event.what, event.guest, event.epoch) == (what, Some(self.guest), self.next_epoch())
         })
     }
 }
 
 /// Why the cluster refuses to move guest `id`, to that board if one was named, or to call its move off, and what to do.
-pub fn refusal(look: &Look, id: GuestId, to: Option<BoardId>, why: Denied) -> String {
-    let Some(guest) = look.ledger.guest(id) else {
+pub fn refusal(view: &ClusterView, id: GuestId, to: Option<BoardId>, why: Denied) -> String {
+    let Some(guest) = view.state.guest(id) else {
         return words::denied(why).into();
     };
     let name = &guest.spec.name;
-    let on = look.board_name(guest.owner);
+    let on = view.board_name(guest.owner);
     match why {
         Denied::NotRunning => not_running(name, &on, guest),
         Denied::AlreadyThere => format!(
             "{name} is on {on} already; without --to it moves to the board that suits it best"
         ),
         Denied::LocalVolume => {
-            let holder = pinned_by_volume(&look.ledger, id).map_or(on, |at| look.board_name(at));
+            let holder = pinned_by_volume(&view.state, id).map_or(on, |at| view.board_name(at));
             format!(
                 "a local volume of {name} is on {holder}: it runs there or nowhere. If {holder} is to be switched off, shut {name} down first (`hearth guest stop {name}`)"
             )
         }
-        Denied::NoBoard => no_board(look, id, guest, to),
+        Denied::NoBoard => no_board(view, id, guest, to),
         Denied::Moving => {
             let order = guest.moving.as_ref();
-            let to = order.map_or_else(|| "another board".into(), |it| look.board_name(it.to));
+            let to = order.map_or_else(|| "another board".into(), |it| view.board_name(it.to));
             format!(
                 "{name} is on its way to {to}: wait for that (`hearth why {name}` shows it), or call it off first (`hearth migrate {name} --cancel`)"
             )
@@ -218,29 +222,29 @@ fn not_running(name: &str, on: &str, guest: &Guest) -> String {
 }
 
 /// What keeps a guest that runs from the board that was named, or from every other one, and what to do.
-fn no_board(look: &Look, id: GuestId, guest: &Guest, to: Option<BoardId>) -> String {
+fn no_board(view: &ClusterView, id: GuestId, guest: &Guest, to: Option<BoardId>) -> String {
     let name = &guest.spec.name;
-    let others = look.ledger.boards().map(|(board, _)| board);
+    let others = view.state.boards().map(|(board, _)| board);
     let others = others.filter(|board| *board != guest.owner);
     let asked: Vec<_> = match to {
         Some(to) => vec![to],
         None => others.collect(),
     };
-    let judged: Vec<_> = asked
+    let verdicts: Vec<_> = asked
         .iter()
-        .map(|board| (*board, verdict_live(&look.ledger, id, *board)))
+        .map(|board| (*board, verdict_live(&view.state, id, *board)))
         .collect();
     let fits = |(_, verdict): &(BoardId, Verdict)| matches!(verdict, Verdict::Fits { .. });
-    if judged.iter().any(fits) {
+    if verdicts.iter().any(fits) {
         return format!("no board could take {name} just now, and one can by now: order it again");
     }
-    let board = |board: BoardId| look.board_name(board);
-    let reasons = judged.iter().map(|(at, verdict)| {
-        let guest = |guest| look.guest_name(guest);
+    let board = |board: BoardId| view.board_name(board);
+    let reasons = verdicts.iter().map(|(at, verdict)| {
+        let guest = |guest| view.guest_name(guest);
         format!("{} {}", board(*at), words::verdict(verdict, &board, &guest))
     });
     let reasons: Vec<_> = reasons.collect();
-    let mut said = match reasons.len() {
+    let mut text = match reasons.len() {
         0 => format!("there is no other board than {}", board(guest.owner)),
         _ => format!(
             "no board can take {name} while it runs: {}",
@@ -248,27 +252,27 @@ fn no_board(look: &Look, id: GuestId, guest: &Guest, to: Option<BoardId>) -> Str
         ),
     };
     if to.is_some() {
-        said = reasons.join("; ");
+        text = reasons.join("; ");
     }
-    let class = judged.iter().any(|(at, live)| {
-        let afresh = verdict(&look.ledger, id, *at);
+    let class = verdicts.iter().any(|(at, live)| {
+        let afresh = verdict(&view.state, id, *at);
         matches!((live, afresh), (Verdict::Class(_), Verdict::Fits { .. }))
     });
-    let room = |(_, verdict): &(BoardId, Verdict)| {
+    let is_full = |(_, verdict): &(BoardId, Verdict)| {
         matches!(verdict, Verdict::Memory { .. } | Verdict::Full)
     };
-    if let Some(other) = to.and_then(|_| choose_live(&look.ledger, id)) {
+    if let Some(other) = to.and_then(|_| choose_live(&view.state, id)) {
         let other = board(other);
-        said += &format!(". {other} can take it: `hearth migrate {name} --to {other}`");
-    } else if judged.iter().any(room) {
-        said += ". No other guest is displaced for one that moves: move or stop one there first";
+        text += &format!(". {other} can take it: `hearth migrate {name} --to {other}`");
+    } else if verdicts.iter().any(is_full) {
+        text += ". No other guest is displaced for one that moves: move or stop one there first";
     } else if class {
         let on = board(guest.owner);
-        said += &format!(
+        text += &format!(
             ". A guest that runs stays within its class; `hearth drain {on}` stops the guests of {on} that cannot move so, and starts them elsewhere"
         );
     }
-    said
+    text
 }
 
 #[cfg(test)]
@@ -293,23 +297,23 @@ mod tests {
     fn a_guest_that_does_not_run_is_named_with_what_to_do() {
         let mut scene = Scene::new();
         let wanted = Wanted::Stopped;
-        scene.order(Operation::Want { guest: WEB, wanted });
-        let said = refused(&mut scene, None);
+        scene.submit(Operation::Want { guest: WEB, wanted });
+        let text = refused(&mut scene, None);
         assert!(
-            said.starts_with("web is leaving on alpha, and only"),
-            "{said}"
+            text.starts_with("web is leaving on alpha, and only"),
+            "{text}"
         );
         scene.fence(ALPHA);
-        let said = refused(&mut scene, None);
+        let text = refused(&mut scene, None);
         assert!(
-            said.ends_with("`hearth guest start web` starts it"),
-            "{said}"
+            text.ends_with("`hearth guest start web` starts it"),
+            "{text}"
         );
         let wanted = Wanted::Running;
-        scene.order(Operation::Want { guest: WEB, wanted });
-        let said = refused(&mut scene, None);
-        assert!(said.starts_with("web does not run now"), "{said}");
-        assert!(said.contains("`hearth why web`"), "{said}");
+        scene.submit(Operation::Want { guest: WEB, wanted });
+        let text = refused(&mut scene, None);
+        assert!(text.starts_with("web does not run now"), "{text}");
+        assert!(text.contains("`hearth why web`"), "{text}");
         let cancel = Operation::CancelMove { guest: WEB };
         let why = scene.refused(cancel).expect("nothing to call off");
         assert_eq!(
@@ -321,8 +325,8 @@ mod tests {
     #[test]
     fn a_guest_that_is_there_or_under_way_is_named() {
         let mut scene = Scene::new();
-        let said = refused(&mut scene, Some(ALPHA));
-        assert!(said.starts_with("web is on alpha already"), "{said}");
+        let text = refused(&mut scene, Some(ALPHA));
+        assert!(text.starts_with("web is on alpha already"), "{text}");
         let cancel = Operation::CancelMove { guest: WEB };
         let why = scene.refused(cancel).expect("nothing to call off");
         assert_eq!(
@@ -330,9 +334,9 @@ mod tests {
             "web is not being moved: it is running on alpha"
         );
         scene.migrate(GAMMA);
-        let said = refused(&mut scene, Some(BETA));
-        assert!(said.starts_with("web is on its way to gamma"), "{said}");
-        assert!(said.contains("`hearth migrate web --cancel`"), "{said}");
+        let text = refused(&mut scene, Some(BETA));
+        assert!(text.starts_with("web is on its way to gamma"), "{text}");
+        assert!(text.contains("`hearth migrate web --cancel`"), "{text}");
     }
 
     #[test]
@@ -347,13 +351,13 @@ mod tests {
             size_mib: 1,
             image: [0; 32],
         };
-        scene.0.ledger.create_volume(&volume).expect("room");
+        scene.0.state.create_volume(&volume).expect("room");
         scene.board(ALPHA).tenure = Tenure(99);
         scene.place(WEB, ALPHA);
-        let said = refused(&mut scene, None);
+        let text = refused(&mut scene, None);
         assert!(
-            said.starts_with("a local volume of web is on alpha: it runs there or nowhere"),
-            "{said}"
+            text.starts_with("a local volume of web is on alpha: it runs there or nowhere"),
+            "{text}"
         );
     }
 
@@ -367,17 +371,17 @@ mod tests {
         );
         let db = scene.create("db", 1_700);
         scene.place(db, GAMMA);
-        let said = refused(&mut scene, Some(GAMMA));
+        let text = refused(&mut scene, Some(GAMMA));
         assert!(
-            said.starts_with(
+            text.starts_with(
                 "gamma has 300 MiB of memory left, and the guest and its images need 400. No other guest"
             ),
-            "{said}"
+            "{text}"
         );
-        let said = refused(&mut scene, None);
+        let text = refused(&mut scene, None);
         assert!(
-            said.starts_with("no board can take web while it runs: beta is drained (`hearth undrain` takes that back); gamma has 300 MiB"),
-            "{said}"
+            text.starts_with("no board can take web while it runs: beta is drained (`hearth undrain` takes that back); gamma has 300 MiB"),
+            "{text}"
         );
     }
 
@@ -386,38 +390,38 @@ mod tests {
         let mut scene = Scene::new();
         scene.board(BETA).capacity.class.frequency = 54_000_000;
         scene.fence(GAMMA);
-        let said = refused(&mut scene, None);
+        let text = refused(&mut scene, None);
         let counter =
             "beta is of another class: its counter runs at 54000000 Hz, and the guest's at 0 Hz";
-        assert!(said.contains(counter), "{said}");
+        assert!(text.contains(counter), "{text}");
         assert!(
-            said.contains("gamma is out of the cluster") && said.contains("`hearth drain alpha`"),
-            "{said}"
+            text.contains("gamma is out of the cluster") && text.contains("`hearth drain alpha`"),
+            "{text}"
         );
         // It may not start there either.
-        let place = &mut scene.0.ledger.guests[WEB.at()];
+        let place = &mut scene.0.state.guests[WEB.at()];
         let guest = place.guest.as_mut().expect("web");
         guest.spec.allowed = BoardSet(0);
         guest.spec.allowed.set(ALPHA, true);
-        let said = refused(&mut scene, Some(BETA));
+        let text = refused(&mut scene, Some(BETA));
         assert_eq!(
-            said,
+            text,
             "beta is not among the boards that the guest is allowed on"
         );
-        scene.0.ledger.boards[BETA.at()] = None;
-        scene.0.ledger.boards[GAMMA.at()] = None;
-        let said = refused(&mut scene, None);
-        assert_eq!(said, "there is no other board than alpha");
+        scene.0.state.boards[BETA.at()] = None;
+        scene.0.state.boards[GAMMA.at()] = None;
+        let text = refused(&mut scene, None);
+        assert_eq!(text, "there is no other board than alpha");
     }
 
     #[test]
     fn a_move_that_was_given_up_counts_until_the_next() {
         let mut scene = Scene::new();
-        assert_eq!(given_up(scene.web()), None);
+        assert_eq!(abort_reason(scene.web()), None);
         scene.migrate(GAMMA);
-        scene.give_up(Reason::NotConverged);
-        assert_eq!(given_up(scene.web()), Some(Reason::NotConverged));
+        scene.abort_migration(Reason::NotConverged);
+        assert_eq!(abort_reason(scene.web()), Some(Reason::NotConverged));
         scene.migrate(GAMMA);
-        assert_eq!(given_up(scene.web()), None);
+        assert_eq!(abort_reason(scene.web()), None);
     }
 }

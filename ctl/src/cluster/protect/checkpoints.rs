@@ -7,7 +7,7 @@ use cluster_proto::wire::codec::whole;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
-use crate::cluster::session::{Look, Session};
+use crate::cluster::session::{ClusterView, Session};
 use crate::cluster::silent::ask_owners;
 
 /// A guest writes too fast if it waits for the line so much of the time.
@@ -19,16 +19,16 @@ const LONG_WINDOW_MS: u32 = 3_000;
 
 /// What a guest's board tells.
 #[derive(Debug, Default, Serialize)]
-pub struct Measured {
+pub struct CheckpointStats {
     /// What is left to send of the first copy, at most, while that is made.
     pub first_copy_left_bytes: Option<u64>,
     /// The checkpoints that follow it, once some time was counted.
-    pub checkpoints: Option<Rates>,
+    pub checkpoints: Option<CheckpointRates>,
 }
 
 /// A guest's checkpoints of late.
 #[derive(Debug, Serialize)]
-pub struct Rates {
+pub struct CheckpointRates {
     /// The age of the newest one that is safe.
     pub lag_ms: f64,
     /// How many become safe.
@@ -52,17 +52,17 @@ pub struct Rates {
 /// # Errors
 /// The way there is broken.
 pub fn ask(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     only: Option<BoardId>,
-) -> Result<Vec<(GuestId, Measured)>, Failure> {
-    let has_standby = |id| look.ledger.protection_state(id).backup.is_some();
-    if !look.ledger.guests().any(|it| has_standby(it.0)) {
+) -> Result<Vec<(GuestId, CheckpointStats)>, Failure> {
+    let has_standby = |id| view.state.protection_state(id).backup.is_some();
+    if !view.state.guests().any(|it| has_standby(it.0)) {
         return Ok(Vec::new());
     }
     ask_owners(
-        session,
-        look,
+        client,
+        view,
         only,
         &ServiceMessage::AskCheckpoints {},
         |message| {
@@ -71,36 +71,40 @@ pub fn ask(
             };
             let guests: BoardCheckpoints = whole(guests).ok()?;
             let backed = guests.iter().filter(|it| has_standby(it.guest));
-            Some(backed.map(|it| (it.guest, Measured::of(it))).collect())
+            Some(
+                backed
+                    .map(|it| (it.guest, CheckpointStats::of(it)))
+                    .collect(),
+            )
         },
     )
 }
 
-impl Measured {
-    fn of(told: &Checkpoints) -> Self {
-        let window_ms = f64::from(told.window_ms);
+impl CheckpointStats {
+    fn of(reported: &Checkpoints) -> Self {
+        let window_ms = f64::from(reported.window_ms);
         let per_second = |sum: f64| sum * 1e3 / window_ms;
         let percent = |us: u32| f64::from(us) / 10.0 / window_ms;
         Self {
-            first_copy_left_bytes: Some(told.first_left).filter(|left| *left > 0),
-            checkpoints: (told.first_left == 0
-                && told.window_ms > 0
-                && (told.count > 0 || told.window_ms >= LONG_WINDOW_MS))
-                .then(|| Rates {
-                    lag_ms: f64::from(told.lag_us) / 1e3,
-                    per_second: per_second(told.count.into()),
-                    delay_ms: f64::from(told.delay_us) / 1e3,
-                    cpu_percent: percent(told.work_us),
-                    bytes_per_second: per_second(told.bytes as f64),
-                    pages_per_second: per_second(told.pages.into()),
-                    still_percent: percent(told.still_us),
-                    throttled_percent: percent(told.throttled_us),
+            first_copy_left_bytes: Some(reported.first_left).filter(|left| *left > 0),
+            checkpoints: (reported.first_left == 0
+                && reported.window_ms > 0
+                && (reported.count > 0 || reported.window_ms >= LONG_WINDOW_MS))
+                .then(|| CheckpointRates {
+                    lag_ms: f64::from(reported.lag_us) / 1e3,
+                    per_second: per_second(reported.count.into()),
+                    delay_ms: f64::from(reported.delay_us) / 1e3,
+                    cpu_percent: percent(reported.work_us),
+                    bytes_per_second: per_second(reported.bytes as f64),
+                    pages_per_second: per_second(reported.pages.into()),
+                    still_percent: percent(reported.still_us),
+                    throttled_percent: percent(reported.throttled_us),
                 }),
         }
     }
 }
 
-impl Rates {
+impl CheckpointRates {
     /// Whether the guest writes more than the line to its standby carries in good time.
     pub fn is_too_fast(&self) -> bool {
         self.throttled_percent >= THROTTLED_PERCENT || self.delay_ms >= LONG_DELAY_MS

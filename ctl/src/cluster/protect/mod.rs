@@ -19,10 +19,10 @@ use hearth_pack::{FullClusterState, protect};
 use lab_clock::Instant;
 use serde::Serialize;
 
-use super::orders::{AGAIN, Done, order};
-use super::reach::Reach;
-use super::session::{Look, Session};
-use standing::Standing;
+use super::orders::{Done, POLL_INTERVAL, submit};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
+use standing::ProtectionStatus;
 
 const ABOUT: &str = "\
 Another board, the guest's backup, keeps a copy of it. If the guest's board is lost, the guest goes on there instead of booting anew. Without an option this tells how the guest stands.
@@ -58,21 +58,21 @@ pub struct Arguments {
     )]
     timeout: Option<u64>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// How a guest stands.
 #[derive(Debug, Serialize)]
-struct Told {
+struct ProtectionReport {
     #[serde(flatten)]
     done: Done,
     guest: String,
-    protection: Standing,
+    protection: ProtectionStatus,
     /// What it costs, what is in the way, and what would help.
     notes: Vec<String>,
 }
 
-impl fmt::Display for Told {
+impl fmt::Display for ProtectionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.done.fmt(f)?;
         self.notes.iter().try_for_each(|it| writeln!(f, "  {it}"))
@@ -89,19 +89,19 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
         Arguments { snapshot: true, .. } => Protection::Snapshot,
         Arguments { off: true, .. } => Protection::None,
         _ => {
-            let mut session = arguments.reach.open()?;
-            let look = session.look()?;
-            let guest = look.guest_called(&arguments.guest)?;
-            return Ok(tell(&mut session, &look, guest)?.into());
+            let mut client = arguments.reach.connect()?;
+            let view = client.view()?;
+            let guest = view.guest_named(&arguments.guest)?;
+            return Ok(report(&mut client, &view, guest)?.into());
         }
     };
     arguments
         .reach
-        .order(|session| change(session, arguments, wanted))
+        .order(|client| change(client, arguments, wanted))
 }
 
 /// Why a guest's volumes do not allow that protection, and what to do.
-pub fn against(
+pub fn volume_conflict(
     state: &FullClusterState,
     guest: GuestId,
     wanted: Protection,
@@ -111,63 +111,67 @@ pub fn against(
 }
 
 fn change(
-    session: &mut Session,
+    client: &mut Session,
     arguments: &Arguments,
     wanted: Protection,
 ) -> Result<Answer, Failure> {
-    let (look, name) = (session.look()?, &arguments.guest);
-    let guest = look.guest_called(name)?;
-    if let Some((why, help)) = against(&look.ledger, guest, wanted) {
+    let (view, name) = (client.view()?, &arguments.guest);
+    let guest = view.guest_named(name)?;
+    if let Some((why, help)) = volume_conflict(&view.state, guest, wanted) {
         return Err(Failure::Trouble(format!(
             "{name} cannot be protected: {why}; {help}"
         )));
     }
-    let next = look.ledger.successor(guest);
-    if let Some((why, help)) = next.and_then(|it| against(&look.ledger, it, wanted)) {
+    let next = view.state.successor(guest);
+    if let Some((why, help)) = next.and_then(|it| volume_conflict(&view.state, it, wanted)) {
         return Err(Failure::Trouble(format!(
             "{name} cannot be protected as it is described for its next start: {why}; {help}"
         )));
     }
     // An order that changes nothing would still shut boards of the last release out.
-    if [wanted, look.ledger.protection_state(guest).wanted] != [Protection::None; 2] {
-        order(session, Operation::Protect { guest, wanted })?;
+    if [wanted, view.state.protection_state(guest).wanted] != [Protection::None; 2] {
+        submit(client, Operation::Protect { guest, wanted })?;
     }
-    let (interrupt, line, begun) = (Interrupt::catch()?, Line::default(), Instant::now());
+    let (interrupt, line, started) = (Interrupt::catch()?, Line::default(), Instant::now());
     let timeout = arguments.timeout.map_or(Duration::MAX, Duration::from_secs);
     loop {
-        let look = session.look()?;
-        let known = look
-            .ledger
-            .guest(guest)
-            .ok_or_else(|| look.no_guest(name))?;
-        let protection = look.ledger.protection_state(guest);
-        let mut told = tell(session, &look, guest)?;
+        let view = client.view()?;
+        let known = view.state.guest(guest).ok_or_else(|| view.no_guest(name))?;
+        let protection = view.state.protection_state(guest);
+        let mut reported = report(client, &view, guest)?;
         let needs_none = wanted == Protection::None || known.wanted == Wanted::Stopped;
         if arguments.no_wait || needs_none {
-            return Ok(told.into());
+            return Ok(reported.into());
         }
-        let is_ready = told.protection.ready && protection.wanted == wanted;
-        told.done.complete = Some(is_ready);
+        let is_ready = reported.protection.ready && protection.wanted == wanted;
+        reported.done.complete = Some(is_ready);
         if is_ready {
-            return Ok(told.into());
+            return Ok(reported.into());
         }
-        line.show(|| format!("{name}: {}", told.protection.progress()));
+        line.show(|| format!("{name}: {}", reported.protection.progress()));
         // Only the leader is sure to know of this order, and so of a later one.
-        let is_overruled = protection.wanted != wanted && look.leader == Some(look.source);
-        let is_stuck = is_overruled || lack::lasts(&look, guest);
-        if is_stuck || begun.elapsed() > timeout || interrupt.wait(AGAIN) {
-            told.notes.extend(
+        let is_overruled = protection.wanted != wanted && view.leader == Some(view.source);
+        let is_stuck = is_overruled || lack::is_permanent(&view, guest);
+        if is_stuck || started.elapsed() > timeout || interrupt.wait(POLL_INTERVAL) {
+            reported.notes.extend(
                 (!is_overruled).then(|| {
                     format!("the order stands: `hearth protect {name} --off` takes it back")
                 }),
             );
-            return Err(Failure::Found(told.into()));
+            return Err(Failure::Found(reported.into()));
         }
     }
 }
 
-fn tell(session: &mut Session, look: &Look, id: GuestId) -> Result<Told, Failure> {
-    let (guest, protection) = (look.guest_name(id), Standing::ask(session, look, id)?);
+fn report(
+    client: &mut Session,
+    view: &ClusterView,
+    id: GuestId,
+) -> Result<ProtectionReport, Failure> {
+    let (guest, protection) = (
+        view.guest_name(id),
+        ProtectionStatus::ask(client, view, id)?,
+    );
     let kind = protection.kind;
     let done = match (protection.outlook(), &protection.lacks) {
         (Some(outlook), _) => {
@@ -178,9 +182,9 @@ fn tell(session: &mut Session, look: &Look, id: GuestId) -> Result<Told, Failure
             "{guest} is not protected: if its board is lost, so is its memory (`hearth protect {guest} --on`)"
         ),
     };
-    Ok(Told {
+    Ok(ProtectionReport {
         done: Done::new(done),
-        notes: protection.notes(look, id),
+        notes: protection.notes(view, id),
         guest,
         protection,
     })

@@ -6,13 +6,13 @@ use hearth_common::report::Failure;
 use hearth_pack::{Size, protect};
 use serde::Serialize;
 
-use super::checkpoints::{self, Measured};
+use super::checkpoints::{self, CheckpointStats};
 use super::lack;
-use crate::cluster::session::{Look, Session};
+use crate::cluster::session::{ClusterView, Session};
 
 /// A guest's protection.
 #[derive(Debug, Serialize)]
-pub struct Standing {
+pub struct ProtectionStatus {
     /// What its operator wants.
     #[serde(skip)]
     wanted: Protection,
@@ -29,25 +29,25 @@ pub struct Standing {
     pub lacks: Option<String>,
     /// What its board tells.
     #[serde(flatten)]
-    pub measured: Measured,
+    pub measured: CheckpointStats,
 }
 
-impl Standing {
+impl ProtectionStatus {
     /// As far as the cluster state knows.
-    pub fn of(look: &Look, id: GuestId) -> Self {
-        let protection = look.ledger.protection_state(id);
-        let owner = look
-            .ledger
+    pub fn of(view: &ClusterView, id: GuestId) -> Self {
+        let protection = view.state.protection_state(id);
+        let owner = view
+            .state
             .guest(id)
-            .and_then(|it| look.ledger.board(it.owner));
+            .and_then(|it| view.state.board(it.owner));
         Self {
-            is_disarmed: look.ledger.disarmed || owner.is_some_and(|it| it.disarmed),
+            is_disarmed: view.state.disarmed || owner.is_some_and(|it| it.disarmed),
             wanted: protection.wanted,
             kind: protect::name(protection.wanted),
-            backup: protection.backup.map(|it| look.board_name(it.board)),
+            backup: protection.backup.map(|it| view.board_name(it.board)),
             ready: protection.backup.is_some_and(|it| it.ready),
-            lacks: lack::why(look, id),
-            measured: Measured::default(),
+            lacks: lack::why(view, id),
+            measured: CheckpointStats::default(),
         }
     }
 
@@ -55,13 +55,13 @@ impl Standing {
     ///
     /// # Errors
     /// The way there is broken.
-    pub fn ask(session: &mut Session, look: &Look, id: GuestId) -> Result<Self, Failure> {
-        let owner = look.ledger.guest(id).map(|guest| guest.owner);
-        let told = checkpoints::ask(session, look, owner)?;
-        let own = told.into_iter().find(|it| it.0 == id);
+    pub fn ask(client: &mut Session, view: &ClusterView, id: GuestId) -> Result<Self, Failure> {
+        let owner = view.state.guest(id).map(|guest| guest.owner);
+        let reported = checkpoints::ask(client, view, owner)?;
+        let own = reported.into_iter().find(|it| it.0 == id);
         Ok(Self {
             measured: own.map(|it| it.1).unwrap_or_default(),
-            ..Self::of(look, id)
+            ..Self::of(view, id)
         })
     }
 
@@ -93,8 +93,8 @@ impl Standing {
     }
 
     /// What it costs, what is in the way, and what would help.
-    pub fn notes(&self, look: &Look, id: GuestId) -> Vec<String> {
-        let mut notes = lack::notes(look, id);
+    pub fn notes(&self, view: &ClusterView, id: GuestId) -> Vec<String> {
+        let mut notes = lack::notes(view, id);
         notes.extend(self.measured.first_copy_left_bytes.map(|_| self.progress()));
         let Some(rates) = &self.measured.checkpoints else {
             return notes;
@@ -104,10 +104,10 @@ impl Standing {
             "checkpoints: {rate}, lag {lag}; answers wait {delay}; that costs {cost}"
         ));
         if rates.is_too_fast() {
-            let (name, waits) = (look.guest_name(id), rates.throttled_percent);
+            let (name, waits) = (view.guest_name(id), rates.throttled_percent);
             notes.push(format!("it writes to its memory too fast for the line to its backup, and waits for that {waits:.0} % of the time"));
             notes.push(format!("a link of the cluster's own would help ([[board.link]] in cluster.toml), or a cap (`hearth scale {name} --cpu-cap PERCENT`)"));
-            let allows = super::against(&look.ledger, id, Protection::Snapshot).is_none();
+            let allows = super::volume_conflict(&view.state, id, Protection::Snapshot).is_none();
             if self.wanted == Protection::Memory && allows {
                 notes.push(format!("if it may lose some seconds, `hearth protect {name} --snapshot` sends less and delays no answer"));
             }

@@ -4,67 +4,67 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::readiness::{VolumeWait, keeps_volumes, volume_wait};
 use cluster_proto::state::types::VolumeKind;
 
-use super::super::session::Look;
+use super::super::session::ClusterView;
 use super::super::words::listed;
-use super::is_in;
+use super::is_member;
 
 /// What the leader waits for before it places a guest without an owner, by the rule that it uses itself.
-pub fn before_placement(look: &Look, id: GuestId) -> Option<String> {
-    let state = &look.ledger;
+pub fn before_placement(view: &ClusterView, id: GuestId) -> Option<String> {
+    let state = &view.state;
     let boards = state.board_set().iter();
-    let keepers = boards.filter(|it| keeps_volumes(state, id, *it) && state.has_data_on(id, *it));
-    let (inside, outside): (Vec<_>, Vec<_>) = keepers.partition(|it| is_in(look, *it));
+    let holders = boards.filter(|it| keeps_volumes(state, id, *it) && state.has_data_on(id, *it));
+    let (inside, outside): (Vec<_>, Vec<_>) = holders.partition(|it| is_member(view, *it));
     if inside.is_empty() {
-        let is_new = |board: &BoardId| !has_been_in(look, *board);
+        let is_new = |board: &BoardId| !was_member(view, *board);
         let are_new = !outside.is_empty() && outside.iter().all(is_new);
-        return are_new.then(|| to_join(look, &outside));
+        return are_new.then(|| to_join(view, &outside));
     }
-    let wait = |board: &BoardId| volume_wait(state, id, *board, &|it| look.volume_report(it));
+    let wait = |board: &BoardId| volume_wait(state, id, *board, &|it| view.volume_report(it));
     let waits: Vec<_> = inside.iter().map(wait).collect::<Option<_>>()?;
     let mut lacking = Vec::new();
     for wait in waits {
         match wait {
-            VolumeWait::Board(board) => return Some(for_board(look, id, board, inside[0])),
+            VolumeWait::Board(board) => return Some(for_board(view, id, board, inside[0])),
             VolumeWait::Volume(board) if lacking.contains(&board) => {}
             VolumeWait::Volume(board) => lacking.push(board),
         }
     }
-    Some(for_volumes(look, id, &lacking))
+    Some(for_volumes(view, id, &lacking))
 }
 
-fn has_been_in(look: &Look, board: BoardId) -> bool {
-    let entry = look.ledger.board(board);
+fn was_member(view: &ClusterView, board: BoardId) -> bool {
+    let entry = view.state.board(board);
     entry.is_some_and(|it| it.incarnation.0 != 0)
 }
 
-fn names(look: &Look, boards: &[BoardId]) -> String {
-    let names: Vec<_> = boards.iter().map(|it| look.board_name(*it)).collect();
+fn names(view: &ClusterView, boards: &[BoardId]) -> String {
+    let names: Vec<_> = boards.iter().map(|it| view.board_name(*it)).collect();
     listed(&names, "and")
 }
 
-fn to_join(look: &Look, boards: &[BoardId]) -> String {
-    format!("it waits for {} to join the cluster", names(look, boards))
+fn to_join(view: &ClusterView, boards: &[BoardId]) -> String {
+    format!("it waits for {} to join the cluster", names(view, boards))
 }
 
 /// The volumes on `here` are new, and `away` is to have a copy.
-fn for_board(look: &Look, id: GuestId, away: BoardId, here: BoardId) -> String {
+fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> String {
     let waits = format!(
         "{}: the first use of its volumes needs every copy",
-        to_join(look, &[away])
+        to_join(view, &[away])
     );
-    if look.is_heard(away) || !has_been_in(look, away) {
+    if view.is_heard(away) || !was_member(view, away) {
         return waits;
     }
     format!(
         "{waits}; if {} is gone for good, `hearth volume force {} --board {}` has it go on from what is there",
-        look.board_name(away),
-        look.guest_name(id),
-        look.board_name(here)
+        view.board_name(away),
+        view.guest_name(id),
+        view.board_name(here)
     )
 }
 
-fn for_volumes(look: &Look, id: GuestId, lacking: &[BoardId]) -> String {
-    let volumes = look.ledger.volumes.iter().flatten();
+fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
+    let volumes = view.state.volumes.iter().flatten();
     let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
     let volumes: Vec<_> = kept.map(|it| it.name.to_string()).collect();
     let (which, name) = match &volumes[..] {
@@ -76,7 +76,7 @@ fn for_volumes(look: &Look, id: GuestId, lacking: &[BoardId]) -> String {
     };
     format!(
         "it waits for its {which} is not on {} yet. Unless that is being made (`hearth volume list`), `hearth apply` makes it from its image, or `hearth volume create {name} --size 8G`, say, an empty one",
-        names(look, lacking)
+        names(view, lacking)
     )
 }
 
@@ -87,7 +87,7 @@ mod tests {
     use cluster_proto::wire::note::Note;
 
     use super::super::super::scene::{ALPHA, BETA, Scene, WEB};
-    use super::super::super::view::View;
+    use super::super::super::view::ClusterStatus;
     use super::super::super::why;
     use super::*;
 
@@ -95,21 +95,21 @@ mod tests {
     fn scene(readiness: [Readiness; 2]) -> Scene {
         let mut scene = Scene::new();
         scene.replicate();
-        let guest = scene.0.ledger.guests[WEB.at()].guest.as_mut().unwrap();
+        let guest = scene.0.state.guests[WEB.at()].guest.as_mut().unwrap();
         guest.phase = cluster_proto::state::types::Phase::Unowned;
         scene.pack([1; 3]);
         scene.0.leader = Some(ALPHA);
-        for (said, readiness) in scene.0.reports.iter_mut().flatten().zip(readiness) {
+        for (text, readiness) in scene.0.reports.iter_mut().flatten().zip(readiness) {
             let mut report = VolumeReport::READY;
             report.add(WEB, readiness);
-            said.notes.push(Note::Volumes { report });
+            text.notes.push(Note::Volumes { report });
         }
         scene
     }
 
     /// What `status` says of the guest, which `why` has to say too.
     fn trouble(scene: &Scene) -> String {
-        let trouble = View::of("home", &scene.0).guests[0]
+        let trouble = ClusterStatus::of("home", &scene.0).guests[0]
             .trouble
             .clone()
             .unwrap();
@@ -125,11 +125,11 @@ mod tests {
             ([Missing, Missing], "alpha and beta"),
             ([Unused, Missing], "beta"),
         ] {
-            let said = trouble(&scene(readiness));
+            let text = trouble(&scene(readiness));
             let waits = format!("it waits for its volume: data is not on {boards} yet.");
             assert!(
-                said.starts_with(&waits) && !said.contains("force"),
-                "{said}"
+                text.starts_with(&waits) && !text.contains("force"),
+                "{text}"
             );
         }
         for readiness in [[Unused, Unused], [Missing, Ready]] {

@@ -9,26 +9,26 @@ use cluster_proto::state::types::{Operation, Volume, VolumeKind, Wanted};
 use hearth_common::report::Failure;
 use hearth_pack::written;
 
-use crate::cluster::apply::lock::{addresses, kept_or_rebuilt};
+use crate::cluster::apply::lock::{addresses, read_or_rebuild};
 use crate::cluster::apply::successor_name;
 use crate::cluster::fitting::device_spec;
-use crate::cluster::orders::order;
-use crate::cluster::session::{Look, Session};
+use crate::cluster::orders::submit;
+use crate::cluster::session::{ClusterView, Session};
 use crate::cluster::volumes::provision::refusal;
 
 /// The lines of the plan for giving guest `id` these addresses; none if it has them.
 ///
 /// # Errors
 /// Another guest has one of them: the file is probably that guest's. Or a group's member would need others.
-pub fn plan(look: &Look, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<String>, Failure> {
-    let (state, name) = (&look.ledger, look.guest_name(id));
+pub fn plan(view: &ClusterView, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<String>, Failure> {
+    let (state, name) = (&view.state, view.guest_name(id));
     let newest = state.successor(id).unwrap_or(id);
     for (other, ..) in state.guests().filter(|it| it.0 != id && it.0 != newest) {
         if let Some(taken) = addresses(state, other).iter().find(|it| saved.contains(it)) {
             return Err(refusal(format!(
                 "the saved guest has the Ethernet address {}, which is that of {}, not of {name}: it is not the same guest",
                 written(taken),
-                look.guest_name(other)
+                view.guest_name(other)
             )));
         }
     }
@@ -49,8 +49,8 @@ pub fn plan(look: &Look, id: GuestId, saved: &[[u8; 6]]) -> Result<Vec<String>, 
 }
 
 /// Whether a guest has these addresses, as far as the cluster state lists its NICs.
-pub fn has(look: &Look, id: GuestId, wanted: &[[u8; 6]]) -> bool {
-    let present = addresses(&look.ledger, id);
+pub fn has(view: &ClusterView, id: GuestId, wanted: &[[u8; 6]]) -> bool {
+    let present = addresses(&view.state, id);
     present.iter().zip(wanted).all(|(one, other)| one == other)
 }
 
@@ -58,74 +58,74 @@ pub fn has(look: &Look, id: GuestId, wanted: &[[u8; 6]]) -> bool {
 ///
 /// # Errors
 /// The cluster refuses, or nobody answers.
-pub fn set(session: &mut Session, guest: GuestId, wanted: &[[u8; 6]]) -> Result<(), Failure> {
-    let look = session.look()?;
-    let (Some(present), Some((first, others))) = (look.ledger.guest(guest), wanted.split_first())
+pub fn set(client: &mut Session, guest: GuestId, wanted: &[[u8; 6]]) -> Result<(), Failure> {
+    let view = client.view()?;
+    let (Some(present), Some((first, others))) = (view.state.guest(guest), wanted.split_first())
     else {
         return Ok(());
     };
-    if has(&look, guest, wanted) {
+    if has(&view, guest, wanted) {
         return Ok(());
     }
     let mut spec = present.spec.clone();
     let name = successor_name(&spec.name);
-    if let Ok(leftover) = look.guest_called(&name) {
-        order(session, Operation::DeleteGuest { guest: leftover })?;
+    if let Ok(leftover) = view.guest_named(&name) {
+        submit(client, Operation::DeleteGuest { guest: leftover })?;
     }
     (spec.mac, spec.wanted) = (*first, Wanted::Stopped);
     spec.name = name.as_str().try_into().unwrap_or_default();
-    let by = GuestId(order(session, Operation::CreateGuest { spec })?);
-    let replaced = replace(session, &look, (guest, by), others);
+    let by = GuestId(submit(client, Operation::CreateGuest { spec })?);
+    let replaced = replace(client, &view, (guest, by), others);
     if replaced.is_err() {
         // What stopped it may stop this, too.
-        let _ = order(session, Operation::DeleteGuest { guest: by });
+        let _ = submit(client, Operation::DeleteGuest { guest: by });
     }
     replaced
 }
 
 /// Gives `by` the disks and devices of `guest`, with these addresses behind the first, and puts it in its place.
 fn replace(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     (guest, by): (GuestId, GuestId),
     addresses: &[[u8; 6]],
 ) -> Result<(), Failure> {
-    let volumes = look.ledger.volumes.iter().flatten();
+    let volumes = view.state.volumes.iter().flatten();
     for volume in volumes.filter(|it| it.guest == guest) {
         // A local volume that has moved is still configured with its first board.
-        let home = look.ledger.outfits[guest.at()].described_home;
+        let home = view.state.outfits[guest.at()].described_home;
         let home = home.filter(|_| volume.kind == VolumeKind::Local);
         let volume = Volume {
             guest: by,
             board: home.unwrap_or(volume.board),
             ..volume.clone()
         };
-        order(session, Operation::CreateVolume { volume })?;
+        submit(client, Operation::CreateVolume { volume })?;
     }
     let unknown =
         || Failure::Trouble("no board tells which devices the guest has: try again".into());
-    let mut gear = device_spec(session, look, guest)?.ok_or_else(unknown)?;
+    let mut gear = device_spec(client, view, guest)?.ok_or_else(unknown)?;
     gear.cards = addresses.iter().copied().collect();
-    order(session, Operation::Equip { guest: by, gear })?;
-    let configured = look.ledger.nic_addresses(guest);
+    submit(client, Operation::Equip { guest: by, gear })?;
+    let configured = view.state.nic_addresses(guest);
     if configured.iter().any(Option::is_some) {
         let keep = Operation::SetAddresses {
             guest: by,
             addresses: configured.iter().cloned().collect(),
             replaces: Some(guest),
         };
-        order(session, keep)?;
+        submit(client, keep)?;
     }
     let now = false;
-    order(session, Operation::Replace { guest, by, now }).map(drop)
+    submit(client, Operation::Replace { guest, by, now }).map(drop)
 }
 
 /// Records a guest's addresses in the lock, so that `hearth apply` does not change them back.
 ///
 /// # Errors
 /// The lock cannot be read or written.
-pub fn pin(description: &Path, look: &Look, id: GuestId) -> Result<(), Failure> {
-    let mut lock = kept_or_rebuilt(description, look)?;
-    lock.pin(&look.guest_name(id), &addresses(&look.ledger, id));
-    lock.write(description)
+pub fn pin(configuration: &Path, view: &ClusterView, id: GuestId) -> Result<(), Failure> {
+    let mut lock = read_or_rebuild(configuration, view)?;
+    lock.pin(&view.guest_name(id), &addresses(&view.state, id));
+    lock.write(configuration)
 }

@@ -10,7 +10,7 @@ use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
 
-use super::Fails;
+use super::StartError;
 use crate::cluster::saved::Sections;
 use crate::cluster::saved::devices::{Disk, adapt};
 use crate::cluster::session::Session;
@@ -24,7 +24,7 @@ const BATCH: usize = 16;
 
 /// A guest on its way from a file to a board.
 pub struct Bringing<'a> {
-    session: &'a mut Session,
+    client: &'a mut Session,
     board: BoardId,
     key: StreamKey,
     out: SendWindow<Vec<Chunk>>,
@@ -43,15 +43,15 @@ pub struct Bringing<'a> {
 impl<'a> Bringing<'a> {
     /// Opens a record of so many bytes, for the stream of that name.
     pub fn open(
-        session: &'a mut Session,
+        client: &'a mut Session,
         (board, stream): (BoardId, StreamId),
         (path, bytes): (&Path, u64),
         disks: &'a [Disk],
     ) -> Result<Self, Failure> {
         Ok(Self {
-            key: session.stream_key(stream),
-            out: SendWindow::new(vec![Chunk::EMPTY; MAX_RING], session.now()),
-            session,
+            key: client.stream_key(stream),
+            out: SendWindow::new(vec![Chunk::EMPTY; MAX_RING], client.now()),
+            client,
             board,
             sections: Sections::open(path, bytes)?,
             disks,
@@ -64,15 +64,15 @@ impl<'a> Bringing<'a> {
     }
 
     /// Until the board has all of it.
-    pub fn go(&mut self, guest: &str, interrupt: &Interrupt) -> Result<(), Fails> {
+    pub fn go(&mut self, guest: &str, interrupt: &Interrupt) -> Result<(), StartError> {
         let bar = Bar::new(guest);
-        let mut asked = self.session.now();
+        let mut asked = self.client.now();
         loop {
             if interrupt.wait(Duration::ZERO) {
-                return Err(Fails::CalledOff);
+                return Err(StartError::Cancelled);
             }
             let sent = self.send_again()? + self.send()?;
-            let now = self.session.now();
+            let now = self.client.now();
             if self.is_read && self.out.is_all_acked() && now.since(asked) >= ASK_EVERY {
                 asked = now;
                 if let Some(last) = self.out.last() {
@@ -83,11 +83,11 @@ impl<'a> Bringing<'a> {
             self.hear(if sent > 0 { Span(0) } else { due })?;
             match self.out.status() {
                 ReceiverStatus::Whole => return Ok(()),
-                ReceiverStatus::Refused(why) => return Err(Fails::Refused(why)),
+                ReceiverStatus::Refused(why) => return Err(StartError::Refused(why)),
                 ReceiverStatus::Going => {}
             }
-            if self.session.now().since(self.out.last_heard()) > TIMEOUT {
-                return Err(Fails::Silent);
+            if self.client.now().since(self.out.last_heard()) > TIMEOUT {
+                return Err(StartError::Unresponsive);
             }
             bar.show_part(self.sent, self.total);
         }
@@ -96,7 +96,7 @@ impl<'a> Bringing<'a> {
     /// Sends what is taken for lost; how much.
     fn send_again(&mut self) -> Result<usize, Failure> {
         for count in 0..BATCH {
-            let now = self.session.now();
+            let now = self.client.now();
             let Some(number) = self.out.next_lost(now) else {
                 return Ok(count);
             };
@@ -110,7 +110,7 @@ impl<'a> Bringing<'a> {
         let mut count = 0;
         while count < BATCH && self.out.can_send() && self.has_more()? {
             let end = self.section.len().min(self.at + self.out.chunk_length());
-            let now = self.session.now();
+            let now = self.client.now();
             let number = self.out.push(now, &self.section[self.at..end]);
             self.sent += (end - self.at) as u64;
             self.at = end;
@@ -137,7 +137,7 @@ impl<'a> Bringing<'a> {
         let mut frame = [0; MAX_FRAME];
         for body in self.out.frames(number) {
             let length = self.key.write(&body, &mut frame);
-            self.session.send_bulk(self.board, &frame[..length])?;
+            self.client.send_bulk(self.board, &frame[..length])?;
         }
         Ok(())
     }
@@ -145,10 +145,10 @@ impl<'a> Bringing<'a> {
     /// Hears what the board says; waits for it up to `patience`.
     fn hear(&mut self, timeout: Span) -> Result<(), Failure> {
         let mut timeout = Duration::from_micros(timeout.0);
-        while let Some(frame) = self.session.bulk(timeout)? {
+        while let Some(frame) = self.client.receive_bulk(timeout)? {
             timeout = Duration::ZERO;
             if let Some(Body::Seen(seen)) = self.key.read(&frame) {
-                let now = self.session.now();
+                let now = self.client.now();
                 self.out.on_ack(now, &seen);
             }
         }

@@ -28,17 +28,17 @@ const ANY_TIMER: MappedInterrupt = MappedInterrupt {
 const LENGTH_AT: usize = 8;
 
 /// Looks at a record, section by section, as a board does.
-pub struct Checker {
+pub struct RecordChecker {
     intake: RecordReader,
     images: Vec<Digest>,
     devices: Devices,
     /// The highest page so far, and whether pages have begun anew: further rounds.
     page: u32,
-    is_again: bool,
+    has_wrapped: bool,
     bytes: u64,
 }
 
-impl Checker {
+impl RecordChecker {
     /// Nothing has come.
     pub fn new() -> Self {
         Self {
@@ -46,7 +46,7 @@ impl Checker {
             images: Vec::new(),
             devices: Devices::default(),
             page: 0,
-            is_again: false,
+            has_wrapped: false,
             bytes: 0,
         }
     }
@@ -57,7 +57,7 @@ impl Checker {
     /// Why it is none, in words.
     pub fn take(&mut self, bytes: &[u8]) -> Result<Option<bool>, String> {
         let taken = self.intake.take(bytes);
-        let Taken::Section(length, event) = taken.map_err(|error| in_words(&error))? else {
+        let Taken::Section(length, event) = taken.map_err(|error| describe(&error))? else {
             return Ok(None);
         };
         if length != bytes.len() {
@@ -70,7 +70,7 @@ impl Checker {
             Event::Images(images) => self.images = images.digests().to_vec(),
             Event::Pages(units) => {
                 let first = units.clone().next().map_or(0, |unit| unit.0);
-                self.is_again |= first < self.page;
+                self.has_wrapped |= first < self.page;
                 self.page = unpack(units)?.max(self.page);
             }
             Event::Blocks(_, units) => drop(unpack(units)?),
@@ -83,7 +83,7 @@ impl Checker {
     /// Percent of the guest's memory that have come once.
     pub fn percent(&self) -> u64 {
         let pages = self.intake.header().map_or(1, Header::pages).max(1);
-        match self.is_again {
+        match self.has_wrapped {
             true => 100,
             false => u64::from(self.page) * 100 / u64::from(pages),
         }
@@ -100,7 +100,7 @@ impl Checker {
     /// It has not, in words.
     fn finish(self) -> Result<Contents, String> {
         let (images, bytes) = (self.images, self.bytes);
-        let parts = self.intake.finish(0).map_err(|error| in_words(&error))?;
+        let parts = self.intake.finish(0).map_err(|error| describe(&error))?;
         Ok(Contents {
             header: parts.header,
             images,
@@ -123,7 +123,7 @@ fn unpack(units: Units<'_>) -> Result<u32, String> {
 }
 
 /// Why a record is none. What it says of the file is what an operator can do something about.
-fn in_words(error: &Error) -> String {
+fn describe(error: &Error) -> String {
     match error {
         Error::Malformed(_, Malformed::Value("the version of the format")) => format!(
             "it is of another version of the format than {}, which this tool reads: restore it with the tool and boards that saved it",
@@ -148,7 +148,7 @@ pub struct Contents {
     /// The length of its record.
     pub bytes: u64,
     /// What the guest had on boards' disks, in the order of its disks.
-    pub volumes: Vec<volumes::Stored>,
+    pub volumes: Vec<volumes::StoredVolume>,
 }
 
 /// A file's sections, one after another.
@@ -168,27 +168,27 @@ impl Sections {
     ///
     /// # Errors
     /// It is cut off or too long, or cannot be read, in words.
-    pub fn next(&mut self, room: &mut Vec<u8>) -> Result<bool, String> {
-        room.resize(HEAD_BYTES, 0);
+    pub fn next(&mut self, buffer: &mut Vec<u8>) -> Result<bool, String> {
+        buffer.resize(HEAD_BYTES, 0);
         if self
             .0
-            .read(&mut room[..1])
+            .read(&mut buffer[..1])
             .map_err(|error| read_error(&error))?
             == 0
         {
             return Ok(false);
         }
         let mut rest = |to: &mut [u8]| self.0.read_exact(to).map_err(|error| read_error(&error));
-        rest(&mut room[1..])?;
-        let length = room[LENGTH_AT..]
+        rest(&mut buffer[1..])?;
+        let length = buffer[LENGTH_AT..]
             .first_chunk()
             .map(|it| u32::from_le_bytes(*it));
         let length = length.map_or(usize::MAX, |length| length as usize);
         if length > MAX_SECTION - HEAD_BYTES {
             return Err("it is no saved guest, or is damaged: a section of it is too long".into());
         }
-        room.resize(HEAD_BYTES + length, 0);
-        rest(&mut room[HEAD_BYTES..])?;
+        buffer.resize(HEAD_BYTES + length, 0);
+        rest(&mut buffer[HEAD_BYTES..])?;
         Ok(true)
     }
 }
@@ -209,15 +209,15 @@ pub fn inspect(path: &Path) -> Result<Contents, Failure> {
         let path = path.display();
         Failure::Trouble(format!("{path} cannot be restored: {why}"))
     };
-    let (mut sections, mut checker) = (Sections::open(path, u64::MAX)?, Checker::new());
-    let (mut section, mut is_over) = (Vec::new(), false);
-    while !is_over && sections.next(&mut section).map_err(wrong)? {
+    let (mut sections, mut checker) = (Sections::open(path, u64::MAX)?, RecordChecker::new());
+    let (mut section, mut is_complete) = (Vec::new(), false);
+    while !is_complete && sections.next(&mut section).map_err(wrong)? {
         match checker.take(&section).map_err(wrong)? {
-            Some(is_last) => is_over = is_last,
+            Some(is_last) => is_complete = is_last,
             None => return Err(wrong("it is cut off".into())),
         }
     }
-    if !is_over {
+    if !is_complete {
         return Err(wrong("it is cut off: it has no end".into()));
     }
     let contents = checker.finish().map_err(wrong)?;
@@ -229,13 +229,13 @@ pub fn inspect(path: &Path) -> Result<Contents, Failure> {
 }
 
 /// A file that is being written: under another name until it is whole, and gone if it never is.
-pub struct Draft {
+pub struct PartialFile {
     path: PathBuf,
-    aside: PathBuf,
+    temporary: PathBuf,
     file: Option<BufWriter<File>>,
 }
 
-impl Draft {
+impl PartialFile {
     /// Begins the file at `path`.
     ///
     /// # Errors
@@ -264,7 +264,7 @@ impl Draft {
         let file = file.map_err(|error| Failure::file("write", &aside, error))?;
         Ok(Self {
             path: path.into(),
-            aside,
+            temporary: aside,
             file: Some(BufWriter::new(file)),
         })
     }
@@ -278,7 +278,7 @@ impl Draft {
             return Ok(());
         };
         let written = file.write_all(bytes);
-        written.map_err(|error| Failure::file("write", &self.aside, error))
+        written.map_err(|error| Failure::file("write", &self.temporary, error))
     }
 
     /// The file with all that was added so far, and what it is called now.
@@ -291,8 +291,8 @@ impl Draft {
             .as_mut()
             .expect("it is there until it is finished");
         file.flush()
-            .map_err(|error| Failure::file("write", &self.aside, error))?;
-        Ok((file.get_ref(), &self.aside))
+            .map_err(|error| Failure::file("write", &self.temporary, error))?;
+        Ok((file.get_ref(), &self.temporary))
     }
 
     /// It is whole: from here on it is there, also if this machine loses its power.
@@ -308,20 +308,20 @@ impl Draft {
         let done = file
             .flush()
             .and_then(|()| file.get_ref().sync_all())
-            .and_then(|()| fs::rename(&self.aside, &self.path))
+            .and_then(|()| fs::rename(&self.temporary, &self.path))
             .and_then(|()| File::open(&folder)?.sync_all());
         if done.is_err() {
-            let _ = fs::remove_file(&self.aside);
+            let _ = fs::remove_file(&self.temporary);
         }
         done.map_err(|error| Failure::file("write", &self.path, error))
     }
 }
 
-impl Drop for Draft {
+impl Drop for PartialFile {
     fn drop(&mut self) {
         if self.file.take().is_some() {
             // It is of no use to anybody; who cannot remove it finds it under its odd name.
-            let _ = fs::remove_file(&self.aside);
+            let _ = fs::remove_file(&self.temporary);
         }
     }
 }

@@ -19,7 +19,7 @@ fn from_hex(text: &str) -> Vec<u8> {
 }
 
 /// What is said of a file with these bytes; nothing if it is in order.
-fn said(bytes: &[u8]) -> Option<String> {
+fn refusal(bytes: &[u8]) -> Option<String> {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("web.hearth");
     fs::write(&path, bytes).expect("a file");
@@ -69,7 +69,7 @@ fn a_disk_takes_another_serial_and_size_and_the_record_stays_valid() {
 fn what_is_cut_off_is_refused_wherever_that_is() {
     let golden = golden();
     for length in (0..golden.len()).step_by(7).chain([golden.len() - 1]) {
-        let said = said(&golden[..length]).expect("refused");
+        let said = refusal(&golden[..length]).expect("refused");
         assert!(said.contains("it is cut off"), "{length}: {said}");
     }
 }
@@ -80,7 +80,7 @@ fn what_is_damaged_is_refused_wherever_that_is() {
     for at in (0..golden.len()).step_by(5) {
         let mut damaged = golden.clone();
         damaged[at] ^= 0x10;
-        let said = said(&damaged).expect("refused");
+        let said = refusal(&damaged).expect("refused");
         assert!(said.contains("cannot be restored"), "{at}: {said}");
     }
 }
@@ -90,10 +90,10 @@ fn what_is_something_else_is_refused_as_that() {
     let mut longer = golden();
     longer.push(0);
     for longer in [longer, golden().repeat(2)] {
-        let said = said(&longer).expect("refused");
+        let said = refusal(&longer).expect("refused");
         assert!(said.contains("something follows its end"), "{said}");
     }
-    let text = said(&[b'#'; 4096]).expect("refused");
+    let text = refusal(&[b'#'; 4096]).expect("refused");
     assert!(text.contains("it is no saved guest"), "{text}");
 }
 
@@ -108,7 +108,7 @@ fn another_version_is_refused_as_that() {
     let end = HEAD_BYTES + length.expect("a head") as usize;
     let sum = checksum([&other[..HEAD_BYTES - 4], &other[HEAD_BYTES..end]]);
     other[HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&sum.to_le_bytes());
-    let said = said(&other).expect("refused");
+    let said = refusal(&other).expect("refused");
     assert!(said.contains("another version of the format"), "{said}");
 }
 
@@ -125,21 +125,21 @@ fn names(folder: &Path) -> Vec<String> {
 fn a_file_has_its_name_when_it_is_whole() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("web.hearth");
-    let mut draft = Draft::begin(&path, false).expect("room");
+    let mut draft = PartialFile::begin(&path, false).expect("room");
     draft.write(b"one").expect("room");
     assert!(!path.exists());
     draft.finish().expect("a file");
     assert_eq!(fs::read(&path).expect("a file"), b"one");
-    let Err(Failure::Trouble(trouble)) = Draft::begin(&path, false) else {
+    let Err(Failure::Trouble(trouble)) = PartialFile::begin(&path, false) else {
         panic!("it would be replaced");
     };
     assert!(trouble.contains("--force replaces it"), "{trouble}");
-    let mut draft = Draft::begin(&path, true).expect("room");
+    let mut draft = PartialFile::begin(&path, true).expect("room");
     draft.write(b"two").expect("room");
     drop(draft);
     assert_eq!(fs::read(&path).expect("a file"), b"one");
     assert_eq!(names(folder.path()), ["web.hearth"]);
-    Draft::begin(&path, true)
+    PartialFile::begin(&path, true)
         .expect("room")
         .finish()
         .expect("a file");

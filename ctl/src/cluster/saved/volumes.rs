@@ -12,13 +12,13 @@ use el2_hyp::record::checksum::update;
 const MAGIC: [u8; 8] = *b"HEARTHSV";
 const VERSION: u32 = 1;
 /// Bytes of the head, and of what is summed at once. The volumes begin at a multiple, so that their zeros can be holes.
-const PIECE: usize = 64 << 10;
+const SEGMENT: usize = 64 << 10;
 /// Bytes of the head that its sum leaves out: the magic, the version, and the sum itself.
 const UNSUMMED: usize = 16;
 
 /// A volume in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredVolume {
     /// What it was called.
     pub name: String,
     /// Its first byte in the file.
@@ -29,7 +29,7 @@ pub struct Stored {
 
 /// Where the first volume begins behind a record of so many bytes.
 pub fn first_byte(record: u64) -> u64 {
-    record.next_multiple_of(PIECE as u64) + PIECE as u64
+    record.next_multiple_of(SEGMENT as u64) + SEGMENT as u64
 }
 
 /// Writes the head for volumes of these names and lengths, which are in the file by now.
@@ -37,7 +37,7 @@ pub fn first_byte(record: u64) -> u64 {
 /// # Errors
 /// The system's.
 pub fn seal(file: &File, record: u64, volumes: &[(&str, u64)]) -> io::Result<()> {
-    let mut head = vec![0; PIECE];
+    let mut head = vec![0; SEGMENT];
     let mut to = Writer::new(&mut head[UNSUMMED..]);
     let mut fits = (volumes.len() as u8).put(&mut to);
     for (name, bytes) in volumes {
@@ -55,13 +55,13 @@ pub fn seal(file: &File, record: u64, volumes: &[(&str, u64)]) -> io::Result<()>
 
 /// The CRC-32C of all that follows the sum, but for pieces of zeros: of each other one its place, and its bytes.
 fn sum(file: &File, record: u64) -> io::Result<u32> {
-    let (length, zeros) = (file.metadata()?.len(), vec![0; PIECE]);
-    let (mut sum, mut piece) = (0, vec![0; PIECE]);
-    for at in (record + UNSUMMED as u64..length).step_by(PIECE) {
-        let piece = &mut piece[..(length - at).min(PIECE as u64) as usize];
-        file.read_exact_at(piece, at)?;
-        if *piece != zeros[..piece.len()] {
-            sum = update(update(sum, &at.to_le_bytes()), piece);
+    let (length, zeros) = (file.metadata()?.len(), vec![0; SEGMENT]);
+    let (mut sum, mut segment) = (0, vec![0; SEGMENT]);
+    for at in (record + UNSUMMED as u64..length).step_by(SEGMENT) {
+        let segment = &mut segment[..(length - at).min(SEGMENT as u64) as usize];
+        file.read_exact_at(segment, at)?;
+        if *segment != zeros[..segment.len()] {
+            sum = update(update(sum, &at.to_le_bytes()), segment);
         }
     }
     Ok(sum)
@@ -71,13 +71,13 @@ fn sum(file: &File, record: u64) -> io::Result<u32> {
 ///
 /// # Errors
 /// What is wrong, in words.
-pub fn read(file: &File, record: u64) -> Result<Vec<Stored>, String> {
+pub fn read(file: &File, record: u64) -> Result<Vec<StoredVolume>, String> {
     let unread = |error: io::Error| super::read_error(&error);
     let length = file.metadata().map_err(unread)?.len();
     if length == record {
         return Ok(Vec::new());
     }
-    let mut head = vec![0; (length - record).min(PIECE as u64) as usize];
+    let mut head = vec![0; (length - record).min(SEGMENT as u64) as usize];
     file.read_exact_at(&mut head, record).map_err(unread)?;
     let head = head
         .strip_prefix(&MAGIC)
@@ -90,12 +90,12 @@ pub fn read(file: &File, record: u64) -> Result<Vec<Stored>, String> {
             "its volumes are of version {version} of their format, and this tool reads {VERSION}"
         ));
     }
-    let its_sum = u32::get(&mut from).map_err(damaged)?;
+    let stored_sum = u32::get(&mut from).map_err(damaged)?;
     let (mut all, mut end) = (Vec::new(), first_byte(record));
     for _ in 0..u8::get(&mut from).map_err(damaged)? {
         let name = Name::get(&mut from).map_err(damaged)?.to_string();
         let bytes = u64::get(&mut from).map_err(damaged)?;
-        all.push(Stored {
+        all.push(StoredVolume {
             name,
             from: end,
             bytes,
@@ -105,7 +105,7 @@ pub fn read(file: &File, record: u64) -> Result<Vec<Stored>, String> {
     if end > length {
         return Err("it is cut off within its volumes".into());
     }
-    if end < length || all.len() > MAX_DISKS || sum(file, record).map_err(unread)? != its_sum {
+    if end < length || all.len() > MAX_DISKS || sum(file, record).map_err(unread)? != stored_sum {
         return Err("its volumes are damaged".into());
     }
     Ok(all)

@@ -14,19 +14,19 @@ use cluster_proto::state::types::{CheckPath, Name, ServicePort};
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::parse::{self, Endpoint};
-use hearth_pack::{AddressMap, tell};
+use hearth_pack::{AddressMap, print_notes};
 use lab_clock::Instant;
 
-use super::addresses::Learned;
-use super::naming::new_name;
+use super::addresses::LearnedAddressTable;
+use super::naming::parse_name;
 use super::orders::{Done, Waited, wait_asking};
-use super::reach::Reach;
-use super::session::{Look, Session};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
 use super::waiting::{self, WaitOptions};
 use operations::{ServiceRequest, plan_create, plan_delete};
 use recheck::Recheck;
 use text::ServiceList;
-use view::{BackendState, Reports, ServiceView};
+use view::{BackendState, ServiceReports, ServiceStatus};
 
 const CREATE: &str = "\
 Examples:
@@ -54,7 +54,7 @@ enum Command {
         /// Only this service.
         name: Option<String>,
         #[command(flatten)]
-        reach: Reach,
+        reach: Target,
     },
     /// Delete a service. Its connections break; its guests keep running.
     #[command(after_long_help = EXIT_CODES)]
@@ -62,14 +62,14 @@ enum Command {
         /// The service.
         name: String,
         #[command(flatten)]
-        reach: Reach,
+        reach: Target,
     },
 }
 
 #[derive(Args)]
 struct Create {
     /// The service's name.
-    #[arg(value_parser = new_name)]
+    #[arg(value_parser = parse_name)]
     name: Name,
     /// Its IPv4 address, with a port unless --port is given.
     #[arg(value_name = "ADDRESS[:PORT]", value_parser = parse::endpoint)]
@@ -98,7 +98,7 @@ struct Create {
     #[command(flatten)]
     wait: WaitOptions,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// Runs a subcommand.
@@ -106,32 +106,32 @@ struct Create {
 /// # Errors
 /// A check fails, the cluster refuses, or nobody answers.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    let reach = match &arguments.command {
+    let target = match &arguments.command {
         Command::Create(options) => &options.reach,
-        Command::List { reach, .. } | Command::Delete { reach, .. } => reach,
+        Command::List { reach: target, .. } | Command::Delete { reach: target, .. } => target,
     };
-    reach.require_several_boards("service")?;
+    target.require_several_boards("service")?;
     match &arguments.command {
-        Command::Create(options) => reach.order(|session| create(session, options)),
-        Command::List { name, .. } => list(&mut reach.open()?, name.as_deref()),
-        Command::Delete { name, .. } => reach.order(|session| {
-            let done = plan_delete(&session.look()?, name)?.execute(session)?;
+        Command::Create(options) => target.order(|client| create(client, options)),
+        Command::List { name, .. } => list(&mut target.connect()?, name.as_deref()),
+        Command::Delete { name, .. } => target.order(|client| {
+            let done = plan_delete(&client.view()?, name)?.execute(client)?;
             Ok(Done::new(done).into())
         }),
     }
 }
 
-fn list(session: &mut Session, name: Option<&str>) -> Result<Answer, Failure> {
-    let look = session.look()?;
-    let mut services = ServiceView::all(&look, &Reports::ask(session, &look)?);
+fn list(client: &mut Session, name: Option<&str>) -> Result<Answer, Failure> {
+    let view = client.view()?;
+    let mut services = ServiceStatus::all(&view, &ServiceReports::ask(client, &view)?);
     if let Some(name) = name {
-        look.service_called(name)?;
+        view.service_named(name)?;
         services.retain(|it| it.name == name);
     }
     Ok(ServiceList { services }.into())
 }
 
-fn create(session: &mut Session, options: &Create) -> Result<Answer, Failure> {
+fn create(client: &mut Session, options: &Create) -> Result<Answer, Failure> {
     let request = ServiceRequest {
         name: options.name.clone(),
         address: options.endpoint.address,
@@ -149,33 +149,34 @@ fn create(session: &mut Session, options: &Create) -> Result<Answer, Failure> {
         check_port: options.check_port,
         replace: options.replace,
     };
-    let look = session.look()?;
-    let learned = Learned::ask(session, &look)?;
-    let done = plan_create(&session.outline, &look, &learned, &request)?.execute(session)?;
-    let known = AddressMap::of(&session.outline.boards, &look.ledger);
-    tell(known.subnet_note(&request.name, request.address, request.vlan));
+    let view = client.view()?;
+    let learned = LearnedAddressTable::ask(client, &view)?;
+    let done = plan_create(&client.outline, &view, &learned, &request)?.execute(client)?;
+    let known = AddressMap::of(&client.outline.boards, &view.state);
+    print_notes(known.subnet_note(&request.name, request.address, request.vlan));
     if !options.wait.waits(false) {
         return Ok(Done::new(done).into());
     }
     let name = &request.name;
-    let (interrupt, timeout, begun) = (Interrupt::catch()?, options.wait.timeout(), Instant::now());
+    let (interrupt, timeout, started) =
+        (Interrupt::catch()?, options.wait.timeout(), Instant::now());
     let check = request.check()?;
-    let mut waited = match Recheck::of(&look.ledger, name, &check) {
-        Some(mut recheck) => recheck.wait(session, &interrupt, timeout)?,
+    let mut waited = match Recheck::of(&view.state, name, &check) {
+        Some(mut recheck) => recheck.wait(client, &interrupt, timeout)?,
         None => Waited::Complete,
     };
     if waited == Waited::Complete {
-        let left = timeout.map(|it| it.saturating_sub(begun.elapsed()));
-        waited = wait_asking(session, &interrupt, left, &mut |session, look| {
-            missing(session, look, name)
+        let left = timeout.map(|it| it.saturating_sub(started.elapsed()));
+        waited = wait_asking(client, &interrupt, left, &mut |client, view| {
+            missing(client, view, name)
         })?;
     }
     waiting::answer(&done, &format!("{name} is serving"), waited)
 }
 
 /// What a service still lacks before clients can use it.
-fn missing(session: &mut Session, look: &Look, name: &str) -> Result<Vec<String>, Failure> {
-    let service = ServiceView::named(look, &Reports::ask(session, look)?, name);
+fn missing(client: &mut Session, view: &ClusterView, name: &str) -> Result<Vec<String>, Failure> {
+    let service = ServiceStatus::named(view, &ServiceReports::ask(client, view)?, name);
     let service =
         service.ok_or_else(|| Failure::Trouble(format!("service {name} was deleted meanwhile")))?;
     let Some(trouble) = service.trouble() else {

@@ -11,10 +11,10 @@ use cluster_proto::state::types::{
 use hearth_common::report::Failure;
 use hearth_pack::{AddressMap, Claim, Outline, has_port, parse};
 
-use crate::cluster::addresses::Learned;
-use crate::cluster::orders::Plan;
+use crate::cluster::addresses::LearnedAddressTable;
+use crate::cluster::orders::Batch;
 use crate::cluster::release::require_services;
-use crate::cluster::session::Look;
+use crate::cluster::session::ClusterView;
 use crate::cluster::words;
 
 /// Marks a back end's name as that of a group.
@@ -59,24 +59,24 @@ impl ServiceRequest {
 /// What is wrong with the request, and what to do about it.
 pub fn plan_create(
     outline: &Outline,
-    look: &Look,
-    learned: &Learned,
+    view: &ClusterView,
+    learned: &LearnedAddressTable,
     request: &ServiceRequest,
-) -> Result<Plan, Failure> {
-    require_services(look, "services")?;
+) -> Result<Batch, Failure> {
+    require_services(view, "services")?;
     let ServiceRequest {
         name,
         address,
         vlan,
         ..
     } = request;
-    let existing = look.ledger.services().find(|it| it.1.spec.name == *name);
-    let mut spec = spec_of(outline, look, request)?;
+    let existing = view.state.services().find(|it| it.1.spec.name == *name);
+    let mut spec = spec_of(outline, view, request)?;
     match existing {
         Some((_, service)) => {
             spec.manager = service.spec.manager;
             if service.spec == spec {
-                return Ok(Plan::new(format!(
+                return Ok(Batch::new(format!(
                     "service {name} already exists with these settings"
                 )));
             }
@@ -86,12 +86,12 @@ pub fn plan_create(
                 )));
             }
         }
-        None => check_capacity(look).map_err(Failure::Trouble)?,
+        None => check_capacity(view).map_err(Failure::Trouble)?,
     }
-    AddressMap::of(&outline.boards, &look.ledger)
+    AddressMap::of(&outline.boards, &view.state)
         .check(&Claim::service(name, *address, *vlan))
-        .and_then(|()| learned.check_unused(look, *address..=*address, *vlan, GuestSet::EMPTY))
-        .and_then(|()| check_ports(look, &spec))
+        .and_then(|()| learned.check_unused(view, *address..=*address, *vlan, GuestSet::EMPTY))
+        .and_then(|()| check_ports(view, &spec))
         .map_err(Failure::Trouble)?;
     let manager = spec.manager;
     let (done, operation) = match existing {
@@ -102,25 +102,25 @@ pub fn plan_create(
         "{done} service {name} at {address}{}",
         words::undone_by_apply(manager)
     );
-    Plan::checked(look, summary, vec![operation])
+    Batch::checked(view, summary, vec![operation])
 }
 
 /// Plans to delete a service. Its back ends keep running.
 ///
 /// # Errors
 /// There is no such service.
-pub fn plan_delete(look: &Look, name: &str) -> Result<Plan, Failure> {
-    let (service, state) = look.service_called(name)?;
+pub fn plan_delete(view: &ClusterView, name: &str) -> Result<Batch, Failure> {
+    let (service, state) = view.service_named(name)?;
     let summary = format!(
         "deleted service {name}{}",
         words::undone_by_apply(state.spec.manager)
     );
-    Plan::checked(look, summary, vec![Operation::DeleteService { service }])
+    Batch::checked(view, summary, vec![Operation::DeleteService { service }])
 }
 
 fn spec_of(
     outline: &Outline,
-    look: &Look,
+    view: &ClusterView,
     request: &ServiceRequest,
 ) -> Result<ServiceSpec, Failure> {
     let (address, vlan) = (request.address, request.vlan);
@@ -135,7 +135,7 @@ fn spec_of(
         ))
     })?;
     // Services on one address share their MAC address, even if `cluster.lock` has changed in between.
-    let mut others = look.ledger.services().map(|it| &it.1.spec);
+    let mut others = view.state.services().map(|it| &it.1.spec);
     let sharing = others.find(|it| (it.address, it.vlan) == (address.octets(), vlan));
     Ok(ServiceSpec {
         name: request.name.clone(),
@@ -143,14 +143,14 @@ fn spec_of(
         mac: sharing.map_or_else(|| outline.service_mac(address, vlan), |it| it.mac),
         vlan,
         ports,
-        backends: backends(look, request)?,
+        backends: backends(view, request)?,
         sticky: request.sticky,
         check: request.check()?,
         manager: Manager::Command,
     })
 }
 
-fn backends(look: &Look, request: &ServiceRequest) -> Result<Backends, Failure> {
+fn backends(view: &ClusterView, request: &ServiceRequest) -> Result<Backends, Failure> {
     let mut guests = GuestSet::EMPTY;
     for name in &request.to {
         if let Some(name) = name.strip_prefix(GROUP_PREFIX) {
@@ -159,32 +159,37 @@ fn backends(look: &Look, request: &ServiceRequest) -> Result<Backends, Failure> 
                     "back ends are either guests or a single group".into(),
                 ));
             }
-            let (group, state) = look.group_called(name)?;
-            check_nic(look, state.template, &format!("group {name}"), request.vlan)?;
+            let (group, state) = view.group_named(name)?;
+            check_nic(view, state.template, &format!("group {name}"), request.vlan)?;
             return Ok(Backends::Group { group });
         }
-        let guest = look.guest_called(name);
+        let guest = view.guest_named(name);
         let group = match &guest {
-            Ok(guest) => look.ledger.group_of(*guest),
-            Err(_) => look.ledger.group_named(name),
+            Ok(guest) => view.state.group_of(*guest),
+            Err(_) => view.state.group_named(name),
         };
-        if let Some(group) = group.map(|it| look.group_name(it)) {
+        if let Some(group) = group.map(|it| view.group_name(it)) {
             return Err(Failure::Trouble(format!(
                 "the members of group {group} come and go: write --to {GROUP_PREFIX}{group}"
             )));
         }
         let guest = guest?;
-        check_nic(look, guest, &format!("guest {name}"), request.vlan)?;
+        check_nic(view, guest, &format!("guest {name}"), request.vlan)?;
         guests.set(guest, true);
     }
     Ok(Backends::Guests { guests })
 }
 
-fn check_nic(look: &Look, guest: GuestId, subject: &str, vlan: Option<u16>) -> Result<(), Failure> {
-    if look.ledger.nics(guest).any(|nic| nic.vlan == vlan) {
+fn check_nic(
+    view: &ClusterView,
+    guest: GuestId,
+    subject: &str,
+    vlan: Option<u16>,
+) -> Result<(), Failure> {
+    if view.state.nics(guest).any(|nic| nic.vlan == vlan) {
         return Ok(());
     }
-    let help = match look.ledger.nics(guest).next().map(|nic| nic.vlan) {
+    let help = match view.state.nics(guest).next().map(|nic| nic.vlan) {
         None => "give it one in cluster.toml".into(),
         Some(None) => "leave out --vlan, or set `vlan` on its NIC".into(),
         Some(Some(other)) => format!("its NIC needs --vlan {other}"),
@@ -195,28 +200,28 @@ fn check_nic(look: &Look, guest: GuestId, subject: &str, vlan: Option<u16>) -> R
     )))
 }
 
-fn check_capacity(look: &Look) -> Result<(), String> {
-    if look.ledger.services().count() == SERVICES {
+fn check_capacity(view: &ClusterView) -> Result<(), String> {
+    if view.state.services().count() == SERVICES {
         return Err(format!(
             "a cluster has at most {SERVICES} services: delete one first"
         ));
     }
-    match lacks_service_memory(&look.ledger) {
+    match lacks_service_memory(&view.state) {
         Some(board) => Err(format!(
             "services need {SERVICE_MEMORY_MIB} MiB on every board, and {} has less left: move or stop a guest there",
-            look.board_name(board)
+            view.board_name(board)
         )),
         None => Ok(()),
     }
 }
 
-fn check_ports(look: &Look, spec: &ServiceSpec) -> Result<(), String> {
+fn check_ports(view: &ClusterView, spec: &ServiceSpec) -> Result<(), String> {
     for (index, port) in spec.ports.iter().enumerate() {
         if has_port(&spec.ports[..index], port) {
             return Err(format!("port {} is given twice", port.port));
         }
-        let mut others = look
-            .ledger
+        let mut others = view
+            .state
             .services()
             .map(|it| &it.1.spec)
             .filter(|it| it.name != spec.name);

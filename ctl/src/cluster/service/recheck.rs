@@ -9,9 +9,9 @@ use hearth_common::interrupt::Interrupt;
 use hearth_common::report::Failure;
 use hearth_pack::{FullClusterState, check_text};
 
-use super::view::{BackendView, Reports};
+use super::view::{BackendStatus, ServiceReports};
 use crate::cluster::orders::{Waited, wait_asking};
-use crate::cluster::session::{Look, Session};
+use crate::cluster::session::{ClusterView, Session};
 
 /// A service that had healthy back ends, and gets another check.
 pub struct Recheck<'a> {
@@ -40,26 +40,26 @@ impl<'a> Recheck<'a> {
         })
     }
 
-    /// Waits until a back end passes the new check. If all have failed it, that counts as [`Waited::TooLong`] at once.
+    /// Waits until a back end passes the new check. If all have failed it, that counts as [`Waited::TimedOut`] at once.
     ///
     /// # Errors
     /// The network is broken.
     pub fn wait(
         &mut self,
-        session: &mut Session,
+        client: &mut Session,
         interrupt: &Interrupt,
         timeout: Option<Duration>,
     ) -> Result<Waited, Failure> {
-        let waited = wait_asking(session, interrupt, timeout, &mut |session, look| {
-            Ok(self.pending(look, &Reports::ask(session, look)?))
+        let waited = wait_asking(client, interrupt, timeout, &mut |client, view| {
+            Ok(self.pending(view, &ServiceReports::ask(client, view)?))
         })?;
         let reasons = match waited {
-            Waited::TooLong(pending) => pending,
+            Waited::TimedOut(pending) => pending,
             _ if !self.failures.is_empty() => std::mem::take(&mut self.failures),
             other => return Ok(other),
         };
         let name = &self.old.spec.name;
-        Ok(Waited::TooLong(vec![format!(
+        Ok(Waited::TimedOut(vec![format!(
             "no back end of service {name} has passed its new health check ({}): {}. Clients are refused while all \
              fail it (`hearth why {name}`). Correct the check or the guests, or restore the former check ({})",
             check_text(self.check),
@@ -69,8 +69,8 @@ impl<'a> Recheck<'a> {
     }
 
     /// What is still waited for.
-    fn pending(&mut self, look: &Look, reports: &Reports) -> Vec<String> {
-        let (state, id) = (&look.ledger, self.id);
+    fn pending(&mut self, view: &ClusterView, reports: &ServiceReports) -> Vec<String> {
+        let (state, id) = (&view.state, self.id);
         if state
             .service(id)
             .is_none_or(|it| it.spec.check != *self.check)
@@ -79,14 +79,15 @@ impl<'a> Recheck<'a> {
         }
         let changed_at = *self.changed_at.get_or_insert(state.index);
         let (mut pending, mut may_pass) = (Vec::new(), false);
-        for guest in look.in_name_order(state.backends(id)) {
-            let Some(backend) = BackendView::of(look, reports, id, guest).filter(|it| it.expected)
+        for guest in view.in_name_order(state.backends(id)) {
+            let Some(backend) =
+                BackendStatus::of(view, reports, id, guest).filter(|it| it.expected)
             else {
                 continue;
             };
-            let board = look.owner(guest).and_then(|it| look.report(it));
+            let board = view.owner(guest).and_then(|it| view.report(it));
             let is_fresh = board.is_some_and(|it| it.status.commit >= changed_at);
-            let report = reports.of_backend(look, id, guest).filter(|_| is_fresh);
+            let report = reports.of_backend(view, id, guest).filter(|_| is_fresh);
             let verdict = report.and_then(|it| it.verdict);
             if verdict == Some(true) {
                 return Vec::new();

@@ -6,7 +6,7 @@ use hearth_pack::check_text;
 use hearth_pack::parse::port_text;
 use serde::Serialize;
 
-use super::view::{BackendState, BackendView, ServiceState, ServiceView};
+use super::view::{BackendState, BackendStatus, ServiceState, ServiceStatus};
 use crate::cluster::table::{self, or_dash};
 use crate::cluster::words;
 use crate::row;
@@ -15,7 +15,7 @@ use crate::row;
 #[derive(Debug, Serialize)]
 pub struct ServiceList {
     /// The services.
-    pub services: Vec<ServiceView>,
+    pub services: Vec<ServiceStatus>,
 }
 
 impl fmt::Display for ServiceList {
@@ -29,7 +29,7 @@ impl fmt::Display for ServiceList {
 }
 
 /// Writes a table with a row for each service.
-pub fn write_services(f: &mut fmt::Formatter<'_>, services: &[ServiceView]) -> fmt::Result {
+pub fn write_services(f: &mut fmt::Formatter<'_>, services: &[ServiceStatus]) -> fmt::Result {
     let mut rows = vec![row![
         "SERVICE",
         "STATE",
@@ -56,7 +56,7 @@ pub fn write_services(f: &mut fmt::Formatter<'_>, services: &[ServiceView]) -> f
     table::write(f, &rows)
 }
 
-fn write_backends(f: &mut fmt::Formatter<'_>, services: &[ServiceView]) -> fmt::Result {
+fn write_backends(f: &mut fmt::Formatter<'_>, services: &[ServiceStatus]) -> fmt::Result {
     if services.iter().all(|it| it.backends.is_empty()) {
         return Ok(());
     }
@@ -84,20 +84,20 @@ fn write_backends(f: &mut fmt::Formatter<'_>, services: &[ServiceView]) -> fmt::
     table::write(f, &rows)
 }
 
-fn address(service: &ServiceView) -> String {
+fn address(service: &ServiceStatus) -> String {
     match service.vlan {
         Some(vlan) => format!("{} (VLAN {vlan})", service.address),
         None => service.address.to_string(),
     }
 }
 
-fn ports(service: &ServiceView) -> String {
+fn ports(service: &ServiceStatus) -> String {
     let ports: Vec<_> = service.ports.iter().map(port_text).collect();
     ports.join(",")
 }
 
 /// A back end's state, with the reason if its last check failed.
-pub fn health(backend: &BackendView) -> String {
+pub fn health(backend: &BackendStatus) -> String {
     let state = match backend.state {
         BackendState::Healthy => "healthy",
         BackendState::Checking => "being checked",
@@ -125,7 +125,7 @@ impl fmt::Display for ServiceState {
 }
 
 /// The explanation that `why` gives.
-impl fmt::Display for ServiceView {
+impl fmt::Display for ServiceStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,

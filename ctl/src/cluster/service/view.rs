@@ -15,8 +15,8 @@ use hearth_pack::written;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use crate::cluster::addresses::Learned;
-use crate::cluster::session::{Look, Session};
+use crate::cluster::addresses::LearnedAddressTable;
+use crate::cluster::session::{ClusterView, Session};
 use crate::cluster::words;
 
 /// Whether clients can use a service.
@@ -53,7 +53,7 @@ pub enum BackendState {
 
 /// A service.
 #[derive(Debug, Serialize)]
-pub struct ServiceView {
+pub struct ServiceStatus {
     /// Its name.
     pub name: String,
     /// Its IP address.
@@ -89,12 +89,12 @@ pub struct ServiceView {
     /// Frames that the announcer has refused.
     pub refused: Option<u64>,
     /// Its back ends.
-    pub backends: Vec<BackendView>,
+    pub backends: Vec<BackendStatus>,
 }
 
 /// A back end of a service.
 #[derive(Debug, Serialize)]
-pub struct BackendView {
+pub struct BackendStatus {
     /// The guest's name.
     pub guest: String,
     /// Its board.
@@ -137,26 +137,29 @@ fn check_json<S: Serializer>(check: &HealthCheck, to: S) -> Result<S::Ok, S::Err
 
 /// What only the boards know about services and addresses. The default is empty, for views of the cluster state alone.
 #[derive(Debug, Default)]
-pub struct Reports {
+pub struct ServiceReports {
     services: Vec<(ServiceId, BoardId, ServiceReport)>,
     /// Guests' learned addresses.
-    pub learned: Learned,
+    pub learned: LearnedAddressTable,
 }
 
-impl Reports {
+impl ServiceReports {
     /// Asks each service's announcer and the boards of its back ends.
     ///
     /// # Errors
     /// The network is broken.
-    pub fn ask(session: &mut Session, look: &Look) -> Result<Self, Failure> {
-        let cluster_state = &look.ledger;
+    pub fn ask(client: &mut Session, view: &ClusterView) -> Result<Self, Failure> {
+        let cluster_state = &view.state;
         let mut services = Vec::new();
         for (service, state) in cluster_state.services() {
             let guests = cluster_state.backends(service) | state.draining;
-            let owners = guests.iter().filter_map(|guest| look.owner(guest));
+            let owners = guests.iter().filter_map(|guest| view.owner(guest));
             let boards: BoardSet = owners.chain(cluster_state.announcer(service)).collect();
-            for board in boards.iter().filter(|it| look.speaks(*it, SERVICES_SINCE)) {
-                let report = session.told(
+            for board in boards
+                .iter()
+                .filter(|it| view.supports(*it, SERVICES_SINCE))
+            {
+                let report = client.query(
                     board,
                     &ServiceMessage::AskService { service },
                     |it| match it {
@@ -172,7 +175,7 @@ impl Reports {
         }
         Ok(Self {
             services,
-            learned: Learned::ask(session, look)?,
+            learned: LearnedAddressTable::ask(client, view)?,
         })
     }
 
@@ -187,11 +190,11 @@ impl Reports {
     /// What a back end's board reports about it.
     pub(super) fn of_backend(
         &self,
-        look: &Look,
+        view: &ClusterView,
         service: ServiceId,
         guest: GuestId,
     ) -> Option<&BackendReport> {
-        let backends = &self.of_board(service, look.owner(guest)?)?.backends;
+        let backends = &self.of_board(service, view.owner(guest)?)?.backends;
         backends
             .iter()
             .find(|it| it.guest == guest)
@@ -199,25 +202,25 @@ impl Reports {
     }
 }
 
-impl ServiceView {
+impl ServiceStatus {
     /// All services.
-    pub fn all(look: &Look, reports: &Reports) -> Vec<Self> {
-        let services = look.ledger.services();
+    pub fn all(view: &ClusterView, reports: &ServiceReports) -> Vec<Self> {
+        let services = view.state.services();
         services
-            .map(|(id, service)| Self::of(look, reports, id, service))
+            .map(|(id, service)| Self::of(view, reports, id, service))
             .collect()
     }
 
     /// The service of that name.
-    pub fn named(look: &Look, reports: &Reports, name: &str) -> Option<Self> {
-        let id = look.ledger.service_named(name)?;
-        Some(Self::of(look, reports, id, look.ledger.service(id)?))
+    pub fn named(view: &ClusterView, reports: &ServiceReports, name: &str) -> Option<Self> {
+        let id = view.state.service_named(name)?;
+        Some(Self::of(view, reports, id, view.state.service(id)?))
     }
 
-    fn of(look: &Look, reports: &Reports, id: ServiceId, service: &Service) -> Self {
-        let (cluster_state, spec) = (&look.ledger, &service.spec);
-        let guests = look.in_name_order(cluster_state.backends(id) | service.draining);
-        let backend = |guest| BackendView::of(look, reports, id, guest);
+    fn of(view: &ClusterView, reports: &ServiceReports, id: ServiceId, service: &Service) -> Self {
+        let (cluster_state, spec) = (&view.state, &service.spec);
+        let guests = view.in_name_order(cluster_state.backends(id) | service.draining);
+        let backend = |guest| BackendStatus::of(view, reports, id, guest);
         let backends: Vec<_> = guests.into_iter().filter_map(backend).collect();
         let announcer = cluster_state.announcer(id);
         let announced = announcer.and_then(|board| reports.of_board(id, board)?.announcer.as_ref());
@@ -228,7 +231,7 @@ impl ServiceView {
             ServiceState::Conflict
         } else if service.healthy.is_empty() {
             ServiceState::NoBackend
-        } else if backends.iter().any(BackendView::is_missing) {
+        } else if backends.iter().any(BackendStatus::is_missing) {
             ServiceState::Degraded
         } else {
             ServiceState::Serving
@@ -243,11 +246,11 @@ impl ServiceView {
             sticky: spec.sticky,
             check: spec.check.clone(),
             group: match spec.backends {
-                Backends::Group { group } => Some(look.group_name(group)),
+                Backends::Group { group } => Some(view.group_name(group)),
                 Backends::Guests { .. } => None,
             },
             state,
-            announcer: announcer.map(|board| look.board_name(board)),
+            announcer: announcer.map(|board| view.board_name(board)),
             conflict: conflict.map(|mac| written(&mac)),
             healthy: service.healthy.len(),
             connections: backends
@@ -286,21 +289,21 @@ impl ServiceView {
     }
 }
 
-impl BackendView {
+impl BackendStatus {
     /// A guest as a back end of service `id`.
     pub(super) fn of(
-        look: &Look,
-        reports: &Reports,
+        view: &ClusterView,
+        reports: &ServiceReports,
         id: ServiceId,
         guest: GuestId,
     ) -> Option<Self> {
-        let cluster_state = &look.ledger;
+        let cluster_state = &view.state;
         let (service, known) = (cluster_state.service(id)?, cluster_state.guest(guest)?);
         let (nic, report) = (
             cluster_state.backend_nic(id, guest),
-            reports.of_backend(look, id, guest),
+            reports.of_backend(view, id, guest),
         );
-        let is_cut_off = look
+        let is_cut_off = view
             .owner(guest)
             .is_some_and(|it| cluster_state.unreachable.has(it));
         let failure = match nic {
@@ -314,7 +317,7 @@ impl BackendView {
                 format!("it has no {}", words::nic_in(service.spec.vlan)),
             )),
         };
-        let is_retiring = look.is_retiring(guest);
+        let is_retiring = view.is_retiring(guest);
         let state = if service.healthy.has(guest) {
             BackendState::Healthy
         } else if known.phase != Phase::Running {
@@ -330,8 +333,8 @@ impl BackendView {
         let (failure, reason) = failure.unzip();
         Some(Self {
             guest: known.spec.name.to_string(),
-            board: look.owner(guest).map(|board| look.board_name(board)),
-            address: nic.and_then(|nic| reports.learned.ipv4(look, guest, nic.index)),
+            board: view.owner(guest).map(|board| view.board_name(board)),
+            address: nic.and_then(|nic| reports.learned.ipv4(view, guest, nic.index)),
             state,
             failure,
             reason,
@@ -351,7 +354,7 @@ impl BackendView {
 
 /// The back ends that were healthy `before` a board's upgrade, should still serve, and do not. Draining the next board
 /// meanwhile could take a service's last back end.
-pub fn recovering(before: &[ServiceView], look: &Look) -> Vec<String> {
+pub fn recovering(before: &[ServiceStatus], view: &ClusterView) -> Vec<String> {
     let mut waits = Vec::new();
     for then in before {
         let was_healthy = |name: &str| {
@@ -359,7 +362,7 @@ pub fn recovering(before: &[ServiceView], look: &Look) -> Vec<String> {
                 .iter()
                 .any(|it| it.guest == name && it.state == BackendState::Healthy)
         };
-        let now = ServiceView::named(look, &Reports::default(), &then.name);
+        let now = ServiceStatus::named(view, &ServiceReports::default(), &then.name);
         let backends = now.iter().flat_map(|it| &it.backends);
         let missing = backends.filter(|it| it.is_missing() && was_healthy(&it.guest));
         waits.extend(missing.map(|it| {

@@ -15,17 +15,17 @@ use hearth_common::report::Failure;
 use hearth_pack::FullClusterState;
 use lab_clock::Instant;
 
-use super::super::clock::SPOKEN_SINCE;
-use super::{Got, Session, TIMEOUT};
+use super::super::clock::QUERIES_SINCE;
+use super::{Response, Session, TIMEOUT};
 
 /// How often a cluster state is begun to be read that moves on while it is read.
-const LEDGER_TRIES: usize = 50;
+const MAX_READ_ATTEMPTS: usize = 50;
 /// Boards are told the time of day again after so long.
-const TELL_AGAIN: Duration = Duration::from_secs(10);
+const TIME_SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What one board said of itself and of the others.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub struct BoardReport {
     /// Of itself.
     pub status: Status,
     /// Of the others.
@@ -35,9 +35,9 @@ pub struct Report {
 }
 
 /// What a cluster looks like at one moment.
-pub struct Look {
+pub struct ClusterView {
     /// What is agreed, as `source` knows it.
-    pub ledger: Box<FullClusterState>,
+    pub state: Box<FullClusterState>,
     /// In which history.
     pub era: Era,
     /// Whose cluster state it is: the leader's, if it answers.
@@ -45,65 +45,65 @@ pub struct Look {
     /// Who leads, if anybody does.
     pub leader: Option<BoardId>,
     /// What boards and witnesses said, by number; nothing of those that did not answer.
-    pub reports: Vec<Option<Report>>,
+    pub reports: Vec<Option<BoardReport>>,
     /// How the moves go that are under way, as far as their sources tell.
-    pub moves: Vec<(GuestId, Progress)>,
+    pub migrations: Vec<(GuestId, Progress)>,
     /// Guests that sleep, as far as their boards tell: a bit for each, by its number.
     pub asleep: u64,
     /// What boards that were packed from the newest description say of their package, if that is known.
     pub package: Option<u64>,
 }
 
-impl Look {
+impl ClusterView {
     /// What `board` said, if it answered.
-    pub fn report(&self, board: BoardId) -> Option<&Report> {
+    pub fn report(&self, board: BoardId) -> Option<&BoardReport> {
         self.reports.get(board.at())?.as_ref()
     }
 
     /// Whether `board` answered, or another one that did hears it.
     pub fn is_heard(&self, board: BoardId) -> bool {
-        let told = self.reports.iter().flatten();
-        let mut echoes = told.flat_map(|report| &report.echoes);
+        let reported = self.reports.iter().flatten();
+        let mut echoes = reported.flat_map(|report| &report.echoes);
         self.report(board).is_some() || echoes.any(|echo| echo.board == board && echo.heard)
     }
 
     /// What `board` said that its disk lacks for guests without an owner.
     pub fn volume_report(&self, board: BoardId) -> VolumeReport {
         let mut notes = self.report(board).into_iter().flat_map(|it| &it.notes);
-        let said = notes.find_map(|note| match note {
+        let text = notes.find_map(|note| match note {
             Note::Volumes { report } => Some(*report),
             _ => None,
         });
-        said.unwrap_or(VolumeReport::READY)
+        text.unwrap_or(VolumeReport::READY)
     }
 
     /// Whether `board` answered, and knows what came with that version of the frames.
-    pub fn speaks(&self, board: BoardId, version: u8) -> bool {
+    pub fn supports(&self, board: BoardId, version: u8) -> bool {
         self.report(board)
             .is_some_and(|it| it.status.speaks >= version)
     }
 
     /// Whether a guest came to its board by going on from its standby there, as far as the cluster state remembers.
-    pub fn has_survived(&self, guest: GuestId) -> bool {
-        let survived = (EventKind::Continued, Some(guest), self.ledger.epoch(guest));
-        let mut events = self.ledger.events.iter();
+    pub fn has_failed_over(&self, guest: GuestId) -> bool {
+        let survived = (EventKind::Continued, Some(guest), self.state.epoch(guest));
+        let mut events = self.state.events.iter();
         events.any(|it| (it.what, it.guest, it.epoch) == survived)
     }
 
     /// Whether a board has a guest: it starts, runs or stops there.
     pub fn is_owned(&self, guest: GuestId) -> bool {
-        (self.ledger.guest(guest)).is_some_and(|it| it.phase != Phase::Unowned)
+        (self.state.guest(guest)).is_some_and(|it| it.phase != Phase::Unowned)
     }
 
     /// The board that has a guest, if one has it.
     pub fn owner(&self, guest: GuestId) -> Option<BoardId> {
-        let owned = self.ledger.guest(guest).filter(|_| self.is_owned(guest));
+        let owned = self.state.guest(guest).filter(|_| self.is_owned(guest));
         owned.map(|it| it.owner)
     }
 
     /// Whether a guest's group is about to delete it.
     pub fn is_retiring(&self, guest: GuestId) -> bool {
-        self.ledger.groups().any(|it| it.1.retiring.has(guest))
+        self.state.groups().any(|it| it.1.retiring.has(guest))
     }
 
     /// Whether a guest sleeps.
@@ -114,7 +114,7 @@ impl Look {
 
 impl Session {
     /// What each board says, by number.
-    fn reports(&mut self) -> Result<Vec<Option<Report>>, Failure> {
+    fn reports(&mut self) -> Result<Vec<Option<BoardReport>>, Failure> {
         let mut reports = Vec::new();
         for at in 0..self.outline.boards.len() {
             // A description has at most 16.
@@ -135,16 +135,16 @@ impl Session {
     ///
     /// # Errors
     /// Nobody answers.
-    pub fn look(&mut self) -> Result<Look, Failure> {
+    pub fn view(&mut self) -> Result<ClusterView, Failure> {
         let mut reports = self.reports()?;
         let Some((source, leader)) = best_source(&reports) else {
             return Err(self.nobody_answers());
         };
-        if Instant::now() >= self.tell_at {
-            self.tell_time(&reports)?;
-            self.tell_at = Instant::now() + TELL_AGAIN;
+        if Instant::now() >= self.time_sync_at {
+            self.send_time(&reports)?;
+            self.time_sync_at = Instant::now() + TIME_SYNC_INTERVAL;
         }
-        let (era, state) = self.ledger_from(source)?;
+        let (era, state) = self.read_state(source)?;
         // Whom it hears has to be as new as what is agreed.
         if let Some(report) = self.peers(source)? {
             reports[source.at()] = Some(report);
@@ -156,23 +156,25 @@ impl Session {
         let moving: Vec<_> = moving.collect();
         let mut moves = Vec::new();
         for (guest, id, owner) in moving {
-            let told = self.progress(owner, guest)?.filter(|told| told.id == id);
-            moves.extend(told.map(|told| (guest, told)));
+            let reported = self
+                .migration_progress(owner, guest)?
+                .filter(|reported| reported.id == id);
+            moves.extend(reported.map(|reported| (guest, reported)));
         }
         let mut asleep = 0;
         for (at, report) in reports.iter().enumerate() {
             // A description has at most 16.
             let board = BoardId(at as u8);
             let speaks = report.as_ref().map_or(0, |report| report.status.speaks);
-            if speaks >= SPOKEN_SINCE && state.owned_by(board).next().is_some() {
+            if speaks >= QUERIES_SINCE && state.owned_by(board).next().is_some() {
                 asleep |= self.asleep(board)?;
             }
         }
-        Ok(Look {
+        Ok(ClusterView {
             asleep,
             package: self.outline.lock.package(),
-            moves,
-            ledger: state,
+            migrations: moves,
+            state,
             era,
             source,
             leader,
@@ -181,24 +183,24 @@ impl Session {
     }
 
     /// The cluster state, as that board knows it.
-    fn ledger_from(&mut self, board: BoardId) -> Result<(Era, Box<FullClusterState>), Failure> {
+    fn read_state(&mut self, board: BoardId) -> Result<(Era, Box<FullClusterState>), Failure> {
         // Whoever was asked last is asked first.
         let report = self.peers(board)?;
         let speaks = report.map_or(0, |report| report.status.speaks);
         let mut state = Box::new(FullClusterState::new());
         let mut from = Cursor::START;
-        let mut begun = 0;
-        while begun < LEDGER_TRIES {
-            begun += usize::from(from == Cursor::START);
+        let mut started = 0;
+        while started < MAX_READ_ATTEMPTS {
+            started += usize::from(from == Cursor::START);
             let question = match speaks {
                 SERVICES_SINCE.. => Question::ShowFor {
                     version: NEWEST,
                     from,
                 },
-                SPOKEN_SINCE => Question::ShowAll { from },
+                QUERIES_SINCE => Question::ShowAll { from },
                 _ => Question::Show { from },
             };
-            let Some(Got::Page(head, page)) = self.ask(question, TIMEOUT)? else {
+            let Some(Response::Page(head, page)) = self.ask(question, TIMEOUT)? else {
                 return Err(self.nobody_answers());
             };
             match gather(&mut state, &head, &page) {
@@ -213,7 +215,7 @@ impl Session {
 }
 
 /// Whose cluster state is to be believed, and who leads: the leader of the newest term, or else whoever knows most.
-fn best_source(reports: &[Option<Report>]) -> Option<(BoardId, Option<BoardId>)> {
+fn best_source(reports: &[Option<BoardReport>]) -> Option<(BoardId, Option<BoardId>)> {
     // A description has at most 16.
     let numbered = reports.iter().enumerate();
     let answered = numbered.filter_map(|(at, it)| Some((BoardId(at as u8), &it.as_ref()?.status)));

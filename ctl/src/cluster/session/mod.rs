@@ -24,13 +24,13 @@ use hearth_common::wire::{BULK_PORT, Wire};
 use hearth_pack::{Outline, secret};
 use lab_clock::Instant;
 
-use super::known::Known;
-pub use look::{Look, Report};
+use super::known::ClusterConfig;
+pub use look::{BoardReport, ClusterView};
 
 /// How long a board is waited for that may be off.
 const PEERS_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a board is waited for that is to tell something of a guest.
-const TELLING_PATIENCE: Duration = Duration::from_millis(300);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long an order or a question to anybody is waited for.
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Frames of bulk streams that wait, at most.
@@ -39,10 +39,10 @@ const MAX_BULK: usize = 2 * MAX_RING;
 const STEP: Duration = Duration::from_millis(50);
 
 /// An answer, kept.
-enum Got {
+enum Response {
     Outcome(Outcome),
     Page(PageHead, Vec<u8>),
-    Peers(Report),
+    Peers(BoardReport),
 }
 
 /// A conversation with the boards of one cluster.
@@ -52,14 +52,14 @@ pub struct Session {
     /// In which lab its boards are; nothing for those on this machine's network.
     pub lab: Option<String>,
     addresses: Vec<Option<SocketAddrV4>>,
-    client: Client<ClusterKey>,
+    protocol: Client<ClusterKey>,
     wire: Box<dyn Wire>,
     begun: Instant,
     /// When boards are to be told the time of day.
-    tell_at: Instant,
+    time_sync_at: Instant,
     service_messages: VecDeque<(BoardId, Vec<u8>)>,
     /// Frames of bulk streams.
-    bulk: VecDeque<Vec<u8>>,
+    receive_bulk: VecDeque<Vec<u8>>,
     key: FrameKey,
 }
 
@@ -87,7 +87,7 @@ macro_rules! with_client {
             addresses: &$session.addresses,
             broken: None,
         };
-        let $client = &mut $session.client;
+        let $client = &mut $session.protocol;
         let done = {
             let $send: &mut dyn FnMut(BoardId, &[u8]) = &mut |board, bytes| out.send(board, bytes);
             $body
@@ -109,29 +109,29 @@ impl Session {
     /// # Errors
     /// The system has no random numbers.
     pub fn new(
-        known: &Known,
+        config: &ClusterConfig,
         key: &[u8; 32],
         lab: Option<String>,
         wire: Box<dyn Wire>,
     ) -> Result<Self, String> {
         let mut boards = BoardSet(0);
-        for (at, address) in known.addresses.iter().enumerate() {
+        for (at, address) in config.addresses.iter().enumerate() {
             // A description has at most 16.
             boards.set(BoardId(at as u8), address.is_some());
         }
         let entropy = secret::random_number()?;
-        let key = FrameKey::new(*key, known.outline.cluster.as_str());
+        let key = FrameKey::new(*key, config.outline.cluster.as_str());
         let client = Client::new(ClusterKey::BLANK, &key.key, key.cluster, boards, entropy);
         Ok(Self {
-            outline: known.outline.clone(),
+            outline: config.outline.clone(),
             lab,
-            addresses: known.addresses.clone(),
-            client,
+            addresses: config.addresses.clone(),
+            protocol: client,
             wire,
             begun: Instant::now(),
-            tell_at: Instant::now(),
+            time_sync_at: Instant::now(),
             service_messages: VecDeque::new(),
-            bulk: VecDeque::new(),
+            receive_bulk: VecDeque::new(),
             key,
         })
     }
@@ -143,9 +143,9 @@ impl Session {
     }
 
     /// The name of a board.
-    pub fn name(&self, board: BoardId) -> String {
-        let known = self.outline.boards.get(board.at());
-        known.map_or_else(|| format!("board {board}"), |board| board.name.to_string())
+    pub fn board_name(&self, board: BoardId) -> String {
+        let config = self.outline.boards.get(board.at());
+        config.map_or_else(|| format!("board {board}"), |board| board.name.to_string())
     }
 
     /// The board called `name`.
@@ -164,7 +164,7 @@ impl Session {
     pub fn answering(&mut self) -> Result<usize, Failure> {
         let until = Instant::now() + PEERS_TIMEOUT;
         let all = self.addresses.iter().flatten().count();
-        while self.client.session_count() < all && Instant::now() < until {
+        while self.protocol.session_count() < all && Instant::now() < until {
             for at in 0..self.addresses.len() {
                 // A description has at most 16. Whom it has not met is greeted.
                 let board = BoardId(at as u8);
@@ -175,23 +175,23 @@ impl Session {
                 ))?;
             }
             let again = Instant::now() + STEP;
-            while self.client.session_count() < all && Instant::now() < again {
-                self.take(STEP)?;
+            while self.protocol.session_count() < all && Instant::now() < again {
+                self.poll(STEP)?;
             }
         }
-        Ok(self.client.session_count())
+        Ok(self.protocol.session_count())
     }
 
     /// Takes in what comes, for at most `patience`; the answer to what was asked, if it came.
-    fn take(&mut self, timeout: Duration) -> Result<Option<Got>, Failure> {
+    fn poll(&mut self, timeout: Duration) -> Result<Option<Response>, Failure> {
         let received = self.wire.receive(timeout).map_err(|error| broken(&error))?;
         let Some((from, datagram)) = received else {
             return Ok(None);
         };
         if from.port() == BULK_PORT {
             // What finds no room is lost, as frames are: a window of them has some.
-            if self.bulk.len() < MAX_BULK {
-                self.bulk.push_back(datagram);
+            if self.receive_bulk.len() < MAX_BULK {
+                self.receive_bulk.push_back(datagram);
             }
             return Ok(None);
         }
@@ -199,9 +199,9 @@ impl Session {
             .receive(now, &datagram, send))?;
         Ok(match reply {
             None => None,
-            Some(Reply::Outcome(_, outcome)) => Some(Got::Outcome(outcome)),
-            Some(Reply::Page(head, page)) => Some(Got::Page(head, page.to_vec())),
-            Some(Reply::Peers(status, echoes)) => Some(Got::Peers(Report {
+            Some(Reply::Outcome(_, outcome)) => Some(Response::Outcome(outcome)),
+            Some(Reply::Page(head, page)) => Some(Response::Page(head, page.to_vec())),
+            Some(Reply::Peers(status, echoes)) => Some(Response::Peers(BoardReport {
                 status,
                 echoes: read_echoes(echoes).collect(),
                 notes: read_notes(echoes).collect(),
@@ -214,7 +214,7 @@ impl Session {
     }
 
     /// Asks, and waits for the answer; nothing if none comes within `patience`.
-    fn ask(&mut self, question: Question, timeout: Duration) -> Result<Option<Got>, Failure> {
+    fn ask(&mut self, question: Question, timeout: Duration) -> Result<Option<Response>, Failure> {
         let until = Instant::now() + timeout;
         with_client!(self, |client, now, send| client.ask(now, question, send))?;
         loop {
@@ -222,7 +222,7 @@ impl Session {
             if left.is_zero() {
                 return Ok(None);
             }
-            if let Some(got) = self.take(left.min(STEP))? {
+            if let Some(got) = self.poll(left.min(STEP))? {
                 return Ok(Some(got));
             }
             let ticked = with_client!(self, |client, now, send| client.tick(now, send))?;
@@ -236,12 +236,12 @@ impl Session {
     ///
     /// # Errors
     /// The way there is broken.
-    pub fn peers(&mut self, board: BoardId) -> Result<Option<Report>, Failure> {
+    pub fn peers(&mut self, board: BoardId) -> Result<Option<BoardReport>, Failure> {
         if self.addresses.get(board.at()).copied().flatten().is_none() {
             return Ok(None);
         }
         match self.ask(Question::Peers { board }, PEERS_TIMEOUT)? {
-            Some(Got::Peers(report)) => Ok(Some(report)),
+            Some(Response::Peers(report)) => Ok(Some(report)),
             _ => Ok(None),
         }
     }
@@ -250,12 +250,12 @@ impl Session {
     ///
     /// # Errors
     /// The way there is broken.
-    pub fn progress(
+    pub fn migration_progress(
         &mut self,
         board: BoardId,
         guest: GuestId,
     ) -> Result<Option<Progress>, Failure> {
-        let told = self.told(
+        let reported = self.query(
             board,
             &ServiceMessage::Follow { guest },
             |message| match message {
@@ -266,7 +266,7 @@ impl Session {
                 _ => None,
             },
         );
-        Ok(told?.flatten())
+        Ok(reported?.flatten())
     }
 
     /// What a guest has beyond its description in the cluster state, as that board would start it; nothing if it does not tell.
@@ -278,7 +278,7 @@ impl Session {
         board: BoardId,
         guest: GuestId,
     ) -> Result<Option<DeviceSpec>, Failure> {
-        let told = self.told(
+        let reported = self.query(
             board,
             &ServiceMessage::AskGear { guest },
             |message| match message {
@@ -289,30 +289,30 @@ impl Session {
                 _ => None,
             },
         );
-        Ok(told?.flatten())
+        Ok(reported?.flatten())
     }
 
     /// Asks a board by a service message, again and again for a moment; what `answer` finds in what it sends.
     ///
     /// # Errors
     /// The way there is broken.
-    pub fn told<T>(
+    pub fn query<T>(
         &mut self,
         board: BoardId,
         question: &ServiceMessage<'_>,
         answer: impl Fn(ServiceMessage<'_>) -> Option<T>,
     ) -> Result<Option<T>, Failure> {
-        let until = Instant::now() + TELLING_PATIENCE;
+        let until = Instant::now() + QUERY_TIMEOUT;
         while Instant::now() < until {
-            self.post(board, question)?;
+            self.send(board, question)?;
             let again = Instant::now() + STEP;
             while Instant::now() < again {
-                let Some((from, bytes)) = self.parcel(STEP)? else {
+                let Some((from, bytes)) = self.receive(STEP)? else {
                     continue;
                 };
                 let message = ServiceMessage::get(&bytes).ok().filter(|_| from == board);
-                if let Some(told) = message.and_then(&answer) {
-                    return Ok(Some(told));
+                if let Some(reported) = message.and_then(&answer) {
+                    return Ok(Some(reported));
                 }
             }
         }
@@ -323,9 +323,9 @@ impl Session {
     ///
     /// # Errors
     /// Nobody answers; then nobody knows whether it was carried out.
-    pub fn order(&mut self, operation: Operation) -> Result<Outcome, Failure> {
+    pub fn propose(&mut self, operation: Operation) -> Result<Outcome, Failure> {
         match self.ask(Question::Order(operation), TIMEOUT)? {
-            Some(Got::Outcome(outcome)) => Ok(outcome),
+            Some(Response::Outcome(outcome)) => Ok(outcome),
             _ => Err(self.unanswered_order()),
         }
     }
@@ -336,7 +336,7 @@ impl Session {
     /// It does not answer; then nobody knows whether it was carried out.
     pub fn reform(&mut self, board: BoardId, lost: BoardSet) -> Result<Outcome, Failure> {
         match self.ask(Question::Reform { board, lost }, TIMEOUT)? {
-            Some(Got::Outcome(outcome)) => Ok(outcome),
+            Some(Response::Outcome(outcome)) => Ok(outcome),
             _ => Err(self.unanswered_order()),
         }
     }
@@ -345,9 +345,9 @@ impl Session {
     ///
     /// # Errors
     /// The way there is broken, or the service message holds more than one may.
-    pub fn post(&mut self, board: BoardId, message: &ServiceMessage<'_>) -> Result<bool, Failure> {
-        let mut room = [0; MAX_BODY];
-        let mut to = Writer::new(&mut room);
+    pub fn send(&mut self, board: BoardId, message: &ServiceMessage<'_>) -> Result<bool, Failure> {
+        let mut buffer = [0; MAX_BODY];
+        let mut to = Writer::new(&mut buffer);
         if message.put(&mut to).is_err() {
             return Err(Failure::Trouble("a parcel outgrew its frame".into()));
         }
@@ -360,15 +360,15 @@ impl Session {
     ///
     /// # Errors
     /// The way there is broken.
-    pub fn parcel(&mut self, timeout: Duration) -> Result<Option<(BoardId, Vec<u8>)>, Failure> {
+    pub fn receive(&mut self, timeout: Duration) -> Result<Option<(BoardId, Vec<u8>)>, Failure> {
         if self.service_messages.is_empty() {
-            self.take(timeout)?;
+            self.poll(timeout)?;
         }
         Ok(self.service_messages.pop_front())
     }
 
     /// A service message that has come already.
-    pub fn next_parcel(&mut self) -> Option<(BoardId, Vec<u8>)> {
+    pub fn try_receive(&mut self) -> Option<(BoardId, Vec<u8>)> {
         self.service_messages.pop_front()
     }
 
@@ -398,16 +398,16 @@ impl Session {
     ///
     /// # Errors
     /// The way to the boards is broken.
-    pub fn bulk(&mut self, timeout: Duration) -> Result<Option<Vec<u8>>, Failure> {
+    pub fn receive_bulk(&mut self, timeout: Duration) -> Result<Option<Vec<u8>>, Failure> {
         let until = Instant::now() + timeout;
-        while self.bulk.is_empty() {
+        while self.receive_bulk.is_empty() {
             let left = until.saturating_duration_since(Instant::now());
-            self.take(left)?;
+            self.poll(left)?;
             if left.is_zero() {
                 break;
             }
         }
-        Ok(self.bulk.pop_front())
+        Ok(self.receive_bulk.pop_front())
     }
 
     fn asked(&self) -> String {

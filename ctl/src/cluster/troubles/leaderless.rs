@@ -4,13 +4,13 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::limits::RECOVERY_TIMEOUT;
 use cluster_proto::wire::note::Note;
 
-use super::super::session::Look;
+use super::super::session::ClusterView;
 use super::super::view::Quorum;
 use super::super::words::listed;
 
 /// Why nobody leads, and who has to come for that.
-pub fn no_leader(look: &Look, quorum: &Quorum) -> String {
-    if let Some(blocked) = blocked_return(look) {
+pub fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
+    if let Some(blocked) = blocked_return(view) {
         return format!("there is no leader: {blocked}");
     }
     let Quorum {
@@ -19,11 +19,11 @@ pub fn no_leader(look: &Look, quorum: &Quorum) -> String {
         needed,
         ..
     } = quorum;
-    let membership = &look.ledger.seats;
+    let membership = &view.state.seats;
     let missing = membership
         .iter()
-        .filter(|voter_slot| look.report(voter_slot.1).is_none())
-        .map(|voter_slot| look.board_name(voter_slot.1));
+        .filter(|voter_slot| view.report(voter_slot.1).is_none())
+        .map(|voter_slot| view.board_name(voter_slot.1));
     let missing = missing.collect::<Vec<_>>().join(", ");
     if missing.is_empty() {
         return format!(
@@ -36,8 +36,8 @@ pub fn no_leader(look: &Look, quorum: &Quorum) -> String {
         );
     }
     let remember = membership.members().filter(|&(_, board, memory)| {
-        look.report(board)
-            .is_some_and(|it| (it.status.era, it.status.memory) == (look.era, memory))
+        view.report(board)
+            .is_some_and(|it| (it.status.era, it.status.memory) == (view.era, memory))
     });
     if remember.count() < *needed {
         return format!(
@@ -51,9 +51,9 @@ pub fn no_leader(look: &Look, quorum: &Quorum) -> String {
 }
 
 /// What keeps the cluster from going on by itself around the board that remembers most, as that board says.
-pub fn blocked_return(look: &Look) -> Option<String> {
-    let (keeper, unheard, newer) = look.ledger.board_set().iter().find_map(|board| {
-        look.report(board)?
+pub fn blocked_return(view: &ClusterView) -> Option<String> {
+    let (keeper, unheard, newer) = view.state.board_set().iter().find_map(|board| {
+        view.report(board)?
             .notes
             .iter()
             .find_map(|note| match *note {
@@ -61,7 +61,7 @@ pub fn blocked_return(look: &Look) -> Option<String> {
                 _ => None,
             })
     })?;
-    let name = |board: BoardId| look.board_name(board);
+    let name = |board: BoardId| view.board_name(board);
     let names = |boards: BoardSet| listed(&boards.iter().map(name).collect::<Vec<_>>(), "and");
     let keeper = name(keeper);
     let reform = format!("`hearth reform {keeper}` goes on with what {keeper} remembers");
@@ -80,7 +80,7 @@ pub fn blocked_return(look: &Look) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::super::super::scene::{BETA, GAMMA, Scene, WEB};
-    use super::super::super::view::View;
+    use super::super::super::view::ClusterStatus;
     use super::super::super::why;
     use super::*;
 
@@ -92,7 +92,7 @@ mod tests {
         let [unheard, newer] = [unheard, newer].map(|it| it.iter().copied().collect());
         let alpha = scene.0.reports[0].as_mut().unwrap();
         alpha.notes.push(Note::ReturnBlocked { unheard, newer });
-        let trouble = View::of("home", &scene.0).troubles.remove(0);
+        let trouble = ClusterStatus::of("home", &scene.0).troubles.remove(0);
         let why = why::explain(&scene.0, WEB).unwrap().to_string();
         assert!(why.contains(&blocked_return(&scene.0).unwrap()), "{why}");
         trouble
@@ -116,13 +116,13 @@ mod tests {
     fn a_majority_says_for_whom_it_waits() {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
-        let membership = &mut scene.0.ledger.seats;
+        let membership = &mut scene.0.state.seats;
         for board in (0..3).map(BoardId) {
             assert!(membership.add(board));
             *membership = membership.with(board, cluster_proto::ids::StorageId(1));
         }
         (scene.0.leader, scene.0.reports[GAMMA.at()]) = (None, None);
-        let trouble = View::of("home", &scene.0).troubles.remove(0);
+        let trouble = ClusterStatus::of("home", &scene.0).troubles.remove(0);
         assert!(trouble.contains("they wait 5 s for gamma"), "{trouble}");
     }
 }

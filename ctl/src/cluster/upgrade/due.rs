@@ -9,12 +9,12 @@ use hearth_common::report::Failure;
 use serde::Serialize;
 
 use super::super::protect::lack;
-use super::super::session::{Look, Session};
-use super::super::troubles::packed_differently;
-use super::super::view::View;
+use super::super::session::{ClusterView, Session};
+use super::super::troubles::package_mismatches;
+use super::super::view::ClusterStatus;
 
 /// What boards are to have.
-pub struct Wish {
+pub struct Target {
     /// The image.
     pub image: u64,
     /// What a board says of a package that is made of the description.
@@ -29,7 +29,7 @@ pub struct Wish {
 
 /// A board that is to be upgraded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Due {
+pub struct OutdatedBoard {
     /// Its name.
     pub name: String,
     /// Its number.
@@ -41,7 +41,7 @@ pub struct Due {
     pub why: Vec<&'static str>,
 }
 
-impl fmt::Display for Due {
+impl fmt::Display for OutdatedBoard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.name, self.why.join(", "))
     }
@@ -51,7 +51,7 @@ impl fmt::Display for Due {
 #[derive(Default)]
 pub struct Found {
     /// The boards that lack something.
-    pub boards: Vec<Due>,
+    pub boards: Vec<OutdatedBoard>,
     /// What the operator has to do beside it.
     pub next: Vec<String>,
     /// Whether some tool upgrades boards already.
@@ -62,32 +62,32 @@ pub struct Found {
 ///
 /// # Errors
 /// The way there is broken.
-pub fn due(session: &mut Session, look: &Look, wish: &Wish) -> Result<Found, Failure> {
+pub fn due(client: &mut Session, view: &ClusterView, target: &Target) -> Result<Found, Failure> {
     let mut found = Found::default();
-    let known: Vec<_> = look.ledger.boards().collect();
+    let known: Vec<_> = view.state.boards().collect();
     for (board, known) in known {
-        if wish.only.is_some_and(|only| only != board) {
+        if target.only.is_some_and(|only| only != board) {
             continue;
         }
         let mut why = Vec::new();
-        let told = session.image(board, (0, 0))?;
-        found.is_in_flight |= told.is_some_and(|it| it.1 != 0);
-        match told {
+        let reported = client.image(board, (0, 0))?;
+        found.is_in_flight |= reported.is_some_and(|it| it.1 != 0);
+        match reported {
             _ if known.witness => {}
             None => why.push("has an older release"),
-            Some((image, _)) if image != wish.image => why.push("has another image"),
+            Some((image, _)) if image != target.image => why.push("has another image"),
             Some(_) => {}
         }
-        if look
+        if view
             .report(board)
-            .is_some_and(|it| it.status.manifest != wish.package)
+            .is_some_and(|it| it.status.manifest != target.package)
         {
             why.push("was packed from another description");
         }
-        if wish.without_key.contains(&known.name.to_string()) {
+        if target.without_key.contains(&known.name.to_string()) {
             why.push("has the former key");
         }
-        if why.is_empty() && wish.all {
+        if why.is_empty() && target.all {
             why.push("starts anew");
         }
         if why.is_empty() {
@@ -97,13 +97,13 @@ pub fn due(session: &mut Session, look: &Look, wish: &Wish) -> Result<Found, Fai
             why.push("is drained, and takes guests again afterwards");
         }
         let name = known.name.to_string();
-        if known.witness && session.lab.is_none() {
+        if known.witness && client.lab.is_none() {
             found.next.push(format!(
                 "{name}: start the witness anew from the description (`hearth witness {name}`), or from a package that is made of it"
             ));
             continue;
         }
-        found.boards.push(Due {
+        found.boards.push(OutdatedBoard {
             name,
             board,
             witness: known.witness,
@@ -117,59 +117,63 @@ pub fn due(session: &mut Session, look: &Look, wish: &Wish) -> Result<Found, Fai
 ///
 /// # Errors
 /// Why it may not.
-pub fn check(session: &mut Session, look: Look, boards: &[Due]) -> Result<(), Failure> {
+pub fn check(
+    client: &mut Session,
+    view: ClusterView,
+    boards: &[OutdatedBoard],
+) -> Result<(), Failure> {
     let refused = |why: String| Failure::Trouble(format!("{why}. Nothing was changed"));
-    let troubles = troubles(session.outline.cluster.as_str(), &look);
+    let troubles = troubles(client.outline.cluster.as_str(), &view);
     if !troubles.is_empty() {
         let troubles = troubles.join("; ");
         return Err(refused(format!("the cluster is not well: {troubles}")));
     }
-    stuck(look, boards).map_or(Ok(()), |why| Err(refused(why)))
+    stuck(view, boards).map_or(Ok(()), |why| Err(refused(why)))
 }
 
 /// Which guest of these boards has no other place.
-pub fn stuck(mut look: Look, boards: &[Due]) -> Option<String> {
+pub fn stuck(mut view: ClusterView, boards: &[OutdatedBoard]) -> Option<String> {
     // Those that an upgrade has drained take guests again before the next is.
     for due in boards {
-        if let Some(known) = &mut look.ledger.boards[due.board.at()] {
+        if let Some(known) = &mut view.state.boards[due.board.at()] {
             known.drained = false;
         }
     }
     boards
         .iter()
-        .find_map(|due| without_place(&look, due.board))
+        .find_map(|due| unplaceable_guest(&view, due.board))
 }
 
 /// What is wrong with the cluster, but for what an upgrade mends, and for standbys that cannot be had.
-pub fn troubles(cluster: &str, look: &Look) -> Vec<String> {
-    let mut mended = packed_differently(look);
+pub fn troubles(cluster: &str, look: &ClusterView) -> Vec<String> {
+    let mut expected = package_mismatches(look);
     // A board that an interrupted upgrade has left drained may be the only one that could be a standby.
-    mended.extend(lack::troubles(look, true));
-    let view = View::of(cluster, look);
+    expected.extend(lack::troubles(look, true));
+    let status = ClusterStatus::of(cluster, look);
     // A broken application must not keep boards from being upgraded. The rollout waits for those that worked.
-    mended.extend(view.service_troubles());
-    let mut troubles = view.troubles;
-    troubles.retain(|trouble| !mended.contains(trouble));
+    expected.extend(status.service_troubles());
+    let mut troubles = status.troubles;
+    troubles.retain(|trouble| !expected.contains(trouble));
     troubles
 }
 
 /// Which guest of a board would find no place if that were emptied.
-fn without_place(look: &Look, board: BoardId) -> Option<String> {
-    let name = look.board_name(board);
-    for (id, _, guest) in look.ledger.owned_by(board) {
+fn unplaceable_guest(view: &ClusterView, board: BoardId) -> Option<String> {
+    let name = view.board_name(board);
+    for (id, _, guest) in view.state.owned_by(board) {
         let guest = &guest.spec.name;
-        if pinned_by_volume(&look.ledger, id).is_some() {
+        if pinned_by_volume(&view.state, id).is_some() {
             return Some(format!(
                 "guest {guest} has a local volume on {name}, and does not leave it by itself: `hearth volume copies` gives it a second copy; or `hearth guest stop {guest}` first, and start it again afterwards"
             ));
         }
-        if !fits_elsewhere(&look.ledger, id, board) {
+        if !fits_elsewhere(&view.state, id, board) {
             return Some(format!(
                 "no other board than {name} can run guest {guest} (`hearth why {guest}`)"
             ));
         }
     }
-    (!absorbs(&look.ledger, board)).then(|| {
+    (!absorbs(&view.state, board)).then(|| {
         format!("the other boards have no room for all guests of {name}: stop one of them first")
     })
 }
@@ -186,7 +190,7 @@ impl Session {
         (tool, seconds): (u64, u8),
     ) -> Result<Option<(u64, u64)>, Failure> {
         let question = ServiceMessage::AskImage { tool, seconds };
-        self.told(board, &question, |message| match message {
+        self.query(board, &question, |message| match message {
             ServiceMessage::Image { id, tool } => Some((id, tool)),
             _ => None,
         })

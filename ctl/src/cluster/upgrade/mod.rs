@@ -1,10 +1,10 @@
 //! `hearth upgrade`: gives boards another image and description, one after another, while guests run on. [`due`] says which boards that concerns and what speaks
-//! against it, [`rollout`] brings one of them over, in a [`way`] that depends on where it is: in a lab, or on a network and with a [`card`].
+//! against it, [`rollout`] brings one of them over, in a [`loader`] that depends on where it is: in a lab, or on a network and with a [`sd_card`].
 
-mod card;
 mod due;
+mod loader;
 mod rollout;
-mod way;
+mod sd_card;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,11 +15,11 @@ use hearth_common::report::{Answer, EXIT_CODES, Failure};
 use hearth_pack::{self as pack, secret};
 use serde::Serialize;
 
-use super::agreed::{Question, confirmed};
-use super::reach::Reach;
+use super::agreed::{Prompt, confirmed};
+use super::reach::Target;
 use super::session::Session;
 use crate::image::BoardImage;
-use due::Due;
+use due::OutdatedBoard;
 use rollout::{End, Upgrade, somebody_else};
 
 const ABOUT: &str = "\
@@ -29,9 +29,9 @@ The new image is the board's own only when it is in the cluster with it. One tha
 It can be interrupted and given again at any time: boards that have image and description already are left out. Ctrl-C leaves the board that is under way as it was.
 What `cluster.toml` says otherwise of guests is carried out by `hearth apply`, before or after this.";
 
-const QUESTION: Question = Question {
-    asks: "restart them, one after another, while guests run on?",
-    nobody: "--yes upgrades these boards, --dry-run only shows them",
+const QUESTION: Prompt = Prompt {
+    question: "restart them, one after another, while guests run on?",
+    unattended: "--yes upgrades these boards, --dry-run only shows them",
 };
 
 /// Give the boards another image and description, one after another, while guests run on.
@@ -60,7 +60,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FOLDER")]
     firmware: Option<PathBuf>,
     #[command(flatten)]
-    reach: Reach,
+    reach: Target,
 }
 
 /// What was found and done.
@@ -73,7 +73,7 @@ struct Upgraded {
     /// The image's name, as boards tell it.
     image: String,
     /// The boards that it concerns, and why.
-    boards: Vec<Due>,
+    boards: Vec<OutdatedBoard>,
     /// Those of them that have it now.
     upgraded: Vec<String>,
     /// What is left to do by hand.
@@ -98,28 +98,28 @@ pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let image = BoardImage::find(arguments.image.as_deref())?;
     arguments
         .reach
-        .order(|session| upgrade(session, arguments, &image))
+        .order(|client| upgrade(client, arguments, &image))
 }
 
 fn upgrade(
-    session: &mut Session,
+    client: &mut Session,
     arguments: &Arguments,
     image: &BoardImage,
 ) -> Result<Answer, Failure> {
-    let reach = &arguments.reach;
-    let (plan, _) = pack::whole(&reach.cluster)?;
+    let target = &arguments.reach;
+    let (plan, _) = pack::whole(&target.cluster)?;
     let described = plan.first_cluster_state().map_err(Failure::Trouble)?;
-    let look = session.look()?;
-    super::apply::lock::refuse_if_lost(&reach.cluster, &look, &described)?;
-    let only = arguments.board.as_deref().map(|name| session.board(name));
-    let wish = due::Wish {
+    let view = client.view()?;
+    super::apply::lock::refuse_if_lost(&target.cluster, &view, &described)?;
+    let only = arguments.board.as_deref().map(|name| client.board(name));
+    let wish = due::Target {
         image: image.id,
         package: described.package_digest(),
-        without_key: reach.without_new_key()?.unwrap_or_default(),
+        without_key: target.without_new_key()?.unwrap_or_default(),
         only: only.transpose()?,
         all: arguments.all,
     };
-    let found = due::due(session, &look, &wish)?;
+    let found = due::due(client, &view, &wish)?;
     let mut answer = Upgraded {
         done: String::new(),
         complete: found.boards.is_empty(),
@@ -138,25 +138,25 @@ fn upgrade(
     if found.is_in_flight && !arguments.dry_run {
         return Err(somebody_else());
     }
-    due::check(session, look, &answer.boards)?;
+    due::check(client, view, &answer.boards)?;
     // The images are all but a few KiB of a package. Its exact size is checked before each board is drained.
     for due in &answer.boards {
-        card::check_package(session, due, plan.images.total_bytes())?;
+        sd_card::check_package(client, due, plan.images.total_bytes())?;
     }
     if arguments.dry_run || !confirmed(&answer.boards, QUESTION, arguments.yes)? {
         answer.done = told(&answer.boards) + "nothing was changed";
         return Ok(answer.into());
     }
     for due in &answer.boards {
-        rollout::way_to(session, due, arguments.firmware.as_deref())?;
+        rollout::way_to(client, due, arguments.firmware.as_deref())?;
     }
 
     let tool = secret::random_number().map_err(Failure::Trouble)?;
     let mut upgrade = Upgrade {
         interrupt: &Interrupt::catch()?,
         timeout: Duration::from_secs(arguments.patience),
-        session,
-        reach,
+        client,
+        target,
         image,
         firmware: arguments.firmware.as_deref(),
         package: wish.package,
@@ -183,6 +183,6 @@ fn upgrade(
 }
 
 /// The boards that it concerns, a line each.
-fn told(boards: &[Due]) -> String {
+fn told(boards: &[OutdatedBoard]) -> String {
     boards.iter().map(|due| format!("  {due}\n")).collect()
 }

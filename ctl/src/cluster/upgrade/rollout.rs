@@ -10,16 +10,16 @@ use hearth_common::report::Failure;
 use hearth_pack as pack;
 use lab_clock::Instant;
 
-use super::super::maintain::{empty, occupied, refill};
+use super::super::maintain::{end_drain, shutdown_blockers, start_drain};
 use super::super::orders::{Waited, wait_for};
 use super::super::protect::lack;
-use super::super::reach::Reach;
-use super::super::replicas::catching_up;
-use super::super::service::view::{Reports, ServiceView, recovering};
-use super::super::session::{Look, Session};
-use super::card::{BY_HAND, OnCard, check_package};
-use super::due::{self, Due};
-use super::way::{Files, InLab, Way, say};
+use super::super::reach::Target;
+use super::super::replicas::resyncing;
+use super::super::service::view::{ServiceReports, ServiceStatus, recovering};
+use super::super::session::{ClusterView, Session};
+use super::due::{self, OutdatedBoard};
+use super::loader::{Files, InLab, Loader, say};
+use super::sd_card::{BY_HAND, SdCardLoader, check_package};
 use crate::image::BoardImage;
 
 /// For how many seconds boards keep other tools from upgrading them, and how often they are told.
@@ -35,8 +35,8 @@ const BACK: Duration = Duration::from_secs(420);
 
 /// An upgrade under way.
 pub struct Upgrade<'a> {
-    pub session: &'a mut Session,
-    pub reach: &'a Reach,
+    pub client: &'a mut Session,
+    pub target: &'a Target,
     pub interrupt: &'a Interrupt,
     pub image: &'a BoardImage,
     /// Where the Raspberry Pi's own files are, if that was told.
@@ -71,14 +71,14 @@ pub enum End {
 /// # Errors
 /// There is none over the network.
 pub fn way_to(
-    session: &mut Session,
-    board: &Due,
+    client: &mut Session,
+    board: &OutdatedBoard,
     firmware: Option<&Path>,
-) -> Result<Box<dyn Way>, Failure> {
-    if let Some(card) = OnCard::find(session, board, firmware)? {
+) -> Result<Box<dyn Loader>, Failure> {
+    if let Some(card) = SdCardLoader::find(client, board, firmware)? {
         return Ok(Box::new(card));
     }
-    match &session.lab {
+    match &client.lab {
         Some(lab) => Ok(Box::new(InLab(lab.clone()))),
         None => Err(Failure::Trouble(format!(
             "{} cannot be upgraded over the network: it has an older release, or boots from no card of `hearth flash`. So {BY_HAND}",
@@ -92,7 +92,11 @@ impl Upgrade<'_> {
     ///
     /// # Errors
     /// Somebody else upgrades boards, or something refuses.
-    pub fn all(&mut self, boards: &[Due], upgraded: &mut Vec<String>) -> Result<End, Failure> {
+    pub fn all(
+        &mut self,
+        boards: &[OutdatedBoard],
+        upgraded: &mut Vec<String>,
+    ) -> Result<End, Failure> {
         self.claim()?;
         let mut left = boards.to_vec();
         let mut services = Vec::new();
@@ -101,20 +105,20 @@ impl Upgrade<'_> {
                 return Ok(End::Stopped(why));
             }
             if left.is_empty() {
-                let look = self.session.look();
-                look.iter()
+                let view = self.client.view();
+                view.iter()
                     .flat_map(|it| lack::troubles(it, true))
                     .for_each(|it| say(&it));
                 return Ok(End::Done);
             }
-            let look = self.session.look()?;
-            if !due::troubles(self.session.outline.cluster.as_str(), &look).is_empty() {
+            let view = self.client.view()?;
+            if !due::troubles(self.client.outline.cluster.as_str(), &view).is_empty() {
                 // A witness restarts so quickly that the others may notice it only now.
                 continue;
             }
-            services = ServiceView::all(&look, &Reports::default());
-            let next = left.remove(next(&look, &left));
-            if let Some(why) = due::stuck(look, std::slice::from_ref(&next)) {
+            services = ServiceStatus::all(&view, &ServiceReports::default());
+            let next = left.remove(next(&view, &left));
+            if let Some(why) = due::stuck(view, std::slice::from_ref(&next)) {
                 return Ok(End::Stopped(why));
             }
             if let End::Stopped(why) = self.one(&next)? {
@@ -128,47 +132,49 @@ impl Upgrade<'_> {
     }
 
     /// Waits until the cluster is well, and these services have their healthy back ends again.
-    fn settle(&mut self, services: &[ServiceView]) -> Result<End, Failure> {
-        let cluster = self.session.outline.cluster.to_string();
-        let begun = Instant::now();
+    fn settle(&mut self, services: &[ServiceStatus]) -> Result<End, Failure> {
+        let cluster = self.client.outline.cluster.to_string();
+        let started = Instant::now();
         let waited = loop {
-            let waited = self.wait(SETTLE, &mut |look| {
-                [due::troubles(&cluster, look), recovering(services, look)].concat()
+            let waited = self.wait(SETTLE, &mut |view| {
+                [due::troubles(&cluster, view), recovering(services, view)].concat()
             })?;
-            let Waited::TooLong(troubles) = &waited else {
+            let Waited::TimedOut(troubles) = &waited else {
                 break waited;
             };
-            let look = self.session.look()?;
-            let mut copies = catching_up(&look);
-            copies.extend(lack::troubles(&look, false));
+            let view = self.client.view()?;
+            let mut copies = resyncing(&view);
+            copies.extend(lack::troubles(&view, false));
             let is_all = troubles.iter().all(|trouble| copies.contains(trouble));
-            if !is_all || begun.elapsed() >= CATCH_UP {
+            if !is_all || started.elapsed() >= CATCH_UP {
                 break waited;
             }
         };
         Ok(match waited {
             Waited::Complete => End::Done,
-            Waited::Interrupted(_) => End::Stopped("interrupted".into()),
-            Waited::TooLong(troubles) => {
+            Waited::Cancelled(_) => End::Stopped("interrupted".into()),
+            Waited::TimedOut(troubles) => {
                 End::Stopped(format!("the cluster is not well: {}", troubles.join("; ")))
             }
         })
     }
 
-    fn one(&mut self, due: &Due) -> Result<End, Failure> {
-        let mut way = way_to(self.session, due, self.firmware)?;
+    fn one(&mut self, due: &OutdatedBoard) -> Result<End, Failure> {
+        let mut way = way_to(self.client, due, self.firmware)?;
         let scratch = tempfile::tempdir()
             .map_err(|error| Failure::Trouble(format!("cannot make a folder: {error}")))?;
         let files = self.files(due, scratch.path())?;
         let packed = fs::metadata(&files.package)
             .map_err(|error| Failure::file("read", &files.package, error))?;
-        check_package(self.session, due, packed.len())?;
+        check_package(self.client, due, packed.len())?;
         if due.witness {
             return self.restart(due, files, &mut *way);
         }
         say(&format!("{}: its guests leave, if it has any", due.name));
-        empty(self.session, due.board, None)?;
-        let end = match self.wait(Duration::MAX, &mut |look| occupied(look, due.board)) {
+        start_drain(self.client, due.board, None)?;
+        let end = match self.wait(Duration::MAX, &mut |view| {
+            shutdown_blockers(view, due.board)
+        }) {
             Ok(Waited::Complete) => self.restart(due, files, &mut *way),
             Ok(_) => Ok(End::Stopped(format!(
                 "interrupted: {} is as it was",
@@ -176,55 +182,60 @@ impl Upgrade<'_> {
             ))),
             Err(failure) => Err(failure),
         };
-        let again = refill(self.session, due.board);
+        let again = end_drain(self.client, due.board);
         let end = end?;
         again.map(|_| end)
     }
 
     /// Restarts a board that has no guests, and sees what it comes back with.
-    fn restart(&mut self, due: &Due, files: Files, way: &mut dyn Way) -> Result<End, Failure> {
+    fn restart(
+        &mut self,
+        due: &OutdatedBoard,
+        files: Files,
+        way: &mut dyn Loader,
+    ) -> Result<End, Failure> {
         let name = &due.name;
-        let before = life(&self.session.look()?, due.board);
+        let before = life(&self.client.view()?, due.board);
         say(&format!("{name}: starts anew"));
         // A board that is given much hears nothing else for long.
         self.tell((self.tool, LONG_CLAIM))?;
         let until = (self.timeout, self.interrupt);
-        if !way.begin(self.session, due, files, until)? {
+        if !way.begin(self.client, due, files, until)? {
             return Ok(End::Stopped(format!("interrupted: {name} is as it was")));
         }
         let package = self.package;
-        let waited = self.wait(self.timeout, &mut |look| {
+        let waited = self.wait(self.timeout, &mut |view| {
             let is_back = match due.witness {
-                true => look
+                true => view
                     .report(due.board)
                     .is_some_and(|it| it.status.manifest == package),
-                false => is_in_again(look, due.board, before),
+                false => is_in_again(view, due.board, before),
             };
             let waits = (!is_back).then(|| format!("{name} is not in the cluster yet"));
             waits.into_iter().collect()
         })?;
         let why = match waited {
-            Waited::Complete => match self.session.image(due.board, (0, 0))? {
+            Waited::Complete => match self.client.image(due.board, (0, 0))? {
                 Some((image, _)) if !due.witness && image != self.image.id => {
                     return Ok(End::Stopped(format!("{name} came back with its old image")));
                 }
                 _ => {
-                    way.keep(self.session, due)?;
+                    way.keep(self.client, due)?;
                     say(&format!("{name}: is in the cluster"));
                     return Ok(End::Done);
                 }
             },
-            Waited::Interrupted(_) => "interrupted".to_string(),
-            Waited::TooLong(_) => format!(
+            Waited::Cancelled(_) => "interrupted".to_string(),
+            Waited::TimedOut(_) => format!(
                 "{name} was not in the cluster {} s after its restart",
                 self.timeout.as_secs()
             ),
         };
         say(&format!("{name}: goes back to its old image"));
         self.interrupt.forget();
-        way.go_back(self.session, due)?;
-        let waited = self.wait(BACK, &mut |look| {
-            let waits = !due.witness && !is_in_again(look, due.board, before);
+        way.go_back(self.client, due)?;
+        let waited = self.wait(BACK, &mut |view| {
+            let waits = !due.witness && !is_in_again(view, due.board, before);
             let waits = waits.then(|| format!("{name} is not back yet"));
             waits.into_iter().collect()
         })?;
@@ -235,13 +246,13 @@ impl Upgrade<'_> {
     }
 
     /// What the board is to start from, in a folder of its own.
-    fn files(&self, due: &Due, folder: &Path) -> Result<Files, Failure> {
+    fn files(&self, due: &OutdatedBoard, folder: &Path) -> Result<Files, Failure> {
         let package = folder.join("boot.cpio");
         pack::run(&pack::Arguments {
-            cluster: self.reach.cluster.clone(),
+            cluster: self.target.cluster.clone(),
             output: package.clone(),
             board: Some(due.name.clone()),
-            key: self.reach.key.clone(),
+            key: self.target.key.clone(),
         })?;
         let image = folder.join("hearth.img");
         if !due.witness {
@@ -258,19 +269,19 @@ impl Upgrade<'_> {
     fn wait(
         &mut self,
         timeout: Duration,
-        left: &mut dyn FnMut(&Look) -> Vec<String>,
+        left: &mut dyn FnMut(&ClusterView) -> Vec<String>,
     ) -> Result<Waited, Failure> {
         let interrupt = self.interrupt;
         wait_for(interrupt, Some(timeout), &mut || {
-            match self.session.look() {
-                Ok(look) => {
+            match self.client.view() {
+                Ok(view) => {
                     self.claim()?;
-                    Ok(left(&look))
+                    Ok(left(&view))
                 }
                 Err(Failure::Trouble(trouble)) => {
                     // While the cluster's key is changed, the last board to get the new one ends the former one's time.
-                    if let Ok(session) = self.reach.open() {
-                        *self.session = session;
+                    if let Ok(client) = self.target.connect() {
+                        *self.client = client;
                     }
                     Ok(vec![trouble])
                 }
@@ -301,10 +312,10 @@ impl Upgrade<'_> {
     /// Tells all boards; a tool that upgrades them, another one if there is one.
     fn tell(&mut self, claim: (u64, u8)) -> Result<Option<u64>, Failure> {
         let mut found = None;
-        for at in 0..self.session.outline.boards.len() {
+        for at in 0..self.client.outline.boards.len() {
             // A description has at most 16.
-            let told = self.session.image(BoardId(at as u8), claim)?;
-            let tool = told.map(|it| it.1).filter(|tool| *tool != 0);
+            let reported = self.client.image(BoardId(at as u8), claim)?;
+            let tool = reported.map(|it| it.1).filter(|tool| *tool != 0);
             if tool.is_some_and(|tool| tool != self.tool) {
                 return Ok(tool);
             }
@@ -315,9 +326,9 @@ impl Upgrade<'_> {
 }
 
 /// Which of the boards that are left is next: one that has no guests already, or any, and the leader last.
-fn next(look: &Look, left: &[Due]) -> usize {
-    let drained = |due: &Due| look.ledger.board(due.board).is_some_and(|it| it.drained);
-    let rank = |due: &Due| (look.leader == Some(due.board), !drained(due));
+fn next(view: &ClusterView, left: &[OutdatedBoard]) -> usize {
+    let drained = |due: &OutdatedBoard| view.state.board(due.board).is_some_and(|it| it.drained);
+    let rank = |due: &OutdatedBoard| (view.leader == Some(due.board), !drained(due));
     let ranked = left.iter().enumerate();
     ranked
         .min_by_key(|(at, due)| (rank(due), *at))
@@ -325,13 +336,13 @@ fn next(look: &Look, left: &[Due]) -> usize {
 }
 
 /// Which life of a board was let into the cluster last.
-fn life(look: &Look, board: BoardId) -> Option<Incarnation> {
-    Some(look.ledger.board(board)?.incarnation)
+fn life(view: &ClusterView, board: BoardId) -> Option<Incarnation> {
+    Some(view.state.board(board)?.incarnation)
 }
 
 /// Whether a board is in the cluster, and answers, in another life than that.
-fn is_in_again(look: &Look, board: BoardId, before: Option<Incarnation>) -> bool {
-    let known = look.ledger.board(board);
+fn is_in_again(view: &ClusterView, board: BoardId, before: Option<Incarnation>) -> bool {
+    let known = view.state.board(board);
     known.is_some_and(|it| it.tenure.0 != 0 && Some(it.incarnation) != before)
-        && look.report(board).is_some()
+        && view.report(board).is_some()
 }

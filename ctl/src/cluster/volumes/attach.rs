@@ -8,7 +8,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
-use hearth_pack::{FullClusterState, digest, tell};
+use hearth_pack::{FullClusterState, digest, print_notes};
 
 use super::carry_out::Task;
 use super::provision::{Configured, Survey, real_guest, refusal};
@@ -27,22 +27,22 @@ impl<'a> Survey<'a> {
             return self.hand_over(volume, former, boards);
         }
         self.refuse_shared(volume, boards)?;
-        self.refuse_strays(volume, boards)?;
+        self.refuse_orphans(volume, boards)?;
         let holders = self.holders(boards, name);
         if holders.is_empty() {
             return Ok(boards);
         }
-        let (existing, silent) = (self.size_and_place(holders, name), self.silent(boards));
+        let (existing, silent) = (self.size_and_boards(holders, name), self.silent(boards));
         if !silent.is_empty() {
             return Err(refusal(format!(
                 "guest {guest} would get the volume {name} ({existing}), which would overwrite one of that name on {}. That board does not answer, or has no disk with volumes: bring it back first",
-                board_names(self.look, silent)
+                board_names(self.view, silent)
             )));
         }
         if holders.len() > 1 && !self.are_identical(holders, name)? {
             return Err(refusal(format!(
                 "{} have different volumes called {name}, and guest {guest} would overwrite one with another. Remove those that you do not mean (`hearth volume remove {name} --board BOARD`); `hearth volume export {name} FILE --board BOARD` saves one first",
-                board_names(self.look, holders)
+                board_names(self.view, holders)
             )));
         }
         let instead = match volume.source.image {
@@ -56,7 +56,7 @@ impl<'a> Survey<'a> {
 
     /// A further replicated volume goes where the guest's others are, which may have moved since it was created.
     fn inherited_boards(&self, volume: &Configured) -> Option<BoardSet> {
-        let (state, id) = (&self.look.ledger, volume.id?);
+        let (state, id) = (&self.view.state, volume.id?);
         let keeps_one = state.replicated(id).any(|it| !self.is_released(it));
         let inherits = keeps_one && volume.kind == VolumeKind::Replicated;
         state.replicas(id).filter(|_| inherits).map(|it| it.boards)
@@ -69,13 +69,13 @@ impl<'a> Survey<'a> {
         former: &Volume,
         boards: BoardSet,
     ) -> Result<BoardSet, Failure> {
-        let (name, guest, state) = (&volume.name, &volume.guest, &self.look.ledger);
-        let from = self.look.guest_name(real_guest(state, former.guest));
-        let existing = self.size_and_place(state.boards_of(former), name);
+        let (name, guest, state) = (&volume.name, &volume.guest, &self.view.state);
+        let from = self.view.guest_name(real_guest(state, former.guest));
+        let existing = self.size_and_boards(state.boards_of(former), name);
         if state.boards_of(former) != boards {
             return Err(refusal(format!(
                 "guest {guest} would have the volume {name} on {}, but guest {from} keeps it elsewhere ({existing}). If both are the same guest, write `was = \"{from}\"`; otherwise give {guest} the same `board` and `copies`",
-                board_names(self.look, boards)
+                board_names(self.view, boards)
             )));
         }
         self.refuse_shared(volume, boards)?;
@@ -86,7 +86,7 @@ impl<'a> Survey<'a> {
 
     /// The volumes of that name that other guests have on any of `boards`.
     pub(super) fn other_users(&self, volume: &Configured, boards: BoardSet) -> Vec<&'a Volume> {
-        let state = &self.look.ledger;
+        let state = &self.view.state;
         let is_others = |it: &&Volume| {
             it.name == volume.name.as_str()
                 && Some(real_guest(state, it.guest)) != volume.id
@@ -101,15 +101,15 @@ impl<'a> Survey<'a> {
         volume: &Configured,
         boards: BoardSet,
     ) -> Result<(), Failure> {
-        let (name, state) = (&volume.name, &self.look.ledger);
+        let (name, state) = (&volume.name, &self.view.state);
         let can_share = |other: &Volume| volume.read_only && is_read_only(state, other);
         let mut users = self.other_users(volume, boards).into_iter();
         match users.find(|it| !self.is_released(it) && !can_share(it)) {
             None => Ok(()),
             Some(other) => Err(refusal(format!(
                 "the volume {name} ({}) belongs to guest {}: give guest {} a `volume` of another name",
-                self.size_and_place(state.boards_of(other), name),
-                self.look.guest_name(real_guest(state, other.guest)),
+                self.size_and_boards(state.boards_of(other), name),
+                self.view.guest_name(real_guest(state, other.guest)),
                 volume.guest
             ))),
         }
@@ -117,7 +117,7 @@ impl<'a> Survey<'a> {
 
     /// Refuses while a board outside `boards` has a volume of that name that no guest will have: it may be the one
     /// that is meant.
-    pub(super) fn refuse_strays(
+    pub(super) fn refuse_orphans(
         &self,
         volume: &Configured,
         boards: BoardSet,
@@ -129,11 +129,11 @@ impl<'a> Survey<'a> {
             };
             let users = self.other_users(volume, BoardSet::of(*board));
             let is_wanted = |it: &Configured| it.name == *name && it.boards.has(*board);
-            let is_stray = match users.is_empty() {
+            let is_orphan = match users.is_empty() {
                 true => !found.used,
                 false => users.iter().all(|it| self.is_released(it)),
             };
-            if is_stray && !self.configured.iter().any(is_wanted) {
+            if is_orphan && !self.configured.iter().any(is_wanted) {
                 let other = &disk.board;
                 return Err(refusal(format!(
                     "{other} has a volume {name}, too, which nobody uses and which may have the newest data: give the guest `board = \"{other}\"`, or remove that volume (`hearth volume remove {name} --board {other}`)"
@@ -150,8 +150,8 @@ impl<'a> Survey<'a> {
         if copies.iter().any(|it| it.1 != copies[0].1) {
             return Ok(false);
         }
-        let boards = board_names(self.look, boards);
-        tell([format!("comparing the volumes {name} of {boards}")]);
+        let boards = board_names(self.view, boards);
+        print_notes([format!("comparing the volumes {name} of {boards}")]);
         let mut all = Vec::new();
         for (board, bytes) in copies {
             all.push(self.digests(board, name, bytes)?);
@@ -170,7 +170,7 @@ impl<'a> Survey<'a> {
         let folder =
             folder.map_err(|error| Failure::file("write to", &std::env::temp_dir(), error))?;
         let path = folder.path().join(name.as_str());
-        export::export(self.session, board, (name, bytes), (&path, &Task::Read))?;
+        export::export(self.client, board, (name, bytes), (&path, &Task::Read))?;
         let unread = |error| Failure::file("read", &path, error);
         let mut file = File::open(&path).map_err(unread)?;
         let (zeros, mut segment) = (vec![0; SEGMENT_BYTES], vec![0; SEGMENT_BYTES]);

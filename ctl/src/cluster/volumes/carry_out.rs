@@ -15,12 +15,12 @@ use hearth_common::report::Failure;
 use hearth_pack::{DiskImage, secret};
 use lab_clock::Instant;
 
-use super::super::session::{Look, Session};
+use super::super::session::{ClusterView, Session};
 use super::super::words::listed;
-use super::fill::{call_off, fill};
+use super::fill::{abort, fill};
 
 /// Between two questions how far a board is.
-const AGAIN: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long a board that carries an order out may be silent.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -94,15 +94,15 @@ pub fn order_number() -> Result<u64, Failure> {
 /// # Errors
 /// Which board does not, and why.
 pub fn carry_out(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     (name, mib, mut task): (&Label, u32, Task),
     boards: &[BoardId],
 ) -> Result<(), Failure> {
     let interrupt = Interrupt::catch()?;
     let order = task.order(name, mib)?;
-    let mut room = [0; MAX_REQUEST];
-    let question = question(&order, &mut room);
+    let mut buffer = [0; MAX_REQUEST];
+    let question = question(&order, &mut buffer);
     let bar = Bar::new(match &task {
         Task::Copy(of) => format!("{of} is copied"),
         Task::CopyWhenSaved(..) => "its volumes are copied aside".into(),
@@ -113,9 +113,9 @@ pub fn carry_out(
     loop {
         let mut are_cleared = true;
         for (board, done, heard) in &mut left {
-            let told = ask(session, *board, &order)?;
-            let on = look.board_name(*board);
-            match told {
+            let reported = ask(client, *board, &order)?;
+            let on = view.board_name(*board);
+            match reported {
                 Some(state) if state.trouble != VolumeError::None => {
                     let others = match boards.len() {
                         1 => "",
@@ -138,7 +138,7 @@ pub fn carry_out(
         }
         if are_cleared && let Task::Fill(source) = &mut task {
             let boards: Vec<_> = left.iter().map(|it| it.0).collect();
-            fill(session, (order.id, &question), source, &boards, &interrupt)?;
+            fill(client, (order.id, &question), source, &boards, &interrupt)?;
             continue;
         }
         left.retain(|it| it.1 < VolumeState::DONE);
@@ -146,11 +146,11 @@ pub fn carry_out(
             return Ok(());
         };
         bar.show(slowest / 10, (u64::from(mib) << 20) / 1000 * slowest);
-        if interrupt.wait(AGAIN) {
-            let names: Vec<_> = left.iter().map(|it| look.board_name(it.0)).collect();
+        if interrupt.wait(POLL_INTERVAL) {
+            let names: Vec<_> = left.iter().map(|it| view.board_name(it.0)).collect();
             if let Task::Fill(_) | Task::CopyWhenSaved(..) = task {
                 let boards: Vec<_> = left.iter().map(|it| it.0).collect();
-                call_off(session, order.id, &boards)?;
+                abort(client, order.id, &boards)?;
                 return Err(Failure::Trouble("called off: there is no volume".into()));
             }
             return Err(Failure::Trouble(format!(
@@ -166,14 +166,14 @@ pub fn carry_out(
 /// # Errors
 /// The way there is broken.
 pub fn ask(
-    session: &mut Session,
+    client: &mut Session,
     board: BoardId,
     order: &VolumeRequest,
 ) -> Result<Option<VolumeState>, Failure> {
-    let mut room = [0; MAX_REQUEST];
-    session.told(
+    let mut buffer = [0; MAX_REQUEST];
+    client.query(
         board,
-        &question(order, &mut room),
+        &question(order, &mut buffer),
         |message| match message {
             ServiceMessage::VolumeIs { id, state } if id == order.id => Some(state),
             _ => None,
@@ -182,19 +182,22 @@ pub fn ask(
 }
 
 /// The order as a service message, which also asks how far it is.
-pub fn question<'a>(order: &VolumeRequest, room: &'a mut [u8; MAX_REQUEST]) -> ServiceMessage<'a> {
-    let mut to = Writer::new(&mut room[..]);
+pub fn question<'a>(
+    order: &VolumeRequest,
+    buffer: &'a mut [u8; MAX_REQUEST],
+) -> ServiceMessage<'a> {
+    let mut to = Writer::new(&mut buffer[..]);
     let fits = order.put(&mut to).is_ok();
     assert!(fits, "a name has 63 letters at most");
     let length = to.used();
     ServiceMessage::Volume {
-        order: &room[..length],
+        order: &buffer[..length],
     }
 }
 
 /// That a board does not carry an order out, and why.
-pub fn refused(session: &Session, board: BoardId, why: VolumeError) -> Failure {
-    Failure::Trouble(format!("{}: {}", session.name(board), trouble(why)))
+pub fn refused(client: &Session, board: BoardId, why: VolumeError) -> Failure {
+    Failure::Trouble(format!("{}: {}", client.board_name(board), trouble(why)))
 }
 
 /// Whether a board has given a job up because its disk failed, or a volume on it is damaged.

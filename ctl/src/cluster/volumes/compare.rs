@@ -11,18 +11,18 @@ use el2_hyp::volume::Label;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::progress::Bar;
 use hearth_common::report::{Answer, Failure};
-use hearth_pack::tell;
+use hearth_pack::print_notes;
 use lab_clock::Instant;
 use serde::Serialize;
 
-use super::super::reach::Reach;
+use super::super::reach::Target;
 use super::super::session::Session;
 use super::super::words::listed;
 use super::carry_out::order_number;
 use super::disks::disk;
 
 /// Between two questions how far the board is.
-const AGAIN: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long the board may be silent.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -98,38 +98,38 @@ impl fmt::Display for Compared {
 ///
 /// # Errors
 /// There are no two copies in step; or, as what was found, they differed.
-pub fn check(reach: &Reach, name: &Label, repair: bool) -> Result<Answer, Failure> {
-    reach.order(|session| {
-        let look = session.look()?;
+pub fn check(target: &Target, name: &Label, repair: bool) -> Result<Answer, Failure> {
+    target.order(|client| {
+        let view = client.view()?;
         let has_it = |id: GuestId| {
-            let mut volumes = look.ledger.replicated(id);
-            !look.ledger.is_successor(id) && volumes.any(|it| it.name == name.as_str())
+            let mut volumes = view.state.replicated(id);
+            !view.state.is_successor(id) && volumes.any(|it| it.name == name.as_str())
         };
-        let Some((id, _, guest)) = look.ledger.guests().find(|it| has_it(it.0)) else {
+        let Some((id, _, guest)) = view.state.guests().find(|it| has_it(it.0)) else {
             return Err(Failure::Trouble(format!(
                 "no guest has a volume {name} on several boards: there is nothing to compare it with"
             )));
         };
         if guest.phase != Phase::Running {
-            let name = look.guest_name(id);
+            let name = view.guest_name(id);
             return Err(Failure::Trouble(format!(
                 "{name} does not run, and its board compares: `hearth guest start {name}`"
             )));
         }
-        let volumes = look.ledger.replicated(id).map(|it| it.name.to_string());
+        let volumes = view.state.replicated(id).map(|it| it.name.to_string());
         let volumes: Vec<_> = volumes.collect();
-        let disk = disk(session, &look, guest.owner)?;
+        let disk = disk(client, &view, guest.owner)?;
         let sizes = disk.iter().flat_map(|it| &it.volumes);
         let sizes = sizes.filter(|it| volumes.contains(&it.name));
         let bytes = sizes.map(|it| it.bytes).sum();
-        let others = look.ledger.in_sync(id).without(guest.owner).iter();
-        let left_out = look.ledger.lagging(id).iter().map(|it| look.board_name(it));
-        tell(left_out.map(|it| format!("the copy on {it} is not in step, and is not compared")));
+        let others = view.state.in_sync(id).without(guest.owner).iter();
+        let left_out = view.state.lagging(id).iter().map(|it| view.board_name(it));
+        print_notes(left_out.map(|it| format!("the copy on {it} is not in step, and is not compared")));
         let mut compared = Compared {
-            guest: look.guest_name(id),
+            guest: view.guest_name(id),
             volumes,
-            board: look.board_name(guest.owner),
-            other_boards: others.map(|it| look.board_name(it)).collect(),
+            board: view.board_name(guest.owner),
+            other_boards: others.map(|it| view.board_name(it)).collect(),
             differing_on: Vec::new(),
             bytes,
             differing_blocks: 0,
@@ -139,10 +139,10 @@ pub fn check(reach: &Reach, name: &Label, repair: bool) -> Result<Answer, Failur
             unreadable_pieces: 0,
         };
         let question = (id, order_number()?, repair);
-        let found = wait(session, guest.owner, question, &compared)?;
+        let found = wait(client, guest.owner, question, &compared)?;
         compared.differing_blocks = found.differing;
         (compared.right_blocks, compared.wrong_blocks) = (found.right, found.wrong);
-        compared.differing_on = found.differing_on.iter().map(|it| look.board_name(it)).collect();
+        compared.differing_on = found.differing_on.iter().map(|it| view.board_name(it)).collect();
         compared.unreadable_pieces = found.unreadable;
         match found.differing + found.unreadable {
             0 => Ok(compared.into()),
@@ -153,7 +153,7 @@ pub fn check(reach: &Reach, name: &Label, repair: bool) -> Result<Answer, Failur
 
 /// Has the board begin, and waits until it has compared everything.
 fn wait(
-    session: &mut Session,
+    client: &mut Session,
     board: BoardId,
     (guest, id, repairs): (GuestId, u64, bool),
     what: &Compared,
@@ -167,11 +167,11 @@ fn wait(
     };
     let mut heard = Instant::now();
     loop {
-        let told = session.told(board, &question, |message| match message {
+        let reported = client.query(board, &question, |message| match message {
             ServiceMessage::Compared { id: of, state } if of == id => Some(state),
             _ => None,
         })?;
-        match told {
+        match reported {
             Some(Some(state)) if state.done == Comparison::DONE => return Ok(state),
             Some(Some(state)) if !state.is_broken => {
                 heard = Instant::now();
@@ -192,7 +192,7 @@ fn wait(
             }
             None => {}
         }
-        if interrupt.wait(AGAIN) {
+        if interrupt.wait(POLL_INTERVAL) {
             return Err(Failure::Trouble(format!(
                 "not waited for: {} goes on, and tells at its console what it finds",
                 what.board

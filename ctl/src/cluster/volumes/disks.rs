@@ -11,11 +11,11 @@ use hearth_common::report::{Answer, Failure};
 use hearth_pack::Size;
 use serde::Serialize;
 
-use super::super::clock::SPOKEN_SINCE;
-use super::super::reach::Reach;
-use super::super::session::{Look, Session};
+use super::super::clock::QUERIES_SINCE;
+use super::super::reach::Target;
+use super::super::session::{ClusterView, Session};
 use super::super::words::listed;
-use super::expected;
+use super::expected_boards;
 
 /// A board's disk and its volumes.
 #[derive(Debug, Serialize)]
@@ -26,25 +26,25 @@ pub struct Disk {
     /// The largest volume that would find room.
     pub free_bytes: u64,
     /// Its volumes.
-    pub volumes: Vec<Shown>,
+    pub volumes: Vec<VolumeInfo>,
 }
 
 impl Disk {
     /// Its volume of that name.
-    pub fn volume(&self, name: &Label) -> Option<&Shown> {
+    pub fn volume(&self, name: &Label) -> Option<&VolumeInfo> {
         self.volumes.iter().find(|it| it.name == name.as_str())
     }
 
     /// Volumes are used, too, whose guest is stopped, or waits for another one.
-    pub fn note_guests(&mut self, look: &Look, board: BoardId) {
+    pub fn mark_used(&mut self, view: &ClusterView, board: BoardId) {
         for volume in &mut self.volumes {
-            volume.used |= expected(&look.ledger, &volume.name).contains(&board);
+            volume.used |= expected_boards(&view.state, &volume.name).contains(&board);
         }
     }
 }
 
 #[derive(Debug, Serialize)]
-pub struct Shown {
+pub struct VolumeInfo {
     pub name: String,
     pub bytes: u64,
     pub read_only: bool,
@@ -59,7 +59,7 @@ pub struct Shown {
 
 /// The disks of all boards.
 #[derive(Debug, Serialize)]
-struct Listed {
+struct VolumeList {
     boards: Vec<Disk>,
     /// Boards that do not answer, or have no disk with volumes.
     without: Vec<String>,
@@ -69,20 +69,20 @@ struct Listed {
 ///
 /// # Errors
 /// Nobody answers.
-pub fn list(reach: &Reach) -> Result<Answer, Failure> {
-    reach.order(|session| {
-        let look = session.look()?;
-        let mut listed = Listed {
+pub fn list(target: &Target) -> Result<Answer, Failure> {
+    target.order(|client| {
+        let view = client.view()?;
+        let mut listed = VolumeList {
             boards: Vec::new(),
             without: Vec::new(),
         };
-        for board in hosts(&look) {
-            match disk(session, &look, board)? {
+        for board in hosts(&view) {
+            match disk(client, &view, board)? {
                 Some(mut disk) => {
-                    disk.note_guests(&look, board);
+                    disk.mark_used(&view, board);
                     listed.boards.push(disk);
                 }
-                None => listed.without.push(look.board_name(board)),
+                None => listed.without.push(view.board_name(board)),
             }
         }
         Ok(listed.into())
@@ -90,37 +90,41 @@ pub fn list(reach: &Reach) -> Result<Answer, Failure> {
 }
 
 /// The boards that can have a disk.
-pub fn hosts(look: &Look) -> Vec<BoardId> {
-    let boards = look.ledger.boards().filter(|it| !it.1.witness);
+pub fn hosts(view: &ClusterView) -> Vec<BoardId> {
+    let boards = view.state.boards().filter(|it| !it.1.witness);
     boards.map(|it| it.0).collect()
 }
 
 /// What is on the disks of these boards, or of all if none is named, as far as they answer.
 pub fn disks(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     named: &[BoardId],
 ) -> Result<Vec<(BoardId, Disk)>, Failure> {
     let mut disks = Vec::new();
-    for board in hosts(look) {
+    for board in hosts(view) {
         if named.is_empty() || named.contains(&board) {
-            disks.extend(disk(session, look, board)?.map(|disk| (board, disk)));
+            disks.extend(disk(client, view, board)?.map(|disk| (board, disk)));
         }
     }
     Ok(disks)
 }
 
 /// What is on a board's disk; nothing if it does not answer, or has none with volumes.
-pub fn disk(session: &mut Session, look: &Look, board: BoardId) -> Result<Option<Disk>, Failure> {
-    if !look.speaks(board, SPOKEN_SINCE) {
+pub fn disk(
+    client: &mut Session,
+    view: &ClusterView,
+    board: BoardId,
+) -> Result<Option<Disk>, Failure> {
+    if !view.supports(board, QUERIES_SINCE) {
         return Ok(None);
     }
     let mut volumes: Vec<DiskVolume> = Vec::new();
     loop {
         // A table has 63 at most.
         let from = volumes.len() as u8;
-        let told =
-            session.told(
+        let reply =
+            client.query(
                 board,
                 &ServiceMessage::AskVolumes { from },
                 |message| match message {
@@ -128,17 +132,17 @@ pub fn disk(session: &mut Session, look: &Look, board: BoardId) -> Result<Option
                     _ => None,
                 },
             )?;
-        let Some(page) = told.flatten() else {
+        let Some(page) = reply.flatten() else {
             return Ok(None);
         };
         let is_last = page.volumes.is_empty();
         volumes.extend(page.volumes.iter().cloned());
         if is_last || volumes.len() >= page.count.into() {
             return Ok(Some(Disk {
-                board: look.board_name(board),
+                board: view.board_name(board),
                 bytes: u64::from(page.mib) << 20,
                 free_bytes: u64::from(page.free_mib) << 20,
-                volumes: volumes.iter().map(Shown::from).collect(),
+                volumes: volumes.iter().map(VolumeInfo::from).collect(),
             }));
         }
     }
@@ -146,7 +150,7 @@ pub fn disk(session: &mut Session, look: &Look, board: BoardId) -> Result<Option
 
 /// A board's copy of a guest's volumes, as its disk has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kept {
+pub enum CopyState {
     /// The board does not answer.
     Unknown,
     /// One of them is not there.
@@ -161,27 +165,27 @@ pub enum Kept {
 ///
 /// # Errors
 /// The way there is broken.
-pub fn kept(
-    session: &mut Session,
-    look: &Look,
+pub fn copy_state(
+    client: &mut Session,
+    view: &ClusterView,
     board: BoardId,
     names: &[String],
-) -> Result<Kept, Failure> {
-    let Some(disk) = disk(session, look, board)? else {
-        return Ok(Kept::Unknown);
+) -> Result<CopyState, Failure> {
+    let Some(disk) = disk(client, view, board)? else {
+        return Ok(CopyState::Unknown);
     };
     let find = |name: &String| disk.volumes.iter().find(|it| it.name == *name);
     let replicas: Option<Vec<_>> = names.iter().map(|it| Some(find(it)?.replica)).collect();
     Ok(match replicas.as_deref() {
-        None => Kept::Missing,
+        None => CopyState::Missing,
         Some([first, rest @ ..]) if *first != 0 && rest.iter().all(|it| it == first) => {
-            Kept::Replica(*first)
+            CopyState::Replica(*first)
         }
-        Some(_) => Kept::New,
+        Some(_) => CopyState::New,
     })
 }
 
-impl From<&DiskVolume> for Shown {
+impl From<&DiskVolume> for VolumeInfo {
     fn from(volume: &DiskVolume) -> Self {
         Self {
             name: volume.name.to_string(),
@@ -194,7 +198,7 @@ impl From<&DiskVolume> for Shown {
     }
 }
 
-impl fmt::Display for Listed {
+impl fmt::Display for VolumeList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for disk in &self.boards {
             let (all, free) = (Size(disk.bytes), Size(disk.free_bytes));

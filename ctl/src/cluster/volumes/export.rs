@@ -20,17 +20,17 @@ use super::super::session::Session;
 use super::carry_out::{Task, question, refused};
 
 /// What was asked is asked again if nobody answers for so long.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// While a board reads its disk.
-const READING: Duration = Duration::from_millis(1);
+const READ_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// A board that says nothing for so long is given up.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A chunk as it comes.
-struct Incoming {
+struct PartialChunk {
     chunk: u32,
     /// Pieces that came, a bit each.
-    here: u64,
+    received: u64,
     bytes: Box<[u8; CHUNK]>,
 }
 
@@ -40,13 +40,13 @@ struct Incoming {
 /// # Errors
 /// The board does not tell, the file cannot be written, or somebody called it off.
 pub fn export(
-    session: &mut Session,
+    client: &mut Session,
     board: BoardId,
     volume: (&Label, u64),
     (path, task): (&Path, &Task),
 ) -> Result<(), Failure> {
     let file = File::create_new(path).map_err(|error| Failure::file("write", path, error))?;
-    read(session, (board, task), volume, (&file, path, 0))
+    read(client, (board, task), volume, (&file, path, 0))
 }
 
 /// The same to a file that ends before the byte `from`, from there on.
@@ -54,16 +54,16 @@ pub fn export(
 /// # Errors
 /// Those of [`export`].
 pub fn append(
-    session: &mut Session,
+    client: &mut Session,
     board: BoardId,
     volume: (&Label, u64),
     to: (&File, &Path, u64),
 ) -> Result<(), Failure> {
-    read(session, (board, &Task::Read), volume, to)
+    read(client, (board, &Task::Read), volume, to)
 }
 
 fn read(
-    session: &mut Session,
+    client: &mut Session,
     (board, task): (BoardId, &Task),
     (name, length): (&Label, u64),
     (file, path, from): (&File, &Path, u64),
@@ -72,11 +72,17 @@ fn read(
     let order = task.order(name, 0)?;
     let trouble = |error| Failure::file("write", path, error);
     file.set_len(from + length).map_err(trouble)?;
-    let mut room = [0; MAX_REQUEST];
-    ask(session, board, order.id, &question(&order, &mut room), None)?;
+    let mut buffer = [0; MAX_REQUEST];
+    request(
+        client,
+        board,
+        order.id,
+        &question(&order, &mut buffer),
+        None,
+    )?;
     let bar = Bar::new(format!("{name} is read"));
     let mut next = 0;
-    while let Some(chunk) = fetch(session, board, order.id, next)? {
+    while let Some(chunk) = fetch(client, board, order.id, next)? {
         let at = u64::from(chunk.chunk) * CHUNK as u64;
         let bytes = (length.saturating_sub(at)).min(CHUNK as u64) as usize;
         file.write_all_at(&chunk.bytes[..bytes], from + at)
@@ -84,11 +90,11 @@ fn read(
         next = chunk.chunk + 1;
         bar.show_part(at, length);
         if interrupt.wait(Duration::ZERO) {
-            end(session, board, order.id)?;
+            end(client, board, order.id)?;
             return Err(Failure::Trouble("called off: there is no file".into()));
         }
     }
-    end(session, board, order.id)?;
+    end(client, board, order.id)?;
     file.sync_data().map_err(trouble)
 }
 
@@ -96,8 +102,8 @@ fn read(
 ///
 /// # Errors
 /// Those of [`export`].
-pub fn fetched(
-    session: &mut Session,
+pub fn to_temporary(
+    client: &mut Session,
     board: BoardId,
     (name, length): (&Label, u64),
 ) -> Result<DiskImage, Failure> {
@@ -108,60 +114,60 @@ pub fn fetched(
         ))
     })?;
     let path = folder.path().join(name.as_str());
-    export(session, board, (name, length), (&path, &Task::Read))?;
+    export(client, board, (name, length), (&path, &Task::Read))?;
     DiskImage::open(&path)
 }
 
 /// The first chunk from that one on that holds anything; none if there is none.
 fn fetch(
-    session: &mut Session,
+    client: &mut Session,
     board: BoardId,
     id: u64,
     from: u32,
-) -> Result<Option<Incoming>, Failure> {
-    let mut incoming = Incoming {
+) -> Result<Option<PartialChunk>, Failure> {
+    let mut incoming = PartialChunk {
         chunk: from,
-        here: 0,
+        received: 0,
         bytes: Box::new([0; CHUNK]),
     };
     loop {
-        let question = ServiceMessage::AskContents {
+        let message = ServiceMessage::AskContents {
             id,
             chunk: incoming.chunk,
-            pieces: !incoming.here,
+            pieces: !incoming.received,
         };
-        let found = ask(session, board, id, &question, Some(&mut incoming))?;
+        let found = request(client, board, id, &message, Some(&mut incoming))?;
         if !found.has_room {
-            std::thread::sleep(READING);
+            std::thread::sleep(READ_POLL_INTERVAL);
         } else if found.chunk == u32::MAX {
             return Ok(None);
-        } else if found.chunk == incoming.chunk && found.missing & !incoming.here == 0 {
+        } else if found.chunk == incoming.chunk && found.missing & !incoming.received == 0 {
             return Ok(Some(incoming));
         }
     }
 }
 
 /// Asks until the board says what it has; pieces that come are put to their place.
-fn ask(
-    session: &mut Session,
+fn request(
+    client: &mut Session,
     board: BoardId,
     id: u64,
-    question: &ServiceMessage<'_>,
-    mut incoming: Option<&mut Incoming>,
+    message: &ServiceMessage<'_>,
+    mut incoming: Option<&mut PartialChunk>,
 ) -> Result<ChunkProgress, Failure> {
-    let begun = Instant::now();
-    while begun.elapsed() < TIMEOUT {
-        session.post(board, question)?;
+    let started = Instant::now();
+    while started.elapsed() < TIMEOUT {
+        client.send(board, message)?;
         let sent = Instant::now();
-        while let Some(left) = AGAIN.checked_sub(sent.elapsed()) {
-            let Some((from, bytes)) = session.parcel(left)? else {
+        while let Some(left) = RETRANSMIT_INTERVAL.checked_sub(sent.elapsed()) {
+            let Some((from, bytes)) = client.receive(left)? else {
                 continue;
             };
             match ServiceMessage::get(&bytes) {
                 Ok(ServiceMessage::VolumeIs { id: of, state }) if (from, of) == (board, id) => {
                     return state
                         .gathered
-                        .ok_or_else(|| refused(session, board, state.trouble));
+                        .ok_or_else(|| refused(client, board, state.trouble));
                 }
                 Ok(ServiceMessage::Contents {
                     id: of,
@@ -180,12 +186,12 @@ fn ask(
     }
     Err(Failure::Trouble(format!(
         "{} no longer answers",
-        session.name(board)
+        client.board_name(board)
     )))
 }
 
 /// Nothing more is wanted. A board that does not hear it finds out by itself.
-fn end(session: &mut Session, board: BoardId, id: u64) -> Result<(), Failure> {
+fn end(client: &mut Session, board: BoardId, id: u64) -> Result<(), Failure> {
     let end = ServiceMessage::Contents {
         id,
         chunk: 0,
@@ -193,10 +199,10 @@ fn end(session: &mut Session, board: BoardId, id: u64) -> Result<(), Failure> {
         asks: false,
         bytes: &[],
     };
-    session.post(board, &end).map(drop)
+    client.send(board, &end).map(drop)
 }
 
-impl Incoming {
+impl PartialChunk {
     /// A piece of a chunk has come: of this one, or of one behind it, since there was nothing between.
     fn take(&mut self, chunk: u32, piece: u8, bytes: &[u8]) {
         let at = usize::from(piece) * CHUNK_PIECE;
@@ -204,10 +210,10 @@ impl Incoming {
             return;
         }
         if chunk > self.chunk {
-            (self.chunk, self.here) = (chunk, 0);
+            (self.chunk, self.received) = (chunk, 0);
             self.bytes.fill(0);
         }
-        self.here |= 1 << piece;
+        self.received |= 1 << piece;
         self.bytes[at..][..CHUNK_PIECE].copy_from_slice(bytes);
     }
 }

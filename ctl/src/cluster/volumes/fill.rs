@@ -16,13 +16,13 @@ use super::super::session::Session;
 use super::carry_out::refused;
 
 /// What was sent is sent again if nobody answers for so long.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// While a board writes what it has.
-const WRITING: Duration = Duration::from_millis(1);
+const WRITE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// A board that says nothing for so long is given up.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A board is told so often that more comes, while there is nothing but zeros.
-const SILENCE: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reads a chunk, with zeros behind the image's end; whether there is anything but zeros.
 fn read(image: &mut DiskImage, chunk: u64, to: &mut [u8; CHUNK]) -> Result<bool, Failure> {
@@ -38,8 +38,8 @@ fn read(image: &mut DiskImage, chunk: u64, to: &mut [u8; CHUNK]) -> Result<bool,
 /// # Errors
 /// Which board does not take it; or the image cannot be read, or somebody called it off.
 pub fn fill(
-    session: &mut Session,
-    (id, question): (u64, &ServiceMessage<'_>),
+    client: &mut Session,
+    (id, message): (u64, &ServiceMessage<'_>),
     source: &mut DiskImage,
     boards: &[BoardId],
     interrupt: &Interrupt,
@@ -47,23 +47,23 @@ pub fn fill(
     let bar = Bar::new(source.path.display().to_string());
     let mut bytes = Box::new([0; CHUNK]);
     let chunks = source.length().div_ceil(CHUNK as u64);
-    let mut spoken = Instant::now();
+    let mut last_sent = Instant::now();
     for chunk in 0..chunks {
         if read(source, chunk, &mut bytes)? {
             for board in boards {
                 // A disk has less than 2^32 of them, and so has the volume.
-                give(session, id, *board, chunk as u32, &bytes)?;
+                send_chunk(client, id, *board, chunk as u32, &bytes)?;
             }
-            spoken = Instant::now();
-        } else if spoken.elapsed() > SILENCE {
+            last_sent = Instant::now();
+        } else if last_sent.elapsed() > KEEPALIVE_INTERVAL {
             for board in boards {
-                session.post(*board, question)?;
+                client.send(*board, message)?;
             }
-            spoken = Instant::now();
+            last_sent = Instant::now();
         }
         bar.show(chunk * 100 / chunks, chunk * CHUNK as u64);
         if interrupt.wait(Duration::ZERO) {
-            call_off(session, id, boards)?;
+            abort(client, id, boards)?;
             return Err(Failure::Trouble(format!(
                 "called off after {} of {}: there is no volume",
                 Size(chunk * CHUNK as u64),
@@ -80,17 +80,17 @@ pub fn fill(
     };
     // To all before anybody is waited for: a copy on one board only would be of little use.
     for board in boards {
-        session.post(*board, &end)?;
+        client.send(*board, &end)?;
     }
     for board in boards {
         let is_heard = |state: VolumeState| state.gathered.is_none().then_some(());
-        let begun = Instant::now();
-        while answer(session, id, *board, &end)?
+        let started = Instant::now();
+        while request(client, id, *board, &end)?
             .and_then(is_heard)
             .is_none()
         {
-            if begun.elapsed() > TIMEOUT {
-                return Err(silent(session, *board));
+            if started.elapsed() > TIMEOUT {
+                return Err(unresponsive(client, *board));
             }
         }
     }
@@ -101,7 +101,7 @@ pub fn fill(
 ///
 /// # Errors
 /// The way there is broken.
-pub fn call_off(session: &mut Session, id: u64, boards: &[BoardId]) -> Result<(), Failure> {
+pub fn abort(client: &mut Session, id: u64, boards: &[BoardId]) -> Result<(), Failure> {
     let nothing = ServiceMessage::Contents {
         id,
         chunk: u32::MAX,
@@ -111,12 +111,12 @@ pub fn call_off(session: &mut Session, id: u64, boards: &[BoardId]) -> Result<()
     };
     boards
         .iter()
-        .try_for_each(|it| session.post(*it, &nothing).map(drop))
+        .try_for_each(|it| client.send(*it, &nothing).map(drop))
 }
 
 /// Sends a chunk until the board has all of it.
-fn give(
-    session: &mut Session,
+fn send_chunk(
+    client: &mut Session,
     id: u64,
     board: BoardId,
     chunk: u32,
@@ -137,12 +137,12 @@ fn give(
                 bytes: &bytes[usize::from(piece) * CHUNK_PIECE..][..CHUNK_PIECE],
             };
             match pieces.peek() {
-                Some(_) => _ = session.post(board, &message)?,
-                None => state = answer(session, id, board, &message)?,
+                Some(_) => _ = client.send(board, &message)?,
+                None => state = request(client, id, board, &message)?,
             }
         }
         if missing == 0 {
-            std::thread::sleep(WRITING);
+            std::thread::sleep(WRITE_POLL_INTERVAL);
             // A piece that the board has is as good as a question.
             let message = ServiceMessage::Contents {
                 id,
@@ -151,17 +151,17 @@ fn give(
                 asks: true,
                 bytes: &bytes[..CHUNK_PIECE],
             };
-            state = answer(session, id, board, &message)?;
+            state = request(client, id, board, &message)?;
         }
         let Some(state) = state else {
             if heard.elapsed() > TIMEOUT {
-                return Err(silent(session, board));
+                return Err(unresponsive(client, board));
             }
             continue;
         };
         heard = Instant::now();
         let Some(gathered) = state.gathered else {
-            return Err(refused(session, board, state.trouble));
+            return Err(refused(client, board, state.trouble));
         };
         missing = match (gathered.chunk == chunk, gathered.has_room) {
             (true, true) => return Ok(()),
@@ -173,16 +173,16 @@ fn give(
 }
 
 /// Sends a service message that asks for an answer; what it says, if it comes soon.
-fn answer(
-    session: &mut Session,
+fn request(
+    client: &mut Session,
     id: u64,
     board: BoardId,
     message: &ServiceMessage<'_>,
 ) -> Result<Option<VolumeState>, Failure> {
-    session.post(board, message)?;
+    client.send(board, message)?;
     let sent = Instant::now();
-    while let Some(left) = AGAIN.checked_sub(sent.elapsed()) {
-        let Some((from, bytes)) = session.parcel(left)? else {
+    while let Some(left) = RETRANSMIT_INTERVAL.checked_sub(sent.elapsed()) {
+        let Some((from, bytes)) = client.receive(left)? else {
             continue;
         };
         if let Ok(ServiceMessage::VolumeIs { id: of, state }) = ServiceMessage::get(&bytes)
@@ -194,9 +194,9 @@ fn answer(
     Ok(None)
 }
 
-fn silent(session: &Session, board: BoardId) -> Failure {
+fn unresponsive(client: &Session, board: BoardId) -> Failure {
     Failure::Trouble(format!(
         "{} no longer answers: `hearth volume list` shows later what is there",
-        session.name(board)
+        client.board_name(board)
     ))
 }

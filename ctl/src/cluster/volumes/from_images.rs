@@ -8,7 +8,7 @@ use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
 use hearth_pack::DiskImage;
 
-use super::super::session::{Look, Session};
+use super::super::session::{ClusterView, Session};
 use super::carry_out::Task;
 use super::{board_names, change, export, mib};
 
@@ -38,8 +38,8 @@ impl Missing {
     }
 
     /// That it will be made.
-    pub fn told(&self, look: &Look) -> String {
-        let (name, boards) = (&self.name, board_names(look, self.boards));
+    pub fn describe(&self, view: &ClusterView) -> String {
+        let (name, boards) = (&self.name, board_names(view, self.boards));
         match &self.origin {
             Origin::Image(image) => format!(
                 "volume {name}: new on {boards}, made of {}",
@@ -47,7 +47,7 @@ impl Missing {
             ),
             Origin::Other(board) => format!(
                 "volume {name}: new on {boards}, a copy of that on {}",
-                look.board_name(*board)
+                view.board_name(*board)
             ),
             Origin::Owner => format!("volume {name}: another copy on {boards}"),
         }
@@ -55,13 +55,13 @@ impl Missing {
 }
 
 /// Whether the cluster knows which copy of a volume counts: a guest has used it.
-pub fn is_settled(look: &Look, name: &Label) -> bool {
-    let volumes = look.ledger.volumes.iter().flatten();
+pub fn is_settled(view: &ClusterView, name: &Label) -> bool {
+    let volumes = view.state.volumes.iter().flatten();
     let mut its = volumes.filter(|it| it.name == name.as_str());
     its.any(|it| match it.kind {
         VolumeKind::Local => true,
         VolumeKind::Replicated => {
-            let replicas = look.ledger.replicas(it.guest);
+            let replicas = view.state.replicas(it.guest);
             replicas.is_some_and(|it| !it.in_sync.is_empty())
         }
         VolumeKind::Ephemeral => false,
@@ -72,19 +72,19 @@ pub fn is_settled(look: &Look, name: &Label) -> bool {
 ///
 /// # Errors
 /// Why a board does not make one.
-pub fn make(session: &mut Session, volumes: Vec<Missing>) -> Result<(), Failure> {
+pub fn make(client: &mut Session, volumes: Vec<Missing>) -> Result<(), Failure> {
     for volume in volumes {
         let size = mib(volume.bytes)?;
         let task = match volume.origin {
             Origin::Image(image) => Task::Fill(DiskImage::open(&image)?),
             Origin::Other(board) => {
                 let volume = (&volume.name, volume.bytes);
-                Task::Fill(export::fetched(session, board, volume)?)
+                Task::Fill(export::to_temporary(client, board, volume)?)
             }
             Origin::Owner => Task::Make,
         };
         let boards = volume.boards.iter().collect();
-        change(session, &volume.name, (size, task), boards)?;
+        change(client, &volume.name, (size, task), boards)?;
     }
     Ok(())
 }

@@ -4,11 +4,11 @@ use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::Phase;
 use hearth_common::report::Failure;
-use hearth_pack::tell;
+use hearth_pack::print_notes;
 
-use super::super::session::{Look, Session};
+use super::super::session::{ClusterView, Session};
 use super::disks::disks;
-use super::{clear_up, names_of};
+use super::{clean_up, names_of};
 
 /// Removes a guest's volumes from those of `boards` that are not to have them any more.
 ///
@@ -17,28 +17,28 @@ use super::{clear_up, names_of};
 /// # Errors
 /// Nobody answers.
 pub fn remove_given_up(
-    session: &mut Session,
+    client: &mut Session,
     guest: GuestId,
     boards: BoardSet,
 ) -> Result<(), Failure> {
     // Only a cluster state that has the order says whose copies stay: the guest may have gone to another board meanwhile.
-    let look = session.look()?;
-    let names = names_of(&look.ledger, guest);
-    let asked: Vec<_> = with_all_data(&look, guest).iter().collect();
-    let disks = disks(session, &look, &asked)?.into_iter();
+    let view = client.view()?;
+    let names = names_of(&view.state, guest);
+    let asked: Vec<_> = with_all_data(&view, guest).iter().collect();
+    let disks = disks(client, &view, &asked)?.into_iter();
     let whole = disks.filter(|it| names.iter().all(|name| it.1.volume(name).is_some()));
     let there: BoardSet = whole.map(|it| it.0).collect();
-    let is_safe = !(there & with_all_data(&session.look()?, guest)).is_empty();
-    let volumes = look.ledger.volumes.iter().flatten();
+    let is_safe = !(there & with_all_data(&client.view()?, guest)).is_empty();
+    let volumes = view.state.volumes.iter().flatten();
     let stay = volumes.filter(|it| it.guest == guest);
-    let given_up = stay.fold(boards, |left, it| left - look.ledger.boards_of(it));
+    let given_up = stay.fold(boards, |left, it| left - view.state.boards_of(it));
     for board in given_up.iter() {
         match is_safe {
-            true => clear_up(session, &look, &names, board),
-            false => tell([format!(
+            true => clean_up(client, &view, &names, board),
+            false => print_notes([format!(
                 "no board answers that has all of the data of {}, so the copy on {} is left where it is",
-                look.guest_name(guest),
-                look.board_name(board)
+                view.guest_name(guest),
+                view.board_name(board)
             )]),
         }
     }
@@ -46,13 +46,13 @@ pub fn remove_given_up(
 }
 
 /// The boards of which the cluster state knows that they have all of a guest's data.
-fn with_all_data(look: &Look, id: GuestId) -> BoardSet {
-    match look.ledger.replicas(id) {
-        Some(known) => known.members() & look.ledger.with_data(id),
+fn with_all_data(view: &ClusterView, id: GuestId) -> BoardSet {
+    match view.state.replicas(id) {
+        Some(known) => known.members() & view.state.with_data(id),
         None => {
-            let guest = look.ledger.guest(id);
+            let guest = view.state.guest(id);
             let owner = guest.filter(|it| it.phase == Phase::Running);
-            let holder = pinned_by_volume(&look.ledger, id).into_iter();
+            let holder = pinned_by_volume(&view.state, id).into_iter();
             (holder.filter(|board| owner.is_some_and(|it| it.owner == *board))).collect()
         }
     }

@@ -7,14 +7,14 @@ use hearth_common::report::{Answer, Failure};
 use hearth_pack::Size;
 use serde::Serialize;
 
-use super::super::reach::Reach;
+use super::super::reach::Target;
 use super::super::session::Session;
 use super::super::words::listed;
 use super::backup::{guests, is_to_run};
 use super::carry_out::{Task, carry_out};
 use super::disks::disks;
 use super::provision::Growth;
-use super::{carry_out_when_free, expected, mib, named};
+use super::{carry_out_when_free, expected_boards, mib, named};
 
 #[derive(Debug, Serialize)]
 struct Grown {
@@ -43,15 +43,10 @@ impl fmt::Display for Grown {
 ///
 /// # Errors
 /// Which board fails, and why.
-pub fn to_size(session: &mut Session, growth: &Growth) -> Result<(), Failure> {
-    let (look, mib) = (session.look()?, mib(growth.to)?);
+pub fn to_size(client: &mut Session, growth: &Growth) -> Result<(), Failure> {
+    let (view, mib) = (client.view()?, mib(growth.to)?);
     for board in growth.boards.iter() {
-        carry_out_when_free(
-            session,
-            &look,
-            (&growth.name, mib, &|| Task::Grow),
-            &[board],
-        )?;
+        carry_out_when_free(client, &view, (&growth.name, mib, &|| Task::Grow), &[board])?;
     }
     Ok(())
 }
@@ -60,24 +55,29 @@ pub fn to_size(session: &mut Session, growth: &Growth) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Its guest runs, it is larger, or a board has no room.
-pub fn grow(reach: &Reach, name: &Label, bytes: u64, boards: &[String]) -> Result<Answer, Failure> {
+pub fn grow(
+    target: &Target,
+    name: &Label,
+    bytes: u64,
+    boards: &[String],
+) -> Result<Answer, Failure> {
     let mib = mib(bytes)?;
     let bytes = u64::from(mib) << 20;
-    reach.order(|session| {
-        let look = session.look()?;
-        if let Some((id, ..)) = guests(&look, name).find(|it| is_to_run(&look, it.0)) {
-            let guest = look.guest_name(id);
+    target.order(|client| {
+        let view = client.view()?;
+        if let Some((id, ..)) = guests(&view, name).find(|it| is_to_run(&view, it.0)) {
+            let guest = view.guest_name(id);
             return Err(Failure::Trouble(format!(
                 "{guest} runs with it, or is to: `hearth guest stop {guest} --wait` comes first"
             )));
         }
-        let expected = expected(&look.ledger, name.as_str());
+        let expected = expected_boards(&view.state, name.as_str());
         let asked = match boards {
             [] => expected.clone(),
-            _ => named(session, boards)?,
+            _ => named(client, boards)?,
         };
         let mut found = Vec::new();
-        for (board, disk) in disks(session, &look, &asked)? {
+        for (board, disk) in disks(client, &view, &asked)? {
             match disk.volume(name) {
                 Some(it) if it.bytes > bytes => {
                     return Err(Failure::Trouble(format!(
@@ -102,13 +102,13 @@ pub fn grow(reach: &Reach, name: &Label, bytes: u64, boards: &[String]) -> Resul
                 "no board that answers has a volume {name}: `hearth volume list` shows what there is"
             )));
         }
-        carry_out(session, &look, (name, mib, Task::Grow), &found)?;
+        carry_out(client, &view, (name, mib, Task::Grow), &found)?;
         let later = expected.iter().filter(|it| !found.contains(it));
         Ok(Grown {
             volume: name.to_string(),
             bytes,
-            boards: found.iter().map(|it| look.board_name(*it)).collect(),
-            later: later.map(|it| look.board_name(*it)).collect(),
+            boards: found.iter().map(|it| view.board_name(*it)).collect(),
+            later: later.map(|it| view.board_name(*it)).collect(),
         }
         .into())
     })

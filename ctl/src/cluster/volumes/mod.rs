@@ -29,25 +29,25 @@ use el2_hyp::volume::Label;
 use el2_hyp::volume::table::MAX_VOLUMES;
 use hearth_common::interrupt::Interrupt;
 use hearth_common::report::{Answer, Failure};
-use hearth_pack::{DiskImage, FullClusterState, Size, tell};
+use hearth_pack::{DiskImage, FullClusterState, Size, print_notes};
 use lab_clock::Instant;
 use serde::Serialize;
 
-use super::agreed::{Question, confirmed};
+use super::agreed::{Prompt, confirmed};
 use super::orders::{self, Done};
-use super::reach::Reach;
-use super::session::{Look, Session};
+use super::reach::Target;
+use super::session::{ClusterView, Session};
 use super::words::listed;
 use carry_out::{Task, carry_out};
+pub use disks::{CopyState, copy_state, list};
 use disks::{Disk, disk, disks};
-pub use disks::{Kept, kept, list};
 
 /// How long a board may take to let go of a volume that is nobody's any more.
 const FREE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const QUESTION: Question = Question {
-    asks: "Remove it?",
-    nobody: "--yes carries it out",
+const QUESTION: Prompt = Prompt {
+    question: "Remove it?",
+    unattended: "--yes carries it out",
 };
 
 /// What was done.
@@ -65,7 +65,7 @@ struct Changed {
 /// # Errors
 /// Why that cannot be, before anything was changed; or which board has failed.
 pub fn create(
-    reach: &Reach,
+    target: &Target,
     name: &Label,
     (bytes, from): (Option<u64>, Option<&Path>),
     (boards, copies): (&[String], Option<u8>),
@@ -82,23 +82,23 @@ pub fn create(
     }
     let mib = mib(bytes)?;
     let task = source.map_or(Task::Make, Task::Fill);
-    reach.order(|session| {
+    target.order(|client| {
         let boards = match copies {
-            Some(copies) => boards_for(session, (name, mib), copies.into())?,
-            None => named(session, boards)?,
+            Some(copies) => boards_for(client, (name, mib), copies.into())?,
+            None => named(client, boards)?,
         };
-        change(session, name, (mib, task), boards)
+        change(client, name, (mib, task), boards)
     })
 }
 
 /// The first boards that have room for so many copies of a new volume; none if a guest says where they are to be.
 fn boards_for(
-    session: &mut Session,
+    client: &mut Session,
     (name, mib): (&Label, u32),
     copies: usize,
 ) -> Result<Vec<BoardId>, Failure> {
-    let look = session.look()?;
-    match expected(&look.ledger, name.as_str()).len() {
+    let view = client.view()?;
+    match expected_boards(&view.state, name.as_str()).len() {
         0 => {}
         its if its == copies => return Ok(Vec::new()),
         its => {
@@ -107,7 +107,7 @@ fn boards_for(
             )));
         }
     }
-    let disks = disks(session, &look, &[])?;
+    let disks = disks(client, &view, &[])?;
     // A board that has it already is in the way, and says so.
     let fits = |disk: &Disk| disk.volume(name).is_some() || in_the_way(disk, name, mib).is_none();
     let mut boards: Vec<_> = disks.iter().filter(|it| fits(&it.1)).collect();
@@ -125,13 +125,8 @@ fn boards_for(
 ///
 /// # Errors
 /// As [`create`].
-pub fn make(
-    session: &mut Session,
-    name: &Label,
-    bytes: u64,
-    board: BoardId,
-) -> Result<(), Failure> {
-    change(session, name, (mib(bytes)?, Task::Make), vec![board]).map(drop)
+pub fn make(client: &mut Session, name: &Label, bytes: u64, board: BoardId) -> Result<(), Failure> {
+    change(client, name, (mib(bytes)?, Task::Make), vec![board]).map(drop)
 }
 
 /// So many bytes in whole MiB.
@@ -145,42 +140,42 @@ fn mib(bytes: u64) -> Result<u32, Failure> {
 /// # Errors
 /// As [`create`].
 pub fn remove(
-    reach: &Reach,
+    target: &Target,
     name: &Label,
     boards: &[String],
     is_agreed: bool,
 ) -> Result<Answer, Failure> {
-    reach.order(|session| {
-        let boards = named(session, boards)?;
-        change(session, name, (0, Task::Remove { is_agreed }), boards)
+    target.order(|client| {
+        let boards = named(client, boards)?;
+        change(client, name, (0, Task::Remove { is_agreed }), boards)
     })
 }
 
 /// The boards of these names.
-fn named(session: &Session, boards: &[String]) -> Result<Vec<BoardId>, Failure> {
-    boards.iter().map(|board| session.board(board)).collect()
+fn named(client: &Session, boards: &[String]) -> Result<Vec<BoardId>, Failure> {
+    boards.iter().map(|board| client.board(board)).collect()
 }
 
 /// Does that to a volume of so many MiB, or of none if it is removed: on these boards, or where the cluster expects it.
 fn change(
-    session: &mut Session,
+    client: &mut Session,
     name: &Label,
     (mib, task): (u32, Task),
     named: Vec<BoardId>,
 ) -> Result<Answer, Failure> {
-    let look = session.look()?;
-    let mut disks = disks(session, &look, &named)?;
-    let expected = expected(&look.ledger, name.as_str());
+    let view = client.view()?;
+    let mut disks = disks(client, &view, &named)?;
+    let expected = expected_boards(&view.state, name.as_str());
     for (board, disk) in &mut disks {
-        disk.note_guests(&look, *board);
+        disk.mark_used(&view, *board);
     }
     let asked = match named.is_empty() {
         true => {
-            let asked = choose(&look, (name, mib), &disks, &expected);
+            let asked = choose(&view, (name, mib), &disks, &expected);
             let asked = asked.map_err(Failure::Trouble)?;
             let other = expected.iter().find(|it| !asked.contains(it));
             if let (Task::Fill(_), Some(other)) = (&task, other) {
-                let board = look.board_name(*other);
+                let board = view.board_name(*other);
                 return Err(Failure::Trouble(format!(
                     "{board} may have a volume {name} already, and its guest would begin with that one: remove it first, or leave --from out"
                 )));
@@ -191,7 +186,7 @@ fn change(
     };
     for board in &asked {
         let disk = disks.iter().find(|it| it.0 == *board);
-        let disk = disk.ok_or_else(|| silent(&look, *board))?;
+        let disk = disk.ok_or_else(|| no_disk(&view, *board))?;
         if let Some(why) = in_the_way(&disk.1, name, mib) {
             return Err(Failure::Trouble(why));
         }
@@ -204,28 +199,28 @@ fn change(
             return Ok(Done::new("nothing was changed").into());
         }
         // Somebody may have given it to a guest meanwhile.
-        if self::expected(&session.look()?.ledger, name.as_str()) != expected {
+        if self::expected_boards(&client.view()?.state, name.as_str()) != expected {
             return Err(Failure::Trouble("a guest has the volume by now".into()));
         }
     }
     // An empty volume could count for the guest beside one that holds something and was never used.
     let holder = expected.iter().find(|it| !asked.contains(it));
     let task = match (task, holder) {
-        (Task::Make, Some(holder)) if !from_images::is_settled(&look, name) => {
-            let disk = disk(session, &look, *holder)?.ok_or_else(|| {
+        (Task::Make, Some(holder)) if !from_images::is_settled(&view, name) => {
+            let disk = disk(client, &view, *holder)?.ok_or_else(|| {
                 Failure::Trouble(format!(
                     "{} does not answer, or has no disk with volumes, and is to have the volume, too: nobody knows which one would count. Bring it back first",
-                    look.board_name(*holder)
+                    view.board_name(*holder)
                 ))
             })?;
             match disk.volume(name) {
                 Some(known) if known.bytes == u64::from(mib) << 20 => {
-                    Task::Fill(export::fetched(session, *holder, (name, known.bytes))?)
+                    Task::Fill(export::to_temporary(client, *holder, (name, known.bytes))?)
                 }
                 Some(known) => {
                     return Err(Failure::Trouble(format!(
                         "{} has a volume {name} of {}: the other copy has to be as large (`--size {}M`)",
-                        look.board_name(*holder),
+                        view.board_name(*holder),
                         Size(known.bytes),
                         known.bytes >> 20
                     )));
@@ -235,21 +230,21 @@ fn change(
         }
         (task, _) => task,
     };
-    carry_out(session, &look, (name, mib, task), &asked)?;
+    carry_out(client, &view, (name, mib, task), &asked)?;
     if mib > 0 {
-        start_who_waits(session, name)?;
+        start_who_waits(client, name)?;
     }
     Ok(Changed {
         volume: name.to_string(),
         bytes: (mib > 0).then_some(u64::from(mib) << 20),
-        boards: asked.iter().map(|it| look.board_name(*it)).collect(),
+        boards: asked.iter().map(|it| view.board_name(*it)).collect(),
     }
     .into())
 }
 
 /// On which boards a volume is made of so many MiB, or removed, if nobody says so: where a guest lacks it, or wherever it is.
 fn choose(
-    look: &Look,
+    view: &ClusterView,
     (name, mib): (&Label, u32),
     disks: &[(BoardId, Disk)],
     expected: &[BoardId],
@@ -271,7 +266,7 @@ fn choose(
     if !lacking.is_empty() {
         return Ok(lacking);
     }
-    let all: Vec<_> = expected.iter().map(|it| look.board_name(*it)).collect();
+    let all: Vec<_> = expected.iter().map(|it| view.board_name(*it)).collect();
     Err(match &all[..] {
         [] => format!(
             "say on which boards: `--board {}`; for a guest with `copies = 2` on two of them",
@@ -302,9 +297,13 @@ pub fn loss(name: &Label, board: &str, bytes: u64) -> String {
 ///
 /// # Errors
 /// The way to the boards is broken.
-pub fn with_sizes(session: &mut Session, look: &Look, guest: GuestId) -> Result<String, Failure> {
-    let boards: Vec<_> = boards_of(&look.ledger, guest).iter().collect();
-    let disks = disks(session, look, &boards)?;
+pub fn with_sizes(
+    client: &mut Session,
+    view: &ClusterView,
+    guest: GuestId,
+) -> Result<String, Failure> {
+    let boards: Vec<_> = boards_of(&view.state, guest).iter().collect();
+    let disks = disks(client, view, &boards)?;
     let sized = |name: Label| {
         let sizes = disks
             .iter()
@@ -314,7 +313,7 @@ pub fn with_sizes(session: &mut Session, look: &Look, guest: GuestId) -> Result<
             None => name.to_string(),
         }
     };
-    let names = names_of(&look.ledger, guest).into_iter().map(sized);
+    let names = names_of(&view.state, guest).into_iter().map(sized);
     Ok(listed(&names.collect::<Vec<_>>(), "and"))
 }
 
@@ -326,20 +325,20 @@ pub fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
 }
 
 /// The names of these boards, as "alpha and beta".
-pub fn board_names(look: &Look, boards: BoardSet) -> String {
-    let names: Vec<_> = boards.iter().map(|it| look.board_name(it)).collect();
+pub fn board_names(view: &ClusterView, boards: BoardSet) -> String {
+    let names: Vec<_> = boards.iter().map(|it| view.board_name(it)).collect();
     listed(&names, "and")
 }
 
 /// Removes what an order has made that came to nothing, also after Ctrl-C. What stays is told.
-pub fn clear_up(session: &mut Session, look: &Look, names: &[Label], board: BoardId) {
+pub fn clean_up(client: &mut Session, view: &ClusterView, names: &[Label], board: BoardId) {
     if let Ok(interrupt) = Interrupt::catch() {
         interrupt.forget();
     }
     for name in names {
-        if let Err(Failure::Trouble(why)) = remove_when_free(session, look, name, board) {
-            let board = look.board_name(board);
-            tell([format!(
+        if let Err(Failure::Trouble(why)) = remove_when_free(client, view, name, board) {
+            let board = view.board_name(board);
+            print_notes([format!(
                 "{why}; `hearth volume remove {name} --board {board}` gives the room of {name} back"
             )]);
         }
@@ -349,15 +348,16 @@ pub fn clear_up(session: &mut Session, look: &Look, names: &[Label], board: Boar
 /// Carries out a task on the volume of a guest that has just stopped, whose board may need a moment to let go of it.
 /// The task must be safe to repeat.
 fn carry_out_when_free(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     (name, mib, task): (&Label, u32, &dyn Fn() -> Task),
     boards: &[BoardId],
 ) -> Result<(), Failure> {
-    let (interrupt, begun) = (Interrupt::catch()?, Instant::now());
+    let (interrupt, started) = (Interrupt::catch()?, Instant::now());
     loop {
-        let done = carry_out(session, look, (name, mib, task()), boards);
-        if done.is_ok() || begun.elapsed() > FREE_TIMEOUT || interrupt.wait(orders::AGAIN) {
+        let done = carry_out(client, view, (name, mib, task()), boards);
+        if done.is_ok() || started.elapsed() > FREE_TIMEOUT || interrupt.wait(orders::POLL_INTERVAL)
+        {
             return done;
         }
     }
@@ -365,15 +365,15 @@ fn carry_out_when_free(
 
 /// Removes a volume that is nobody's any more, if it is there. Its board may have to hear of that first, or to end another order.
 fn remove_when_free(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     name: &Label,
     board: BoardId,
 ) -> Result<(), Failure> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
-        let found = disk(session, look, board)?;
-        let found = found.ok_or_else(|| silent(look, board))?;
+        let found = disk(client, view, board)?;
+        let found = found.ok_or_else(|| no_disk(view, board))?;
         let Some(volume) = found.volume(name) else {
             return Ok(());
         };
@@ -383,25 +383,25 @@ fn remove_when_free(
                 "{} still uses {name}",
                 found.board
             ))),
-            false => carry_out(session, look, remove, &[board]),
+            false => carry_out(client, view, remove, &[board]),
         };
-        if removed.is_ok() || begun.elapsed() > FREE_TIMEOUT {
+        if removed.is_ok() || started.elapsed() > FREE_TIMEOUT {
             return removed;
         }
-        std::thread::sleep(orders::AGAIN);
+        std::thread::sleep(orders::POLL_INTERVAL);
     }
 }
 
 /// That nothing is known of a board's disk.
-fn silent(look: &Look, board: BoardId) -> Failure {
+fn no_disk(view: &ClusterView, board: BoardId) -> Failure {
     Failure::Trouble(format!(
         "{} does not answer, or has no disk with volumes: `hearth volume list` shows what there is",
-        look.board_name(board)
+        view.board_name(board)
     ))
 }
 
 /// On which boards guests want a volume of that name.
-fn expected(state: &FullClusterState, name: &str) -> Vec<BoardId> {
+fn expected_boards(state: &FullClusterState, name: &str) -> Vec<BoardId> {
     let volumes = state.volumes.iter().flatten();
     let its = volumes.filter(|it| it.name == name);
     let boards = its.flat_map(|it| state.boards_of(it).iter());
@@ -452,14 +452,14 @@ fn waits_for_one(guest: &Guest) -> bool {
 }
 
 /// Guests that could not start for want of the volume are tried again at once.
-fn start_who_waits(session: &mut Session, name: &Label) -> Result<(), Failure> {
-    let look = session.look()?;
-    let volumes = look.ledger.volumes.iter().flatten();
+fn start_who_waits(client: &mut Session, name: &Label) -> Result<(), Failure> {
+    let view = client.view()?;
+    let volumes = view.state.volumes.iter().flatten();
     for volume in volumes.filter(|it| it.name == name.as_str()) {
         let (guest, wanted) = (volume.guest, Wanted::Running);
-        let known = look.ledger.guest(guest);
+        let known = view.state.guest(guest);
         if known.is_some_and(waits_for_one) {
-            orders::order(session, Operation::Want { guest, wanted })?;
+            orders::submit(client, Operation::Want { guest, wanted })?;
         }
     }
     Ok(())
@@ -478,12 +478,12 @@ impl fmt::Display for Changed {
 #[cfg(test)]
 mod tests {
     use super::super::scene::{ALPHA, BETA, Scene};
-    use super::disks::Shown;
+    use super::disks::VolumeInfo;
     use super::*;
 
     #[test]
     fn what_is_in_the_way_is_said_before_anything_is_changed() {
-        let volume = |name: &str, used| Shown {
+        let volume = |name: &str, used| VolumeInfo {
             name: name.into(),
             bytes: 64 << 20,
             read_only: false,
@@ -518,10 +518,13 @@ mod tests {
     fn a_volume_that_a_guest_waits_for_is_made_where_it_is_to_be() {
         let mut scene = Scene::new();
         let name = Label::new("data").unwrap();
-        assert_eq!(expected(&scene.0.ledger, name.as_str()), []);
+        assert_eq!(expected_boards(&scene.0.state, name.as_str()), []);
         scene.replicate();
-        let data = &scene.0.ledger.volumes.iter().flatten().last();
+        let data = &scene.0.state.volumes.iter().flatten().last();
         let name = Label::new(&data.expect("one").name).unwrap();
-        assert_eq!(expected(&scene.0.ledger, name.as_str()), [ALPHA, BETA]);
+        assert_eq!(
+            expected_boards(&scene.0.state, name.as_str()),
+            [ALPHA, BETA]
+        );
     }
 }

@@ -12,7 +12,7 @@ use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
 use hearth_pack::{FullClusterState, NewVolume, Size};
 
-use super::super::session::{Look, Session};
+use super::super::session::{ClusterView, Session};
 use super::disks::{Disk, disks};
 use super::from_images::{Missing, Origin};
 use super::{board_names, in_the_way, mib};
@@ -37,14 +37,14 @@ pub struct Configured {
 impl Configured {
     /// The volumes of `guest`, which is `place` in the cluster state `goal`, and `id` in the running cluster.
     pub fn of(
-        (goal, place): (&FullClusterState, GuestId),
+        (goal, slot): (&FullClusterState, GuestId),
         id: Option<GuestId>,
         guest: &manifest::Guest,
         sources: &[NewVolume],
     ) -> Vec<Self> {
         let configured = |source: &NewVolume| {
             let name = Label::new(source.name.as_str())?;
-            let volume = volume_of(goal, place, &name)?;
+            let volume = volume_of(goal, slot, &name)?;
             let is_read_only = |disk: &manifest::Disk| {
                 matches!(&disk.backing, Backing::Local { volume } if *volume == source.name)
                     && disk.read_only
@@ -139,8 +139,8 @@ pub struct Absent {
 
 /// The cluster, its disks and the configuration, while they are compared.
 pub(super) struct Survey<'a> {
-    pub session: &'a mut Session,
-    pub look: &'a Look,
+    pub client: &'a mut Session,
+    pub view: &'a ClusterView,
     pub disks: Vec<(BoardId, Disk)>,
     pub configured: &'a [Configured],
     pub scope: Scope,
@@ -152,25 +152,25 @@ pub(super) struct Survey<'a> {
 /// # Errors
 /// A guest would get another guest's volume, it is unclear which copy is meant, or a disk has no room.
 pub fn survey(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     configured: &[Configured],
     scope: Scope,
 ) -> Result<Provision, Failure> {
-    let mut present = look.ledger.volumes.iter().flatten();
+    let mut present = view.state.volumes.iter().flatten();
     if configured.is_empty() && present.all(|it| it.kind == VolumeKind::Ephemeral) {
         return Ok(Provision::default());
     }
     let mut survey = Survey {
-        disks: disks(session, look, &[])?,
-        session,
-        look,
+        disks: disks(client, view, &[])?,
+        client,
+        view,
         configured,
         scope,
         found: Provision::default(),
     };
     for volume in configured {
-        let present = (volume.id).and_then(|id| volume_of(&look.ledger, id, &volume.name));
+        let present = (volume.id).and_then(|id| volume_of(&view.state, id, &volume.name));
         let boards = match present {
             Some(present) => survey.keep(volume, present)?,
             None => survey.attach(volume)?,
@@ -205,10 +205,10 @@ impl Survey<'_> {
     }
 
     /// For a plan: "8.0 MiB on alpha and beta".
-    pub fn size_and_place(&self, boards: BoardSet, name: &Label) -> String {
+    pub fn size_and_boards(&self, boards: BoardSet, name: &Label) -> String {
         let sizes = boards.iter().filter_map(|it| self.size_on(it, name));
         let size = sizes.max().map(|it| format!("{} ", Size(it)));
-        let boards = board_names(self.look, boards);
+        let boards = board_names(self.view, boards);
         format!("{}on {boards}", size.unwrap_or_default())
     }
 
@@ -217,23 +217,23 @@ impl Survey<'_> {
         self.found.effects.push(Effect {
             name: name.to_string(),
             text: format!("volume {name}: {text}"),
-            at_next_start: guest.is_some_and(|it| self.look.is_owned(it)),
+            at_next_start: guest.is_some_and(|it| self.view.is_owned(it)),
         });
     }
 
     /// Whether the configuration takes a volume away from its guest.
     pub fn is_released(&self, volume: &Volume) -> bool {
-        let guest = real_guest(&self.look.ledger, volume.guest);
+        let guest = real_guest(&self.view.state, volume.guest);
         let is_its = |it: &Configured| it.id == Some(guest);
         let is_managed =
-            self.look.ledger.manager(guest) == Manager::File || self.configured.iter().any(is_its);
+            self.view.state.manager(guest) == Manager::File || self.configured.iter().any(is_its);
         let keeps = |it: &Configured| is_its(it) && it.name.as_str() == volume.name;
         self.scope == Scope::Cluster && is_managed && !self.configured.iter().any(keeps)
     }
 
     /// Checks a volume that its guest has already, and returns the boards where it must be.
     fn keep(&mut self, volume: &Configured, present: &Volume) -> Result<BoardSet, Failure> {
-        let (state, name) = (&self.look.ledger, &volume.name);
+        let (state, name) = (&self.view.state, &volume.name);
         let boards = state.boards_of(present);
         match (present.kind, volume.kind) {
             (VolumeKind::Local, VolumeKind::Local) => {
@@ -247,18 +247,18 @@ impl Survey<'_> {
                 self.refuse_shared(volume, further)?;
                 for board in self.holders(further, name).iter() {
                     let size = Size(self.size_on(board, name).unwrap_or(0));
-                    let board = self.look.board_name(board);
+                    let board = self.view.board_name(board);
                     let text = format!("what {board} has under that name is overwritten ({size})");
                     self.effect(name, volume.id, &text);
                 }
             }
             (_, VolumeKind::Local) => {
-                let others = self.size_and_place(boards - volume.boards, name);
+                let others = self.size_and_boards(boards - volume.boards, name);
                 let text = format!("the guest stops updating its other copies ({others})");
                 self.effect(name, None, &text);
             }
             _ if volume.copies < boards.len() => {
-                let copies = self.size_and_place(boards, name);
+                let copies = self.size_and_boards(boards, name);
                 let text = format!("one of its copies ({copies}) is removed");
                 self.effect(name, None, &text);
             }
@@ -276,8 +276,8 @@ impl Survey<'_> {
     ) -> Result<BoardSet, Failure> {
         let (name, guest, there) = (&volume.name, &volume.guest, BoardSet::of(home));
         let (from, to) = (
-            self.look.board_name(present.board),
-            self.look.board_name(home),
+            self.view.board_name(present.board),
+            self.view.board_name(home),
         );
         self.refuse_shared(volume, there)?;
         if self.size_on(home, name).is_none() {
@@ -285,8 +285,8 @@ impl Survey<'_> {
                 "guest {guest} would go to {to}, and its volume {name} is on {from}. `hearth migrate {guest} --to {to}` takes the volume along, while {from} is still in the configuration. If {from} is gone for good, create the volume on {to} first (`hearth volume create`)"
             )));
         }
-        let left = self.size_and_place(BoardSet::of(present.board), name);
-        let taken = self.size_and_place(there, name);
+        let left = self.size_and_boards(BoardSet::of(present.board), name);
+        let taken = self.size_and_boards(there, name);
         let text = format!(
             "guest {guest} gets another volume of that name ({taken}); the data that it has now ({left}) stay there, unused"
         );
@@ -301,14 +301,14 @@ impl Survey<'_> {
         boards: BoardSet,
         present: Option<&Volume>,
     ) -> Result<(), Failure> {
-        let (state, name) = (&self.look.ledger, &volume.name);
+        let (state, name) = (&self.view.state, &volume.name);
         let (holders, silent) = (self.holders(boards, name), self.silent(boards));
-        let lacking = boards - holders - silent;
+        let missing = boards - holders - silent;
         let set = present.and_then(|it| state.replicas(it.guest));
         let is_in_use = set.is_some_and(|it| !it.in_sync.is_empty());
         // A cluster state that is older than a move of the volume names the board that it has left.
-        if present.is_some() && !lacking.is_empty() && (holders.is_empty() || !is_in_use) {
-            self.refuse_strays(volume, boards)?;
+        if present.is_some() && !missing.is_empty() && (holders.is_empty() || !is_in_use) {
+            self.refuse_orphans(volume, boards)?;
         }
         let is_lost = present.is_some_and(|it| may_have_run(state, it.guest));
         let holder = holders.iter().next();
@@ -326,25 +326,25 @@ impl Survey<'_> {
             // That board may have the volume, with all that was ever written to it.
             self.found.notes.push(format!(
                 "volume {name}: {} does not answer, or has no disk with volumes; `hearth apply` looks again",
-                board_names(self.look, silent)
+                board_names(self.view, silent)
             ));
             return Ok(());
         }
         // Guests that only read a volume may share it.
-        let is_planned = |it: &Missing| it.name == *name && it.boards == lacking;
-        if lacking.is_empty() || self.found.new.iter().any(is_planned) {
+        let is_planned = |it: &Missing| it.name == *name && it.boards == missing;
+        if missing.is_empty() || self.found.new.iter().any(is_planned) {
             return Ok(());
         }
         let existing = holder.and_then(|it| self.size_on(it, name));
         let bytes = existing.unwrap_or(volume.source.bytes);
-        for disk in lacking.iter().filter_map(|it| self.disk(it)) {
+        for disk in missing.iter().filter_map(|it| self.disk(it)) {
             if let Some(why) = in_the_way(disk, name, mib(bytes)?) {
                 return Err(refusal(why));
             }
         }
         self.found.new.push(Missing {
             name: name.clone(),
-            boards: lacking,
+            boards: missing,
             bytes,
             origin,
         });
@@ -358,7 +358,7 @@ impl Survey<'_> {
         if let Some(image) = image.filter(|_| is_lost) {
             self.found.notes.push(format!(
                 "volume {name} of guest {guest} is missing on {}. It may have held data, so it is not made from its image again. Put the disk back, or start over with `hearth volume create {name} --from {} --size {}M`",
-                board_names(self.look, boards),
+                board_names(self.view, boards),
                 image.display(),
                 volume.source.bytes.div_ceil(1 << 20)
             ));
@@ -417,7 +417,7 @@ impl Survey<'_> {
 
     /// Says what becomes of the volumes that no guest has afterwards.
     fn note_released(&mut self) {
-        let state = &self.look.ledger;
+        let state = &self.view.state;
         for volume in state.volumes.iter().flatten() {
             let Some(name) = Label::new(&volume.name) else {
                 continue;
@@ -428,8 +428,8 @@ impl Survey<'_> {
             if is_unused && !boards.is_empty() && !state.is_successor(volume.guest) {
                 let text = format!(
                     "guest {} gives it up; it is kept ({}) until `hearth volume remove {name}`",
-                    self.look.guest_name(volume.guest),
-                    self.size_and_place(boards, &name)
+                    self.view.guest_name(volume.guest),
+                    self.size_and_boards(boards, &name)
                 );
                 self.effect(&name, None, &text);
             }
@@ -463,8 +463,8 @@ fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
         return true;
     }
     let events = state.events.iter().filter(|it| it.guest == Some(guest));
-    let telling = events.filter(|it| matches!(it.what, EventKind::Ran | EventKind::Created));
-    match telling.last() {
+    let relevant = events.filter(|it| matches!(it.what, EventKind::Ran | EventKind::Created));
+    match relevant.last() {
         Some(event) => event.what == EventKind::Ran,
         // A full event log has dropped its oldest entries.
         None => state.epoch(guest).0 != 0 && state.events.len() == EVENTS,
@@ -482,12 +482,12 @@ mod tests {
     fn a_guest_counts_as_having_run_when_its_events_are_forgotten() {
         let mut scene = Scene::new();
         let new = scene.create("db", 100);
-        assert!(may_have_run(&scene.0.ledger, WEB));
-        assert!(!may_have_run(&scene.0.ledger, new));
+        assert!(may_have_run(&scene.0.state, WEB));
+        assert!(!may_have_run(&scene.0.state, new));
         for turn in 0..EVENTS {
-            scene.order(Operation::DisarmAll { on: turn % 2 == 0 });
+            scene.submit(Operation::DisarmAll { on: turn % 2 == 0 });
         }
-        assert!(may_have_run(&scene.0.ledger, WEB));
-        assert!(!may_have_run(&scene.0.ledger, new), "it never had an owner");
+        assert!(may_have_run(&scene.0.state, WEB));
+        assert!(!may_have_run(&scene.0.state, new), "it never had an owner");
     }
 }

@@ -10,14 +10,14 @@ use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
 use hearth_pack::{DiskImage, Size};
 
-use super::super::orders::order;
-use super::super::saved::Draft;
-use super::super::saved::volumes::{Stored, first_byte, seal};
-use super::super::session::{Look, Session};
+use super::super::orders::submit;
+use super::super::saved::PartialFile;
+use super::super::saved::volumes::{StoredVolume, first_byte, seal};
+use super::super::session::{ClusterView, Session};
 use super::carry_out::{Task, ask, carry_out, question, refused};
-use super::disks::{Disk, Kept, disk, hosts, kept};
-use super::fill::call_off;
-use super::{carry_out_when_free, clear_up, export, mib, names_of, silent};
+use super::disks::{CopyState, Disk, copy_state, disk, hosts};
+use super::fill::abort;
+use super::{carry_out_when_free, clean_up, export, mib, names_of, no_disk};
 
 /// Letters of a volume's name that stay when more is added to it.
 const STEM: usize = 48;
@@ -57,16 +57,16 @@ impl Aside {
     /// # Errors
     /// It has no room, or does not answer.
     pub fn order(
-        session: &mut Session,
-        look: &Look,
+        client: &mut Session,
+        view: &ClusterView,
         guest: GuestId,
         (board, id): (BoardId, MigrationId),
     ) -> Result<Option<Self>, Failure> {
-        let names = names_of(&look.ledger, guest);
+        let names = names_of(&view.state, guest);
         let Some(first) = names.first() else {
             return Ok(None);
         };
-        let disk = disk(session, look, board)?.ok_or_else(|| silent(look, board))?;
+        let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
         let size = |name: &Label| (name.clone(), disk.volume(name).map_or(0, |it| it.bytes));
         let it = Self {
             board,
@@ -75,10 +75,10 @@ impl Aside {
             volumes: names.iter().map(size).collect(),
         };
         no_room(&disk, it.bytes(), "while the guest's volumes are saved")?;
-        let state = ask(session, board, &it.task().order(&it.name, 0)?)?;
-        match state.ok_or_else(|| silent(look, board))?.trouble {
+        let state = ask(client, board, &it.task().order(&it.name, 0)?)?;
+        match state.ok_or_else(|| no_disk(view, board))?.trouble {
             VolumeError::None => Ok(Some(it)),
-            why => Err(refused(session, board, why)),
+            why => Err(refused(client, board, why)),
         }
     }
 
@@ -101,10 +101,10 @@ impl Aside {
     ///
     /// # Errors
     /// The way there is broken.
-    pub fn remind(&self, session: &mut Session) -> Result<(), Failure> {
-        let (order, mut room) = (self.task().order(&self.name, 0)?, [0; MAX_REQUEST]);
-        session
-            .post(self.board, &question(&order, &mut room))
+    pub fn remind(&self, client: &mut Session) -> Result<(), Failure> {
+        let (order, mut buffer) = (self.task().order(&self.name, 0)?, [0; MAX_REQUEST]);
+        client
+            .send(self.board, &question(&order, &mut buffer))
             .map(drop)
     }
 
@@ -114,16 +114,16 @@ impl Aside {
     /// The board does not tell, the file cannot be written, or somebody called it off.
     pub fn fetch(
         &self,
-        session: &mut Session,
-        look: &Look,
-        draft: &mut Draft,
+        client: &mut Session,
+        view: &ClusterView,
+        draft: &mut PartialFile,
         record: u64,
     ) -> Result<(), Failure> {
         let task = (&self.name, mib(self.bytes())?, self.task());
-        carry_out(session, look, task, &[self.board])?;
+        carry_out(client, view, task, &[self.board])?;
         let (file, path) = draft.file()?;
         let to = (file, path, first_byte(record));
-        export::append(session, self.board, (&self.name, self.bytes()), to)?;
+        export::append(client, self.board, (&self.name, self.bytes()), to)?;
         let volumes: Vec<_> = self
             .volumes
             .iter()
@@ -133,42 +133,44 @@ impl Aside {
     }
 
     /// The board gets its room back.
-    pub fn end(self, session: &mut Session, look: &Look) {
+    pub fn end(self, client: &mut Session, view: &ClusterView) {
         // One that does not hear it finds out by itself.
-        let _ = call_off(session, self.id.0, &[self.board]);
-        clear_up(session, look, &[self.name], self.board);
+        let _ = abort(client, self.id.0, &[self.board]);
+        clean_up(client, view, &[self.name], self.board);
     }
 }
 
 /// Whether a board's disk has what a guest's replicated volumes hold now, if they hold anything: only that copy is kept, and the other one overwritten.
 fn has_present_data(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     guest: GuestId,
     board: BoardId,
 ) -> Result<(), Failure> {
-    let Some(set) = look.ledger.replicas(guest).filter(|it| !it.forced) else {
+    let Some(set) = view.state.replicas(guest).filter(|it| !it.forced) else {
         return Ok(());
     };
-    let names = names_of(&look.ledger, guest);
+    let names = names_of(&view.state, guest);
     let names: Vec<_> = names.iter().map(Label::to_string).collect();
-    let own = kept(session, look, board, &names)?;
-    let mut counts = set.on(board).is_none_or(|it| own == Kept::Replica(it.name));
+    let own = copy_state(client, view, board, &names)?;
+    let mut counts = set
+        .on(board)
+        .is_none_or(|it| own == CopyState::Replica(it.name));
     for other in set
         .boards
         .iter()
         .filter(|it| *it != board && set.in_sync.is_empty())
     {
-        counts &= match kept(session, look, other, &names)? {
-            Kept::Missing => true,
-            Kept::New => own != Kept::Missing,
-            Kept::Unknown | Kept::Replica(_) => false,
+        counts &= match copy_state(client, view, other, &names)? {
+            CopyState::Missing => true,
+            CopyState::New => own != CopyState::Missing,
+            CopyState::Unknown | CopyState::Replica(_) => false,
         };
     }
     if counts {
         return Ok(());
     }
-    let (its, board) = (look.guest_name(guest), look.board_name(board));
+    let (its, board) = (view.guest_name(guest), view.board_name(board));
     Err(Failure::Trouble(format!(
         "{board} is not known to have the present data of {its}, which is to be kept: start {its} once, or name its other board by --to, or choose a copy by `hearth volume force`"
     )))
@@ -177,7 +179,7 @@ fn has_present_data(
 /// A volume that comes back from a file.
 struct Returning {
     name: Label,
-    stored: Stored,
+    stored: StoredVolume,
     /// What it is called until all have come, and what the present one is called then; none if the board has none.
     aside: Option<[Label; 2]>,
     /// The size of the present one in bytes.
@@ -198,21 +200,21 @@ impl Return {
     /// # Errors
     /// No board will do.
     pub fn plan(
-        session: &mut Session,
-        look: &Look,
-        (guest, stored): (GuestId, &[Stored]),
+        client: &mut Session,
+        view: &ClusterView,
+        (guest, stored): (GuestId, &[StoredVolume]),
         (class, to): (&Class, Option<BoardId>),
     ) -> Result<Option<Self>, Failure> {
         if stored.is_empty() {
             return Ok(None);
         }
-        let its = look.guest_name(guest);
-        let set = look.ledger.replicas(guest);
-        let asked = hosts(look)
+        let its = view.guest_name(guest);
+        let set = view.state.replicas(guest);
+        let asked = hosts(view)
             .into_iter()
             .filter(|it| to.is_none_or(|to| to == *it));
         let mut judged: Vec<_> = asked
-            .map(|it| (it, verdict_in_class(&look.ledger, guest, class, it)))
+            .map(|it| (it, verdict_in_class(&view.state, guest, class, it)))
             .collect();
         // Of volumes that were never used that one's count.
         judged.sort_by_key(|it| set.is_none_or(|set| set.first != it.0));
@@ -222,32 +224,31 @@ impl Return {
         else {
             let why: Vec<_> = judged
                 .iter()
-                .map(|it| look.judgement(it.0, &it.1))
+                .map(|it| view.verdict_text(it.0, &it.1))
                 .collect();
             return Err(Failure::Trouble(format!(
                 "no board can take {its} as it was saved: {}",
                 why.join("; ")
             )));
         };
-        has_present_data(session, look, guest, board)?;
-        let disk = disk(session, look, board)?.ok_or_else(|| silent(look, board))?;
+        has_present_data(client, view, guest, board)?;
+        let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
         no_room(
             &disk,
             stored.iter().map(|it| it.bytes).sum(),
             "beside the guest's present volumes, which are kept",
         )?;
-        let volumes =
-            names_of(&look.ledger, guest)
-                .into_iter()
-                .zip(stored)
-                .map(|(name, stored)| Returning {
-                    aside: disk
-                        .volume(&name)
-                        .map(|_| ["restoring", "before"].map(|word| unused(&disk, &name, word))),
-                    present_bytes: disk.volume(&name).map_or(0, |it| it.bytes),
-                    stored: stored.clone(),
-                    name,
-                });
+        let volumes = names_of(&view.state, guest)
+            .into_iter()
+            .zip(stored)
+            .map(|(name, stored)| Returning {
+                aside: disk
+                    .volume(&name)
+                    .map(|_| ["restoring", "before"].map(|word| unused(&disk, &name, word))),
+                present_bytes: disk.volume(&name).map_or(0, |it| it.bytes),
+                stored: stored.clone(),
+                name,
+            });
         Ok(Some(Self {
             guest,
             board,
@@ -256,14 +257,14 @@ impl Return {
     }
 
     /// What becomes of the volumes that are there, a line each.
-    pub fn changes(&self, look: &Look) -> Vec<String> {
-        let board = look.board_name(self.board);
-        let told = self.volumes.iter().filter_map(|volume| {
+    pub fn changes(&self, view: &ClusterView) -> Vec<String> {
+        let board = view.board_name(self.board);
+        let reported = self.volumes.iter().filter_map(|volume| {
             let [_, kept] = volume.aside.as_ref()?;
             let (name, size) = (&volume.name, Size(volume.present_bytes));
             Some(format!("volume {name} goes back to what it held when the guest was saved; what it holds now ({size}) is kept on {board} as {kept}"))
         });
-        told.collect()
+        reported.collect()
     }
 
     /// What the present ones are called afterwards.
@@ -278,8 +279,8 @@ impl Return {
     /// Why not, and how its volumes stand then.
     pub fn carry_out(
         &self,
-        session: &mut Session,
-        look: &Look,
+        client: &mut Session,
+        view: &ClusterView,
         path: &Path,
     ) -> Result<(), Failure> {
         let (guest, board) = (self.guest, self.board);
@@ -295,27 +296,27 @@ impl Return {
                 let image = DiskImage::within(path, stored.from, stored.bytes)?;
                 made.push(name.clone());
                 carry_out(
-                    session,
-                    look,
+                    client,
+                    view,
                     (name, mib(stored.bytes)?, Task::Fill(image)),
                     &[board],
                 )
             },
         );
-        let chosen = filled.and_then(|()| match look.ledger.replicas(guest) {
-            Some(_) => order(session, Operation::Force { guest, board }),
+        let chosen = filled.and_then(|()| match view.state.replicas(guest) {
+            Some(_) => submit(client, Operation::Force { guest, board }),
             // Boards of the last release restore no guest with volumes. An order that they do not know keeps them out.
-            None => order(
-                session,
+            None => submit(
+                client,
                 Operation::Follow {
-                    edition: look.ledger.terms.edition,
+                    edition: view.state.terms.edition,
                 },
             ),
         });
-        chosen.inspect_err(|_| clear_up(session, look, &made, board))?;
+        chosen.inspect_err(|_| clean_up(client, view, &made, board))?;
         for Returning { name, aside, .. } in &self.volumes {
             let Some(names) = aside.clone() else { continue };
-            let done = carry_out(session, look, (name, 0, Task::Exchange(names)), &[board]);
+            let done = carry_out(client, view, (name, 0, Task::Exchange(names)), &[board]);
             done.map_err(|failure| match failure {
                 Failure::Trouble(why) => Failure::Trouble(format!(
                     "{why}. Its volumes may be of two different moments now: do not start the guest before it is restored"
@@ -330,14 +331,14 @@ impl Return {
     ///
     /// # Errors
     /// Why the board does not do it.
-    pub fn undo(&self, session: &mut Session, look: &Look) -> Result<(), Failure> {
+    pub fn undo(&self, client: &mut Session, view: &ClusterView) -> Result<(), Failure> {
         for Returning { name, aside, .. } in &self.volumes {
             let Some([restored, kept]) = aside.clone() else {
                 continue;
             };
             let exchange = || Task::Exchange([kept.clone(), restored.clone()]);
-            carry_out_when_free(session, look, (name, 0, &exchange), &[self.board])?;
-            clear_up(session, look, &[restored], self.board);
+            carry_out_when_free(client, view, (name, 0, &exchange), &[self.board])?;
+            clean_up(client, view, &[restored], self.board);
         }
         Ok(())
     }

@@ -8,35 +8,35 @@ use cluster_proto::state::types::Manager;
 use hearth_common::report::Failure;
 use serde::Serialize;
 
-use crate::cluster::group::view::GroupView;
+use crate::cluster::group::view::GroupStatus;
 use crate::cluster::service::text::health;
-use crate::cluster::service::view::{Reports, ServiceView};
-use crate::cluster::session::{Look, Session};
+use crate::cluster::service::view::{ServiceReports, ServiceStatus};
+use crate::cluster::session::{ClusterView, Session};
 use crate::cluster::words;
 
 /// The service and the group of one name. A guest may have that name, too.
 #[derive(Debug, Serialize)]
-pub struct Named {
+pub struct Namesakes {
     #[serde(skip_serializing_if = "Option::is_none")]
-    service: Option<ServiceView>,
+    service: Option<ServiceStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<GroupView>,
+    group: Option<GroupStatus>,
 }
 
-impl Named {
+impl Namesakes {
     /// Looks them up; `None` if there is neither.
     ///
     /// # Errors
     /// The network is broken.
     pub fn ask(
-        session: &mut Session,
-        look: &Look,
-        reports: &Reports,
+        client: &mut Session,
+        view: &ClusterView,
+        reports: &ServiceReports,
         name: &str,
     ) -> Result<Option<Self>, Failure> {
-        let service = ServiceView::named(look, reports, name);
-        let group = match look.ledger.group_named(name) {
-            Some(_) => GroupView::ask(session, look)?
+        let service = ServiceStatus::named(view, reports, name);
+        let group = match view.state.group_named(name) {
+            Some(_) => GroupStatus::ask(client, view)?
                 .into_iter()
                 .find(|it| it.name == name),
             None => None,
@@ -45,7 +45,7 @@ impl Named {
     }
 }
 
-impl fmt::Display for Named {
+impl fmt::Display for Namesakes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.service.iter().try_for_each(|it| writeln!(f, "{it}"))?;
         self.group.iter().try_for_each(|it| writeln!(f, "{it}"))
@@ -53,12 +53,12 @@ impl fmt::Display for Named {
 }
 
 /// The error for a name that nothing has.
-pub fn unknown(look: &Look, name: &str) -> Failure {
-    let mut failure = look.no_guest(name);
+pub fn unknown(view: &ClusterView, name: &str) -> Failure {
+    let mut failure = view.no_guest(name);
     if let Failure::Trouble(text) = &mut failure {
         for (kind, names) in [
-            ("services", look.service_names()),
-            ("groups", look.group_names()),
+            ("services", view.service_names()),
+            ("groups", view.group_names()),
         ] {
             if !names.is_empty() {
                 *text += &format!("; the {kind} are: {}", names.join(", "));
@@ -69,8 +69,8 @@ pub fn unknown(look: &Look, name: &str) -> Failure {
 }
 
 /// Notes on a guest's group, services and soft anti-affinity.
-pub fn guest_notes(look: &Look, reports: &Reports, id: GuestId) -> Vec<String> {
-    let (state, name) = (&look.ledger, look.guest_name(id));
+pub fn guest_notes(view: &ClusterView, reports: &ServiceReports, id: GuestId) -> Vec<String> {
+    let (state, name) = (&view.state, view.guest_name(id));
     let mut notes = Vec::new();
     if let Some(group) = state.group_of(id).and_then(|it| state.group(it)) {
         let outlook = if group.retiring.has(id) {
@@ -89,7 +89,7 @@ pub fn guest_notes(look: &Look, reports: &Reports, id: GuestId) -> Vec<String> {
     } else if state.manager(id) != Manager::File {
         notes.push(words::managed_by(words::manager(state.manager(id))));
     }
-    for service in ServiceView::all(look, reports) {
+    for service in ServiceStatus::all(view, reports) {
         let backend = service.backends.iter().find(|it| it.guest == name);
         notes.extend(backend.map(|it| {
             format!(
@@ -99,14 +99,14 @@ pub fn guest_notes(look: &Look, reports: &Reports, id: GuestId) -> Vec<String> {
             )
         }));
     }
-    if let Some(board) = look.owner(id) {
-        let peers = look
+    if let Some(board) = view.owner(id) {
+        let peers = view
             .in_name_order(unwanted_neighbours(state, id, board))
             .into_iter();
         notes.extend(peers.map(|it| {
             format!(
                 "it shares its board with {}, though it prefers not to",
-                look.guest_name(it)
+                view.guest_name(it)
             )
         }));
     }

@@ -5,7 +5,7 @@ use cluster_proto::state::types::{Operation, Reason};
 use super::super::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
 use super::*;
 
-fn told(scene: &Scene) -> String {
+fn explained(scene: &Scene) -> String {
     explain(&scene.0, WEB).expect("a guest").to_string()
 }
 
@@ -13,24 +13,24 @@ fn told(scene: &Scene) -> String {
 fn a_move_is_explained_and_so_is_why_there_was_none() {
     let mut scene = Scene::new();
     scene.migrate(GAMMA);
-    let said = told(&scene);
+    let text = explained(&scene);
     assert!(
-        said.contains("it moves to gamma while it runs: an operator ordered it"),
-        "{said}"
+        text.contains("it moves to gamma while it runs: an operator ordered it"),
+        "{text}"
     );
-    scene.give_up(Reason::NotConverged);
-    let said = told(&scene);
+    scene.abort_migration(Reason::NotConverged);
+    let text = explained(&scene);
     assert!(
-        said.contains("its last move was given up: it wrote to its memory faster"),
-        "{said}"
+        text.contains("its last move was given up: it wrote to its memory faster"),
+        "{text}"
     );
     // What the operator orders counts anew.
     scene.migrate(GAMMA);
-    scene.give_up(Reason::CannotMove);
-    let said = told(&scene);
+    scene.abort_migration(Reason::CannotMove);
+    let text = explained(&scene);
     assert!(
-        said.contains("its last move was given up: its board cannot"),
-        "{said}"
+        text.contains("its last move was given up: its board cannot"),
+        "{text}"
     );
 }
 
@@ -38,7 +38,7 @@ fn a_move_is_explained_and_so_is_why_there_was_none() {
 fn an_image_that_only_one_board_has_keeps_a_guest_there() {
     let mut scene = Scene::new();
     let digest = [1; 32];
-    let web = scene.0.ledger.guests[WEB.at()].guest.as_mut();
+    let web = scene.0.state.guests[WEB.at()].guest.as_mut();
     web.expect("nobody deletes it").spec.kernel = digest;
     let hold = |board| Operation::HoldImage {
         digest,
@@ -46,17 +46,17 @@ fn an_image_that_only_one_board_has_keeps_a_guest_there() {
         board,
         holds: true,
     };
-    scene.order(hold(ALPHA));
-    let said = told(&scene);
+    scene.submit(hold(ALPHA));
+    let text = explained(&scene);
     assert!(
-        said.contains("if alpha is lost, it cannot be started elsewhere yet"),
-        "{said}"
+        text.contains("if alpha is lost, it cannot be started elsewhere yet"),
+        "{text}"
     );
-    scene.order(hold(BETA));
-    let said = told(&scene);
+    scene.submit(hold(BETA));
+    let text = explained(&scene);
     assert!(
-        said.contains("if alpha is lost, it is started elsewhere"),
-        "{said}"
+        text.contains("if alpha is lost, it is started elsewhere"),
+        "{text}"
     );
 }
 
@@ -65,58 +65,58 @@ fn a_cap_that_cannot_be_kept_is_told() {
     let mut scene = Scene::new();
     scene.board(ALPHA).capacity.cores = 1;
     let (guest, weight, cap) = (WEB, None, Some(80));
-    scene.order(Operation::Scale { guest, weight, cap });
-    assert!(!told(&scene).contains("of its 80 %"));
+    scene.submit(Operation::Scale { guest, weight, cap });
+    assert!(!explained(&scene).contains("of its 80 %"));
     // As a failover does that finds no better board.
     let busy = scene.create("busy", 64);
     scene.place(busy, ALPHA);
-    let said = told(&scene);
+    let text = explained(&scene);
     assert!(
-            said.contains("on alpha web would have 50 of its 80 % when all guests are busy: `hearth scale web --cpu-cap 80`"),
-            "{said}"
+            text.contains("on alpha web would have 50 of its 80 % when all guests are busy: `hearth scale web --cpu-cap 80`"),
+            "{text}"
         );
 }
 
 #[test]
 fn a_guest_that_is_to_stay_says_so_and_who_moves_it() {
     let mut scene = Scene::new();
-    assert!(!told(&scene).contains("stays on its board"));
-    scene.0.ledger.outfits[WEB.at()].stay = true;
-    let said = told(&scene);
+    assert!(!explained(&scene).contains("stays on its board"));
+    scene.0.state.outfits[WEB.at()].stay = true;
+    let text = explained(&scene);
     let note = "it stays on its board when that is short of cores (`stay` in its description): `hearth migrate web` moves it";
-    assert!(said.contains(note), "{said}");
+    assert!(text.contains(note), "{text}");
 }
 
 #[test]
 fn a_guest_that_shares_cores_is_told_what_would_help() {
     let mut scene = Scene::new();
-    let web = scene.0.ledger.guests[WEB.at()].guest.as_mut();
+    let web = scene.0.state.guests[WEB.at()].guest.as_mut();
     web.expect("nobody deletes it").spec.vcpus = 4;
     scene.board(ALPHA).capacity.cores = 1;
     scene.board(BETA).capacity.cores = 2;
-    let said = told(&scene);
+    let text = explained(&scene);
     assert!(
-            said.contains("it shares cores, and is slower for it: alpha has 1 core for its 4 vCPUs; gamma has enough: `hearth migrate web --to gamma`"),
-            "{said}"
+            text.contains("it shares cores, and is slower for it: alpha has 1 core for its 4 vCPUs; gamma has enough: `hearth migrate web --to gamma`"),
+            "{text}"
         );
     assert!(
-        said.contains(
+        text.contains(
             "beta   fits, with 600 MiB to spare, but slower: has 2 cores for its 4 vCPUs"
         ),
-        "{said}"
+        "{text}"
     );
     scene.board(GAMMA).capacity.cores = 2;
-    let said = told(&scene);
-    assert!(said.contains("or fewer `vcpus` for web"), "{said}");
+    let text = explained(&scene);
+    assert!(text.contains("or fewer `vcpus` for web"), "{text}");
 }
 
 #[test]
 fn a_board_of_another_class_takes_a_guest_that_runs_only_afresh() {
     let mut scene = Scene::new();
     scene.board(GAMMA).capacity.class.features = 2;
-    let said = told(&scene);
+    let text = explained(&scene);
     assert!(
-            said.contains("gamma  fits, with 1600 MiB to spare, but only afresh, not while it runs: its processor has other features"),
-            "{said}"
+            text.contains("gamma  fits, with 1600 MiB to spare, but only afresh, not while it runs: its processor has other features"),
+            "{text}"
         );
 }

@@ -65,7 +65,7 @@ impl Pair {
         };
         PAIR.iter().for_each(|board| pair.make_disk(board));
         let lab = pair.cluster.folder().join("lab.toml");
-        fs::write(lab, pair.description(root)).expect("the lab's description");
+        fs::write(lab, pair.configuration(root)).expect("the lab's description");
         pair.cluster
             .good(&["lab", "up", "lab.toml", "--folder=lab"]);
         pair.cluster.said(PAIR[0], "takes orders");
@@ -94,7 +94,7 @@ impl Pair {
     }
 
     /// The lab's file. Boards, cards and disks are the same for both keepers.
-    fn description(&self, root: &str) -> String {
+    fn configuration(&self, root: &str) -> String {
         let mut text = String::from("[lab]\nsmp = 1\nmemory = 1024\n");
         if self.keeper == Keeper::Hearth {
             let image = paths::image();

@@ -104,7 +104,7 @@ impl Testbed {
             ["haproxy", BALANCER, "balancer", "10.7.0.31"],
             ["ipvs", BALANCER, "director", "10.7.0.32"],
         ];
-        let mut configuration = package.description();
+        let mut configuration = package.configuration();
         for [name, board, role, address] in guests {
             configuration += &format!(
                 "\n[[guest]]\nname = {name:?}\nmemory = 256\nallowed = [{board:?}]\n{linux}\

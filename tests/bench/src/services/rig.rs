@@ -318,7 +318,7 @@ fn configuration(services: &[Ipv4Addr]) -> String {
     let mut text = package
         .on(&BOARDS)
         .patient(FAILOVER_TIMEOUT_MS)
-        .description();
+        .configuration();
     for (at, address) in services.iter().enumerate() {
         text += &format!(
             "\n[[service]]\nname = \"www-{at}\"\naddress = \"{address}\"\n\

@@ -187,7 +187,7 @@ fn genet(rounds: u64, name: &str) {
     for status in register::STATUS {
         registers.write(status, 1);
     }
-    let description = Genet {
+    let configuration = Genet {
         region,
         interrupt: Interrupt {
             id: IntId::new(IntId::LAST).expect("a number"),
@@ -200,7 +200,7 @@ fn genet(rounds: u64, name: &str) {
     };
     let pages = pages(nic::genet::PAGES);
     let host = BoardHost::new(registers, false, || 0);
-    let mut card = nic::genet::open(host, &description, pages, |_| {}).expect("a card");
+    let mut card = nic::genet::open(host, &configuration, pages, |_| {}).expect("a card");
     let mut now_us = 0;
     while card.control.link() != Link::Up && now_us < TIMEOUT * 1_000 {
         now_us = card.control.tend(now_us);

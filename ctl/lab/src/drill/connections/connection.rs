@@ -7,7 +7,7 @@ use smoltcp::socket::tcp::{Socket, SocketBuffer, State};
 
 use super::{Stack, instant};
 use crate::drill::client::parse;
-use crate::drill::trace::{ConnectionError, Moment, Seen};
+use crate::drill::trace::{ConnectionError, Observation, Timestamp};
 
 /// The longest question or answer, in bytes.
 const MAX_LINE: usize = 128;
@@ -39,7 +39,7 @@ pub struct Connection {
     handle: SocketHandle,
     kind: Kind,
     step: Step,
-    step_began: Moment,
+    step_began: Timestamp,
     question: u64,
     is_last_question: bool,
     /// The boot identity in the first answer.
@@ -48,7 +48,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(now: Moment, kind: Kind, question: u64) -> Self {
+    pub fn new(now: Timestamp, kind: Kind, question: u64) -> Self {
         let buffer = || SocketBuffer::new(vec![0; MAX_LINE]);
         let mut socket = Socket::new(buffer(), buffer());
         // An idle connection then has no timer, and need not be polled.
@@ -70,7 +70,7 @@ impl Connection {
     /// Sends the only SYN. `None` if no connection can be made to such an address.
     pub fn connect(
         &mut self,
-        now: Moment,
+        now: Timestamp,
         stack: &mut Stack,
         port: u16,
         to: SocketAddrV4,
@@ -87,7 +87,7 @@ impl Connection {
     }
 
     /// Asks the next question, unless one is in flight.
-    pub fn ask_again(&mut self, now: Moment, is_last: bool) {
+    pub fn ask_again(&mut self, now: Timestamp, is_last: bool) {
         if self.step == Step::Idle {
             self.question += 1;
             self.is_last_question = is_last;
@@ -95,22 +95,25 @@ impl Connection {
         }
     }
 
-    pub fn receive(&mut self, now: Moment, stack: &mut Stack, frame: &[u8]) {
+    pub fn receive(&mut self, now: Timestamp, stack: &mut Stack, frame: &[u8]) {
         stack.receive(now, frame, &mut self.sockets);
     }
 
     /// Reacts to what has come and to the time. False once the connection has ended.
-    pub fn poll(&mut self, now: Moment, stack: &mut Stack, seen: &mut Vec<Seen>) -> bool {
+    pub fn poll(&mut self, now: Timestamp, stack: &mut Stack, seen: &mut Vec<Observation>) -> bool {
         if self.step == Step::Idle && self.socket().state() == State::Established {
             return true;
         }
         if let Err(error) = self.advance(now, seen) {
             seen.extend(match self.kind {
-                Kind::New => Some(Seen::Failed {
+                Kind::New => Some(Observation::Failed {
                     number: self.question,
                     error,
                 }),
-                Kind::Held => self.backend.take().map(|boot| Seen::Broke { boot, error }),
+                Kind::Held => self
+                    .backend
+                    .take()
+                    .map(|boot| Observation::Broke { boot, error }),
             });
             return false;
         }
@@ -120,7 +123,11 @@ impl Connection {
         self.socket().is_open()
     }
 
-    fn advance(&mut self, now: Moment, seen: &mut Vec<Seen>) -> Result<(), ConnectionError> {
+    fn advance(
+        &mut self,
+        now: Timestamp,
+        seen: &mut Vec<Observation>,
+    ) -> Result<(), ConnectionError> {
         let waited = now.saturating_sub(self.step_began);
         match (self.step, self.socket().state()) {
             (Step::Connecting, State::Established) => self.ask(now),
@@ -139,14 +146,18 @@ impl Connection {
         Ok(())
     }
 
-    fn read_answer(&mut self, waited: u64, seen: &mut Vec<Seen>) -> Result<(), ConnectionError> {
+    fn read_answer(
+        &mut self,
+        waited: u64,
+        seen: &mut Vec<Observation>,
+    ) -> Result<(), ConnectionError> {
         let mut line = [0; MAX_LINE];
         let length = self.socket().peek_slice(&mut line).unwrap_or(0);
         if !line[..length].ends_with(b"\n") {
             return Ok(());
         }
         let length = self.socket().recv_slice(&mut line).unwrap_or(0);
-        let Some(Seen::Answered {
+        let Some(Observation::Answered {
             number,
             boot,
             counter,
@@ -163,12 +174,12 @@ impl Connection {
             self.step = Step::Closing;
             self.socket().close();
             seen.push(match self.kind {
-                Kind::New => Seen::Answered {
+                Kind::New => Observation::Answered {
                     number,
                     boot,
                     counter,
                 },
-                Kind::Held => Seen::Survived {
+                Kind::Held => Observation::Survived {
                     boot,
                     longest_wait_us: self.longest_wait_us,
                 },
@@ -177,14 +188,14 @@ impl Connection {
         Ok(())
     }
 
-    fn ask(&mut self, now: Moment) {
+    fn ask(&mut self, now: Timestamp) {
         let line = format!("{}\n", self.question);
         // This fails only on a closed connection, which the next poll reports.
         let _ = self.socket().send_slice(line.as_bytes());
         (self.step, self.step_began) = (Step::Asking, now);
     }
 
-    fn transmit(&mut self, now: Moment, Stack { interface, nic }: &mut Stack) {
+    fn transmit(&mut self, now: Timestamp, Stack { interface, nic }: &mut Stack) {
         while interface.poll_egress(instant(now), nic, &mut self.sockets) != PollResult::None {}
     }
 

@@ -18,8 +18,8 @@ use smoltcp::wire::{
     Ipv4Packet, TcpPacket,
 };
 
-use super::trace::{Moment, Seen};
-use crate::forward::{Card, HASTE};
+use super::trace::{Observation, Timestamp};
+use crate::forward::{HASTE, Nic};
 use connection::{Connection, Kind};
 
 /// The clients' MAC address, next to those of the lab's other stations.
@@ -44,12 +44,12 @@ enum Stage {
 /// The network stack that all connections share.
 struct Stack {
     interface: Interface,
-    nic: Card,
+    nic: Nic,
 }
 
 impl Stack {
-    fn new(mac: [u8; 6], address: Ipv4Addr, now: Moment) -> Self {
-        let mut nic = Card::default();
+    fn new(mac: [u8; 6], address: Ipv4Addr, now: Timestamp) -> Self {
+        let mut nic = Nic::default();
         let mut config = Config::new(EthernetAddress(mac).into());
         config.random_seed = now;
         let mut interface = Interface::new(config, &mut nic, instant(now));
@@ -57,14 +57,14 @@ impl Stack {
         Self { interface, nic }
     }
 
-    fn receive(&mut self, now: Moment, frame: &[u8], sockets: &mut SocketSet<'_>) {
+    fn receive(&mut self, now: Timestamp, frame: &[u8], sockets: &mut SocketSet<'_>) {
         self.nic.push(frame);
         self.interface
             .poll_ingress_single(instant(now), &mut self.nic, sockets);
     }
 }
 
-fn instant(now: Moment) -> Instant {
+fn instant(now: Timestamp) -> Instant {
     Instant::from_micros((now * HASTE) as i64)
 }
 
@@ -83,12 +83,12 @@ pub struct Clients {
     /// The service's first ARP reply. It is kept for good, as by a router with a long timeout, so a service whose MAC
     /// address changed would fail.
     arp_reply: Option<Vec<u8>>,
-    seen: Vec<Seen>,
+    seen: Vec<Observation>,
 }
 
 impl Clients {
     /// Clients that will hold 1 to [`MAX_HELD`] connections.
-    pub fn new(service: SocketAddrV4, held: u16, now: Moment) -> Self {
+    pub fn new(service: SocketAddrV4, held: u16, now: Timestamp) -> Self {
         let [a, b, c, host] = service.ip().octets();
         let own = Ipv4Addr::new(a, b, c, HOSTS[usize::from(host == HOSTS[0])]);
         Self {
@@ -106,7 +106,7 @@ impl Clients {
     }
 
     /// Begins a new connection, lets the next held ones ask, and runs the timers.
-    pub fn tick(&mut self, now: Moment) {
+    pub fn tick(&mut self, now: Timestamp) {
         if let Some(reply) = &self.arp_reply {
             self.stack
                 .receive(now, reply, &mut SocketSet::new(Vec::new()));
@@ -114,14 +114,14 @@ impl Clients {
         let answered = self.connections.values().filter(|it| it.was_answered());
         if self.stage == Stage::Opening && answered.count() == self.held.len() {
             self.stage = Stage::Running;
-            self.seen.push(Seen::Holding {
+            self.seen.push(Observation::Holding {
                 connections: self.held.len(),
             });
         }
         if self.stage != Stage::Opening && self.connect(now, Kind::New, self.attempts + 1).is_some()
         {
             self.attempts += 1;
-            self.seen.push(Seen::Asked {
+            self.seen.push(Observation::Asked {
                 number: self.attempts,
             });
         }
@@ -130,7 +130,7 @@ impl Clients {
             .retain(|_, it| it.poll(now, &mut self.stack, &mut self.seen));
     }
 
-    fn visit_held(&mut self, now: Moment) {
+    fn visit_held(&mut self, now: Timestamp) {
         let slot = self.next_held;
         self.next_held = (slot + 1) % self.held.len();
         let is_last = self.stage == Stage::Closing;
@@ -142,7 +142,7 @@ impl Clients {
     }
 
     /// Returns the new connection's port, unless all ports are in use or the service's address is none.
-    fn connect(&mut self, now: Moment, kind: Kind, question: u64) -> Option<u16> {
+    fn connect(&mut self, now: Timestamp, kind: Kind, question: u64) -> Option<u16> {
         let mut ports = (self.last_port + 1..u16::MAX).chain(FIRST_PORT..self.last_port);
         let port = ports.find(|port| {
             !self.connections.contains_key(port) && !self.held.contains(&Some(*port))
@@ -155,7 +155,7 @@ impl Clients {
     }
 
     /// Takes a frame from the network.
-    pub fn receive(&mut self, now: Moment, frame: &[u8]) {
+    pub fn receive(&mut self, now: Timestamp, frame: &[u8]) {
         if let Some(port) = destination_port(frame)
             && let Some(connection) = self.connections.get_mut(&port)
         {
@@ -178,7 +178,7 @@ impl Clients {
     }
 
     /// Takes what was seen since the last call.
-    pub fn seen(&mut self) -> impl Iterator<Item = Seen> {
+    pub fn seen(&mut self) -> impl Iterator<Item = Observation> {
         self.seen.drain(..)
     }
 

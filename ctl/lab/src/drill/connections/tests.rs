@@ -20,7 +20,7 @@ struct Rig {
     sockets: SocketSet<'static>,
     boot: &'static str,
     is_cut: bool,
-    now: Moment,
+    now: Timestamp,
     records: Vec<Record>,
 }
 
@@ -97,7 +97,7 @@ impl Rig {
     }
 
     fn kill(&mut self) {
-        let what = Seen::Lab {
+        let what = Observation::Lab {
             what: format!("board alpha {KILLED}"),
         };
         self.records.push(Record { at: self.now, what });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
-use crate::drill::trace::{ConnectionError, Moment, Record, Seen, board_that};
+use crate::drill::trace::{ConnectionError, Observation, Record, Timestamp, board_that};
 use crate::duration;
 use crate::protocol::KILLED;
 
@@ -57,7 +57,7 @@ impl ConnectionVerdict {
     /// `None` if no connections were held. The records must be sorted by time.
     pub fn of(records: &[Record]) -> Option<Self> {
         let held = records.iter().find_map(|record| match record.what {
-            Seen::Holding { connections } => Some(connections),
+            Observation::Holding { connections } => Some(connections),
             _ => None,
         })?;
         let mut verdict = Self {
@@ -74,8 +74,8 @@ impl ConnectionVerdict {
         // Backwards: a back end was alive when a connection broke if it answered anybody afterwards.
         for record in records.iter().rev() {
             match &record.what {
-                Seen::Answered { boot, .. } => _ = living.insert(boot),
-                Seen::Survived {
+                Observation::Answered { boot, .. } => _ = living.insert(boot),
+                Observation::Survived {
                     boot,
                     longest_wait_us,
                 } => {
@@ -83,12 +83,12 @@ impl ConnectionVerdict {
                     self.survived += 1;
                     self.longest_wait_ms = self.longest_wait_ms.max(longest_wait_us / 1000);
                 }
-                Seen::Broke { boot, error }
+                Observation::Broke { boot, error }
                     if living.contains(boot) || *error == ConnectionError::WrongAnswer =>
                 {
                     self.broken += 1;
                 }
-                Seen::Broke { boot, error } => {
+                Observation::Broke { boot, error } => {
                     lost.insert(boot);
                     self.lost += 1;
                     self.hung += usize::from(*error == ConnectionError::Timeout);
@@ -101,10 +101,10 @@ impl ConnectionVerdict {
 
     fn count_new(&mut self, records: &[Record]) {
         let began = records.iter().filter_map(|record| match record.what {
-            Seen::Asked { number } => Some((number, record.at)),
+            Observation::Asked { number } => Some((number, record.at)),
             _ => None,
         });
-        let began: HashMap<u64, Moment> = began.collect();
+        let began: HashMap<u64, Timestamp> = began.collect();
         let first = began.values().min();
         let mut kills = Vec::new();
         // The lab also tells of kills from before the watch.
@@ -113,11 +113,11 @@ impl ConnectionVerdict {
             .filter(|record| first.is_some_and(|first| record.at >= *first))
         {
             match &record.what {
-                Seen::Lab { what } if board_that(what, KILLED).is_some() => {
+                Observation::Lab { what } if board_that(what, KILLED).is_some() => {
                     kills.push(record.at);
                     self.failover_ms.push(0);
                 }
-                Seen::Failed { number, error } => {
+                Observation::Failed { number, error } => {
                     self.failed += 1;
                     self.refused += usize::from(*error == ConnectionError::Refused);
                     // A connection that was in flight at a kill is that kill's, and adds nothing to its time.

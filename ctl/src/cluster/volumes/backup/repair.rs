@@ -3,12 +3,12 @@
 use cluster_proto::ids::BoardId;
 use el2_hyp::volume::Label;
 use hearth_common::report::{Answer, Failure};
-use hearth_pack::tell;
+use hearth_pack::print_notes;
 
 use super::source;
 use crate::cluster::damage::{self, Damage};
-use crate::cluster::reach::Reach;
-use crate::cluster::session::{Look, Session};
+use crate::cluster::reach::Target;
+use crate::cluster::session::{ClusterView, Session};
 use crate::cluster::volumes::carry_out::is_disk_failure;
 use crate::cluster::volumes::compare;
 
@@ -31,12 +31,12 @@ pub type Attempt<T> = Result<T, Unreadable>;
 /// # Errors
 /// The network is broken.
 pub fn damage_of(
-    session: &mut Session,
-    look: &Look,
+    client: &mut Session,
+    view: &ClusterView,
     board: BoardId,
     names: &[Label],
 ) -> Result<Vec<Damage>, Failure> {
-    let mut findings = damage::ask(session, look, board)?
+    let mut findings = damage::ask(client, view, board)?
         .unwrap_or_default()
         .findings;
     findings.retain(|it| {
@@ -53,7 +53,7 @@ pub fn damage_of(
 /// # Errors
 /// The other failures.
 pub fn diagnose<T>(
-    session: &mut Session,
+    client: &mut Session,
     (board, names): (BoardId, &[Label]),
     result: Result<T, Failure>,
 ) -> Result<Attempt<T>, Failure> {
@@ -61,11 +61,11 @@ pub fn diagnose<T>(
         Err(failure) if is_disk_failure(&failure) => failure,
         other => return other.map(Ok),
     };
-    let look = session.look()?;
-    let findings = damage_of(session, &look, board, names)?;
+    let view = client.view()?;
+    let findings = damage_of(client, &view, board, names)?;
     let is_replicated = |name: &&Label| {
-        let mut users = source::users(&look, name, board).into_iter();
-        users.any(|guest| look.ledger.replicas(guest).is_some())
+        let mut users = source::users(&view, name, board).into_iter();
+        users.any(|guest| view.state.replicas(guest).is_some())
     };
     let replicated = names.iter().find(is_replicated);
     let damaged = findings.first().and_then(|it| it.volume.as_deref());
@@ -73,7 +73,7 @@ pub fn diagnose<T>(
     let Some(name) = damaged.or(replicated.or(names.first()).map(Label::as_str)) else {
         return Err(failure);
     };
-    let mut places: Vec<_> = findings.iter().take(NAMED).map(Damage::place).collect();
+    let mut places: Vec<_> = findings.iter().take(NAMED).map(Damage::location).collect();
     match findings.len() {
         0 => places.push(format!(
             "a block of volume {name} cannot be verified, or the disk has failed"
@@ -85,13 +85,13 @@ pub fn diagnose<T>(
         format!("While its guest runs, `hearth volume check {name}` repairs it from a good copy, if there is one. ")
     });
     let repairable = replicated.filter(|name| {
-        let writer = source::writer(&look, name, &vec![(board, 0)]);
-        writer.is_some_and(|it| look.ledger.in_sync(it.0).iter().count() > 1)
+        let writer = source::writer(&view, name, &vec![(board, 0)]);
+        writer.is_some_and(|it| view.state.in_sync(it.0).iter().count() > 1)
     });
     Ok(Err(Unreadable {
         why: format!(
             "nothing was copied, because {} has found damage: {}. {check}`hearth volume export {name} FILE --salvage` copies the volume as it is",
-            look.board_name(board),
+            view.board_name(board),
             places.join(", "),
         ),
         repairable: repairable.cloned(),
@@ -103,12 +103,12 @@ pub fn diagnose<T>(
 /// # Errors
 /// The command's, or the damage that remains.
 pub fn with_repair(
-    reach: &Reach,
+    target: &Target,
     mut command: impl FnMut(&mut Session) -> Result<Attempt<Answer>, Failure>,
 ) -> Result<Answer, Failure> {
     let mut attempt = |repairable: &mut Option<Label>| {
-        reach.order(|session| {
-            command(session)?.map_err(|unreadable| {
+        target.order(|client| {
+            command(client)?.map_err(|unreadable| {
                 *repairable = unreadable.repairable;
                 Failure::Trouble(unreadable.why)
             })
@@ -117,13 +117,13 @@ pub fn with_repair(
     let mut repairable = None;
     let first = attempt(&mut repairable);
     let Some(name) = repairable else { return first };
-    tell([format!(
+    print_notes([format!(
         "a block fails its checksum: checking {name} against its other copies, then trying again"
     )]);
-    match compare::check(reach, &name, false) {
+    match compare::check(target, &name, false) {
         Ok(_) | Err(Failure::Found(_)) => attempt(&mut None),
         Err(Failure::Trouble(why)) => {
-            tell([why]);
+            print_notes([why]);
             first
         }
         Err(other) => Err(other),

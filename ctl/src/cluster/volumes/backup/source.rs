@@ -4,12 +4,12 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{Phase, Replicas, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_common::report::Failure;
-use hearth_pack::tell;
+use hearth_pack::print_notes;
 
 use super::guests;
-use crate::cluster::session::Look;
+use crate::cluster::session::ClusterView;
 use crate::cluster::volumes::disks::Disk;
-use crate::cluster::volumes::expected;
+use crate::cluster::volumes::expected_boards;
 use crate::cluster::words::listed;
 
 /// The copies of a volume that hold its current data, each with its size in bytes. All of them hold the same.
@@ -20,13 +20,13 @@ pub type Copies = Vec<(BoardId, u64)>;
 /// # Errors
 /// None of them has the current data, or it is not known which one is meant.
 pub fn choose(
-    look: &Look,
+    view: &ClusterView,
     name: &Label,
     disks: &[(BoardId, Disk)],
     named: &[BoardId],
 ) -> Result<Copies, Failure> {
     let is_named = |board: BoardId| named.contains(&board);
-    let in_use = expected(&look.ledger, name.as_str());
+    let in_use = expected_boards(&view.state, name.as_str());
     let mut copies = Copies::new();
     let mut stale = Vec::new();
     for (board, disk) in disks {
@@ -36,15 +36,15 @@ pub fn choose(
         let Some(volume) = disk.volume(name).filter(|it| it.ready && is_meant) else {
             continue;
         };
-        match replicas(look, name, *board) {
-            Some((guest, set)) if !is_current(look, (guest, set), *board, disk) => {
+        match replicas(view, name, *board) {
+            Some((guest, set)) if !is_current(view, (guest, set), *board, disk) => {
                 stale.push(*board)
             }
             _ => copies.push((*board, volume.bytes)),
         }
     }
     let names = |boards: &[BoardId]| {
-        let names: Vec<_> = boards.iter().map(|it| look.board_name(*it)).collect();
+        let names: Vec<_> = boards.iter().map(|it| view.board_name(*it)).collect();
         listed(&names, "and")
     };
     let boards: Vec<_> = copies.iter().map(|it| it.0).collect();
@@ -59,7 +59,7 @@ pub fn choose(
             ),
         }));
     };
-    let set = replicas(look, name, first).map(|it| it.1);
+    let set = replicas(view, name, first).map(|it| it.1);
     if let Some(set) = set.filter(|it| it.in_sync.is_empty() && !it.forced) {
         // Only the disks know which copy is the newest, unless the guest has never run.
         let is_new = |board| {
@@ -69,7 +69,7 @@ pub fn choose(
         if set.boards.iter().all(is_new) {
             copies.retain(|it| it.0 == set.first || !boards.contains(&set.first));
         } else if named.len() == 1 {
-            tell([format!(
+            print_notes([format!(
                 "it is not known whether the copy of {name} on {} is the newest",
                 names(named)
             )]);
@@ -90,11 +90,11 @@ pub fn choose(
 }
 
 /// The guest that runs with one of these copies, and the board on which it does.
-pub fn writer(look: &Look, name: &Label, copies: &Copies) -> Option<(GuestId, BoardId)> {
-    let mut users = copies.iter().flat_map(|it| users(look, name, it.0));
+pub fn writer(view: &ClusterView, name: &Label, copies: &Copies) -> Option<(GuestId, BoardId)> {
+    let mut users = copies.iter().flat_map(|it| users(view, name, it.0));
     users.find_map(|id| {
-        let guest = look
-            .ledger
+        let guest = view
+            .state
             .guest(id)
             .filter(|it| it.phase != Phase::Unowned)?;
         Some((id, guest.owner))
@@ -102,30 +102,34 @@ pub fn writer(look: &Look, name: &Label, copies: &Copies) -> Option<(GuestId, Bo
 }
 
 /// The guests that have the volume of that name on a board.
-pub fn users(look: &Look, name: &Label, board: BoardId) -> Vec<GuestId> {
-    let volumes = look.ledger.volumes.iter().flatten();
-    let its = volumes.filter(|it| it.name == name.as_str() && look.ledger.boards_of(it).has(board));
+pub fn users(view: &ClusterView, name: &Label, board: BoardId) -> Vec<GuestId> {
+    let volumes = view.state.volumes.iter().flatten();
+    let its = volumes.filter(|it| it.name == name.as_str() && view.state.boards_of(it).has(board));
     its.map(|it| it.guest).collect()
 }
 
 /// The replica group to which the volume of that name on a board belongs, and its guest.
-fn replicas<'a>(look: &'a Look, name: &Label, board: BoardId) -> Option<(GuestId, &'a Replicas)> {
-    let replicated = guests(look, name).filter(|it| it.1 == VolumeKind::Replicated);
-    let sets = replicated.filter_map(|it| Some((it.0, look.ledger.replicas(it.0)?)));
+fn replicas<'a>(
+    view: &'a ClusterView,
+    name: &Label,
+    board: BoardId,
+) -> Option<(GuestId, &'a Replicas)> {
+    let replicated = guests(view, name).filter(|it| it.1 == VolumeKind::Replicated);
+    let sets = replicated.filter_map(|it| Some((it.0, view.state.replicas(it.0)?)));
     // A guest that waits to take another's place has no data of its own yet.
     sets.filter(|it| it.1.boards.has(board))
-        .min_by_key(|it| look.ledger.is_successor(it.0))
+        .min_by_key(|it| view.state.is_successor(it.0))
 }
 
 /// Whether the cluster state lets a board's copy count, and the board still has the disk that this was said of.
 fn is_current(
-    look: &Look,
+    view: &ClusterView,
     (guest, set): (GuestId, &Replicas),
     board: BoardId,
     disk: &Disk,
 ) -> bool {
     // A volume that was added to the guest has no replica name yet, so any of its volumes may show it.
-    let mut volumes = look.ledger.replicated(guest);
+    let mut volumes = view.state.replicated(guest);
     let has_replica = |name: u32| {
         volumes.any(|volume| {
             disk.volumes
@@ -134,14 +138,14 @@ fn is_current(
         })
     };
     let in_sync = set.on(board).map(|it| it.name);
-    look.ledger.has_data_on(guest, board) && in_sync.is_none_or(has_replica)
+    view.state.has_data_on(guest, board) && in_sync.is_none_or(has_replica)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
-    use crate::cluster::volumes::disks::Shown;
+    use crate::cluster::volumes::disks::VolumeInfo;
 
     /// The boards whose volume `data` is chosen, or the refusal. `replicas` has each answering board's replica name.
     fn chosen(
@@ -150,7 +154,7 @@ mod tests {
         named: &[BoardId],
     ) -> Result<Vec<BoardId>, String> {
         let disk = |&(board, replica): &(BoardId, u32)| {
-            let volume = Shown {
+            let volume = VolumeInfo {
                 name: "data".into(),
                 bytes: 1 << 20,
                 read_only: false,
@@ -218,7 +222,7 @@ mod tests {
         let both = [(ALPHA, 0), (BETA, 0)];
         assert_refused(chosen(&scene, &both, &[]), "say which one by --board");
         scene.replicate();
-        let mut volumes = scene.0.ledger.volumes.iter_mut().flatten();
+        let mut volumes = scene.0.state.volumes.iter_mut().flatten();
         let volume = volumes.find(|it| it.guest == WEB).unwrap();
         (volume.kind, volume.board) = (VolumeKind::Local, BETA);
         assert_eq!(chosen(&scene, &both, &[]), Ok(vec![BETA]));

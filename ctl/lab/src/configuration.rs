@@ -50,7 +50,7 @@ The lab's own link is called lab; what clients of `forward` send comes from ther
 /// A lab's description.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Description {
+pub struct Configuration {
     #[serde(default)]
     pub lab: LabTable,
     #[serde(default)]
@@ -131,9 +131,9 @@ fn disk_bytes<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Err
 }
 
 /// Reads the description, whichever kind it is: of a lab, of a cluster, and the folder from which its paths start.
-pub fn describe(path: Option<&Path>) -> Result<(Description, Option<PathBuf>, PathBuf), Failure> {
+pub fn describe(path: Option<&Path>) -> Result<(Configuration, Option<PathBuf>, PathBuf), Failure> {
     let Some(path) = path else {
-        return Ok((Description::default(), None, PathBuf::new()));
+        return Ok((Configuration::default(), None, PathBuf::new()));
     };
     let base = path.parent().unwrap_or(Path::new("")).to_path_buf();
     let source = Source::read(path)?;
@@ -147,19 +147,19 @@ pub fn describe(path: Option<&Path>) -> Result<(Description, Option<PathBuf>, Pa
         .is_ok_and(|table| table.contains_key("cluster"));
     if is_cluster {
         let OfCluster { lab } = toml::from_str(&source.text).map_err(mistake)?;
-        let description = Description {
+        let configuration = Configuration {
             lab,
-            ..Description::default()
+            ..Configuration::default()
         };
-        return Ok((description, Some(path.to_path_buf()), base));
+        return Ok((configuration, Some(path.to_path_buf()), base));
     }
-    let description: Description = toml::from_str(&source.text).map_err(mistake)?;
-    let cluster = description
+    let configuration: Configuration = toml::from_str(&source.text).map_err(mistake)?;
+    let cluster = configuration
         .lab
         .cluster
         .as_ref()
         .map(|cluster| resolve(&base, cluster));
-    Ok((description, cluster, base))
+    Ok((configuration, cluster, base))
 }
 
 /// What a lab takes from a cluster's description itself.
@@ -321,7 +321,7 @@ mod tests {
         let path = folder.path().join("cluster.toml");
         let read = |lines: &str| {
             std::fs::write(&path, format!("cluster.name = 'home'\n[lab]\n{lines}\n")).unwrap();
-            describe(Some(&path)).map(|(Description { lab, .. }, ..)| (lab.memory, lab.disk_size))
+            describe(Some(&path)).map(|(Configuration { lab, .. }, ..)| (lab.memory, lab.disk_size))
         };
         let with_units = read("memory = '1.5G'\ndisk_size = '8 GB'").unwrap();
         assert_eq!(with_units, (Some(1536), Some(8 << 30)));
@@ -348,7 +348,7 @@ mod tests {
             .filter(|line| line.starts_with("  "))
             .map(|line| format!("{line}\n"))
             .collect();
-        let description: Description = toml::from_str(&example).unwrap();
-        assert_eq!(description.board.len(), 2);
+        let configuration: Configuration = toml::from_str(&example).unwrap();
+        assert_eq!(configuration.board.len(), 2);
     }
 }

@@ -33,7 +33,7 @@ impl Followed {
     fn at(&self, real: u64) -> u64 {
         match self.left.get() {
             Some(&(left, lab)) => lab + real.saturating_sub(left),
-            None => self.page.course().at(real),
+            None => self.page.timebase().at(real),
         }
     }
 }
@@ -55,7 +55,7 @@ pub fn follow(path: &Path) -> io::Result<()> {
     }
     let page = Shared::open(path)?;
     let now = real();
-    let behind = now.saturating_sub(page.course().at(now));
+    let behind = now.saturating_sub(page.timebase().at(now));
     // Another thread may have been quicker, with the same lab.
     let _ = FOLLOWED.set(Followed {
         page,
@@ -71,7 +71,7 @@ pub fn leave() {
         let now = real();
         followed
             .left
-            .get_or_init(|| (now, followed.page.course().at(now)));
+            .get_or_init(|| (now, followed.page.timebase().at(now)));
     }
 }
 
@@ -122,7 +122,7 @@ impl Reader {
 
     /// The lab's time since some moment before it.
     pub fn now(&self) -> Duration {
-        Duration::from_nanos(self.0.course().at(real()))
+        Duration::from_nanos(self.0.timebase().at(real()))
     }
 }
 

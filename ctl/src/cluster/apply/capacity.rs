@@ -6,21 +6,21 @@ use cluster_proto::state::types::{Image, Phase, Wanted};
 use hearth_common::report::Failure;
 use hearth_pack::FullClusterState;
 
-use super::changes::{Change, Step, find};
+use super::changes::{Change, Step, find_guest};
 use super::groups;
-use crate::cluster::session::Look;
+use crate::cluster::session::ClusterView;
 
 /// Refuses changes by which a guest would run nowhere. One that is stopped for them needs room beside the others; of another it is enough that a board could take it alone.
 ///
 /// # Errors
 /// What keeps the first guest for which there is no board from each.
-pub fn all_fit(
-    look: &Look,
+pub fn check_capacity(
+    view: &ClusterView,
     wanted: &FullClusterState,
     found: &[Change],
     restart: bool,
 ) -> Result<(), Failure> {
-    let mut all = look.ledger.clone();
+    let mut all = view.state.clone();
     for image in wanted.images.iter() {
         if !all.images.iter().any(|known| known.digest == image.digest) {
             // Nobody has it yet. What finds no place is not counted.
@@ -47,15 +47,15 @@ pub fn all_fit(
             | Step::SetGroup {
                 new_template: true, ..
             } => {
-                let described = describe(&mut all, wanted, (name, step), restart);
-                starts.extend(described);
+                let configured = reconfigure(&mut all, wanted, (name, step), restart);
+                starts.extend(configured);
             }
             _ => {}
         }
     }
     for (guest, is_stopped_for_it) in starts {
         if is_stopped_for_it {
-            place(look, &mut all, guest)?;
+            place(view, &mut all, guest)?;
         } else {
             let mut alone = all.clone();
             let others = all.guests().map(|it| it.0).filter(|it| *it != guest);
@@ -63,7 +63,7 @@ pub fn all_fit(
             // It goes on where it is until it starts anew, and boards take guests again.
             let boards = alone.boards.iter_mut().flatten();
             boards.for_each(|board| board.drained = false);
-            place(look, &mut alone, guest)?;
+            place(view, &mut alone, guest)?;
         }
     }
     Ok(())
@@ -77,17 +77,17 @@ fn remove(state: &mut FullClusterState, guest: GuestId) {
 }
 
 /// Makes a guest as it is described, without an owner if it is to start. Which it is, and whether it is stopped for that.
-fn describe(
+fn reconfigure(
     all: &mut FullClusterState,
     wanted: &FullClusterState,
     (name, step): (&str, &Step),
     restart: bool,
 ) -> Option<(GuestId, bool)> {
-    let place = match step {
+    let slot = match step {
         Step::SetGroup { .. } => groups::named(wanted, name)?.template,
-        _ => find(wanted, name)?.0,
+        _ => find_guest(wanted, name)?.0,
     };
-    let described = wanted.guest(place)?;
+    let configured = wanted.guest(slot)?;
     let (guest, runs) = match *step {
         Step::Replace { guest, .. } => {
             let runs = all.guest(guest)?.wanted == Wanted::Running;
@@ -99,13 +99,13 @@ fn describe(
             (GuestId(u16::try_from(free).ok()?), false)
         }
     };
-    let mut described = described.clone();
-    described.phase = Phase::Unowned;
+    let mut configured = configured.clone();
+    configured.phase = Phase::Unowned;
     // The operator knows a template by its group's name.
-    described.spec.name = name.try_into().ok()?;
-    all.guests[guest.at()].guest = Some(described);
+    configured.spec.name = name.try_into().ok()?;
+    all.guests[guest.at()].guest = Some(configured);
     let volumes = wanted.volumes.iter().flatten();
-    for volume in volumes.filter(|it| it.guest == place) {
+    for volume in volumes.filter(|it| it.guest == slot) {
         let free = all.volumes.iter_mut().find(|it| it.is_none())?;
         *free = Some(volume.clone());
         free.as_mut()?.guest = guest;
@@ -114,7 +114,7 @@ fn describe(
 }
 
 /// Gives a guest to a board, if there is one for it.
-fn place(look: &Look, state: &mut FullClusterState, id: GuestId) -> Result<(), Failure> {
+fn place(view: &ClusterView, state: &mut FullClusterState, id: GuestId) -> Result<(), Failure> {
     let choice = choose(state, id);
     let Some(guest) = &mut state.guests[id.at()].guest else {
         return Ok(());
@@ -128,7 +128,7 @@ fn place(look: &Look, state: &mut FullClusterState, id: GuestId) -> Result<(), F
             let boards = state.boards().filter(|it| !it.1.witness);
             let why = boards.map(|(board, _)| {
                 let verdict = verdict(state, id, board);
-                format!("\n  {}", look.judgement(board, &verdict))
+                format!("\n  {}", view.verdict_text(board, &verdict))
             });
             return Err(Failure::Trouble(format!(
                 "no board could run guest {name} as it is described. Nothing was changed. Give it less memory or smaller images, stop other guests, or add a board:{}",
@@ -145,13 +145,13 @@ mod tests {
     use crate::cluster::scene::{ALPHA, BETA, GAMMA, Scene, WEB};
 
     /// What is said of `web` with a kernel of so many MiB, which no board has.
-    fn said(now: &mut Scene, mib: u64, restart: bool) -> Option<String> {
+    fn refusal(now: &mut Scene, mib: u64, restart: bool) -> Option<String> {
         let mut goal = Scene::new();
         let held = BoardSet(0b111);
         let (digest, size) = ([7; 32], mib << 20);
         let image = Image { digest, size, held };
-        goal.0.ledger.images.push(image).expect("room");
-        let web = goal.0.ledger.guests[WEB.at()].guest.as_mut();
+        goal.0.state.images.push(image).expect("room");
+        let web = goal.0.state.guests[WEB.at()].guest.as_mut();
         web.expect("it is there").spec.kernel = digest;
         let change = Change {
             step: Step::Replace {
@@ -161,7 +161,7 @@ mod tests {
             name: "web".into(),
             text: String::new(),
         };
-        let fits = all_fit(&now.0, &goal.0.ledger, &[change], restart);
+        let fits = check_capacity(&now.0, &goal.0.state, &[change], restart);
         fits.err().map(|failure| match failure {
             Failure::Trouble(why) => why,
             _ => unreachable!("it is trouble"),
@@ -171,8 +171,8 @@ mod tests {
     #[test]
     fn a_guest_is_not_stopped_for_images_that_fit_nowhere() {
         let mut scene = Scene::new();
-        assert_eq!(said(&mut scene, 1_600, true), None);
-        let refused = said(&mut scene, 1_700, true).expect("too large");
+        assert_eq!(refusal(&mut scene, 1_600, true), None);
+        let refused = refusal(&mut scene, 1_700, true).expect("too large");
         let gamma = "gamma has 2000 MiB of memory left, and the guest and its images need 2100";
         assert!(refused.contains("Nothing was changed"), "{refused}");
         assert!(refused.contains(gamma), "{refused}");
@@ -185,9 +185,9 @@ mod tests {
             let other = scene.create(name, 500);
             scene.place(other, board);
         }
-        assert_eq!(said(&mut scene, 1_500, false), None);
-        assert!(said(&mut scene, 1_500, true).is_some());
+        assert_eq!(refusal(&mut scene, 1_500, false), None);
+        assert!(refusal(&mut scene, 1_500, true).is_some());
         // Its own room is free by then.
-        assert_eq!(said(&mut scene, 1_100, true), None);
+        assert_eq!(refusal(&mut scene, 1_100, true), None);
     }
 }

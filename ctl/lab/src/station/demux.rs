@@ -14,7 +14,7 @@ const FIRST_PORT: u16 = 49152;
 
 /// What somebody takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct Subscription {
     /// Datagrams to this port of the station.
     pub port: u16,
     /// Datagrams to these groups and ports.
@@ -23,12 +23,12 @@ pub struct Taken {
 
 /// The desk: who takes what, by numbers that its user gives.
 #[derive(Debug)]
-pub struct Desk {
-    takers: HashMap<u64, Taken>,
+pub struct Demux {
+    takers: HashMap<u64, Subscription>,
     next_port: u16,
 }
 
-impl Default for Desk {
+impl Default for Demux {
     fn default() -> Self {
         Self {
             takers: HashMap::new(),
@@ -37,7 +37,7 @@ impl Default for Desk {
     }
 }
 
-impl Desk {
+impl Demux {
     /// Lets `who` have this port, or any; gives it.
     ///
     /// # Errors
@@ -75,12 +75,12 @@ impl Desk {
             // A port that was just given back is not given again at once, so that late answers find nobody.
             self.next_port = port.checked_add(1).unwrap_or(FIRST_PORT);
         }
-        self.takers.insert(who, Taken { port, groups });
+        self.takers.insert(who, Subscription { port, groups });
         Ok(port)
     }
 
     /// Takes it back; what it was.
-    pub fn close(&mut self, who: u64) -> Option<Taken> {
+    pub fn close(&mut self, who: u64) -> Option<Subscription> {
         self.takers.remove(&who)
     }
 
@@ -92,7 +92,7 @@ impl Desk {
     /// Who takes a datagram.
     pub fn takers(&self, datagram: &Datagram<'_>) -> impl Iterator<Item = u64> + use<'_> {
         let to = datagram.to;
-        let wants = move |taken: &Taken| match to.ip().is_multicast() {
+        let wants = move |taken: &Subscription| match to.ip().is_multicast() {
             true => taken.groups.contains(&to),
             false => taken.port == to.port(),
         };

@@ -1,4 +1,4 @@
-//! The verbs of `hearth lab`, as requests to a lab and what is printed of the answers.
+//! The commands of `hearth lab`, as requests to a lab and what is printed of the answers.
 
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ pub struct Arguments {
     #[arg(env = "HEARTH_LAB", long, global = true, value_name = "LAB")]
     name: Option<String>,
     #[command(subcommand)]
-    verb: Verb,
+    verb: LabCommand,
 }
 
 const EXAMPLE: &str = "\
@@ -38,7 +38,7 @@ A lab is one process that needs no rights and leaves nothing behind, however it 
 
 /// What to do with a lab.
 #[derive(Subcommand)]
-enum Verb {
+enum LabCommand {
     Up(Box<up::Arguments>),
     /// End the lab and its boards.
     Down,
@@ -208,91 +208,93 @@ struct Wait {
 /// Whatever the lab refuses, and why.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let name = arguments.name.as_deref();
-    if let Verb::Up(verb) = &arguments.verb {
-        return up::run(name, verb);
+    if let LabCommand::Up(command) = &arguments.verb {
+        return up::run(name, command);
     }
     verb(name, &arguments.verb).map_err(Failure::Trouble)
 }
 
-fn verb(name: Option<&str>, verb: &Verb) -> Result<Answer, String> {
-    match verb {
-        Verb::Up(_) => Err("`up` is no request".into()),
-        Verb::Supervise => up::supervise().map(|()| Answer::from(done("the lab has ended"))),
-        Verb::List => list(name).map(Answer::from),
+fn verb(name: Option<&str>, command: &LabCommand) -> Result<Answer, String> {
+    match command {
+        LabCommand::Up(_) => Err("`up` is no request".into()),
+        LabCommand::Supervise => up::supervise().map(|()| Answer::from(done("the lab has ended"))),
+        LabCommand::List => list(name).map(Answer::from),
         _ => {
             let lab = client::choose(name)?;
-            ask(&lab, verb)
+            ask(&lab, command)
         }
     }
 }
 
-/// The verbs that are one request.
-fn ask(lab: &str, verb: &Verb) -> Result<Answer, String> {
+/// The commands that are one request.
+fn ask(lab: &str, command: &LabCommand) -> Result<Answer, String> {
     let done = |request| client::get::<Done>(lab, request).map(Answer::from);
     let links = |request| client::get::<Links>(lab, request).map(Answer::from);
-    match verb {
-        Verb::Down => done(Request::Down),
-        Verb::Kill(Board { board }) => done(Request::Kill {
+    match command {
+        LabCommand::Down => done(Request::Down),
+        LabCommand::Kill(Board { board }) => done(Request::Kill {
             board: board.clone(),
         }),
-        Verb::Pause(Board { board }) => done(Request::Pause {
+        LabCommand::Pause(Board { board }) => done(Request::Pause {
             board: board.clone(),
         }),
-        Verb::Resume(Board { board }) => done(Request::Resume {
+        LabCommand::Resume(Board { board }) => done(Request::Resume {
             board: board.clone(),
         }),
-        Verb::Restart(verb) => done(verb.request()?),
-        Verb::Events => super::events(lab, 0).map(Answer::from),
-        Verb::Links => links(Request::Links),
-        Verb::Faults(faults) => links(faults.request()?),
-        Verb::Heal(link) => links(Request::Heal {
+        LabCommand::Restart(command) => done(command.request()?),
+        LabCommand::Events => super::events(lab, 0).map(Answer::from),
+        LabCommand::Links => links(Request::Links),
+        LabCommand::Faults(faults) => links(faults.request()?),
+        LabCommand::Heal(link) => links(Request::Heal {
             link: link.link.clone(),
             direction: link.direction(),
             switch: link.switch,
         }),
-        Verb::Capture(verb) => capture(lab, verb),
-        Verb::Forward(verb) => forward(lab, verb),
-        Verb::Ping(verb) => {
+        LabCommand::Capture(command) => capture(lab, command),
+        LabCommand::Forward(command) => forward(lab, command),
+        LabCommand::Ping(command) => {
             let request = Request::Ping {
-                who: resolve(lab, &verb.who),
-                timeout_ms: millis(verb.timeout),
+                who: resolve(lab, &command.who),
+                timeout_ms: millis(command.timeout),
             };
             client::get::<Echoed>(lab, request).map(Answer::from)
         }
-        Verb::Sleep(verb) => done(Request::Sleep {
-            time_ms: millis(verb.time),
+        LabCommand::Sleep(command) => done(Request::Sleep {
+            time_ms: millis(command.time),
         }),
-        Verb::Send(verb) => send(lab, verb).map(Answer::from),
-        Verb::Console(verb) => {
+        LabCommand::Send(command) => send(lab, command).map(Answer::from),
+        LabCommand::Console(command) => {
             let request = Request::Console {
-                who: verb.who.clone(),
-                board: verb.board.clone(),
-                lines: verb.lines,
+                who: command.who.clone(),
+                board: command.board.clone(),
+                lines: command.lines,
             };
-            attach::attach(client::ask(lab, request)?, verb.escape.key)?;
+            attach::attach(client::ask(lab, request)?, command.escape.key)?;
             Ok(Answer::from(self::done("")))
         }
-        Verb::Log(verb) => {
+        LabCommand::Log(command) => {
             let request = Request::Log {
-                board: verb.board.clone(),
-                lines: verb.lines.unwrap_or(usize::MAX),
+                board: command.board.clone(),
+                lines: command.lines.unwrap_or(usize::MAX),
             };
             client::get::<Log>(lab, request).map(Answer::from)
         }
-        Verb::Type(verb) => done(Request::Type {
-            board: verb.board.clone(),
-            text: unescape(&verb.text)?,
+        LabCommand::Type(command) => done(Request::Type {
+            board: command.board.clone(),
+            text: unescape(&command.text)?,
         }),
-        Verb::Wait(verb) => {
+        LabCommand::Wait(command) => {
             let request = Request::Wait {
-                board: verb.board.clone(),
-                text: verb.text.clone(),
-                after: verb.after,
-                timeout_ms: millis(verb.timeout),
+                board: command.board.clone(),
+                text: command.text.clone(),
+                after: command.after,
+                timeout_ms: millis(command.timeout),
             };
             client::get::<Seen>(lab, request).map(Answer::from)
         }
-        Verb::Up(_) | Verb::List | Verb::Supervise => Err("this is no request".into()),
+        LabCommand::Up(_) | LabCommand::List | LabCommand::Supervise => {
+            Err("this is no request".into())
+        }
     }
 }
 
@@ -324,34 +326,34 @@ fn list(name: Option<&str>) -> Result<Labs, String> {
     }
 }
 
-fn send(lab: &str, verb: &Send) -> Result<Answered, String> {
+fn send(lab: &str, command: &Send) -> Result<Answered, String> {
     let broken = |error: std::io::Error| format!("lab {lab} is gone: {error}");
     let mut wire = LabWire::connect(lab, Ask::default())?;
-    let bytes = match verb.hex {
-        true => hexadecimal(&verb.text)?,
-        false => unescape(&verb.text)?.into_bytes(),
+    let bytes = match command.hex {
+        true => hexadecimal(&command.text)?,
+        false => unescape(&command.text)?.into_bytes(),
     };
-    wire.send(verb.to, &bytes).map_err(broken)?;
-    let answer = wire.receive(verb.timeout).map_err(broken)?;
-    let (from, bytes) = answer.ok_or_else(|| format!("{} does not answer", verb.to))?;
+    wire.send(command.to, &bytes).map_err(broken)?;
+    let answer = wire.receive(command.timeout).map_err(broken)?;
+    let (from, bytes) = answer.ok_or_else(|| format!("{} does not answer", command.to))?;
     Ok(Answered {
         from,
         text: bytes.escape_ascii().to_string(),
     })
 }
 
-fn capture(lab: &str, verb: &Capture) -> Result<Answer, String> {
+fn capture(lab: &str, command: &Capture) -> Result<Answer, String> {
     let absolute = |file: &Path| {
         std::path::absolute(file)
             .map_err(|error| format!("cannot tell where {} is: {error}", file.display()))
     };
-    let file = verb.file.as_deref().map(absolute).transpose()?;
-    if verb.end {
+    let file = command.file.as_deref().map(absolute).transpose()?;
+    if command.end {
         return client::get::<Captures>(lab, Request::EndCapture { file }).map(Answer::from);
     }
     let request = Request::Capture {
         file: file.ok_or("give the file")?,
-        link: verb.link.clone(),
+        link: command.link.clone(),
     };
     client::get::<Done>(lab, request).map(Answer::from)
 }
@@ -368,11 +370,11 @@ fn resolve(lab: &str, who: &str) -> String {
     address.map_or_else(|| who.into(), |address| address.to_string())
 }
 
-fn forward(lab: &str, verb: &Forward) -> Result<Answer, String> {
-    match &verb.to {
+fn forward(lab: &str, command: &Forward) -> Result<Answer, String> {
+    match &command.to {
         Some(to) => {
             let request = Request::Forward {
-                listen: verb.listen,
+                listen: command.listen,
                 to: match to.rsplit_once(':') {
                     Some((who, port)) => format!("{}:{port}", resolve(lab, who)),
                     None => to.clone(),
@@ -382,7 +384,7 @@ fn forward(lab: &str, verb: &Forward) -> Result<Answer, String> {
         }
         None => {
             let request = Request::EndForward {
-                listen: verb.listen,
+                listen: command.listen,
             };
             client::get::<Done>(lab, request).map(Answer::from)
         }

@@ -14,30 +14,30 @@ use serde::{Serialize, Serializer};
 /// Of the end of a network so many addresses are looked at, since routers mostly give out those before.
 const CANDIDATES: u32 = 30;
 /// How long somebody who has an address may take to say so.
-const PATIENCE: Duration = Duration::from_millis(400);
+const ARP_TIMEOUT: Duration = Duration::from_millis(400);
 /// The port at which machines throw away what comes (RFC 863).
 const DISCARD: u16 = 9;
 
 /// An address, and the length of its network's prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Ipv4Cidr {
     pub address: Ipv4Addr,
     pub prefix: u8,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Ipv4Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.address, self.prefix)
     }
 }
 
-impl Serialize for Place {
+impl Serialize for Ipv4Cidr {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(self)
     }
 }
 
-impl Place {
+impl Ipv4Cidr {
     /// As people write it, with the prefix.
     ///
     /// # Errors
@@ -46,7 +46,7 @@ impl Place {
         Self::read(text, None)
     }
 
-    /// As [`Place::parse`], with the prefix that is meant where none is written.
+    /// As [`Ipv4Cidr::parse`], with the prefix that is meant where none is written.
     fn read(text: &str, usual: Option<u8>) -> Result<Self, String> {
         let wrong = || format!("`{text}` is no address with a network: write 192.168.1.241/24");
         let read = match usual {
@@ -54,23 +54,23 @@ impl Place {
             _ => network(text),
         };
         let (address, prefix) = read.map_err(|_| wrong())?;
-        let place = Self { address, prefix };
-        let host = place.address.to_bits() & !place.mask();
-        let is_one = (8..=30).contains(&place.prefix) && host != 0 && host != !place.mask();
-        is_one.then_some(place).ok_or_else(wrong)
+        let cidr = Self { address, prefix };
+        let host = cidr.address.to_bits() & !cidr.mask();
+        let is_one = (8..=30).contains(&cidr.prefix) && host != 0 && host != !cidr.mask();
+        is_one.then_some(cidr).ok_or_else(wrong)
     }
 
     /// The same, or without the prefix where somebody's place in the network is known.
     ///
     /// # Errors
     /// How to write it, or it is in another network.
-    pub fn parse_near(text: &str, other: Option<Self>) -> Result<Self, String> {
-        let place = Self::read(text, other.map(|it| it.prefix))?;
+    pub fn parse_in_network(text: &str, other: Option<Self>) -> Result<Self, String> {
+        let cidr = Self::read(text, other.map(|it| it.prefix))?;
         match other {
-            Some(other) if !other.is_near(place.address) || other.prefix != place.prefix => Err(
-                format!("{} is not in the network of {other}", place.address),
-            ),
-            _ => Ok(place),
+            Some(other) if !other.contains(cidr.address) || other.prefix != cidr.prefix => {
+                Err(format!("{} is not in the network of {other}", cidr.address))
+            }
+            _ => Ok(cidr),
         }
     }
 
@@ -79,7 +79,7 @@ impl Place {
     }
 
     /// Whether an address is in the same network.
-    pub fn is_near(self, other: Ipv4Addr) -> bool {
+    pub fn contains(self, other: Ipv4Addr) -> bool {
         (self.address.to_bits() ^ other.to_bits()) & self.mask() == 0
     }
 
@@ -94,7 +94,7 @@ impl Place {
 }
 
 /// This machine's place on its first network.
-pub fn own() -> Option<Place> {
+pub fn own() -> Option<Ipv4Cidr> {
     let is_one = |flags: InterfaceFlags| {
         flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_BROADCAST)
             && !flags.contains(InterfaceFlags::IFF_LOOPBACK)
@@ -108,12 +108,12 @@ pub fn own() -> Option<Place> {
             let prefix = mask.to_bits().leading_ones() as u8;
             (8..=30)
                 .contains(&prefix)
-                .then_some(Place { address, prefix })
+                .then_some(Ipv4Cidr { address, prefix })
         })
 }
 
 /// Free addresses in the network of `own`, the lowest last: those for which nobody answers. Who is off is not heard.
-pub fn free(own: Place) -> Vec<Ipv4Addr> {
+pub fn free(own: Ipv4Cidr) -> Vec<Ipv4Addr> {
     let candidates: Vec<_> = own.candidates().filter(|it| *it != own.address).collect();
     // Before the system sends a datagram it asks whose the address is, and remembers the answer.
     if let Ok(socket) = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)) {
@@ -121,17 +121,17 @@ pub fn free(own: Place) -> Vec<Ipv4Addr> {
             // One that cannot be sent to is not heard, either.
             let _ = socket.send_to(&[], (*address, DISCARD));
         }
-        thread::sleep(PATIENCE);
+        thread::sleep(ARP_TIMEOUT);
     }
     let heard = fs::read_to_string("/proc/net/arp").unwrap_or_default();
     candidates
         .into_iter()
-        .filter(|it| !is_heard(&heard, *it))
+        .filter(|it| !is_in_arp_table(&heard, *it))
         .collect()
 }
 
 /// Whether the system's table has an answer for an address: a line has the address, the kind of hardware, and flags of which the second bit says so.
-fn is_heard(table: &str, address: Ipv4Addr) -> bool {
+fn is_in_arp_table(table: &str, address: Ipv4Addr) -> bool {
     let address = address.to_string();
     table.lines().any(|line| {
         let mut words = line.split_whitespace();
@@ -149,7 +149,12 @@ mod tests {
 
     #[test]
     fn the_last_addresses_of_a_network_are_proposed() {
-        let all = |text: &str| Place::parse(text).unwrap().candidates().collect::<Vec<_>>();
+        let all = |text: &str| {
+            Ipv4Cidr::parse(text)
+                .unwrap()
+                .candidates()
+                .collect::<Vec<_>>()
+        };
         let usual = all("192.168.1.7/24");
         assert_eq!(usual.last(), Some(&Ipv4Addr::new(192, 168, 1, 225)));
         assert_eq!(usual.first(), Some(&Ipv4Addr::new(192, 168, 1, 253)));
@@ -158,7 +163,7 @@ mod tests {
         assert!(
             small
                 .iter()
-                .all(|it| Place::parse("10.0.0.5/29").unwrap().is_near(*it))
+                .all(|it| Ipv4Cidr::parse("10.0.0.5/29").unwrap().contains(*it))
         );
     }
 
@@ -169,7 +174,7 @@ IP address       HW type     Flags       HW address            Mask     Device
 192.168.1.1      0x1         0x2         02:00:5e:10:20:30     *        eth0
 192.168.1.241    0x1         0x0         00:00:00:00:00:00     *        eth0
 ";
-        let heard = |last| is_heard(table, Ipv4Addr::new(192, 168, 1, last));
+        let heard = |last| is_in_arp_table(table, Ipv4Addr::new(192, 168, 1, last));
         assert_eq!([1, 241, 24].map(heard), [true, false, false]);
     }
 
@@ -182,7 +187,7 @@ IP address       HW type     Flags       HW address            Mask     Device
             "192.168.1.7/31",
             "x/24",
         ] {
-            assert!(Place::parse(wrong).is_err(), "{wrong}");
+            assert!(Ipv4Cidr::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -7,7 +7,7 @@ use hearth_common::source::Problem;
 use super::boards::ReadBoard;
 use super::guest::ReadGuest;
 use super::images::Images;
-use super::keys::Placed;
+use super::keys::Located;
 
 /// What a board keeps of its memory for itself, MiB; the project's own bound on it.
 pub const BOARD_OWN_MIB: u64 = 16;
@@ -34,7 +34,7 @@ pub fn check_memory(
     let keeps = format!(
         "each board keeps {BOARD_OWN_MIB} MiB for itself{for_services} and {package} MiB for the package"
     );
-    let room = |board: &Placed<MemoryMib>| {
+    let room = |board: &Located<MemoryMib>| {
         u64::from(board.value.get()).saturating_sub(BOARD_OWN_MIB + services + package)
     };
     let largest = memories.iter().map(|board| room(board)).max().unwrap_or(0);

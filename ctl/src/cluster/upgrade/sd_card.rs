@@ -17,15 +17,15 @@ use lab_clock::Instant;
 
 use super::super::session::Session;
 use super::super::upload::upload_unless;
-use super::due::Due;
-use super::way::{Files, Way, say};
+use super::due::OutdatedBoard;
+use super::loader::{Files, Loader, say};
 use crate::flash::{self, Firmware};
 use crate::image::BoardImage;
 
 /// A board that does not answer for so long is given up.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Between two looks at how far it is.
-const AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// What is written ends with a page.
 const PAGE: u64 = 4096;
 /// How much is made a cipher at once.
@@ -39,7 +39,7 @@ pub const BY_HAND: &str =
 type Watch<'a> = dyn FnMut(&CardState) + 'a;
 
 /// The way to such a board.
-pub struct OnCard {
+pub struct SdCardLoader {
     firmware: Firmware,
     /// Sectors of the partition for the next image.
     sectors: u64,
@@ -47,19 +47,19 @@ pub struct OnCard {
     image: (Digest, Seal),
 }
 
-impl OnCard {
+impl SdCardLoader {
     /// Sees whether the board can be upgraded so; nothing if it boots from no such card. The Raspberry Pi's own files are in the folder `firmware`, or where
     /// `hearth flash` has them.
     ///
     /// # Errors
     /// Its card could be upgraded, and something is in the way.
     pub fn find(
-        session: &mut Session,
-        board: &Due,
+        client: &mut Session,
+        board: &OutdatedBoard,
         firmware: Option<&Path>,
     ) -> Result<Option<Self>, Failure> {
         let name = &board.name;
-        let state = card_state(session, board)?;
+        let state = card_state(client, board)?;
         if state.sectors == 0 {
             return Ok(None);
         }
@@ -78,14 +78,14 @@ impl OnCard {
     /// Has a step taken, and waits for its end; nothing if Ctrl-C came first.
     fn step(
         &self,
-        session: &mut Session,
-        board: &Due,
+        client: &mut Session,
+        board: &OutdatedBoard,
         step: CardStep,
         (interrupt, far): (Option<&Interrupt>, &mut Watch<'_>),
     ) -> Result<Option<CardState>, Failure> {
         let (mut heard, mut next) = (Instant::now(), step);
         loop {
-            if let Some(state) = self.ask(session, board, next)? {
+            if let Some(state) = self.ask(client, board, next)? {
                 // It is taken once, even if it comes to nothing.
                 (heard, next) = (Instant::now(), CardStep::Look);
                 far(&state);
@@ -97,9 +97,9 @@ impl OnCard {
                 return Err(refused(board, "it no longer answers"));
             }
             match interrupt {
-                Some(interrupt) if interrupt.wait(AGAIN) => return Ok(None),
+                Some(interrupt) if interrupt.wait(POLL_INTERVAL) => return Ok(None),
                 Some(_) => {}
-                None => std::thread::sleep(AGAIN),
+                None => std::thread::sleep(POLL_INTERVAL),
             }
         }
     }
@@ -107,19 +107,19 @@ impl OnCard {
     /// Asks a board for a step; how far it is, if it answers.
     fn ask(
         &self,
-        session: &mut Session,
-        board: &Due,
+        client: &mut Session,
+        board: &OutdatedBoard,
         step: CardStep,
     ) -> Result<Option<CardState>, Failure> {
         let (digest, seal) = self.image;
-        ask(session, board, &ServiceMessage::Card { step, digest, seal })
+        ask(client, board, &ServiceMessage::Card { step, digest, seal })
     }
 
     /// Makes what the board is to have in that partition, as a cipher.
     fn make(
         &mut self,
-        session: &Session,
-        board: &Due,
+        client: &Session,
+        board: &OutdatedBoard,
         files: &Files,
     ) -> Result<FoundImage, Failure> {
         let path = files.package.with_file_name("partition.img");
@@ -133,10 +133,10 @@ impl OnCard {
         let used = flash::boot_partition(&file, self.sectors, &board.name, what, &self.firmware);
         let length = used.map_err(trouble)?.next_multiple_of(PAGE);
         file.set_len(length).map_err(trouble)?;
-        let measure = || FoundImage::plain(&path).map_err(|why| why.told(&path));
+        let measure = || FoundImage::plain(&path).map_err(|why| why.into_failure(&path));
 
         let mut seal = Seal {
-            cluster: session.key().cluster,
+            cluster: client.key().cluster,
             ..Seal::NONE
         };
         let plain = measure()?.image.digest.0;
@@ -146,7 +146,7 @@ impl OnCard {
             let piece = &mut piece[..PIECE.min((length - at) as usize)];
             file.read_exact_at(piece, at).map_err(trouble)?;
             // A partition that is longer is refused by the board.
-            seal.apply_cipher(session.key(), at as u32, piece);
+            seal.apply_cipher(client.key(), at as u32, piece);
             file.write_all_at(piece, at).map_err(trouble)?;
         }
         let found = measure()?;
@@ -155,20 +155,20 @@ impl OnCard {
     }
 }
 
-impl Way for OnCard {
+impl Loader for SdCardLoader {
     fn begin(
         &mut self,
-        session: &mut Session,
-        board: &Due,
+        client: &mut Session,
+        board: &OutdatedBoard,
         files: Files,
         (_, interrupt): (Duration, &Interrupt),
     ) -> Result<bool, Failure> {
         if let Some(remark) = self.firmware.remark() {
             say(&format!("{}: {remark}", board.name));
         }
-        let found = self.make(session, board, &files)?;
+        let found = self.make(client, board, &files)?;
         let interrupt = Some(interrupt);
-        if !upload_unless(session, board.board, &found, interrupt)? {
+        if !upload_unless(client, board.board, &found, interrupt)? {
             return Ok(false);
         }
         let length = u64::from(found.image.length);
@@ -177,7 +177,7 @@ impl Way for OnCard {
             let done = u64::from(state.checked);
             bar.show_part(done, length);
         };
-        let written = self.step(session, board, CardStep::Write, (interrupt, &mut show))?;
+        let written = self.step(client, board, CardStep::Write, (interrupt, &mut show))?;
         drop(bar);
         let Some(written) = written else {
             return Ok(false);
@@ -187,7 +187,7 @@ impl Way for OnCard {
         }
         say(&format!("{}: {} are on its card", board.name, Size(length)));
         // It may restart before it has answered.
-        match self.ask(session, board, CardStep::Try)? {
+        match self.ask(client, board, CardStep::Try)? {
             Some(state) if state.trouble != Trouble::None => {
                 Err(refused(board, told(state.trouble)))
             }
@@ -195,16 +195,16 @@ impl Way for OnCard {
         }
     }
 
-    fn keep(&mut self, session: &mut Session, board: &Due) -> Result<(), Failure> {
-        match self.step(session, board, CardStep::Keep, (None, &mut |_| ()))? {
+    fn keep(&mut self, client: &mut Session, board: &OutdatedBoard) -> Result<(), Failure> {
+        match self.step(client, board, CardStep::Keep, (None, &mut |_| ()))? {
             Some(state) if state.on_trial => Err(refused(board, told(state.trouble))),
             _ => Ok(()),
         }
     }
 
-    fn go_back(&mut self, session: &mut Session, board: &Due) -> Result<(), Failure> {
+    fn go_back(&mut self, client: &mut Session, board: &OutdatedBoard) -> Result<(), Failure> {
         // One that does not hear it goes back by itself.
-        self.ask(session, board, CardStep::GoBack).map(drop)
+        self.ask(client, board, CardStep::GoBack).map(drop)
     }
 }
 
@@ -212,36 +212,40 @@ impl Way for OnCard {
 ///
 /// # Errors
 /// The package is too large, and what to do.
-pub fn check_package(session: &mut Session, board: &Due, bytes: u64) -> Result<(), Failure> {
+pub fn check_package(
+    client: &mut Session,
+    board: &OutdatedBoard,
+    bytes: u64,
+) -> Result<(), Failure> {
     match flash::check_package(bytes) {
-        Err(too_large) if card_state(session, board)?.sectors != 0 => Err(too_large),
+        Err(too_large) if card_state(client, board)?.sectors != 0 => Err(too_large),
         _ => Ok(()),
     }
 }
 
 /// What a board says of the SD card that it boots from.
-fn card_state(session: &mut Session, board: &Due) -> Result<CardState, Failure> {
-    let look = ServiceMessage::Card {
+fn card_state(client: &mut Session, board: &OutdatedBoard) -> Result<CardState, Failure> {
+    let view = ServiceMessage::Card {
         step: CardStep::Look,
         digest: [0; 32],
         seal: Seal::NONE,
     };
-    Ok(ask(session, board, &look)?.unwrap_or(CardState::NONE))
+    Ok(ask(client, board, &view)?.unwrap_or(CardState::NONE))
 }
 
 /// Asks a board by this service message; how far it is, if it answers.
 fn ask(
-    session: &mut Session,
-    board: &Due,
+    client: &mut Session,
+    board: &OutdatedBoard,
     question: &ServiceMessage<'_>,
 ) -> Result<Option<CardState>, Failure> {
-    session.told(board.board, question, |message| match message {
+    client.query(board.board, question, |message| match message {
         ServiceMessage::CardIs { state } => Some(state),
         _ => None,
     })
 }
 
-fn refused(board: &Due, why: &str) -> Failure {
+fn refused(board: &OutdatedBoard, why: &str) -> Failure {
     Failure::Trouble(format!("{} does not take its new image: {why}", board.name))
 }
 

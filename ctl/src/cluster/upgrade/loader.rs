@@ -9,7 +9,7 @@ use hearth_common::report::Failure;
 use hearth_lab as lab;
 
 use super::super::session::Session;
-use super::due::Due;
+use super::due::OutdatedBoard;
 
 /// After the tool's own limit the board still waits so long for a word of it.
 const MARGIN: Duration = Duration::from_secs(30);
@@ -23,15 +23,15 @@ pub struct Files {
 }
 
 /// A way to have a board start from other files, and from its old ones again unless they are kept.
-pub trait Way {
+pub trait Loader {
     /// Starts the board from `files`, unless Ctrl-C calls that off; whether it does. If nothing more is said within that time, it goes back by itself.
     ///
     /// # Errors
     /// It runs on as it did.
     fn begin(
         &mut self,
-        session: &mut Session,
-        board: &Due,
+        client: &mut Session,
+        board: &OutdatedBoard,
         files: Files,
         until: (Duration, &Interrupt),
     ) -> Result<bool, Failure>;
@@ -40,41 +40,41 @@ pub trait Way {
     ///
     /// # Errors
     /// It has gone back, or will.
-    fn keep(&mut self, session: &mut Session, board: &Due) -> Result<(), Failure>;
+    fn keep(&mut self, client: &mut Session, board: &OutdatedBoard) -> Result<(), Failure>;
 
     /// Has the board start from its old files at once.
     ///
     /// # Errors
     /// It does so later, when its time is over.
-    fn go_back(&mut self, session: &mut Session, board: &Due) -> Result<(), Failure>;
+    fn go_back(&mut self, client: &mut Session, board: &OutdatedBoard) -> Result<(), Failure>;
 }
 
 /// Boards of a lab, which plays the part of a board's loader.
 pub struct InLab(pub String);
 
-impl Way for InLab {
+impl Loader for InLab {
     fn begin(
         &mut self,
         _: &mut Session,
-        board: &Due,
+        board: &OutdatedBoard,
         files: Files,
         (limit, _): (Duration, &Interrupt),
     ) -> Result<bool, Failure> {
-        let begun = lab::try_out(
+        let started = lab::try_out(
             &self.0,
             &board.name,
             files.image,
             files.package,
             limit + MARGIN,
         );
-        begun.map(|()| true).map_err(Failure::Trouble)
+        started.map(|()| true).map_err(Failure::Trouble)
     }
 
-    fn keep(&mut self, _: &mut Session, board: &Due) -> Result<(), Failure> {
+    fn keep(&mut self, _: &mut Session, board: &OutdatedBoard) -> Result<(), Failure> {
         lab::keep(&self.0, &board.name).map_err(Failure::Trouble)
     }
 
-    fn go_back(&mut self, _: &mut Session, board: &Due) -> Result<(), Failure> {
+    fn go_back(&mut self, _: &mut Session, board: &OutdatedBoard) -> Result<(), Failure> {
         // A restart ends a trial.
         lab::restart(&self.0, &board.name).map_err(Failure::Trouble)
     }

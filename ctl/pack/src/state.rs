@@ -68,11 +68,11 @@ impl Plan {
     ///
     /// # Errors
     /// It cannot be written.
-    pub fn keep(&mut self, lock: &mut Lock, description: &Path) -> Result<(), Failure> {
+    pub fn keep(&mut self, lock: &mut Lock, configuration: &Path) -> Result<(), Failure> {
         let before = lock.clone();
         self.count(lock)?;
         if *lock != before {
-            lock.write(description)?;
+            lock.write(configuration)?;
         }
         Ok(())
     }
