@@ -178,7 +178,7 @@ fn rates(name: &str, is_watched: bool) -> [f64; 2] {
         "hearth.ip=10.7.0.12/24 hearth.peer=10.7.0.11 hearth.requests={REQUESTS}"
     ));
     let machine = Machine::virt(1).memory(2048).counted();
-    let package = Package::of([web.card(), client.card()]);
+    let package = Package::of([web.nic(), client.nic()]);
     let mut board = Board::boot(&name, machine, &package).allow(LIFE);
     board.expect("hearth-guest: client begins", LIMIT);
     if is_watched {

@@ -147,7 +147,7 @@ fn debian() -> Board {
     let client = Guest::debian_on("root.ext4", "client", "orders")
         .with("hearth.ip=10.7.0.12/24 hearth.peer=10.7.0.11 hearth.seconds=2");
     let machine = Machine::virt(1).memory(2048).counted();
-    let package = Package::of([web.card(), client.card()]);
+    let package = Package::of([web.nic(), client.nic()]);
     let mut board = Board::boot("bench-protect-debian", machine, &package).allow(LIFE);
     board.expect_all(&["redis answers", "takes orders"], LIMIT);
     board

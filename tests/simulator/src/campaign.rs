@@ -15,7 +15,7 @@ use crate::plan::{
 };
 use crate::protection::unprotected;
 use crate::stats::Stats;
-use crate::world::{Cast, FAIR, World};
+use crate::world::{ClusterSpec, FAIR, World};
 
 /// A healed cluster has this long, in microseconds of simulated time, and so many leases more than usual ones take.
 pub const HEAL: u64 = 40_000_000;
@@ -33,12 +33,12 @@ pub struct Failure {
     /// The acts that are needed for it.
     pub plan: Plan,
     /// Its cast.
-    pub cast: Cast,
+    pub cast: ClusterSpec,
 }
 
 /// Everything about a seed.
 #[must_use]
-pub fn design(seed: u64) -> (Cast, Plan) {
+pub fn design(seed: u64) -> (ClusterSpec, Plan) {
     let mut dice = Dice::new(seed ^ 0x5eed);
     let cast = cast(&mut dice);
     let span = dice.between(4_000_000, 20_000_000);
@@ -51,7 +51,7 @@ pub fn design(seed: u64) -> (Cast, Plan) {
 }
 
 /// Runs a plan with a cast. The statistics are those up to its end or its failure.
-pub fn run(seed: u64, cast: &Cast, plan: &Plan) -> (Stats, Result<(), Violation>) {
+pub fn run(seed: u64, cast: &ClusterSpec, plan: &Plan) -> (Stats, Result<(), Violation>) {
     let mut world = World::new(cast.clone(), seed);
     let result = both_phases(&mut world, plan);
     world.stats.seeds = 1;
@@ -85,19 +85,19 @@ pub fn heal(world: &mut World) -> Result<(), Violation> {
     }
     // What somebody remembers may be as patient as any package was.
     let timeout = world.longest_pace.lease().0 - Timing::DEFAULT.lease().0;
-    until_whole(world, HEAL + HEAL_LEASES * timeout)
+    until_healthy(world, HEAL + HEAL_LEASES * timeout)
 }
 
 /// Waits for the cluster to be whole, for so many microseconds at most.
 ///
 /// # Errors
 /// The first property that does not hold; wholeness is one.
-pub fn until_whole(world: &mut World, within: u64) -> Result<(), Violation> {
+pub fn until_healthy(world: &mut World, within: u64) -> Result<(), Violation> {
     let start = world.now;
     let mut missing = String::new();
     while world.now - start < within {
         world.run_to(world.now + LOOK)?;
-        match whole(world)? {
+        match check_healthy(world)? {
             None => {
                 world.stats.heal_ms_max = world.stats.heal_ms_max.max((world.now - start) / 1_000);
                 // It must also stay whole.
@@ -113,7 +113,7 @@ pub fn until_whole(world: &mut World, within: u64) -> Result<(), Violation> {
 }
 
 /// What keeps the cluster from being whole, if anything does.
-fn whole(world: &mut World) -> Result<Option<String>, Violation> {
+fn check_healthy(world: &mut World) -> Result<Option<String>, Violation> {
     let Some(at) = leader(world) else {
         confirm_return(world)?;
         return Ok(Some("no leader".into()));
@@ -158,7 +158,7 @@ fn whole(world: &mut World) -> Result<Option<String>, Violation> {
             return Ok(Some(format!("board {board} is out")));
         }
     }
-    Ok(guests_whole(world, at).or_else(|| unprotected(&world.machines, at)))
+    Ok(check_guests_healthy(world, at).or_else(|| unprotected(&world.machines, at)))
 }
 
 /// A return that is refused for a newer package is the one thing that takes an operator. All boards are reachable
@@ -174,7 +174,7 @@ fn confirm_return(world: &mut World) -> Result<(), Violation> {
     }
 }
 
-fn guests_whole(world: &World, at: usize) -> Option<String> {
+fn check_guests_healthy(world: &World, at: usize) -> Option<String> {
     let state = world.machines[at].node.cluster_state();
     for (id, epoch, guest) in state.guests() {
         let place = usize::from(guest.owner.0);
@@ -227,7 +227,7 @@ pub fn run_seed(seed: u64) -> (Stats, Option<Failure>) {
 }
 
 /// A seed's [`design`] with other timeouts, new packages and protected guests.
-pub(crate) fn full_design(seed: u64) -> (Cast, Plan) {
+pub(crate) fn full_design(seed: u64) -> (ClusterSpec, Plan) {
     let (mut cast, mut plan) = design(seed);
     cast.pace = pace(&mut Dice::new(seed ^ 0x9ace));
     packages(&mut Dice::new(seed ^ 0x9ac4), &cast, &mut plan);
@@ -238,7 +238,7 @@ pub(crate) fn full_design(seed: u64) -> (Cast, Plan) {
     (cast, plan)
 }
 
-pub(crate) fn run_and_shrink(seed: u64, cast: Cast, plan: Plan) -> (Stats, Option<Failure>) {
+pub(crate) fn run_and_shrink(seed: u64, cast: ClusterSpec, plan: Plan) -> (Stats, Option<Failure>) {
     let (stats, result) = run(seed, &cast, &plan);
     let failure = result
         .err()
@@ -248,7 +248,7 @@ pub(crate) fn run_and_shrink(seed: u64, cast: Cast, plan: Plan) -> (Stats, Optio
 
 /// Leaves acts out as long as the same property fails.
 #[must_use]
-pub fn shrink(seed: u64, cast: Cast, mut plan: Plan, mut violation: Violation) -> Failure {
+pub fn shrink(seed: u64, cast: ClusterSpec, mut plan: Plan, mut violation: Violation) -> Failure {
     let mut chunk = plan.len().div_ceil(2);
     while chunk > 0 {
         let mut at = 0;
@@ -283,7 +283,7 @@ pub fn trace(plan: &[(u64, Act)]) -> String {
 
 /// What every board thinks at the end of a run, and what the last leader's cluster state says happened.
 #[must_use]
-pub fn post_mortem(seed: u64, cast: &Cast, plan: &Plan) -> String {
+pub fn post_mortem(seed: u64, cast: &ClusterSpec, plan: &Plan) -> String {
     use std::fmt::Write;
     let mut world = World::new(cast.clone(), seed);
     let result = both_phases(&mut world, plan);

@@ -13,11 +13,11 @@ use cluster_proto::wire::frame::Recipient;
 use crate::dice::Dice;
 use crate::oracle::Violation;
 use crate::plan::leader;
-use crate::world::{Cast, World};
+use crate::world::{ClusterSpec, World};
 
 /// A fault-free cluster of five boards with three guests.
-fn five() -> Cast {
-    Cast {
+fn five() -> ClusterSpec {
+    ClusterSpec {
         boards: 5,
         witness: false,
         seatless: false,

@@ -66,7 +66,7 @@ impl HandOvers {
     }
 
     /// No copy for which a hand-over was asked may have effects in that epoch any more.
-    pub fn look(&self, board: usize, machine: &Machine, now: u64) -> Result<(), Violation> {
+    pub fn check(&self, board: usize, machine: &Machine, now: u64) -> Result<(), Violation> {
         for guest in 0..GUESTS {
             let Some(asked) = self.asked.get(&(board, machine.life, guest)) else {
                 continue;

@@ -105,9 +105,9 @@ pub enum Work {
 
 /// Collects effects.
 #[derive(Debug, Default)]
-pub struct Tray(pub Vec<Work>);
+pub struct EffectQueue(pub Vec<Work>);
 
-impl Sink for Tray {
+impl Sink for EffectQueue {
     fn emit(&mut self, effect: Effect<'_>) {
         self.0.push(match effect {
             Effect::Send { to, frame } => Work::Send(to, frame.into()),

@@ -127,7 +127,7 @@ fn report_volumes(failure: &volumes::Failure) {
         seed,
         violation,
         plan,
-        told,
+        trace: told,
     } = failure;
     eprintln!(
         "commit {}, seed {seed}: {} does not hold: {}",

@@ -248,7 +248,7 @@ impl Oracle {
     }
 
     /// Looks at `board`, which has just done something, and at all others.
-    pub fn look(
+    pub fn check(
         &mut self,
         board: usize,
         now: u64,
@@ -292,9 +292,9 @@ impl Oracle {
         if moved && era == self.newest_era && node.cluster_state().terms.version >= SERVICES_SINCE {
             self.groups.check(node, now, stats)?;
         }
-        self.moves.look(board, machine, now)?;
+        self.moves.check(board, machine, now)?;
         self.one_copy(board, now, machines)?;
-        self.outputs.look(board, now, machines, self.newest_era)
+        self.outputs.check(board, now, machines, self.newest_era)
     }
 
     fn one_leader(&mut self, board: usize, machine: &Machine) -> Result<(), Violation> {

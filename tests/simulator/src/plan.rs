@@ -7,7 +7,7 @@ use cluster_proto::timing::{LEASE_MS_MAX, Timing};
 use crate::dice::Dice;
 use crate::machine::{BOARDS, GUESTS};
 use crate::oracle::Violation;
-use crate::world::{Cast, FAIR, Weather, Workload, World};
+use crate::world::{ClusterSpec, FAIR, NetworkConditions, Workload, World};
 
 /// Something that goes wrong, or that an operator does.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub enum Act {
     /// No link is cut any more.
     Repair,
     /// The network changes.
-    Turn(Weather),
+    Turn(NetworkConditions),
     /// Starts fail so often, per million.
     StartFails(u32),
     /// Moves are given up so often, before and after they are asked for, per million.
@@ -71,7 +71,7 @@ pub type Plan = Vec<(u64, Act)>;
 
 /// A cast for a seed.
 #[must_use]
-pub fn cast(dice: &mut Dice) -> Cast {
+pub fn cast(dice: &mut Dice) -> ClusterSpec {
     let boards = [3, 3, 4, 5, 5, 6][dice.pick(6)];
     let witness = dice.chance(300_000);
     let seatless = !witness && boards > 3 && dice.chance(400_000);
@@ -79,7 +79,7 @@ pub fn cast(dice: &mut Dice) -> Cast {
     if dice.chance(300_000) {
         disks |= dice.roll() & ((1 << boards) - 1);
     }
-    Cast {
+    ClusterSpec {
         boards,
         witness,
         seatless,
@@ -93,28 +93,28 @@ pub fn cast(dice: &mut Dice) -> Cast {
     }
 }
 
-fn weather(dice: &mut Dice) -> Weather {
+fn weather(dice: &mut Dice) -> NetworkConditions {
     match dice.below(6) {
         0 | 1 => FAIR,
-        2 => Weather {
+        2 => NetworkConditions {
             loss: 200_000,
             ..FAIR
         },
-        3 => Weather {
+        3 => NetworkConditions {
             loss: 20_000,
             twice: 50_000,
             flipped: 10_000,
             delay_min: 100,
             delay_max: 30_000,
         },
-        4 => Weather {
+        4 => NetworkConditions {
             loss: 5_000,
             twice: 10_000,
             flipped: 0,
             delay_min: 5_000,
             delay_max: 120_000,
         },
-        _ => Weather {
+        _ => NetworkConditions {
             loss: 50_000,
             twice: 200_000,
             flipped: 100_000,
@@ -190,7 +190,7 @@ fn act(dice: &mut Dice, boards: usize) -> Act {
 
 /// The acts of a seed: bursts of faults between quiet stretches, for `span` microseconds.
 #[must_use]
-pub fn plan(dice: &mut Dice, cast: &Cast, span: u64) -> Plan {
+pub fn plan(dice: &mut Dice, cast: &ClusterSpec, span: u64) -> Plan {
     let boards = usize::from(cast.boards);
     let mut plan = Vec::new();
     let mut at = 1_500_000;
@@ -220,7 +220,7 @@ pub fn pace(dice: &mut Dice) -> Timing {
 }
 
 /// In some runs boards are packed anew, one after another, for a more or a less patient cluster; not always all of them.
-pub fn packages(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
+pub fn packages(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     let end = plan.last().map_or(0, |(at, _)| *at);
     if !dice.chance(200_000) {
         return;
@@ -240,7 +240,7 @@ pub fn packages(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
 }
 
 /// In some runs guests are stopped, and go on from files, while what the plan has goes wrong.
-pub fn restores(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
+pub fn restores(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     let end = plan.last().map_or(0, |(at, _)| *at);
     if !dice.chance(300_000) {
         return;
@@ -270,7 +270,7 @@ pub fn restores(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
 }
 
 /// Guests are protected before anything goes wrong, and the operator changes that now and then.
-pub fn protections(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
+pub fn protections(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     use Protection::{Memory, Snapshot};
     let end = plan.last().map_or(0, |(at, _)| *at).max(1_500_000);
     for guest in (0..cast.guests.into()).map(GuestId) {
@@ -285,7 +285,7 @@ pub fn protections(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
 
 /// In some runs boards are removed from the cluster while what the plan has goes wrong. Nobody took them out of their packages, so they come back by themselves, as
 /// any new board does. Before that their guests are sent away.
-pub fn removals(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
+pub fn removals(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     let end = plan.last().map_or(0, |(at, _)| *at);
     if cast.boards < 3 || !dice.chance(300_000) {
         return;
@@ -313,7 +313,7 @@ pub fn removals(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
 }
 
 /// In some runs the network has no multicast, from the beginning or from some moment on, everywhere or between two boards. It stays so when all else heals.
-pub fn multicast(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
+pub fn multicast(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     let end = plan.last().map_or(0, |(at, _)| *at);
     if !dice.chance(300_000) {
         return;

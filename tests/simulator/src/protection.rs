@@ -70,7 +70,7 @@ pub struct Outputs {
 
 impl Outputs {
     /// Looks at `board`, which has just done something; `era` is the newest.
-    pub(crate) fn look(
+    pub(crate) fn check(
         &mut self,
         board: usize,
         now: u64,
@@ -106,14 +106,14 @@ impl Outputs {
                 && (standby.era, standby.id) == (era, backup.id)
             {
                 standby.apply();
-                self.may_go_on(guest, &standby)?;
+                self.may_resume(guest, &standby)?;
             }
         }
         Ok(())
     }
 
     /// A guest may go on only from one whole checkpoint, which has all that was heard of it.
-    pub(crate) fn may_go_on(&self, guest: usize, standby: &StandbyCopy) -> Result<(), Violation> {
+    pub(crate) fn may_resume(&self, guest: usize, standby: &StandbyCopy) -> Result<(), Violation> {
         let [first, second] = standby.memory;
         let Some(state) = first.filter(|_| first == second) else {
             return violation(

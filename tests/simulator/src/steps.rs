@@ -40,7 +40,7 @@ pub fn three_boards(
 }
 
 /// Where to strike in a course that is one step further after so many events each time: right after each step, and in the middle of each.
-fn places(steps: &[usize]) -> BTreeSet<usize> {
+fn fault_points(steps: &[usize]) -> BTreeSet<usize> {
     let middles = steps.windows(2).map(|pair| pair[0].midpoint(pair[1]));
     steps.iter().copied().chain(middles).collect()
 }
@@ -57,7 +57,7 @@ pub fn everywhere<T: Copy + Debug>(
 ) {
     let mut runs = 0;
     for seed in seeds {
-        for place in places(&steps(seed)) {
+        for place in fault_points(&steps(seed)) {
             for trouble in troubles {
                 let result = run(seed, place, *trouble);
                 assert_eq!(result, Ok(()), "seed {seed}, event {place}: {trouble:?}");

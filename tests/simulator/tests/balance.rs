@@ -1,7 +1,7 @@
 //! Weeks of a cluster that balances itself, with troubles and lies, and with each of its rules broken.
 
 use cluster_proto::balance::Rule;
-use simulator::load::{Kind, Outcome, Violation, Way, Week};
+use simulator::load::{Kind, Outcome, RunOptions, Violation, Week};
 
 use crate::sample::campaign;
 
@@ -13,7 +13,7 @@ const HEAVY: f64 = 0.5;
 const FIRST: u64 = 2_000;
 const KINDS: [Kind; 3] = [Kind::Steady, Kind::Daily, Kind::Bursts];
 
-const BALANCED: Way = Way {
+const BALANCED: RunOptions = RunOptions {
     balances: true,
     troubles: false,
     lies: false,
@@ -25,7 +25,7 @@ fn week(at: u64, load: f64) -> Week {
 }
 
 /// What becomes of these weeks, added up.
-fn live(weeks: u64, load: f64, way: Way) -> Outcome {
+fn live(weeks: u64, load: f64, way: RunOptions) -> Outcome {
     let mut all = Outcome::default();
     for at in 0..weeks {
         all += week(at, load).live(way);
@@ -37,7 +37,7 @@ fn live(weeks: u64, load: f64, way: Way) -> Outcome {
 #[test]
 fn guests_wait_for_a_third_as_long_and_hardly_any_move_is_regretted() {
     let weeks = campaign(4, 40);
-    let without = live(weeks, LOAD, Way::default());
+    let without = live(weeks, LOAD, RunOptions::default());
     let with = live(weeks, LOAD, BALANCED);
     assert_eq!(with.violation, None);
     assert!(with.waited * 3.0 <= without.waited);
@@ -49,7 +49,7 @@ fn guests_wait_for_a_third_as_long_and_hardly_any_move_is_regretted() {
 #[test]
 fn no_trouble_and_no_order_has_a_guest_moved_against_the_rules() {
     let troubles = true;
-    let way = Way {
+    let way = RunOptions {
         troubles,
         ..BALANCED
     };
@@ -64,12 +64,12 @@ fn no_trouble_and_no_order_has_a_guest_moved_against_the_rules() {
 fn a_board_that_lies_has_nobody_moved_against_the_rules() {
     let weeks = campaign(2, 40);
     let lies = true;
-    let without = live(weeks, HEAVY, Way::default());
-    let with = live(weeks, HEAVY, Way { lies, ..BALANCED });
+    let without = live(weeks, HEAVY, RunOptions::default());
+    let with = live(weeks, HEAVY, RunOptions { lies, ..BALANCED });
     assert_eq!(with.violation, None);
     assert!(with.most_moves <= 4);
     assert!(with.waited <= without.waited);
-    let way = Way {
+    let way = RunOptions {
         lies,
         troubles: true,
         ..BALANCED
@@ -82,7 +82,7 @@ const WEEKS: u64 = 20;
 
 /// Breaks a rule, and demands that just this is seen, in these words. It is looked for from the week on in which it was seen last.
 fn demand(rule: Rule, first: u64, words: &str) {
-    let way = Way {
+    let way = RunOptions {
         troubles: true,
         // Honest boards have no other reason for these.
         lies: matches!(rule, Rule::Busy | Rule::Waiting | Rule::MovesADay),
@@ -99,7 +99,7 @@ fn demand(rule: Rule, first: u64, words: &str) {
     };
     println!("{rule:?}: week {at}: {detail}");
     let broken = None;
-    let sound = week(at, HEAVY).live(Way { broken, ..way });
+    let sound = week(at, HEAVY).live(RunOptions { broken, ..way });
     assert_eq!(sound.violation, None, "without the fault nothing is wrong");
 }
 
@@ -192,6 +192,6 @@ fn balancing_that_was_turned_off_is_seen() {
 #[test]
 fn moves_that_do_not_pay_are_seen() {
     let broken = Some(Rule::Gain);
-    let with = live(3, LOAD, Way { broken, ..BALANCED });
+    let with = live(3, LOAD, RunOptions { broken, ..BALANCED });
     assert!(with.regretted * 10 > with.moves, "{with:?}");
 }

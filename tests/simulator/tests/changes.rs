@@ -3,10 +3,10 @@
 use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::Operation;
 use cluster_proto::timing::Timing;
-use simulator::campaign::until_whole;
+use simulator::campaign::until_healthy;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
-use simulator::world::{Cast, World};
+use simulator::world::{ClusterSpec, World};
 
 use crate::sample::campaign;
 
@@ -17,7 +17,7 @@ const SEEDS: (u64, u64) = (10, 200);
 
 /// Five boards, which were packed from descriptions that name so many.
 fn world(packed: [u8; 5], seed: u64) -> World {
-    let cast = Cast {
+    let cast = ClusterSpec {
         boards: 5,
         witness: false,
         seatless: false,
@@ -48,7 +48,7 @@ fn pack_again(
         world.crash(board);
         world.run_to(world.now + 300_000)?;
         world.boot(board);
-        until_whole(world, WITHIN)?;
+        until_healthy(world, WITHIN)?;
     }
     world.run_to(world.now + 2_000_000)
 }
@@ -91,7 +91,7 @@ fn a_new_board_needs_its_package_alone_and_votes_when_all_are_packed_so() {
         world.run_to(3_000_000).unwrap();
         (3..5).for_each(|board| world.boot(board));
         world.run_to(6_000_000).unwrap();
-        assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
+        assert_eq!(until_healthy(&mut world, WITHIN), Ok(()), "seed {seed}");
         let leads = leader(&world).expect("it is whole");
         for board in [3, 4].map(BoardId) {
             let entry = world.machines[leads].node.cluster_state().board(board);
@@ -109,7 +109,7 @@ fn a_board_that_is_removed_has_no_vote_when_all_are_packed_so() {
     for seed in 1..=campaign(SEEDS.0, SEEDS.1) {
         let mut world = world([5; 5], seed);
         (0..5).for_each(|board| world.boot(board));
-        until_whole(&mut world, WITHIN).unwrap();
+        until_healthy(&mut world, WITHIN).unwrap();
         let board = BoardId(4);
         let edition = 9;
         let follow = Operation::Follow { edition };

@@ -4,11 +4,11 @@ use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::Operation;
 use cluster_proto::timing::Timing;
 use cluster_proto::wire::message::Role;
-use simulator::campaign::until_whole;
+use simulator::campaign::until_healthy;
 use simulator::machine::Disk;
 use simulator::oracle::Violation;
 use simulator::plan::leader;
-use simulator::world::{Cast, World};
+use simulator::world::{ClusterSpec, World};
 
 use crate::changes::order;
 
@@ -21,7 +21,7 @@ const NEWER: u32 = 9;
 
 /// Boards of which the last one has no voter slot, if that is told; these have a disk.
 fn world(boards: u8, disks: u64, seatless: bool, seed: u64) -> World {
-    let cast = Cast {
+    let cast = ClusterSpec {
         boards,
         witness: false,
         seatless,
@@ -39,7 +39,7 @@ fn world(boards: u8, disks: u64, seatless: bool, seed: u64) -> World {
 /// Boots all and waits until the cluster is whole.
 fn begin(mut world: World) -> World {
     (0..world.machines.len()).for_each(|board| world.boot(board));
-    until_whole(&mut world, WITHIN).expect("nothing has gone wrong");
+    until_healthy(&mut world, WITHIN).expect("nothing has gone wrong");
     world
 }
 
@@ -176,7 +176,7 @@ fn a_board_that_follows_a_dead_leader_keeps_nobody_waiting() {
         world.run_to(world.now + 1_000_000).unwrap();
         link(&mut world, 3, &[0, 1, 2], false);
         rest.iter().for_each(|board| world.boot(*board));
-        assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
+        assert_eq!(until_healthy(&mut world, WITHIN), Ok(()), "seed {seed}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! The cluster's key is changed while it runs: boards are packed anew one after another, guests run on, and in the end the former key opens nothing.
 
-use simulator::campaign::{design, until_whole};
+use simulator::campaign::{design, until_healthy};
 use simulator::oracle::Violation;
 use simulator::plan::leader;
 use simulator::world::World;
@@ -22,14 +22,14 @@ fn changed(seed: u64) -> Result<(), Violation> {
         world.no_multicast = [[true; _]; _];
     }
     (0..4).for_each(|board| world.boot(board));
-    until_whole(&mut world, WITHIN)?;
+    until_healthy(&mut world, WITHIN)?;
     let era = world.machines[0].node.era();
     for key in 1..=2 {
         for board in 0..4 {
             world.packed[board].key = key;
             world.crash(board);
             world.boot(board);
-            until_whole(&mut world, WITHIN)?;
+            until_healthy(&mut world, WITHIN)?;
             let kept = if board < 3 { board + 1 } else { 0 };
             assert_eq!(keep_former(&world), kept, "seed {seed}, board {board}");
         }

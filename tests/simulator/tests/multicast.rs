@@ -2,19 +2,19 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::timing::Timing;
-use simulator::campaign::until_whole;
+use simulator::campaign::until_healthy;
 use simulator::machine::BOARDS;
 use simulator::plan::leader;
 use simulator::steps::three_boards;
-use simulator::world::{Cast, FAIR, Weather, World};
+use simulator::world::{ClusterSpec, FAIR, NetworkConditions, World};
 
 /// When a cluster with multicast is founded and runs its guests, and so one without, in microseconds.
 const WITHIN: u64 = 3_000_000;
 /// From a board's death to the order to start its guests elsewhere, at most, in microseconds.
 const FAILOVER: u64 = 500_000;
 
-fn cast(boards: u8, witness: bool) -> Cast {
-    Cast {
+fn cast(boards: u8, witness: bool) -> ClusterSpec {
+    ClusterSpec {
         boards,
         witness,
         seatless: false,
@@ -43,7 +43,7 @@ fn boards_that_never_had_multicast_find_and_replace_one_another() {
         let mut world = World::new(cast(boards, witness), seed);
         world.no_multicast = [[true; BOARDS]; BOARDS];
         (0..usize::from(boards)).for_each(|board| world.boot(board));
-        assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
+        assert_eq!(until_healthy(&mut world, WITHIN), Ok(()), "seed {seed}");
 
         let leads = leader(&world).expect("it is whole");
         let guest = world.machines[leads].node.cluster_state().guest(GuestId(0));
@@ -60,7 +60,7 @@ fn boards_that_never_had_multicast_find_and_replace_one_another() {
         );
 
         world.boot(owner);
-        assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
+        assert_eq!(until_healthy(&mut world, WITHIN), Ok(()), "seed {seed}");
     }
 }
 
@@ -103,7 +103,7 @@ fn a_sound_network_carries_no_copies() {
     for seed in 1..=20 {
         let (mut world, _) = three_boards(seed, None).expect("safe");
         for (delay_min, delay_max) in [(100, 200), (900, 1_100), (5_000, 8_000), (40_000, 40_500)] {
-            world.weather = Weather {
+            world.weather = NetworkConditions {
                 delay_min,
                 delay_max,
                 ..FAIR

@@ -7,12 +7,12 @@ use cluster_proto::node::Mutation;
 use cluster_proto::state::types::{Operation, Reason};
 use cluster_proto::timing::Timing;
 use cluster_proto::wire::message::Role;
-use simulator::campaign::{design, heal, until_whole};
+use simulator::campaign::{design, heal, until_healthy};
 use simulator::dice::Dice;
 use simulator::oracle::Violation;
 use simulator::plan::{Act, leader, perform};
 use simulator::stats::Stats;
-use simulator::world::{Cast, FAIR, World};
+use simulator::world::{ClusterSpec, FAIR, World};
 
 use crate::sample::{campaign, seed};
 
@@ -41,9 +41,9 @@ struct Trio {
 }
 
 /// A world in which every board has a disk, and only the test damages any.
-fn world(cast: Cast, seed: u64) -> World {
+fn world(cast: ClusterSpec, seed: u64) -> World {
     let disks = (1 << cast.boards) - 1;
-    let mut world = World::new(Cast { disks, ..cast }, seed);
+    let mut world = World::new(ClusterSpec { disks, ..cast }, seed);
     (world.disk_fails, world.disk_damages) = (0, 0);
     (0..world.machines.len()).for_each(|board| world.boot(board));
     world
@@ -51,7 +51,7 @@ fn world(cast: Cast, seed: u64) -> World {
 
 impl Trio {
     fn new(seed: u64, mutation: Option<Mutation>) -> Self {
-        let cast = Cast {
+        let cast = ClusterSpec {
             boards: 3,
             witness: false,
             seatless: false,
@@ -64,7 +64,7 @@ impl Trio {
             mutation,
         };
         let mut world = world(cast, seed);
-        until_whole(&mut world, WITHIN).expect("nothing has gone wrong");
+        until_healthy(&mut world, WITHIN).expect("nothing has gone wrong");
         let first = leader(&world).expect("it is whole");
         Self {
             world,
@@ -208,8 +208,8 @@ fn an_election_below_an_announced_index_is_seen() {
 fn survivors_are_not_fenced_for_the_time_without_a_majority() {
     for seed in 1..=SEEDS {
         let cast = Trio::new(seed, None).world.cast;
-        let mut world = world(Cast { boards: 5, ..cast }, seed);
-        until_whole(&mut world, WITHIN).unwrap();
+        let mut world = world(ClusterSpec { boards: 5, ..cast }, seed);
+        until_healthy(&mut world, WITHIN).unwrap();
         let leads = leader(&world).expect("it is whole");
         (1..4).for_each(|step| world.crash((leads + step) % 5));
         world.run_to(world.now + 3_000_000).unwrap();

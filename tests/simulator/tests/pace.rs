@@ -2,7 +2,7 @@
 
 use cluster_proto::node::Mutation;
 use cluster_proto::timing::{LEASE_MS_MAX, Timing};
-use simulator::campaign::{design, until_whole};
+use simulator::campaign::{design, until_healthy};
 use simulator::oracle::Violation;
 use simulator::plan::leader;
 use simulator::world::World;
@@ -20,7 +20,7 @@ fn packed_again(seed: u64, leases: &[u16]) -> Result<Vec<u16>, Violation> {
     (cast.disks, cast.guests) = (if cast.witness { 0b100 } else { 0 }, 2);
     let mut world = World::new(cast, seed);
     (0..3).for_each(|board| world.boot(board));
-    until_whole(&mut world, WHOLE)?;
+    until_healthy(&mut world, WHOLE)?;
     let mut had = Vec::new();
     for (edition, lease_ms) in (2..).zip(leases) {
         for board in 0..3 {
@@ -29,7 +29,7 @@ fn packed_again(seed: u64, leases: &[u16]) -> Result<Vec<u16>, Violation> {
             package.pace = Timing::new(*lease_ms).expect("a pace");
             world.crash(board);
             world.boot(board);
-            until_whole(&mut world, WHOLE)?;
+            until_healthy(&mut world, WHOLE)?;
         }
         world.run_to(world.now + SETTLED)?;
         let leader = leader(&world).expect("a whole cluster has a leader");
@@ -52,7 +52,7 @@ fn a_lease_that_nobody_promised_is_seen() {
         package.edition = 2;
         package.pace = Timing::new(LEASE_MS_MAX).expect("a pace");
         (0..3).for_each(|board| world.boot(board));
-        until_whole(&mut world, WHOLE)?;
+        until_healthy(&mut world, WHOLE)?;
         let owner = (0..3).find(|at| world.machines[*at].copies[0].is_some());
         let owner = owner.expect("a whole cluster runs its guests");
         for other in 0..3 {
@@ -77,7 +77,7 @@ fn a_patient_voter_keeps_its_lease_while_it_holds_a_fence_back() {
         (cast.disks, cast.guests) = (0, 2);
         let mut world = World::new(cast, seed);
         (0..3).for_each(|board| world.boot(board));
-        until_whole(&mut world, WHOLE).expect("three boards found a cluster");
+        until_healthy(&mut world, WHOLE).expect("three boards found a cluster");
         let package = &mut world.packed[0];
         package.edition = 2;
         package.pace = Timing::new(2_000).expect("a pace");
@@ -85,7 +85,7 @@ fn a_patient_voter_keeps_its_lease_while_it_holds_a_fence_back() {
             world.crash(board);
             world.boot(board);
             if board == 0 {
-                until_whole(&mut world, WHOLE).expect("it comes back");
+                until_healthy(&mut world, WHOLE).expect("it comes back");
             }
         }
         let end = world.now + 4_000_000;

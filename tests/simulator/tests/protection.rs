@@ -3,12 +3,12 @@
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{Guest, Operation, Protection, Standby};
 use cluster_proto::timing::Timing;
-use simulator::campaign::{design, heal, run, until_whole};
+use simulator::campaign::{design, heal, run, until_healthy};
 use simulator::dice::Dice;
 use simulator::oracle::Violation;
 use simulator::plan::{Act, leader, perform, protections};
 use simulator::steps::everywhere;
-use simulator::world::{Cast, World};
+use simulator::world::{ClusterSpec, World};
 
 use crate::sample::campaign;
 
@@ -20,7 +20,7 @@ pub type Held<T = ()> = Result<T, Violation>;
 /// Boards with one guest that runs.
 pub fn cluster(seed: u64, boards: u8, prepare: impl FnOnce(&mut World)) -> Held<World> {
     let disks = if seed.is_multiple_of(4) { u64::MAX } else { 0 };
-    let cast = Cast {
+    let cast = ClusterSpec {
         boards,
         witness: false,
         seatless: false,
@@ -69,7 +69,7 @@ fn order(world: &mut World, operation: Operation) -> Held {
 
 pub fn settle(world: &mut World, operation: Operation) -> Held {
     order(world, operation)?;
-    until_whole(world, 5 * SECOND)
+    until_healthy(world, 5 * SECOND)
 }
 
 fn protect(wanted: Protection) -> Operation {

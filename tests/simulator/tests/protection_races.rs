@@ -8,7 +8,7 @@ use cluster_proto::state::types::{
 };
 use cluster_proto::timing::Timing;
 use simulator::campaign::heal;
-use simulator::world::{Slip, World};
+use simulator::world::{InjectedBug, World};
 
 use crate::protection::{
     GUEST, Held, Loss, SECOND, Who, backed, cluster, drain, guest, settle, strike, went_on,
@@ -127,18 +127,20 @@ fn demand(property: &str, prepare: impl Fn(&mut World)) {
 
 #[test]
 fn output_before_its_checkpoint_is_safe_is_seen() {
-    demand("output", |it| it.slip = Some(Slip::OutputEarly));
+    demand("output", |it| it.slip = Some(InjectedBug::OutputEarly));
 }
 
 #[test]
 fn a_checkpoint_that_is_not_staged_is_seen() {
-    demand("whole checkpoint", |it| it.slip = Some(Slip::NotStaged));
+    demand("whole checkpoint", |it| {
+        it.slip = Some(InjectedBug::NotStaged)
+    });
 }
 
 #[test]
 fn a_start_before_the_last_checkpoint_is_applied_is_seen() {
     let seen = (0..20).find_map(|seed| {
-        let mut world = cluster(seed, 3, |it| it.slip = Some(Slip::StartsUnapplied)).ok()?;
+        let mut world = cluster(seed, 3, |it| it.slip = Some(InjectedBug::StartsUnapplied)).ok()?;
         let boards = backed(&mut world).ok()?;
         strike(&mut world, boards, (Who::Owner, Loss::Dies)).err()
     });

@@ -3,9 +3,9 @@
 use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::Operation;
 use cluster_proto::timing::Timing;
-use simulator::campaign::{design, until_whole};
+use simulator::campaign::{design, until_healthy};
 use simulator::plan::leader;
-use simulator::world::{Cast, World};
+use simulator::world::{ClusterSpec, World};
 
 use crate::sample::campaign;
 
@@ -52,7 +52,7 @@ fn power_fails(voters: u8, disks: u64, witness: bool) {
         let boards = || 0..usize::from(voters);
         let result = (|| {
             boards().for_each(|board| world.boot(board));
-            until_whole(&mut world, WITHIN)?;
+            until_healthy(&mut world, WITHIN)?;
             let struck = boards().filter(|&board| fates[board] != Fate::Stays);
             struck.for_each(|board| world.crash(board));
             let back = boards().filter(|&board| fates[board] == Fate::Restarts);
@@ -60,7 +60,7 @@ fn power_fails(voters: u8, disks: u64, witness: bool) {
             world.run_to(world.now + AWAY)?;
             let waits = leader(&world).is_none();
             boards().for_each(|board| world.boot(board));
-            until_whole(&mut world, WITHIN)?;
+            until_healthy(&mut world, WITHIN)?;
             Ok(waits)
         })();
         let complete = !fates.contains(&Fate::Leaves);
@@ -97,8 +97,8 @@ fn boards_with_a_witness_come_back() {
 }
 
 /// So many boards that forget with their power, but for those with a disk.
-fn cast(boards: u8, disks: u64) -> Cast {
-    Cast {
+fn cast(boards: u8, disks: u64) -> ClusterSpec {
+    ClusterSpec {
         boards,
         witness: disks != 0,
         seatless: false,
@@ -169,12 +169,12 @@ fn a_board_without_random_numbers_runs_guests_and_does_not_vote() {
         let mut world = World::new(cast(3, 0), 5);
         world.nameless = Some(nameless);
         (0..3).for_each(|board| world.boot(board));
-        let whole = until_whole(&mut world, WITHIN);
+        let whole = until_healthy(&mut world, WITHIN);
         assert_eq!(whole, Ok(()), "board {nameless}");
         world.crash(nameless);
         world.run_to(world.now + 1_000_000).unwrap();
         world.boot(nameless);
-        let whole = until_whole(&mut world, WITHIN);
+        let whole = until_healthy(&mut world, WITHIN);
         assert_eq!(whole, Ok(()), "board {nameless}");
         let leads = leader(&world).expect("it is whole");
         let mut voters = world.machines[leads].node.config().members();
@@ -191,7 +191,7 @@ fn a_newer_configuration_in_an_older_log_keeps_nobody_waiting() {
     for seed in 1..=100 {
         let mut world = World::new(cast(5, 0), seed);
         (0..5).for_each(|board| world.boot(board));
-        until_whole(&mut world, WITHIN).unwrap();
+        until_healthy(&mut world, WITHIN).unwrap();
         let first = leader(&world).expect("it is whole");
         let others: Vec<_> = (0..5).filter(|board| *board != first).collect();
         let newcomer = others[3];
@@ -225,7 +225,7 @@ fn a_newer_configuration_in_an_older_log_keeps_nobody_waiting() {
         world.run_to(world.now + 1_000_000).unwrap();
         world.cut = Default::default();
         (0..5).for_each(|board| world.boot(board));
-        assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
+        assert_eq!(until_healthy(&mut world, WITHIN), Ok(()), "seed {seed}");
     }
     assert!(met > 10, "it was met {met} times");
 }
@@ -238,12 +238,12 @@ fn an_old_history_does_not_end_a_living_one() {
         // A disk that fails and works again would bring back an even older one, in which the witness may be all voters that there are.
         world.disk_fails = 0;
         (0..3).for_each(|board| world.boot(board));
-        until_whole(&mut world, WITHIN).unwrap();
+        until_healthy(&mut world, WITHIN).unwrap();
         for _ in 0..3 {
             (0..2).for_each(|board| world.crash(board));
             world.run_to(world.now + 500_000).unwrap();
             (0..2).for_each(|board| world.boot(board));
-            until_whole(&mut world, WITHIN).unwrap();
+            until_healthy(&mut world, WITHIN).unwrap();
         }
         (0..3).for_each(|board| world.crash(board));
         let disk = world.machines[2].disk.take();
@@ -278,7 +278,7 @@ fn nobody_remembers_and_the_newest_description_counts() {
             (package.edition, package.guests) = (2, 3);
         }
         (0..3).for_each(|board| world.boot(board));
-        let whole = until_whole(&mut world, WITHIN);
+        let whole = until_healthy(&mut world, WITHIN);
         assert_eq!(whole, Ok(()), "{newest:b}");
         let leader = leader(&world).unwrap();
         let guests = world.machines[leader].node.cluster_state().guests().count();
@@ -295,7 +295,7 @@ fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
         let mut world = World::new(cast(3, 0b100), seed);
         world.disk_fails = 0;
         (0..3).for_each(|board| world.boot(board));
-        until_whole(&mut world, WITHIN).unwrap();
+        until_healthy(&mut world, WITHIN).unwrap();
         // One that leads may be let in again before it has lost its voter slot.
         if leader(&world) == Some(witness) {
             continue;
@@ -325,7 +325,7 @@ fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
         // Long enough for it to expect no leader any more.
         world.run_to(world.now + AWAY).unwrap();
         (0..3).for_each(|board| world.boot(board));
-        assert_eq!(until_whole(&mut world, WITHIN), Ok(()), "seed {seed}");
+        assert_eq!(until_healthy(&mut world, WITHIN), Ok(()), "seed {seed}");
         let kept = world.machines[0].node.cluster_state().terms.balances;
         assert_eq!(kept, on, "seed {seed}: an order was forgotten");
     }

@@ -6,10 +6,10 @@ use cluster_proto::node::Mutation;
 use cluster_proto::state::types::Operation;
 use cluster_proto::timing::Timing;
 use cluster_proto::wire::note::Note;
-use simulator::campaign::{heal, until_whole};
+use simulator::campaign::{heal, until_healthy};
 use simulator::oracle::Violation;
 use simulator::plan::{Act, leader, perform};
-use simulator::world::{Cast, World};
+use simulator::world::{ClusterSpec, World};
 
 use crate::changes::order;
 
@@ -24,7 +24,7 @@ const LATER: [usize; 3] = [3, 4, 5];
 
 /// Six boards without disks, of which the first three vote. The later ones are in the cluster only if `are_known`.
 fn cluster(seed: u64, are_known: bool, mutation: Option<Mutation>) -> Result<World, Violation> {
-    let cast = Cast {
+    let cast = ClusterSpec {
         boards: 6,
         witness: false,
         seatless: false,
@@ -44,7 +44,7 @@ fn cluster(seed: u64, are_known: bool, mutation: Option<Mutation>) -> Result<Wor
     world.run_to(3_000_000)?;
     if are_known {
         LATER.into_iter().for_each(|board| world.boot(board));
-        until_whole(&mut world, WITHIN)?;
+        until_healthy(&mut world, WITHIN)?;
         world.run_to(world.now + 2_000_000)?;
     }
     Ok(world)

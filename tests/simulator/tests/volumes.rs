@@ -60,7 +60,7 @@ fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
         let strikes = scene(&mut Dice::new(seed));
         let plan = Plan {
             copies,
-            leisure: [1, 16, 16][seed as usize % 3],
+            idle_ratio: [1, 16, 16][seed as usize % 3],
             strikes,
         };
         let violation = run(seed, &plan, Some(mutation)).1.err()?;

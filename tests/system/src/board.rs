@@ -331,14 +331,14 @@ impl Board {
             let bad = verdict::is_bad(line, &self.expected).then(|| line.trim().to_owned());
             self.judged += length + 1;
             if let Some(line) = bad {
-                self.hear_out();
+                self.drain_output();
                 self.fail(&line);
             }
         }
     }
 
     /// Collects what else a failing board has to say, for the log.
-    fn hear_out(&mut self) {
+    fn drain_output(&mut self) {
         const LAST_WORDS: Duration = Duration::from_secs(2);
         let limit = self.clock.now() + LAST_WORDS;
         while self.clock.now() < limit {

@@ -14,7 +14,7 @@ use embedded_sdmmc::{
 const LINE_MAX: usize = 98;
 
 /// The card.
-pub struct Card(VolumeManager<Blocks, NoTime>);
+pub struct SdCard(VolumeManager<Blocks, NoTime>);
 
 struct Blocks(File);
 
@@ -55,7 +55,7 @@ impl BlockDevice for Blocks {
     }
 }
 
-impl Card {
+impl SdCard {
     /// The card whose image is at `path`.
     ///
     /// # Panics

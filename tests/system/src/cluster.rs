@@ -64,7 +64,7 @@ impl Cluster {
     /// # Panics
     /// If it does not come up.
     #[track_caller]
-    pub fn described(test: &str, file: &str, guest: &str, options: &[&str]) -> Self {
+    pub fn from_file(test: &str, file: &str, guest: &str, options: &[&str]) -> Self {
         Self::of(test, &paths::project().join(file)).start(guest, options)
     }
 
@@ -140,7 +140,7 @@ impl Cluster {
     /// # Panics
     /// If it does not come in time.
     #[track_caller]
-    pub fn said(&self, board: &str, text: &str) {
+    pub fn wait_for_line(&self, board: &str, text: &str) {
         self.good(&["lab", "wait", board, "--for", text, "--timeout", UP]);
     }
 
@@ -189,7 +189,7 @@ impl Cluster {
     }
 
     /// Says how the boards stand, of a test that has failed.
-    fn tell(&self) {
+    fn dump_status(&self) {
         let list = self.run(&["lab", "list"]).stdout;
         eprint!("{}", String::from_utf8_lossy(&list));
         for board in BOARDS {
@@ -241,7 +241,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.tell();
+            self.dump_status();
         }
         // It may be down already, or never have come up.
         let _ = self.run(&["lab", "down"]);

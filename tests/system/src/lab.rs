@@ -74,7 +74,7 @@ impl Lab {
     /// # Panics
     /// If it does not come in time.
     #[track_caller]
-    pub fn said(&self, board: &str, text: &str) -> String {
+    pub fn wait_for_line(&self, board: &str, text: &str) -> String {
         self.good(&["wait", board, "--for", text, "--timeout", UP])
     }
 
@@ -110,7 +110,7 @@ impl Lab {
 }
 
 /// How long a guest was still for a move at the longest, as boards tell, microseconds.
-pub fn longest_still(said: &str) -> u64 {
+pub fn longest_downtime(said: &str) -> u64 {
     let still = said.lines().filter_map(|line| {
         let (before, _) = line.split_once(" us still")?;
         before.rsplit(' ').next()?.parse::<u64>().ok()

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::card::Card;
+use crate::card::SdCard;
 use crate::cluster::Cluster;
 
 /// Tokens of a device tree (Devicetree Specification 0.4, section 5.4.1).
@@ -37,8 +37,8 @@ impl Loader<'_> {
         self.cluster.folder().join(name)
     }
 
-    /// More words for the board's QEMU: it takes the tree that [`tell`](Self::tell) leaves, and ends instead of starting anew by itself.
-    pub fn words(&self) -> [String; 3] {
+    /// More words for the board's QEMU: it takes the tree that [`set_boot_partition`](Self::set_boot_partition) leaves, and ends instead of starting anew by itself.
+    pub fn qemu_arguments(&self) -> [String; 3] {
         let tree = self.file("dtb").display().to_string();
         ["-dtb".into(), tree, "-no-reboot".into()]
     }
@@ -47,15 +47,15 @@ impl Loader<'_> {
     ///
     /// # Panics
     /// If it cannot be read.
-    pub fn card(&self) -> Card {
-        Card::open(&self.file("img"))
+    pub fn sd_card(&self) -> SdCard {
+        SdCard::open(&self.file("img"))
     }
 
     /// Says from which partition the board boots.
     ///
     /// # Panics
     /// If QEMU does not give its device tree.
-    pub fn tell(&self, partition: usize) {
+    pub fn set_boot_partition(&self, partition: usize) {
         let plain = self.file("plain.dtb");
         let machine = format!(
             "virt,virtualization=on,gic-version=3,dumpdtb={}",
@@ -78,10 +78,10 @@ impl Loader<'_> {
     /// # Panics
     /// If something is missing on the card.
     pub fn boot(&self, tries: bool) -> usize {
-        let card = self.card();
+        let card = self.sd_card();
         let boots = card.boots(tries);
         let config = card.config(boots);
-        self.tell(boots);
+        self.set_boot_partition(boots);
         let load = |file: &str, kind| {
             let copy = self.file(kind);
             fs::write(&copy, card.file(boots, file)).expect("a file of the card");

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::cluster::{BOARDS, Cluster, next};
-use crate::lab::longest_still;
+use crate::lab::longest_downtime;
 use crate::{Guest, Package, campaign, json};
 
 /// How long a move may take, on a machine that has much else to do, seconds.
@@ -103,10 +103,10 @@ impl Noticed {
 /// If the client is answered otherwise, or the guest complains.
 pub fn under_redis(test: &str, moves: usize) -> Noticed {
     let web = Guest::debian_on("root.ext4", "web", "redis-durable").with("hearth.ip=10.7.0.11/24");
-    let package = Package::of([web.card()]);
+    let package = Package::of([web.nic()]);
     let cluster = Cluster::up(test, package, "web", &["--smp=1", "--memory=768"]);
     let mut at = cluster.owner("web");
-    cluster.said(at, "hearth-guest: redis answers");
+    cluster.wait_for_line(at, "hearth-guest: redis answers");
     let mut client = cluster.client("10.7.0.11:6379");
     client.keeps(VALUES, VALUE_BYTES, 0);
     let unmoved = client.take_longest();
@@ -131,7 +131,7 @@ pub fn under_redis(test: &str, moves: usize) -> Noticed {
     Noticed {
         unmoved,
         stalls,
-        still_us: longest_still(&logs),
+        still_us: longest_downtime(&logs),
         late_us,
     }
 }

@@ -67,7 +67,7 @@ impl Guest {
         let mut guest = Self::debian(name, 1, "");
         guest.initrd = Some(paths::material("initramfs-web.cpio.gz"));
         guest.command_line = "console=ttyAMA0 quiet hearth.ip=10.7.0.11/24".into();
-        guest.card()
+        guest.nic()
     }
 
     /// Under this name instead.
@@ -106,12 +106,12 @@ impl Guest {
     }
 
     /// With a network card.
-    pub fn card(self) -> Self {
+    pub fn nic(self) -> Self {
         self.device("nic", "")
     }
 
     /// With a network card of this address, as `cluster.toml` writes it.
-    pub fn card_of(self, mac: &str) -> Self {
+    pub fn nic_with_mac(self, mac: &str) -> Self {
         self.device("nic", &format!("mac = {mac:?}"))
     }
 

@@ -23,7 +23,7 @@ pub fn hearth(words: &[&str]) {
 /// # Panics
 /// If something is.
 #[track_caller]
-pub fn is_whole(disk: &str, volume: &str) {
+pub fn is_clean(disk: &str, volume: &str) {
     let copy = Path::new(disk).with_extension("volume");
     let _ = fs::remove_file(&copy);
     let text = copy.to_str().expect("a path of plain text");

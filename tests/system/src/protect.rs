@@ -145,8 +145,8 @@ impl Cluster {
 pub fn redis(test: &str, gic: &str) -> (Cluster, Client) {
     let web = Guest::debian_on("root.ext4", "web", "redis-durable").with("hearth.ip=10.7.0.11/24");
     let options = ["--smp=1", "--memory=768", "--gic", gic];
-    let cluster = Cluster::up(test, Package::of([web.card()]), "web", &options);
-    cluster.said(cluster.owner("web"), "hearth-guest: redis answers");
+    let cluster = Cluster::up(test, Package::of([web.nic()]), "web", &options);
+    cluster.wait_for_line(cluster.owner("web"), "hearth-guest: redis answers");
     let mut client = cluster.client("10.7.0.11:6379");
     client.keeps(VALUES, VALUE_BYTES, 0);
     cluster.good(&["protect", "web", "--on"]);

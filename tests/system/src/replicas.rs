@@ -50,7 +50,7 @@ impl Cluster {
             (None, None),
         );
         // Its guest waits for the volume, so the cluster knows which two boards are to have it.
-        cluster.tells("data is not on alpha and beta yet");
+        cluster.wait_for_reason("data is not on alpha and beta yet");
         let size = format!("{volume}M");
         let create = |name, copies| {
             [
@@ -124,7 +124,7 @@ impl Cluster {
     /// # Panics
     /// If it does not.
     #[track_caller]
-    pub fn tells(&self, what: &str) {
+    pub fn wait_for_reason(&self, what: &str) {
         let mut why = String::new();
         let is_told = self.until(WHOLE, || {
             why = self.good(&["why", GUEST]);
@@ -255,7 +255,7 @@ impl Cluster {
     /// # Panics
     /// If the lab is down.
     #[track_caller]
-    pub fn said_by_guest(&self, before: &str) -> Vec<u64> {
+    pub fn printed_by_guest(&self, before: &str) -> Vec<u64> {
         BOARDS.map(|board| self.numbers(board, before)).concat()
     }
 
@@ -265,7 +265,7 @@ impl Cluster {
     /// If it was not.
     #[track_caller]
     pub fn has_sound_disks(&self, none: usize) {
-        let checked = self.said_by_guest(CHECKED);
+        let checked = self.printed_by_guest(CHECKED);
         let wrong = checked.iter().filter(|&&code| code > 1).count();
         assert_eq!(wrong, none, "e2fsck said {checked:?}");
     }

@@ -50,12 +50,12 @@ impl Writer {
 
     /// How often the guest has said that all is on its disk.
     pub fn flushes(&self) -> usize {
-        self.cluster.said_by_guest(FLUSHED).len()
+        self.cluster.printed_by_guest(FLUSHED).len()
     }
 
     /// How often it has booted, and found its disk.
     pub fn starts(&self) -> usize {
-        self.cluster.said_by_guest(GOES_ON).len()
+        self.cluster.printed_by_guest(GOES_ON).len()
     }
 
     /// It boots anew for `trouble`, and finds all that it had said was on its disk until then. How many files those were.

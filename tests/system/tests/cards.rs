@@ -27,9 +27,9 @@ fn stations_behind_a_card_are_reached_where_its_description_allows_them() {
         let guest = Guest::bare_metal("answer", 1).named(name);
         guest.with(&format!("ip=10.7.0.{ip} behind={behind}"))
     };
-    let wide = guest("wide", 11, 3).card_of("02:00:5e:10:20:31");
+    let wide = guest("wide", 11, 3).nic_with_mac("02:00:5e:10:20:31");
     let wide = wide.key_of_device("macs = \"any\"");
-    let narrow = guest("narrow", 21, 2).card_of("02:01:5e:10:20:31");
+    let narrow = guest("narrow", 21, 2).nic_with_mac("02:01:5e:10:20:31");
     let package = Package::of([wide, narrow]);
     let cluster = Cluster::up(test, package, "wide", &["--smp=1", "--memory=384"]);
     cluster.settles("narrow");
@@ -67,7 +67,7 @@ fn guests_of_a_vlan_reach_one_another_and_nobody_else_reaches_them() {
     let guest = |name: &str, ip, board: &str, asks: &str, rule| {
         let guest = Guest::bare_metal("answer", 1).named(name);
         let guest = guest.with(&format!("ip=10.7.0.{ip} ask={asks}"));
-        guest.only_on(board).card().key_of_device(rule)
+        guest.only_on(board).nic().key_of_device(rule)
     };
     let (in_vlan, trunk) = ("vlan = 20", "trunk = true");
     let outside = "10.7.0.11,10.7.0.12,10.7.0.11@20,10.7.0.12@20,10.7.0.13";
@@ -103,7 +103,7 @@ fn guests_of_a_vlan_reach_one_another_and_nobody_else_reaches_them() {
     ];
     for (guest, board, all) in expected {
         for address in all {
-            cluster.said(board, &format!("[{guest}] HEARD {address}"));
+            cluster.wait_for_line(board, &format!("[{guest}] HEARD {address}"));
         }
     }
     // All are there, and go on to ask.
@@ -126,8 +126,8 @@ fn linux_changes_its_cards_address_and_attaches_an_xdp_program() {
     let guest = Guest::debian_web("web").with(words);
     let guest = guest.key_of_device("macs = \"any\"\nxdp = true");
     let lab = Lab::up("cards_linux", &Package::of([guest]), 1, 1);
-    lab.said("board-1", "hearth-guest: an XDP program is attached");
-    lab.said("board-1", "hearth-guest: web serves");
+    lab.wait_for_line("board-1", "hearth-guest: an XDP program is attached");
+    lab.wait_for_line("board-1", "hearth-guest: web serves");
     let mut client = lab.client("10.7.0.11:80");
     client.ask(b"GET / HTTP/1.0\r\n\r\n", b"HTTP/1.");
 }

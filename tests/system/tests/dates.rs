@@ -34,7 +34,7 @@ fn all_dated(cluster: &Cluster, count: usize) -> Vec<String> {
 #[test]
 fn events_have_their_time_and_it_does_not_go_back_when_all_boards_restart() {
     let web = Guest::bare_metal("answer", 1).named("web");
-    let package = Package::of([web.with("ip=10.7.0.11").card()]).on(&BOARDS);
+    let package = Package::of([web.with("ip=10.7.0.11").nic()]).on(&BOARDS);
     let cluster = Cluster::new(NAME, &package.timed_by(SERVER, GATEWAY));
     let disk = |board: &str| cluster.folder().join(format!("{board}.img"));
     let disk = |board: &str| disk(board).display().to_string();
@@ -52,7 +52,7 @@ fn events_have_their_time_and_it_does_not_go_back_when_all_boards_restart() {
     assert!(before.is_sorted(), "{before:?}");
     let status = cluster.good(&["status", "--json"]);
     assert!(status.contains("\"source\":\"ntp\""), "{status}");
-    cluster.said("alpha", "the time server 192.0.2.1 answers");
+    cluster.wait_for_line("alpha", "the time server 192.0.2.1 answers");
 
     for board in BOARDS {
         cluster.good(&["lab", "kill", board]);
@@ -88,7 +88,7 @@ fn a_lone_boards_guest_begins_with_the_time_servers_date() {
     let package = Package::of([guest]).on(&["alpha"]);
     let package = package.in_lab("qemu = ['-rtc', 'base=2037-01-01']");
     let lab = Lab::up("dates_alone", &package.timed_by(SERVER, GATEWAY), 1, 1);
-    lab.said("alpha", "PASS count");
+    lab.wait_for_line("alpha", "PASS count");
     let log = lab.good(&["log", "alpha"]);
     let date = log.lines().find_map(|line| line.split_once("DATE "));
     let date: Option<u64> = date.and_then(|(_, date)| date.trim().parse().ok());

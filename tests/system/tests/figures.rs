@@ -49,7 +49,7 @@ fn no_heartbeat_waits_for_guests_or_moves() {
     const NAME: &str = "no_heartbeat_waits_for_guests_or_moves";
     let options = "--smp=1 --memory=512 --qemu-arg=-icount --qemu-arg=shift=0";
     let options: Vec<_> = options.split(' ').collect();
-    let cluster = Cluster::described(NAME, "scripts/drills/busy.toml", "web", &options);
+    let cluster = Cluster::from_file(NAME, "scripts/drills/busy.toml", "web", &options);
     for board in BOARDS {
         cluster.good(&["drill", "until", &format!("{board}s"), "--running"]);
     }

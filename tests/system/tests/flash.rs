@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use system::card::Card;
+use system::card::SdCard;
 use system::loader::with_seed;
-use system::programs::{hearth, is_whole};
+use system::programs::{hearth, is_clean};
 use system::writer::Writer;
 use system::{Board, Guest, Machine, Package, paths, saw};
 
@@ -58,7 +58,7 @@ fn a_card_has_what_a_pi_loads() {
     // A package has its description's date, so that is not written a second time.
     let [configuration, packed] = ["toml", "cpio"].map(|kind| image.0.with_extension(kind));
     hearth(&["pack", &shown(&configuration), "-o", &shown(&packed)]);
-    let card = Card::open(&image.0);
+    let card = SdCard::open(&image.0);
     let boots = card.boots(false);
     for name in [
         "start4.elf",
@@ -117,7 +117,7 @@ fn a_pi_boots_from_its_card_and_finds_there_what_it_left() {
     let path = shown(&image.0);
     hearth(&["volume", "create", &path, "data", "--size", "64M"]);
 
-    let card = Card::open(&image.0);
+    let card = SdCard::open(&image.0);
     let boots = card.boots(false);
     let config = card.config(boots);
     // QEMU has no firmware: it is given what the firmware would load, from the card.
@@ -146,7 +146,7 @@ fn a_pi_boots_from_its_card_and_finds_there_what_it_left() {
     }
     drop(killed);
     let flushed = number(&last);
-    is_whole(&path, "data");
+    is_clean(&path, "data");
 
     let mut again = boot(2);
     again.expect("cluster: this board remembers what it promised", LIMIT);

@@ -32,8 +32,8 @@ fn middle(mut of: Vec<u64>) -> u64 {
 /// much of this machine busy and has no devices.
 fn holds(test: &str, neighbour: Guest) {
     let web = Guest::debian_on("root.ext4", "web", "redis").with(&format!("hearth.ip={WEB}/24"));
-    let lab = Lab::up(test, &Package::of([web.card(), neighbour]), 1, 2);
-    lab.said("board-1", "hearth-guest: redis answers");
+    let lab = Lab::up(test, &Package::of([web.nic(), neighbour]), 1, 2);
+    lab.wait_for_line("board-1", "hearth-guest: redis answers");
     let mut client = lab.client(&format!("{WEB}:6379"));
     // The first answer is to who has that address.
     latencies(&lab);
@@ -41,9 +41,9 @@ fn holds(test: &str, neighbour: Guest) {
     let begun = turn(&lab.good(&["log", "board-1"]));
     let rounds = campaign(ROUNDS.0, ROUNDS.1);
     for n in begun + 1..=begun + rounds {
-        lab.said("board-1", &format!("CALM {n}\r"));
+        lab.wait_for_line("board-1", &format!("CALM {n}\r"));
         usual.extend(latencies(&lab));
-        lab.said("board-1", &format!("WORST {n}\r"));
+        lab.wait_for_line("board-1", &format!("WORST {n}\r"));
         disturbed.extend(latencies(&lab));
         client.keeps(VALUES, VALUE_BYTES, n);
     }
@@ -82,6 +82,6 @@ fn a_neighbour_that_does_its_worst_does_not_keep_clients_waiting() {
         ("io_beside_attacks", attack),
     ];
     for (test, neighbour) in some(&neighbours, 1) {
-        holds(test, neighbour.clone().card());
+        holds(test, neighbour.clone().nic());
     }
 }

@@ -12,10 +12,10 @@ fn redis_on_a_disk_answers_a_client_of_this_machine() {
     let guest = Guest::debian_on("root.ext4", "web", "redis-durable")
         .quick()
         .with("hearth.ip=10.7.0.11/24")
-        .card();
+        .nic();
     let lab = Lab::up(test, &Package::of([guest]), 1, 1);
-    lab.said("board-1", "hearth-guest: root is ext4 on /dev/vda");
-    lab.said("board-1", "hearth-guest: redis answers");
+    lab.wait_for_line("board-1", "hearth-guest: root is ext4 on /dev/vda");
+    lab.wait_for_line("board-1", "hearth-guest: redis answers");
     let mut client = lab.client("10.7.0.11:6379");
     client.ask(b"PING\r\n", b"+PONG\r\n");
     let value = |n: usize| vec![b'a' + (n % 26) as u8; VALUE_BYTES];
@@ -55,8 +55,8 @@ fn debians_own_benchmark_of_redis_runs_between_two_guests() {
         .with(&format!(
             "hearth.ip=10.7.0.12/24 hearth.peer=10.7.0.11 hearth.requests={REQUESTS}"
         ));
-    let lab = Lab::up(test, &Package::of([web.card(), client.card()]), 1, 2);
-    lab.said("board-1", "redis-client ended");
+    let lab = Lab::up(test, &Package::of([web.nic(), client.nic()]), 1, 2);
+    lab.wait_for_line("board-1", "redis-client ended");
     let said = lab.good(&["log", "board-1"]);
     for way in ["SET", "GET"] {
         let words = format!("hearth-guest: redis-benchmark {way} ");

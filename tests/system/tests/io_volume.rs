@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use system::programs::{hearth, is_whole};
+use system::programs::{hearth, is_clean};
 use system::{Board, Guest, Machine, Package, paths, saw};
 
 /// A quiet machine needs some seconds for Debian on its disk, and as many for a hundred files.
@@ -77,7 +77,7 @@ fn a_file_system_on_a_volume_outlives_its_killed_board() {
         .and_then(|n| n.parse().ok())
         .expect("a number");
 
-    is_whole(disk.path(), "data");
+    is_clean(disk.path(), "data");
     // And what was said to be on the disk is there.
     let mut again = board(name, "check", disk);
     let line = again.expect("hearth-guest: check ended with ", LIMIT);

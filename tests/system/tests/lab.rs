@@ -25,7 +25,7 @@ fn three_boards_are_started_stalled_killed_and_ended() {
     let lab = Lab::up(test, &package, 3, 2);
     let boards = ["board-1", "board-2", "board-3"];
     for board in boards {
-        lab.said(board, "guest spin starts: 1 vCPU");
+        lab.wait_for_line(board, "guest spin starts: 1 vCPU");
     }
     let package = format!("{test}/board-");
     assert_eq!(processes(&package), 3);
@@ -43,7 +43,7 @@ fn three_boards_are_started_stalled_killed_and_ended() {
     ]);
     assert!(!silent.status.success(), "a paused board answers");
     lab.good(&["resume", "board-2"]);
-    lab.said("board-2", "hearth: status:");
+    lab.wait_for_line("board-2", "hearth: status:");
 
     lab.good(&["kill", "board-3"]);
     assert_eq!(processes(&package), 2);
@@ -96,9 +96,9 @@ fn a_client_of_this_machine_talks_with_a_guests_redis() {
     let web = Guest::debian_on("root.ext4", "web", "redis")
         .quick()
         .with("hearth.ip=10.7.0.11/24")
-        .card();
+        .nic();
     let lab = Lab::up(test, &Package::of([web]), 1, 2);
-    lab.said("board-1", "redis answers");
+    lab.wait_for_line("board-1", "redis answers");
     lab.good(&["ping", "10.7.0.11"]);
     // Its answer to the ping's ARP has told who it is.
     let leads = lab.good(&["forward", "127.0.0.1:0", "web:6379"]);

@@ -46,7 +46,7 @@ fn either_of_two_networks_can_be_lost() {
     writes_on(&cluster, owner);
     let seen = || {
         let events = cluster.good(&["events"]);
-        let starts = cluster.said_by_guest(GOES_ON).len();
+        let starts = cluster.printed_by_guest(GOES_ON).len();
         (starts, LOST.map(|what| events.matches(what).count()))
     };
     let before = seen();

@@ -113,10 +113,10 @@ fn who_works_and_who_waits_is_seen() {
         guest("spin", GUESTS[1], "alpha"),
         guest("answer", GUESTS[2], "alpha")
             .with("ip=10.7.0.11")
-            .card(),
+            .nic(),
         guest("answer", GUESTS[3], "beta")
             .with("ip=10.7.0.12")
-            .card(),
+            .nic(),
     ]);
     let cluster = Cluster::up(NAME, package, GUESTS[3], &["--smp", "1"]);
 

@@ -103,7 +103,7 @@ fn asked(test: &str, gic: &str) -> Cluster {
     let web = Guest::bare_metal("answer", 1).named("web").memory(32);
     let package = Package::of([web
         .with("ip=10.7.0.11 fill=1 busy_kib=256 set_kib=2048")
-        .card()]);
+        .nic()]);
     let options = ["--smp=1", "--memory=256", "--gic", gic];
     let cluster = Cluster::up(test, package, "web", &options);
     cluster.good(&["drill", "watch", "web", "--service", "10.7.0.11:7007"]);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use system::campaign::some;
 use system::cluster::{BOARDS, next};
-use system::lab::longest_still;
+use system::lab::longest_downtime;
 use system::moves::{comes_to, moves, moves_on, order, under_redis};
 use system::{Cluster, Guest, Package, campaign, saw};
 
@@ -25,7 +25,7 @@ fn nobody_notices(test: &str, gic: &str) {
         &["--smp=2", "--memory=512", "--gic", gic],
     );
     let first = cluster.owner("mover");
-    cluster.said(first, "[mover] COUNT 5");
+    cluster.wait_for_line(first, "[mover] COUNT 5");
     let mut at = first;
     let begun = Instant::now();
     let moves = campaign(MOVES.0, MOVES.1);
@@ -40,7 +40,7 @@ fn nobody_notices(test: &str, gic: &str) {
         test,
         "{moves} moves in {} ms, still for at most {} us, {} ticks",
         took.as_millis(),
-        longest_still(&logs.concat()),
+        longest_downtime(&logs.concat()),
         ticks.len()
     );
     let astray = ticks.iter().zip(1..).find(|(tick, n)| *tick != n);
@@ -93,7 +93,7 @@ fn a_guest_keeps_its_ticks_on_a_board_that_is_younger_than_itself() {
     let options = ["--smp=2", "--memory=512"];
     let cluster = Cluster::up("migrate_older", package, "mover", &options);
     let first = cluster.owner("mover");
-    cluster.said(first, "[mover] COUNT 10");
+    cluster.wait_for_line(first, "[mover] COUNT 10");
     cluster.good(&["lab", "kill", next(first)]);
     cluster.sleep(Duration::from_secs(1));
     cluster.good(&["lab", "restart", next(first)]);
@@ -128,7 +128,7 @@ fn a_guests_clients_stay_connected_while_it_goes_from_board_to_board() {
 /// A guest that a client outside asks all the time, on boards that have room for one copy of it and not for two.
 fn asked(test: &str) -> (Cluster, &'static str) {
     let web = Guest::bare_metal("answer", 1).named("web").memory(192);
-    let package = Package::of([web.with("ip=10.7.0.11 fill=1").card()]);
+    let package = Package::of([web.with("ip=10.7.0.11 fill=1").nic()]);
     let cluster = Cluster::up(test, package, "web", &["--smp=1", "--memory=384"]);
     cluster.good(&["drill", "watch", "web", "--service", "10.7.0.11:7007"]);
     let at = cluster.owner("web");
@@ -138,7 +138,7 @@ fn asked(test: &str) -> (Cluster, &'static str) {
 /// Begins to move it to the next board, and is back when its memory is on the way.
 fn in_flight(cluster: &Cluster, from: &str) -> Child {
     let order = order(cluster, "web", from);
-    cluster.said(next(from), "guest web comes from board");
+    cluster.wait_for_line(next(from), "guest web comes from board");
     order
 }
 
@@ -261,7 +261,7 @@ fn a_guest_is_still_for_no_longer_than_was_allowed() {
     let package = Package::of([guest.with("mib=24 busy_kib=1024 every_ms=1")]);
     let cluster = Cluster::up(test, package, "writer", &["--smp=1", "--memory=512"]);
     let at = cluster.owner("writer");
-    cluster.said(at, "DIRTY pages=");
+    cluster.wait_for_line(at, "DIRTY pages=");
     let order = |downtime| {
         let to = ["migrate", "writer", "--to", next(at), "--follow"];
         cluster.run(&[&to[..], &["--patience=240", "--downtime", downtime]].concat())
@@ -278,5 +278,5 @@ fn a_guest_is_still_for_no_longer_than_was_allowed() {
     saw!(test, "{}", said.trim_end());
     // Longer than it may be if nothing is said.
     assert!((300.0..=10_000.0).contains(&still_ms(&said)), "{said}");
-    cluster.said(next(at), "DIRTY pages=");
+    cluster.wait_for_line(next(at), "DIRTY pages=");
 }

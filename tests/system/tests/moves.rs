@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use system::board::ESCAPE;
 use system::campaign::some;
-use system::lab::longest_still;
+use system::lab::longest_downtime;
 use system::{Board, Guest, Lab, Machine, Package, campaign, saw};
 
 /// From power-on to a guest's first words.
@@ -20,7 +20,7 @@ fn move_often(board: &mut Board, times: usize) -> u64 {
             loop {
                 let (what, line) = board.expect_any(&["has moved: ", ": round "], ROUND);
                 if what == 0 {
-                    break longest_still(&line);
+                    break longest_downtime(&line);
                 }
             }
         })
@@ -122,8 +122,8 @@ const LOADED_MOVES: (usize, usize) = (2, 10);
 fn a_guests_clients_stay_connected_while_it_moves() {
     let test = "a_guests_clients_stay_connected_while_it_moves";
     let web = Guest::debian_on("root.ext4", "web", "redis-durable").with("hearth.ip=10.7.0.11/24");
-    let lab = Lab::up(test, &Package::of([web.card()]), 1, 2);
-    lab.said("board-1", "hearth-guest: redis answers");
+    let lab = Lab::up(test, &Package::of([web.nic()]), 1, 2);
+    lab.wait_for_line("board-1", "hearth-guest: redis answers");
     let mut client = lab.client("10.7.0.11:6379");
     let moves = campaign(LOADED_MOVES.0, LOADED_MOVES.1);
     for n in 1..=moves {
@@ -146,6 +146,6 @@ fn a_guests_clients_stay_connected_while_it_moves() {
     saw!(
         test,
         "{moves} moves under load, still for at most {} us",
-        longest_still(&said)
+        longest_downtime(&said)
     );
 }

@@ -16,7 +16,7 @@ const SERVICE: &str = "10.7.0.12:7007";
 #[test]
 fn a_guest_comes_and_goes_while_boards_run() {
     let web = Guest::bare_metal("answer", 1).named("web");
-    let package = Package::of([web.with("ip=10.7.0.11").card()]).on(&BOARDS);
+    let package = Package::of([web.with("ip=10.7.0.11").nic()]).on(&BOARDS);
     let operator = Cluster::new(NAME, &package);
     let begun = Instant::now();
     let said = operator.good(&["up", "--smp", "1", "--memory", "512", "--folder", "lab"]);

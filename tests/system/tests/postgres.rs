@@ -203,7 +203,7 @@ struct Scene {
 impl Scene {
     fn new(test: &str) -> Self {
         let guest = Guest::debian_on("postgres.ext4", GUEST, "postgres");
-        let guest = guest.quick().with("hearth.ip=10.7.0.11/24").card();
+        let guest = guest.quick().with("hearth.ip=10.7.0.11/24").nic();
         let cluster = Cluster::with_replicas_of(test, guest, 768, &database());
         let forward = cluster.good(&["lab", "forward", "127.0.0.1:0", "10.7.0.11:5432"]);
         let mut scene = Self {

@@ -55,10 +55,10 @@ fn a_guest_goes_on_from_its_snapshot_of_seconds_ago() {
     const LOST: u64 = 25;
     let cluster = counter("protect_snapshot", "snapshot", "3");
     let (owner, standby) = (cluster.owner("count"), cluster.standby("count"));
-    cluster.said(owner, "COUNT 60");
+    cluster.wait_for_line(owner, "COUNT 60");
     cluster.fails_over("count");
     let last = cluster.numbers(owner, "COUNT ").pop().expect("ticks");
-    cluster.said(standby, &format!("COUNT {}", last + 5));
+    cluster.wait_for_line(standby, &format!("COUNT {}", last + 5));
     let first = cluster.numbers(standby, "COUNT ")[0];
     assert!(first + LOST >= last, "from {last} back to {first}");
     cluster.has_booted("count", 1);
@@ -138,14 +138,14 @@ fn a_guest_writes_faster_than_its_line_takes() {
         why()
     );
     cluster.fails_over("dirty");
-    cluster.said(standby, "DIRTY pages=");
+    cluster.wait_for_line(standby, "DIRTY pages=");
     cluster.has_booted("dirty", 1);
 }
 
 /// What the README shows.
 #[test]
 fn a_shell_goes_on_when_its_board_is_killed() {
-    let cluster = Cluster::described("protect_shell", "scripts/shell.toml", "shell", &[]);
+    let cluster = Cluster::from_file("protect_shell", "scripts/shell.toml", "shell", &[]);
     let mut console = Console::of(&cluster, "shell");
     console.shows(&cluster, "/ # ");
     console.types("answer=$((6 * 7)); echo kept $answer");

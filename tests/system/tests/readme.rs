@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use system::campaign::some;
-use system::card::Card;
+use system::card::SdCard;
 use system::client::{Connection, LabTime};
 use system::{paths, saw, slots};
 
@@ -528,7 +528,7 @@ fn a_cluster_of_real_boards_gets_its_cards() {
     let home = folder.join("home");
     let cards = BOARDS.map(|board| home.join(format!("cards/{board}.img")));
     for card in cards.iter().chain([&home.join("alpha.img")]) {
-        let card = Card::open(card);
+        let card = SdCard::open(card);
         let boots = card.boots(false);
         let config = card.config(boots);
         assert!(!card.file(boots, &config.initramfs).is_empty());

@@ -77,7 +77,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
     let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, None);
     let (writer, kills) = (Writer { cluster }, kills(1));
     let cluster = &writer.cluster;
-    let compared = || cluster.said_by_guest(" KiB that were sent, and ");
+    let compared = || cluster.printed_by_guest(" KiB that were sent, and ");
     for seed in (seed()..).take(kills) {
         writer.settles();
         let (owner, before) = (cluster.owner(GUEST), compared());
@@ -97,7 +97,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
             cluster.loses_power(&[owner], seed);
             cluster.good(&["lab", "heal"]);
         });
-        cluster.tells(" have all of its data");
+        cluster.wait_for_reason(" have all of its data");
         writer.writes();
         cluster.good(&["lab", "restart", owner]);
         cluster.is_in_sync();
@@ -127,7 +127,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
         let found = cluster.good(&["apply", "--dry-run"]);
         assert!(found.contains("copies 2 -> 3"), "{found}");
         cluster.good(&["apply", "--yes"]);
-        cluster.tells("in step on alpha, beta and gamma");
+        cluster.wait_for_reason("in step on alpha, beta and gamma");
     });
     ends(&writer);
     saw!(
@@ -144,13 +144,13 @@ fn a_lost_copy_is_made_anew_by_itself() {
     let [owner, other] = first_two(&writer.cluster);
     writer.bears(|cluster| {
         cluster.good(&["lab", "kill", other]);
-        cluster.tells("it waits for its disks (min_copies = 2)");
+        cluster.wait_for_reason("it waits for its disks (min_copies = 2)");
         // What it was told before may still be on its way to its console.
         cluster.sleep(Duration::from_secs(1));
         let flushes = writer.flushes();
         cluster.sleep(Duration::from_secs(3));
         assert_eq!(writer.flushes(), flushes, "it goes on with one copy");
-        cluster.tells(&format!("in step on {owner} and gamma"));
+        cluster.wait_for_reason(&format!("in step on {owner} and gamma"));
     });
     // The next disk of that board is too small, so the first board has its turn again.
     writer.bears(|cluster| {
@@ -159,14 +159,14 @@ fn a_lost_copy_is_made_anew_by_itself() {
         cluster.good(&["lab", "kill", "gamma"]);
         cluster.gets_disk("gamma", VOLUME / 2);
         cluster.good(&["lab", "restart", "gamma"]);
-        cluster.tells("in step on alpha and beta");
+        cluster.wait_for_reason("in step on alpha and beta");
     });
     // That one's has room, and no volume.
     writer.bears(|cluster| {
         cluster.good(&["lab", "kill", other]);
         cluster.gets_disk(other, 2 * VOLUME);
         cluster.good(&["lab", "restart", other]);
-        cluster.said(other, "disk: volume data is made");
+        cluster.wait_for_line(other, "disk: volume data is made");
     });
     writer.settles();
     writer.outlives(|cluster| {
@@ -183,7 +183,7 @@ fn a_copy_in_trouble_costs_no_write() {
     let troubles: [fn(&Cluster, &str); 3] = [
         |cluster, other| {
             cluster.good(&["lab", "faults", other, "--from", "--cut"]);
-            cluster.tells("has all of its data");
+            cluster.wait_for_reason("has all of its data");
             cluster.good(&["lab", "heal", other]);
         },
         |cluster, other| {
@@ -198,7 +198,7 @@ fn a_copy_in_trouble_costs_no_write() {
             cluster.gets_disk(other, 2 * VOLUME);
             cluster.good(&["lab", "faults", other, "--to", "--rate", "10mbit"]);
             cluster.good(&["lab", "restart", other]);
-            cluster.tells("% of that are done");
+            cluster.wait_for_reason("% of that are done");
             cluster.loses_power(&[other], seed());
             cluster.good(&["lab", "heal", other]);
             cluster.good(&["lab", "restart", other]);
@@ -279,7 +279,7 @@ fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
     writer.writes();
     for to in ["beta", "alpha", "gamma"].into_iter().take(campaign(1, 3)) {
         writer.bears(|it| drop(it.good(&["migrate", GUEST, "--to", to])));
-        cluster.tells(&format!("a local volume of db is on {to}"));
+        cluster.wait_for_reason(&format!("a local volume of db is on {to}"));
         let listed = cluster.good(&["volume", "list"]);
         assert_eq!(listed.matches("data").count(), 1, "{listed}");
         let said = cluster.good(&["apply", "--dry-run"]);
@@ -309,11 +309,11 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     let types = |line: &str, answer: &str| {
         let owner = cluster.owner(GUEST);
         cluster.good(&["lab", "type", owner, &format!(r"\x1dn{line}\n")]);
-        cluster.said(owner, answer);
+        cluster.wait_for_line(owner, answer);
     };
     cluster.is_in_sync();
     let [owner, other] = first_two(&cluster);
-    cluster.said(owner, "hearth-guest: vdb has");
+    cluster.wait_for_line(owner, "hearth-guest: vdb has");
     // After two more rounds the block is known to be on both disks, so nobody reads it when the other board is back.
     for (round, sector) in [(1, SECTOR), (2, WHOLE * 8), (3, 0)] {
         let write = format!("echo kept $((6 * 7)) | dd of=/dev/vdb seek={sector} conv=fsync");
@@ -324,7 +324,7 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
         cluster.sleep(Duration::from_secs(6));
     }
     cluster.good(&["lab", "kill", other]);
-    cluster.tells("has all of its data");
+    cluster.wait_for_reason("has all of its data");
     cluster.good(&["lab", "restart", other]);
     cluster.is_in_sync();
     cluster.good(&["migrate", GUEST, "--follow"]);
@@ -348,7 +348,7 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
         types(&line, &format!("{answer} {wanted}"));
     };
     reads(WHOLE, "it has", "8");
-    cluster.said(
+    cluster.wait_for_line(
         other,
         "409600 of volume data is damaged, and was repaired from another copy",
     );
@@ -383,7 +383,7 @@ fn a_block_that_two_disks_have_lost_comes_from_the_third() {
     let cluster = Cluster::with_volume("replicas_third", guest, MEMORY, 4, None);
     cluster.is_in_sync();
     let owner = cluster.owner(GUEST);
-    cluster.said(owner, "hearth-guest: vdb has");
+    cluster.wait_for_line(owner, "hearth-guest: vdb has");
     let others: Vec<_> = BOARDS.into_iter().filter(|it| *it != owner).collect();
     let check =
         || String::from_utf8(cluster.run(&["volume", "check", "data"]).stdout).expect("text");
@@ -393,7 +393,7 @@ fn a_block_that_two_disks_have_lost_comes_from_the_third() {
         r"\x1dnecho it has $(dd if=/dev/vdb bs=4096 skip={BLOCK} count=1 | tr -d '\\0' | wc -c) bytes\n"
     );
     cluster.good(&["lab", "type", owner, &read]);
-    cluster.said(owner, "it has 0 bytes");
+    cluster.wait_for_line(owner, "it has 0 bytes");
     let found = check();
     assert!(
         found.contains(&format!("the disk of {} had lost 4 KiB", others[0])),
@@ -422,7 +422,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
     let types = |line: &str, answer: &str| {
         let owner = cluster.owner(GUEST);
         cluster.good(&["lab", "type", owner, &format!(r"\x1dn{line}\n")]);
-        cluster.said(owner, answer);
+        cluster.wait_for_line(owner, answer);
     };
     let writes = |word: &str| {
         let write = format!("dd of=/dev/vdb bs=4096 seek={BLOCK} conv=sync,fsync");
@@ -445,7 +445,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
             .for_each(|it| drop(cluster.good(&["lab", command, it])))
     };
     cluster.is_in_sync();
-    cluster.said(cluster.owner(GUEST), "hearth-guest: vdb has");
+    cluster.wait_for_line(cluster.owner(GUEST), "hearth-guest: vdb has");
     writes("old");
 
     let [owner, _] = first_two(&cluster);
@@ -479,7 +479,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
 
     let [owner, other] = first_two(&cluster);
     cluster.good(&["lab", "kill", other]);
-    cluster.tells("has all of its data");
+    cluster.wait_for_reason("has all of its data");
     cluster.damages(owner, BLOCK);
     reads("alone", "");
     cluster.good(&["lab", "restart", other]);

@@ -29,7 +29,7 @@ fn ticks(cluster: &Cluster, board: &str) -> Vec<u64> {
 #[track_caller]
 fn goes_on(cluster: &Cluster, board: &str) -> u64 {
     let last = ticks(cluster, board).last().copied().unwrap_or(0);
-    cluster.said(board, &format!("[mover] COUNT {}", last + ON));
+    cluster.wait_for_line(board, &format!("[mover] COUNT {}", last + ON));
     last
 }
 
@@ -39,7 +39,7 @@ fn counts(test: &str, options: &[&str], (vcpus, words): (u8, &str)) -> (Cluster,
     let package = Package::of([guest.with(words)]);
     let cluster = Cluster::up(test, package, "mover", options);
     let at = cluster.owner("mover");
-    cluster.said(at, "[mover] COUNT 5");
+    cluster.wait_for_line(at, "[mover] COUNT 5");
     // A file of an earlier run is none of this one's.
     let _ = fs::remove_file(file(&cluster));
     (cluster, at)
@@ -70,7 +70,7 @@ fn in_flight(cluster: &Cluster, to: &str) -> Child {
     let mut command = cluster.command(&words);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let order = command.spawn().expect("hearth started");
-    cluster.said(to, "guest mover comes from a file at");
+    cluster.wait_for_line(to, "guest mover comes from a file at");
     order
 }
 
@@ -176,10 +176,10 @@ const VALUE_BYTES: usize = 1000;
 fn a_debian_guest_goes_on_from_its_file_with_its_disk() {
     let test = "save_redis";
     let web = Guest::debian_on("root.ext4", "web", "redis-durable").with("hearth.ip=10.7.0.11/24");
-    let package = Package::of([web.card()]);
+    let package = Package::of([web.nic()]);
     let cluster = Cluster::up(test, package, "web", &["--smp=1", "--memory=768"]);
     let at = cluster.owner("web");
-    cluster.said(at, "hearth-guest: redis answers");
+    cluster.wait_for_line(at, "hearth-guest: redis answers");
     let mut client = cluster.client("10.7.0.11:6379");
     client.keeps(VALUES, VALUE_BYTES, 0);
     let said = cluster.good(&["guest", "save", "web", "--to", FILE, "--force"]);
@@ -219,7 +219,7 @@ fn a_save_that_is_called_off_leaves_the_guest_running_and_no_file() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("hearth started");
-    cluster.said(at, "guest mover is saved to a file at");
+    cluster.wait_for_line(at, "guest mover is saved to a file at");
     let pid = order.id().to_string();
     let signalled = Command::new("kill")
         .args(["-INT", &pid])
@@ -234,7 +234,7 @@ fn a_save_that_is_called_off_leaves_the_guest_running_and_no_file() {
     let names: Vec<_> = names.map(|it| it.expect("an entry").file_name()).collect();
     let is_of_it = |name: &std::ffi::OsString| name.to_string_lossy().contains("saved");
     assert!(!names.iter().any(is_of_it), "{names:?}");
-    cluster.said(at, "guest mover stays here");
+    cluster.wait_for_line(at, "guest mover stays here");
     goes_on(&cluster, at);
     // Nothing is in the way of the next one.
     save(&cluster, test, at);
@@ -262,7 +262,7 @@ fn what_does_not_fit_is_refused_and_the_guest_stays_as_it_is() {
     let package = Package::of([guest.with("mib=8 kib=32"), other]);
     let cluster = Cluster::up(test, package, "mover", &["--smp=2", "--memory=512"]);
     let at = cluster.owner("mover");
-    cluster.said(at, "[mover] COUNT 5");
+    cluster.wait_for_line(at, "[mover] COUNT 5");
     let _ = fs::remove_file(file(&cluster));
     save(&cluster, test, at);
     let restore = ["guest", "restore", "mover", "--from", FILE];
@@ -385,11 +385,7 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
     let _ = fs::remove_dir_all(&folder);
     let (image, configuration) = (folder.join("seed.img"), folder.join("cluster.toml"));
     let guest = Guest::bare_metal("count", 1).named("former").memory(192);
-    let guest = guest
-        .with("mib=8 kib=32")
-        .card()
-        .image(&image)
-        .image(&image);
+    let guest = guest.with("mib=8 kib=32").nic().image(&image).image(&image);
     let guest = guest.key_of_device("name = \"data\"\nvolume = \"data\"");
     let cluster = Cluster::new(test, &Package::of([guest]).on(&BOARDS));
     fs::write(&image, vec![7; 70_000]).expect("an image");
@@ -397,7 +393,7 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
     let options = ["--disk-size=32M", "--smp=1", "--memory=512"];
     let up = [&["up", "--folder=lab", "--image", &board], &options[..]].concat();
     cluster.good(&up);
-    cluster.said("alpha", "[former] COUNT 5");
+    cluster.wait_for_line("alpha", "[former] COUNT 5");
     cluster.good(&["guest", "save", "former", "--to", FILE]);
     cluster.good(&["down"]);
     for file in [

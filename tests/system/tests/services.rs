@@ -14,7 +14,7 @@ fn hearth(cluster: &Cluster, line: &str) -> String {
 #[test]
 fn a_service_outlives_the_board_that_announces_it() {
     const NAME: &str = "service";
-    let cluster = Cluster::described(NAME, "scripts/drills/service.toml", "www", &SMALL_BOARDS);
+    let cluster = Cluster::from_file(NAME, "scripts/drills/service.toml", "www", &SMALL_BOARDS);
     let hearth = |line: &str| hearth(&cluster, line);
     hearth("drill until www --members 3 --led --running --healthy 3");
     // All guests may have started on the board that joined first, and one has to survive the kill.

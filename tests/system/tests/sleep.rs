@@ -48,10 +48,10 @@ fn sleeps(cluster: &Cluster, guest: &str) {
 fn wakes_and_sleeps(cluster: &Cluster, at: &str, woken: u32) {
     let answers = || cluster.run(&["lab", "ping", "10.7.0.11"]).status.success();
     assert!(cluster.until(Duration::from_secs(60), answers));
-    cluster.said(at, &format!("[web] WOKE {woken}"));
+    cluster.wait_for_line(at, &format!("[web] WOKE {woken}"));
     // To the only guest that this board has, whatever it had before.
     cluster.good(&["lab", "type", at, r"\x1dn\x1daq"]);
-    cluster.said(at, &format!("[web] ASLEEP {woken}"));
+    cluster.wait_for_line(at, &format!("[web] ASLEEP {woken}"));
     sleeps(cluster, "web");
 }
 
@@ -59,11 +59,11 @@ fn wakes_and_sleeps(cluster: &Cluster, at: &str, woken: u32) {
 /// saved and goes on from its file asleep.
 #[test]
 fn a_sleeping_guest_moves_and_is_woken_where_it_is() {
-    let guest = Guest::bare_metal("sleep", 1).named("web").memory(32).card();
+    let guest = Guest::bare_metal("sleep", 1).named("web").memory(32).nic();
     let package = Package::of([guest.with("ip=10.7.0.11")]);
     let cluster = Cluster::up("sleep_moves", package, "web", &["--smp=1", "--memory=384"]);
     let mut at = cluster.owner("web");
-    cluster.said(at, "[web] ASLEEP 0");
+    cluster.wait_for_line(at, "[web] ASLEEP 0");
     sleeps(&cluster, "web");
     at = moves_on(&cluster, "web", at, |_| {});
     sleeps(&cluster, "web");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use system::campaign::some;
 use system::client::Connection;
 use system::cluster::BOARDS;
-use system::lab::longest_still;
+use system::lab::longest_downtime;
 use system::moves::{moves, moves_on};
 use system::{Cluster, Guest, Package, campaign, saw};
 
@@ -63,12 +63,12 @@ impl End {
 /// The guest `leaves` its board so often.
 fn streams(test: &str, gic: &str, moves: usize, leaves: fn(&Cluster, &str)) {
     let web = Guest::debian_on("root.ext4", "web", "stream").vcpus(2);
-    let web = web.with("hearth.ip=10.7.0.11/24").card().virtio_console();
+    let web = web.with("hearth.ip=10.7.0.11/24").nic().virtio_console();
     let package = Package::of([web]);
     let options = ["--smp=2", "--memory=768", "--gic", gic];
     let cluster = Cluster::up(test, package, "web", &options);
     let mut at = cluster.owner("web");
-    cluster.said(at, "hearth-guest: stream listens");
+    cluster.wait_for_line(at, "hearth-guest: stream listens");
     let mut end = End {
         connection: BufReader::new(cluster.connect("10.7.0.11:7008")),
         written: 0,
@@ -91,7 +91,7 @@ fn streams(test: &str, gic: &str, moves: usize, leaves: fn(&Cluster, &str)) {
     assert!(cluster.until(TIMEOUT, has_all), "the guest lacks lines");
     let End { written, read, .. } = end;
     let logs = BOARDS.map(|board| cluster.log(board)).concat();
-    let longest = longest_still(&logs);
+    let longest = longest_downtime(&logs);
     cluster.has_booted("web", 1);
     let rounds = logs.lines().filter_map(|line| {
         let round = line.split("devices are well in round ").nth(1)?;

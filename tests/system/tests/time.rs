@@ -29,7 +29,7 @@ fn signal(name: &str, processes: &[String]) {
 fn no_lease_lapses_while_all_boards_are_stopped() {
     let test = "no_lease_lapses_while_all_boards_are_stopped";
     let web = Guest::bare_metal("answer", 1).named("web").memory(32);
-    let package = Package::of([web.with("ip=10.7.0.11").card()]);
+    let package = Package::of([web.with("ip=10.7.0.11").nic()]);
     let cluster = Cluster::up(test, package, "web", &["--smp=1", "--memory=256"]);
     cluster.good(&["drill", "watch", "web", "--service", "10.7.0.11:7007"]);
     let boards = processes(&cluster);

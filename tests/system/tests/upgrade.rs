@@ -35,9 +35,9 @@ fn image(cluster: &Cluster, name: u8, begins: &[u8]) -> PathBuf {
 fn guests_run_on_while_boards_get_another_image() {
     let test = "upgrade";
     let web = Guest::debian_on("root.ext4", "web", "redis-durable").with("hearth.ip=10.7.0.11/24");
-    let package = Package::of([web.card()]);
+    let package = Package::of([web.nic()]);
     let cluster = Cluster::up(test, package, "web", &["--smp=1", "--memory=768"]);
-    cluster.said(cluster.owner("web"), "hearth-guest: redis answers");
+    cluster.wait_for_line(cluster.owner("web"), "hearth-guest: redis answers");
     let mut client = cluster.client("10.7.0.11:6379");
     client.keeps(VALUES, VALUE_BYTES, 0);
 
@@ -92,7 +92,10 @@ fn with_a_card(cluster: &Cluster, loader: &Loader<'_>) -> PathBuf {
     for board in BOARDS {
         text += &format!("\n[[board]]\nname = '{board}'\n");
         if board == loader.board {
-            text += &format!("disk = '{board}.img'\nqemu = {:?}\n", loader.words());
+            text += &format!(
+                "disk = '{board}.img'\nqemu = {:?}\n",
+                loader.qemu_arguments()
+            );
         }
     }
     let file = cluster.folder().join("lab.toml");
@@ -115,7 +118,7 @@ fn told_to_all(cluster: &Cluster) -> bool {
 #[test]
 fn a_board_keeps_an_image_on_its_card_that_brought_it_into_the_cluster() {
     let test = "upgrade_card";
-    let guest = Guest::bare_metal("answer", 1).with("ip=10.7.0.11").card();
+    let guest = Guest::bare_metal("answer", 1).with("ip=10.7.0.11").nic();
     let cluster = Cluster::new(test, &Package::of([guest]).on(&BOARDS));
     let [board, ..] = BOARDS;
     let loader = Loader {
@@ -136,8 +139,8 @@ fn a_board_keeps_an_image_on_its_card_that_brought_it_into_the_cluster() {
         &card,
     ];
     cluster.good(&[&flash[..], &["--image", &first, "--firmware", &firmware]].concat());
-    assert_eq!(loader.card().boots(true), 2);
-    loader.tell(2);
+    assert_eq!(loader.sd_card().boots(true), 2);
+    loader.set_boot_partition(2);
     let lab = with_a_card(&cluster, &loader).display().to_string();
     cluster.good(&["lab", "up", &lab, "--folder=lab", "--image", &first]);
     cluster.settles("answer");
@@ -162,10 +165,10 @@ fn a_board_keeps_an_image_on_its_card_that_brought_it_into_the_cluster() {
         !told_to_all(&cluster),
         "the cluster's key is on the network"
     );
-    assert_eq!(loader.card().boots(false), 2, "it was not kept yet");
+    assert_eq!(loader.sd_card().boots(false), 2, "it was not kept yet");
     assert_eq!(loader.boot(true), 3);
     comes_to(upgraded, 0);
-    let text = loader.card().file(1, "autoboot.txt");
+    let text = loader.sd_card().file(1, "autoboot.txt");
     assert_eq!(
         String::from_utf8_lossy(&text).trim_end(),
         "boot_partition=3"
@@ -184,7 +187,7 @@ fn a_board_keeps_an_image_on_its_card_that_brought_it_into_the_cluster() {
     let again = cluster.good(&["upgrade", "--board", board, "--image", &new]);
     assert!(again.contains("has this image"), "{again}");
     // What was tried is forgotten.
-    let text = || loader.card().file(1, "autoboot.txt");
+    let text = || loader.sd_card().file(1, "autoboot.txt");
     let usual = || String::from_utf8_lossy(&text()).trim_end() == "boot_partition=3";
     assert!(cluster.until(Duration::from_secs(20), usual));
     let _ = fs::remove_file(cluster.folder().join(card)); // It is only in the way.

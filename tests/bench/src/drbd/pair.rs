@@ -68,7 +68,7 @@ impl Pair {
         fs::write(lab, pair.configuration(root)).expect("the lab's description");
         pair.cluster
             .good(&["lab", "up", "lab.toml", "--folder=lab"]);
-        pair.cluster.said(PAIR[0], "takes orders");
+        pair.cluster.wait_for_line(PAIR[0], "takes orders");
         let in_sync = pair.cluster.until(LIMIT, || pair.in_sync().is_some());
         assert!(in_sync, "{keeper:?} has both disks in step");
         pair

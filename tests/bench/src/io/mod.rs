@@ -134,7 +134,7 @@ impl Counter {
 /// The guest and the cable.
 fn wire() -> Vec<Value> {
     let peer = Peer::new("bench-wire");
-    let guest = guest("io", &format!("peer={}", peer::MAC_DIGITS)).card();
+    let guest = guest("io", &format!("peer={}", peer::MAC_DIGITS)).nic();
     let mut counter = Counter::boot("bench-wire", 1, vec![guest], &peer.arguments(), "");
     counter.order(0, 'x');
     counter.done(0, 'x');
@@ -152,7 +152,7 @@ fn wire() -> Vec<Value> {
 /// The guest and the cable, with a Raspberry Pi's card between them. Its other core is the card and the peer.
 fn genet() -> Vec<Value> {
     let name = "bench-genet";
-    let guest = guest("io", &format!("peer={}", peer::MAC_DIGITS)).card();
+    let guest = guest("io", &format!("peer={}", peer::MAC_DIGITS)).nic();
     let mut counter = Counter::boot(
         name,
         2,
@@ -172,8 +172,8 @@ fn genet() -> Vec<Value> {
 
 /// Two guests, on one core: with two, a core that spins for a lock under icount uses up its turn with that, and is counted.
 fn local() -> f64 {
-    let from = guest("from", "").card_of("02:00:00:00:00:01");
-    let to = guest("to", "peer=020000000001").card();
+    let from = guest("from", "").nic_with_mac("02:00:00:00:00:01");
+    let to = guest("to", "peer=020000000001").nic();
     let mut counter = Counter::boot("bench-local", 1, vec![from, to], &[], "");
     let each = counter.count(&[(0, 's'), (1, 'c')]);
     counter.board.power_off();

@@ -80,7 +80,7 @@ impl Plan {
                     guest = guest.volume(volume);
                 }
                 if let Some((mac, ..)) = &self.cable {
-                    guest = guest.card_of(mac);
+                    guest = guest.nic_with_mac(mac);
                 }
                 let log = format!("bench-{}", self.name);
                 let package = Package::of([guest]).pack(&log);

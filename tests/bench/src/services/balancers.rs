@@ -127,9 +127,9 @@ impl Testbed {
             .expect("the configuration is written");
         fs::write(cluster.folder().join("lab.toml"), lab).expect("the lab's file is written");
         cluster.good(&["lab", "up", "lab.toml", "--folder=lab"]);
-        cluster.said(CLIENT, "client is ready");
+        cluster.wait_for_line(CLIENT, "client is ready");
         for [_, board, role, _] in guests {
-            cluster.said(board, &format!("{role} is ready"));
+            cluster.wait_for_line(board, &format!("{role} is ready"));
         }
         Self {
             cluster,
@@ -188,7 +188,7 @@ impl Testbed {
         self.cluster.good(&["lab", "type", CLIENT, &line]);
         self.runs += 1;
         self.cluster
-            .said(CLIENT, &format!("run {} ended", self.runs));
+            .wait_for_line(CLIENT, &format!("run {} ended", self.runs));
         let output = self.cluster.log(CLIENT).split_off(known);
         served_requests(&output)
             .unwrap_or_else(|| panic!("wrk has failed for {targets:?}: {output:?}"))

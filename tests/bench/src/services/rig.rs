@@ -312,7 +312,9 @@ fn configuration(services: &[Ipv4Addr]) -> String {
     let guest = |name, address| {
         let mac = mac_of(address).to_string().replace('-', ":");
         let guest = Guest::bare_metal("reflect", 1).named(name);
-        guest.only_on(BOARDS[Side::Guests as usize]).card_of(&mac)
+        guest
+            .only_on(BOARDS[Side::Guests as usize])
+            .nic_with_mac(&mac)
     };
     let package = Package::of([guest("backend", BACKEND), guest("bystander", BYSTANDER)]);
     let mut text = package

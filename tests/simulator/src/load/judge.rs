@@ -34,7 +34,7 @@ fn demand(holds: bool, rule: Rule, detail: impl FnOnce() -> String) -> Result<()
 }
 
 /// What a board has said.
-struct Said {
+struct ReportedLoad {
     at: Micros,
     is_busy: bool,
     /// Whether a guest waits there.
@@ -45,7 +45,7 @@ struct Said {
 #[derive(Default)]
 pub(super) struct Judge {
     /// The last minute of each board.
-    boards: [VecDeque<Said>; BOARDS],
+    boards: [VecDeque<ReportedLoad>; BOARDS],
     /// When each guest was ordered to move, and why.
     moves: [Vec<(Micros, Reason)>; GUESTS],
     /// When each guest was last given another cap, or wanted more than half of the one that it had.
@@ -56,7 +56,7 @@ pub(super) struct Judge {
 
 impl Judge {
     /// A board says how busy it is.
-    pub fn hear(&mut self, now: Micros, places: &Places, board: BoardId, load: &BoardLoad) {
+    pub fn record_load(&mut self, now: Micros, places: &Places, board: BoardId, load: &BoardLoad) {
         for load in &load.guests {
             let wants = u32::from(load.used) + u32::from(load.waited);
             if wants > u32::from(share_of(places, load.guest).cap) * 5 {
@@ -64,7 +64,7 @@ impl Judge {
             }
         }
         let said = &mut self.boards[board.at()];
-        said.push_back(Said {
+        said.push_back(ReportedLoad {
             at: now,
             is_busy: load.busy() >= 850,
             waits: load.guests.iter().any(|it| it.waited >= 50),

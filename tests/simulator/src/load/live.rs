@@ -9,8 +9,8 @@ use cluster_proto::service::load::BoardLoad;
 use cluster_proto::service::time::FIRST_MS;
 use cluster_proto::state::types::{Command, Entry, Observation, Reason};
 
+use super::faults::{Faults, Liar};
 use super::judge::{Judge, Violation};
-use super::trouble::{Liar, Troubles};
 use super::{BOARDS, DAY, GUESTS, HOUR, Places, STEP, WEEK, Week};
 use crate::dice::Dice;
 
@@ -19,7 +19,7 @@ const COPIED: usize = 100 * STEP;
 
 /// How a week is lived.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Way {
+pub struct RunOptions {
     /// Whether guests leave busy boards by themselves.
     pub balances: bool,
     /// Whether boards are lost, drained and silent now and then, moves fail, leaders change, and operators give orders.
@@ -62,15 +62,15 @@ impl AddAssign for Outcome {
 }
 
 /// A move that the cluster made by itself.
-struct Made {
+struct AutomaticMigration {
     step: usize,
     from: BoardId,
 }
 
 /// A week that is being lived.
-pub(super) struct Living<'w> {
+pub(super) struct WeekRun<'w> {
     week: &'w Week,
-    way: Way,
+    way: RunOptions,
     pub places: Places,
     pub steering: Box<Controller<BOARDS, GUESTS>>,
     pub judge: Judge,
@@ -78,15 +78,15 @@ pub(super) struct Living<'w> {
     told: [Option<(Micros, BoardLoad)>; BOARDS],
     /// The move that is under way for each guest, and since which step.
     in_flight: [(MigrationId, usize); GUESTS],
-    made: [Vec<Made>; GUESTS],
+    made: [Vec<AutomaticMigration>; GUESTS],
     outcome: Outcome,
     now: Micros,
 }
 
 impl Week {
     /// Lives it.
-    pub fn live(&self, way: Way) -> Outcome {
-        let mut living = Living {
+    pub fn live(&self, way: RunOptions) -> Outcome {
+        let mut living = WeekRun {
             week: self,
             way,
             places: self.places(),
@@ -99,7 +99,7 @@ impl Week {
             now: Micros(0),
         };
         living.places.terms.balances = way.balances;
-        let mut troubles = way.troubles.then(|| Troubles::new(self.seed, &mut living));
+        let mut troubles = way.troubles.then(|| Faults::new(self.seed, &mut living));
         let mut liar = way.lies.then(|| Liar::new(self.seed));
         living.lead(Micros(0));
         let mut dice = Dice::new(self.seed);
@@ -110,7 +110,7 @@ impl Week {
             if let Some(troubles) = &mut troubles {
                 troubles.poll(&mut living, now, step);
             }
-            let fail = troubles.as_ref().is_some_and(Troubles::fail_moves);
+            let fail = troubles.as_ref().is_some_and(Faults::migrations_fail);
             living.carry_on(step, fail);
             for at in 0..self.boards {
                 let board = BoardId(at as u8);
@@ -122,12 +122,12 @@ impl Week {
                 }
                 let is_silent = troubles.as_ref().is_some_and(|it| it.silences(board));
                 if !is_silent && living.places.tenure(board).0 != 0 {
-                    living.judge.hear(now, &living.places, board, &load);
+                    living.judge.record_load(now, &living.places, board, &load);
                     living.told[at] = Some((now, load));
                 }
             }
             if way.balances {
-                let all_vote = !troubles.as_ref().is_some_and(Troubles::lacks_a_voter);
+                let all_vote = !troubles.as_ref().is_some_and(Faults::is_voter_missing);
                 living.steer(now, step, all_vote);
             }
             if living.outcome.violation.is_some() {
@@ -143,7 +143,7 @@ fn unix_ms(now: Micros) -> u64 {
     FIRST_MS + now.0 / 1_000
 }
 
-impl Living<'_> {
+impl WeekRun<'_> {
     /// A leader begins, who knows the cluster state alone.
     pub fn lead(&mut self, now: Micros) {
         self.steering.begin(now, Some(unix_ms(now)), &self.places);
@@ -208,9 +208,9 @@ impl Living<'_> {
 
     fn count(&mut self, step: usize, guest: GuestId, boards: [BoardId; 2]) {
         let made = &mut self.made[guest.at()];
-        let returns = |it: &Made| it.from == boards[1] && it.step + 2 * HOUR > step;
+        let returns = |it: &AutomaticMigration| it.from == boards[1] && it.step + 2 * HOUR > step;
         self.outcome.returned += usize::from(made.iter().any(returns));
-        made.push(Made {
+        made.push(AutomaticMigration {
             step,
             from: boards[0],
         });

@@ -1,11 +1,11 @@
 //! Weeks in the life of guests that use cores now more, now less, with and without a cluster that balances itself.
 //!
 //! What each guest wants is drawn beforehand, so that both lives of a week are the same but for where guests are, and so that it can be said of each move whether somebody who knew
-//! the next hour would have made it. [`live`] lives them, [`trouble`] sees to it that not all goes well, and [`judge`] knows the rules.
+//! the next hour would have made it. [`live`] lives them, [`faults`] sees to it that not all goes well, and [`judge`] knows the rules.
 
+mod faults;
 mod judge;
 mod live;
-mod trouble;
 
 use cluster_proto::contention::{CORE, Demand, contention};
 use cluster_proto::ids::{BoardId, GuestId, Incarnation, Tenure};
@@ -17,7 +17,7 @@ use cluster_proto::state::types::{Board, Capacity, GuestSpec, Phase};
 
 use crate::dice::Dice;
 pub use judge::Violation;
-pub use live::{Outcome, Way};
+pub use live::{Outcome, RunOptions};
 
 /// Between two times that boards tell of their load, seconds.
 pub const STEP: usize = (PERIOD.0 / 1_000_000) as usize;
@@ -45,7 +45,7 @@ pub enum Kind {
 }
 
 /// A guest, and what it wants.
-struct Life {
+struct GuestDemand {
     vcpus: u16,
     memory_mib: u32,
     /// Of each of its vCPUs, for each step the share of the time that it wants a core.
@@ -56,7 +56,7 @@ struct Life {
 pub struct Week {
     boards: usize,
     cores: u16,
-    guests: Vec<Life>,
+    guests: Vec<GuestDemand>,
     seed: u64,
 }
 
@@ -123,7 +123,7 @@ impl Week {
             let vcpus = 1 << dice.below(3);
             let mean = 0.1 + 0.4 * share(&mut dice);
             free -= mean * f64::from(vcpus);
-            guests.push(Life {
+            guests.push(GuestDemand {
                 vcpus,
                 memory_mib: 256 << dice.below(3),
                 wants: kind.wants(&mut dice, mean),
@@ -255,7 +255,7 @@ fn board(cores: u16) -> Board {
     }
 }
 
-fn spec(at: usize, life: &Life) -> GuestSpec {
+fn spec(at: usize, life: &GuestDemand) -> GuestSpec {
     GuestSpec {
         vcpus: life.vcpus,
         ..GuestSpec::new(

@@ -15,7 +15,7 @@ use cluster_proto::state::types::{Board, Capacity, Membership};
 use crate::machine::{Clock, Disk, QuickTag};
 use crate::world::World;
 
-mod look;
+mod check;
 mod scope;
 mod step;
 pub use scope::{Fault, Scope};

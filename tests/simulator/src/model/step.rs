@@ -13,7 +13,7 @@ use crate::known::Known;
 use super::{EVENTS, Fault, MEMORY, Mail, ModelNode, Scope, Situation, VOTERS};
 
 /// What is on this step.
-struct Weather<'a> {
+struct StepFaults<'a> {
     fault: Fault,
     end: u64,
     scope: &'a Scope,
@@ -23,7 +23,7 @@ impl Situation {
     /// Lets one step pass.
     pub(super) fn pass(&mut self, fault: Fault, scope: &Scope) {
         self.depth += 1;
-        let weather = Weather {
+        let weather = StepFaults {
             fault,
             end: self.now + scope.step_ms * 1_000,
             scope,
@@ -118,11 +118,11 @@ impl Situation {
         self.violation = Some("the nodes never rest");
     }
 
-    fn stopped(weather: &Weather<'_>, board: usize) -> bool {
+    fn stopped(weather: &StepFaults<'_>, board: usize) -> bool {
         weather.fault == Fault::Stop(board as u8)
     }
 
-    fn wakes(&self, weather: &Weather<'_>) -> Option<(u64, usize)> {
+    fn wakes(&self, weather: &StepFaults<'_>) -> Option<(u64, usize)> {
         let due = |board: usize| {
             self.clock(board)
                 .when(self.stations[board].node.deadline())
@@ -142,13 +142,13 @@ impl Situation {
             .min()
     }
 
-    fn next_due(&self, weather: &Weather<'_>) -> u64 {
+    fn next_due(&self, weather: &StepFaults<'_>) -> u64 {
         let wake = self.wakes(weather).map_or(u64::MAX, |wake| wake.0);
         wake.min(self.next_mail().map_or(u64::MAX, |mail| mail.0))
     }
 
     /// Does what is due next in this step. Returns whether there was anything.
-    fn next_event(&mut self, weather: &Weather<'_>) -> bool {
+    fn next_event(&mut self, weather: &StepFaults<'_>) -> bool {
         let due = self.next_due(weather);
         if due >= weather.end {
             return false;
@@ -164,7 +164,7 @@ impl Situation {
         true
     }
 
-    fn arrive(&mut self, mut mail: Mail, weather: &Weather<'_>) {
+    fn arrive(&mut self, mut mail: Mail, weather: &StepFaults<'_>) {
         let to = usize::from(mail.to);
         if Self::stopped(weather, to) {
             mail.due = weather.end;
@@ -189,7 +189,7 @@ impl Situation {
     fn call(
         &mut self,
         board: usize,
-        weather: &Weather<'_>,
+        weather: &StepFaults<'_>,
         act: &mut dyn FnMut(&mut ModelNode, Micros, &mut dyn cluster_proto::node::Sink),
     ) {
         let clock = self.clock(board);
@@ -253,7 +253,7 @@ impl Situation {
         for (to, frame) in sent {
             self.post(board as u8, to, frame, weather);
         }
-        self.look(board, &before);
+        self.check(board, &before);
         for event in events {
             self.call(board, weather, &mut |node, now, out| {
                 node.local(now, event, out)
@@ -261,7 +261,7 @@ impl Situation {
         }
     }
 
-    fn post(&mut self, from: u8, to: Recipient, frame: Arc<[u8]>, weather: &Weather<'_>) {
+    fn post(&mut self, from: u8, to: Recipient, frame: Arc<[u8]>, weather: &StepFaults<'_>) {
         for board in (0..VOTERS as u8).filter(|board| *board != from) {
             let meant = match to {
                 Recipient::All => true,

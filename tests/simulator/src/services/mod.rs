@@ -14,7 +14,7 @@ use crate::machine::{BOARDS, GUESTS, VOLUMES};
 use crate::oracle::{Violation, violation};
 use crate::plan::{Plan, leader};
 use crate::stats::Stats;
-use crate::world::{Cast, Workload, World};
+use crate::world::{ClusterSpec, Workload, World};
 
 type SimState = ClusterState<BOARDS, GUESTS, VOLUMES>;
 
@@ -41,7 +41,7 @@ const SETTLE_POLL: u64 = 100_000;
 
 /// The boards and the plan of a seed.
 #[must_use]
-pub fn design(seed: u64) -> (Cast, Plan) {
+pub fn design(seed: u64) -> (ClusterSpec, Plan) {
     let (mut cast, mut acts) = full_design(seed);
     let mut dice = Dice::new(seed ^ 0x5e41);
     // The other slots are for the group.

@@ -9,7 +9,7 @@ use cluster_proto::state::types::{
 use crate::dice::Dice;
 use crate::machine::GUESTS;
 use crate::plan::{Act, Plan};
-use crate::world::{Cast, Workload, World};
+use crate::world::{ClusterSpec, Workload, World};
 
 /// The group of a run.
 pub const GROUP: GroupId = GroupId(0);
@@ -121,7 +121,7 @@ fn random_workload(dice: &mut Dice) -> Workload {
 }
 
 /// Operations that follow each other closely.
-fn random_operations(dice: &mut Dice, cast: &Cast) -> Vec<Operation> {
+fn random_operations(dice: &mut Dice, cast: &ClusterSpec) -> Vec<Operation> {
     let number = dice.below(NAMES) as u8;
     let (service, spec) = (ServiceId(number), random_service(dice, number));
     let (board, on) = (
@@ -197,7 +197,7 @@ fn leave_size_to_load(dice: &mut Dice, plan: &mut Plan, end: u64) {
 }
 
 /// Adds services and a group to a plan of faults. Some plans are stretched to minutes, so that timeouts expire.
-pub(super) fn add_services(dice: &mut Dice, cast: &Cast, plan: &mut Plan) {
+pub(super) fn add_services(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     let stretch = [1, 1, 3, LONGEST_STRETCH][dice.pick(4)];
     plan.iter_mut()
         .for_each(|(at, _)| *at = SETUP_TIME + *at * stretch);

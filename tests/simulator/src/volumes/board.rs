@@ -19,7 +19,7 @@ use crate::dice::Dice;
 /// In how many of a million turns an operator has the copies compared.
 const COMPARISONS: u32 = 500;
 /// The token of sectors that are mended: none of the guest's.
-pub const MENDED: u32 = 0;
+pub const REPAIR_TOKEN: u32 = 0;
 /// Chunks that either end of a stream keeps.
 const RING: usize = 64;
 
@@ -33,7 +33,7 @@ pub struct Running {
     /// The guest uses them.
     pub has_started: bool,
     /// Sectors that are written anew as another board has them, as if they could not be read.
-    pub mended: Option<SectorRange>,
+    pub repairing: Option<SectorRange>,
     /// A sector that the guest reads through the owner, since its block is suspect.
     pub reading: Option<SectorRange>,
 }
@@ -57,7 +57,7 @@ pub struct Board {
     pub owner: Option<Running>,
     /// or as another board.
     pub follower: Option<(Follower<Vec<Chunk>>, Option<Followed>)>,
-    stands: Position,
+    position: Position,
     has_failed: bool,
     /// It is told that its guest has no effects any more.
     pub is_frozen: bool,
@@ -72,19 +72,19 @@ pub type Frames = Vec<(BoardId, Vec<u8>)>;
 
 /// What a turn leads to.
 #[derive(Default)]
-pub struct Turn {
+pub struct PollOutput {
     /// What it sends.
     pub frames: Frames,
     /// A set for which the owner asks.
-    pub question: Option<(Epoch, SetChange)>,
+    pub proposal: Option<(Epoch, SetChange)>,
     /// The guest's copy of that epoch has ended.
     pub ended: Option<Epoch>,
     /// The guest cannot go on here.
-    pub unfit: Option<(Epoch, OwnerError)>,
+    pub error: Option<(Epoch, OwnerError)>,
     /// How many blocks differed of copies in step.
     pub differing: u32,
     /// What it took to bring replicas up to date.
-    pub swept: Vec<ResyncStats>,
+    pub resyncs: Vec<ResyncStats>,
     /// What the guest asked for and has got, and whether it went well.
     pub done: Vec<(u32, bool)>,
     /// A sector that the guest has read through the owner, and the number in it. None: it got an error.
@@ -102,7 +102,7 @@ impl Board {
             sees: 0,
             owner: None,
             follower: None,
-            stands: Position::UNKNOWN,
+            position: Position::UNKNOWN,
             has_failed: false,
             is_frozen: false,
             due: Micros(0),
@@ -115,7 +115,7 @@ impl Board {
     pub fn lose_power(&mut self) {
         self.disk.lose_power();
         (self.owner, self.follower) = (None, None);
-        (self.is_up, self.stands, self.has_failed) = (false, Position::UNKNOWN, false);
+        (self.is_up, self.position, self.has_failed) = (false, Position::UNKNOWN, false);
     }
 
     /// Whether its disk has nothing more to do.
@@ -125,7 +125,7 @@ impl Board {
     }
 
     /// Whether it follows an owner with its replica, and has not just lost part of it.
-    pub fn follows_well(&self) -> bool {
+    pub fn is_healthy_follower(&self) -> bool {
         let follower = self.follower.as_ref();
         follower.is_some_and(|it| it.0.is_followed() && !it.0.has_failed())
     }
@@ -178,13 +178,13 @@ impl Board {
     }
 
     /// Goes on with everything. `known` is the cluster state that it knows.
-    pub fn turn(&mut self, now: Micros, known: &Agreed, dice: &mut Dice) -> Turn {
-        let mut turn = Turn::default();
+    pub fn poll(&mut self, now: Micros, known: &Agreed, dice: &mut Dice) -> PollOutput {
+        let mut turn = PollOutput::default();
         self.disk.clock = now;
         self.take_role(now, known, dice, &mut turn);
-        while let Some((tag, well)) = self.disk.next_done() {
+        while let Some((tag, succeeded)) = self.disk.next_done() {
             if let Some(owner) = &mut self.owner {
-                owner.it.complete(tag, well);
+                owner.it.complete(tag, succeeded);
             } else if let Some((follower, key)) = &mut self.follower {
                 let none = StreamKey::local(StreamId {
                     guest: GUEST,
@@ -192,7 +192,7 @@ impl Board {
                     id: MigrationId(0),
                 });
                 let key = key.as_ref().map_or(&none, |it| &it.0);
-                follower.complete(&mut self.disk, key, tag, well);
+                follower.complete(&mut self.disk, key, tag, succeeded);
             }
         }
         if let Some((follower, _)) = &mut self.follower {
@@ -206,7 +206,7 @@ impl Board {
     }
 
     /// An owner's turn.
-    fn run(&mut self, now: Micros, state: &Agreed, dice: &mut Dice, turn: &mut Turn) {
+    fn run(&mut self, now: Micros, state: &Agreed, dice: &mut Dice, turn: &mut PollOutput) {
         let Some(replicas) = state.replicas(GUEST) else {
             return;
         };
@@ -233,20 +233,20 @@ impl Board {
         let mut send =
             |to, key: &StreamKey, body: &Body<'_>| turn.frames.push((to, frame(key, body)));
         self.due = owner.it.poll(now, &known, &mut self.disk, &mut send);
-        turn.swept
+        turn.resyncs
             .extend(std::iter::from_fn(|| owner.it.take_resync_stats()));
         // The scenes in which a deliberate fault shows stay as they are.
         if self.fault == Fault::NONE && dice.chance(COMPARISONS) {
             owner.it.compare(dice.roll(), dice.chance(500_000));
         }
         turn.differing = owner.it.take_compared().map_or(0, |it| it.differing);
-        let question = owner.it.proposed_change().filter(|_| !self.is_frozen);
-        turn.question = question.map(|change| (owner.epoch, change.clone()));
+        let proposal = owner.it.proposed_change().filter(|_| !self.is_frozen);
+        turn.proposal = proposal.map(|change| (owner.epoch, change.clone()));
         turn.done
             .extend(std::iter::from_fn(|| owner.it.next_done()));
         owner
-            .mended
-            .take_if(|_| turn.done.iter().any(|it| it.0 == MENDED));
+            .repairing
+            .take_if(|_| turn.done.iter().any(|it| it.0 == REPAIR_TOKEN));
         owner.it.finish_reads(&mut self.disk, |_, outcome| {
             let run = owner.reading.take().expect("the guest has asked");
             turn.read = match outcome {
@@ -258,14 +258,14 @@ impl Board {
                 ReadOutcome::Retry => None,
             };
         });
-        turn.unfit = owner.it.error().map(|why| (owner.epoch, why));
+        turn.error = owner.it.error().map(|why| (owner.epoch, why));
         if owner.it.error() == Some(OwnerError::DiskFailed) {
-            (self.has_failed, self.stands) = (true, Position::UNKNOWN);
+            (self.has_failed, self.position) = (true, Position::UNKNOWN);
         }
     }
 
     /// Becomes what the cluster state says, as soon as the disk has what was under way.
-    fn take_role(&mut self, now: Micros, state: &Agreed, dice: &mut Dice, turn: &mut Turn) {
+    fn take_role(&mut self, now: Micros, state: &Agreed, dice: &mut Dice, turn: &mut PollOutput) {
         let id = self.id;
         let epoch = state.epoch(GUEST);
         let entry = state.board(id);
@@ -282,7 +282,7 @@ impl Board {
             if !owner.it.is_drained() {
                 return;
             }
-            self.stands = owner.it.position();
+            self.position = owner.it.position();
             turn.ended = Some(owner.epoch);
             self.owner = None;
         }
@@ -297,7 +297,7 @@ impl Board {
                 if !follower.is_drained() {
                     return;
                 }
-                self.stands = follower.position();
+                self.position = follower.position();
                 self.has_failed &= !follower.was_resynced();
                 self.has_failed |= follower.has_failed();
                 self.follower = None;
@@ -307,7 +307,7 @@ impl Board {
                 incarnation: self.incarnation,
                 epoch,
                 mark: self.disk.mark,
-                position: self.stands,
+                position: self.position,
                 name: dice.roll() as u32 | 1,
                 has_failed: self.has_failed,
             };
@@ -318,11 +318,11 @@ impl Board {
                 epoch,
                 streams: 0,
                 has_started: false,
-                mended: None,
+                repairing: None,
                 reading: None,
             });
         } else if self.owner.is_none() && self.follower.is_none() {
-            let mut it = Follower::new(self.incarnation, &SIZES, self.disk.mark, self.stands);
+            let mut it = Follower::new(self.incarnation, &SIZES, self.disk.mark, self.position);
             it.mutate(self.fault);
             self.follower = Some((it, None));
         }

@@ -25,7 +25,7 @@ impl World {
     pub fn swap_disks(&mut self, one: usize, other: usize) {
         self.kill(one);
         self.kill(other);
-        self.questions.clear();
+        self.proposals.clear();
         let [one, other] = (self.boards.get_disjoint_mut([one, other])).expect("two boards");
         std::mem::swap(&mut one.disk, &mut other.disk);
     }

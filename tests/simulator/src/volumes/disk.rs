@@ -18,7 +18,7 @@ use crate::dice::Dice;
 use crate::oracle::Violation;
 
 /// Requests that it takes at once.
-const ROOM: usize = 16;
+const QUEUE_DEPTH: usize = 16;
 /// The tags of what the board does for its write intents.
 const SAVE: Tag = Tag(u32::MAX);
 const RECORD: Tag = Tag(u32::MAX - 1);
@@ -77,7 +77,7 @@ pub struct Disk {
     pub has_failed_a_transfer: bool,
     changes: Changes<Vec<u64>>,
     /// What an end of the replication has done that no disk allows.
-    pub wrong: Option<Violation>,
+    pub violation: Option<Violation>,
 }
 
 impl Disk {
@@ -104,7 +104,7 @@ impl Disk {
             failures: 0,
             has_failed_a_transfer: false,
             changes: Changes::new(Regions::of(sizes), |words| vec![0; words]),
-            wrong: None,
+            violation: None,
         }
     }
 
@@ -276,7 +276,7 @@ impl Disk {
     /// Does what a board does for its write intents.
     pub fn poll(&mut self) {
         let is_saving = self.in_flight.iter().any(|it| it.0 == SAVE);
-        if !is_saving && self.in_flight.len() < ROOM && self.intents.take_save_request() {
+        if !is_saving && self.in_flight.len() < QUEUE_DEPTH && self.intents.take_save_request() {
             self.begin(SAVE, Request::Save(self.checksums.current.clone()));
         }
         if self.intents.is_due() {
@@ -294,7 +294,7 @@ impl Disk {
             let number = u64::from_le_bytes(words[0]);
             if words[1..] != words[..words.len() - 1] {
                 let detail = format!("a sector of {run:?} has bytes of several writes");
-                self.wrong.get_or_insert(Violation {
+                self.violation.get_or_insert(Violation {
                     property: "whole sectors",
                     detail,
                 });
@@ -346,14 +346,14 @@ impl Disk {
             let at = self.in_flight.iter().position(|it| it.1 <= clock)?;
             let (tag, _, request) = self.in_flight.swap_remove(at);
             let is_mark = matches!(request, Request::Mark(..));
-            let well = self.carry_out(request);
+            let succeeded = self.carry_out(request);
             if is_mark {
-                self.intents.end_record(well);
+                self.intents.end_record(succeeded);
             }
             match tag {
-                SAVE => self.intents.checksums_written(well),
+                SAVE => self.intents.checksums_written(succeeded),
                 RECORD => {}
-                _ => return Some((tag, well)),
+                _ => return Some((tag, succeeded)),
             }
         }
     }
@@ -408,12 +408,12 @@ impl Disk {
 
     fn begin(&mut self, tag: Tag, request: Request) -> bool {
         if self.in_flight.iter().any(|it| it.0 == tag) {
-            self.wrong.get_or_insert(Violation {
+            self.violation.get_or_insert(Violation {
                 property: "tags",
                 detail: format!("{tag:?} is under way already"),
             });
         }
-        if self.in_flight.len() == ROOM {
+        if self.in_flight.len() == QUEUE_DEPTH {
             return false;
         }
         // A mark is written for each volume, and flushed then.
@@ -459,7 +459,7 @@ impl Board for Disk {
             _ => false,
         };
         if self.in_flight.iter().any(|it| is_lent(&it.2)) {
-            self.wrong.get_or_insert(Violation {
+            self.violation.get_or_insert(Violation {
                 property: "memory",
                 detail: format!("{bytes} bytes at {at} are used, and the disk reads there"),
             });
@@ -495,7 +495,7 @@ impl Board for Disk {
             .in_flight
             .iter()
             .any(|it| matches!(it.2, Request::Mark(..)));
-        if is_marking || self.in_flight.len() == ROOM {
+        if is_marking || self.in_flight.len() == QUEUE_DEPTH {
             return false;
         }
         let record = self.intents.begin_record();

@@ -9,7 +9,7 @@ use super::disk::{Disk, fill};
 use crate::oracle::{Violation, violation};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Told {
+enum Promise {
     Nothing,
     /// That it was written, or the guest has read it.
     Written,
@@ -19,7 +19,7 @@ enum Told {
 /// The guest, and whoever relies on what it was told.
 pub struct Guest {
     /// What was written to each sector, in order, and what was told of that.
-    sectors: Vec<Vec<Vec<(u64, Told)>>>,
+    sectors: Vec<Vec<Vec<(u64, Promise)>>>,
     next: u64,
     /// Under way: token, sectors, number.
     writes: Vec<(u32, SectorRange, u64)>,
@@ -41,7 +41,7 @@ pub struct Guest {
 impl Guest {
     /// One with volumes of so many sectors.
     pub fn new(sizes: &[u64]) -> Self {
-        let volume = |sectors: &u64| (0..*sectors).map(|_| vec![(0, Told::Durable)]).collect();
+        let volume = |sectors: &u64| (0..*sectors).map(|_| vec![(0, Promise::Durable)]).collect();
         Self {
             sectors: sizes.iter().map(volume).collect(),
             next: 1,
@@ -56,7 +56,7 @@ impl Guest {
         }
     }
 
-    fn histories(&mut self, run: &SectorRange) -> impl Iterator<Item = &mut Vec<(u64, Told)>> {
+    fn histories(&mut self, run: &SectorRange) -> impl Iterator<Item = &mut Vec<(u64, Promise)>> {
         let first = run.first as usize;
         self.sectors[usize::from(run.volume)][first..first + run.sectors as usize].iter_mut()
     }
@@ -68,7 +68,7 @@ impl Guest {
         self.token += 1;
         self.writes.push((self.token, run, number));
         self.histories(&run)
-            .for_each(|it| it.push((number, Told::Nothing)));
+            .for_each(|it| it.push((number, Promise::Nothing)));
         (self.token, move |bytes: &mut [u8]| fill(bytes, number))
     }
 
@@ -81,10 +81,10 @@ impl Guest {
     }
 
     /// What it asked for by this token has ended.
-    pub fn hear(&mut self, token: u32, well: bool) {
+    pub fn on_completion(&mut self, token: u32, succeeded: bool) {
         if let Some(at) = self.writes.iter().position(|it| it.0 == token) {
             let (_, run, number) = self.writes.swap_remove(at);
-            if !well {
+            if !succeeded {
                 self.failed.push(number);
             } else {
                 self.acknowledged += 1;
@@ -93,15 +93,15 @@ impl Guest {
                 }
                 for history in self.histories(&run) {
                     if let Some(its) = history.iter_mut().find(|it| it.0 == number) {
-                        its.1 = Told::Written;
+                        its.1 = Promise::Written;
                     }
                 }
             }
         }
         if let Some(at) = self.flushes.iter().position(|it| it.0 == token) {
             let (_, before) = self.flushes.swap_remove(at);
-            if well {
-                let is_settled = |it: &[(u64, Told)]| matches!(it, [(_, Told::Durable)]);
+            if succeeded {
+                let is_settled = |it: &[(u64, Promise)]| matches!(it, [(_, Promise::Durable)]);
                 for history in self
                     .sectors
                     .iter_mut()
@@ -109,8 +109,8 @@ impl Guest {
                     .filter(|it| !is_settled(it))
                 {
                     let written = history.iter_mut();
-                    for its in written.filter(|it| it.0 < before && it.1 == Told::Written) {
-                        its.1 = Told::Durable;
+                    for its in written.filter(|it| it.0 < before && it.1 == Promise::Written) {
+                        its.1 = Promise::Durable;
                         self.durable = self.durable.max(its.0);
                     }
                     forget_old(history);
@@ -131,8 +131,8 @@ impl Guest {
         for volume in 0..self.sectors.len() {
             for sector in 0..self.sectors[volume].len() {
                 let history = self.sectors[volume][sector].iter_mut();
-                for its in history.filter(|it| is_cut && it.1 == Told::Written) {
-                    its.1 = Told::Nothing;
+                for its in history.filter(|it| is_cut && it.1 == Promise::Written) {
+                    its.1 = Promise::Nothing;
                 }
                 match disk.is_suspect((volume, sector / BLOCK_SECTORS)) {
                     true => _ = self.unseen.insert((volume, sector)),
@@ -150,7 +150,7 @@ impl Guest {
         }
         let history = &mut self.sectors[volume][sector];
         let at = history.iter().position(|it| it.0 == found);
-        let needed = history.iter().rposition(|it| it.1 >= Told::Written);
+        let needed = history.iter().rposition(|it| it.1 >= Promise::Written);
         if at.is_none() || at < needed {
             let known = &history[needed.unwrap_or(0)..];
             let detail =
@@ -159,7 +159,7 @@ impl Guest {
         }
         history.truncate(at.unwrap_or(0) + 1);
         if let Some(last) = history.last_mut() {
-            last.1 = last.1.max(Told::Written);
+            last.1 = last.1.max(Promise::Written);
         }
         forget_old(history);
         Ok(())
@@ -169,7 +169,7 @@ impl Guest {
     ///
     /// # Errors
     /// `what was told`, if something is missing.
-    pub fn look(&mut self, disk: &Disk) -> Result<(), Violation> {
+    pub fn verify_all(&mut self, disk: &Disk) -> Result<(), Violation> {
         self.start(disk, false)
     }
 
@@ -179,15 +179,15 @@ impl Guest {
     }
 
     /// Whether it waits for nothing.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.writes.is_empty() && self.flushes.is_empty()
     }
 
-    /// It goes on on another board, and was [at rest](Self::is_at_rest): nothing may have changed.
+    /// It goes on on another board, and was [at rest](Self::is_idle): nothing may have changed.
     ///
     /// # Errors
     /// `what is read`, if it has.
-    pub fn go_on(&mut self, disk: &Disk) -> Result<(), Violation> {
+    pub fn resume(&mut self, disk: &Disk) -> Result<(), Violation> {
         for (volume, sectors) in (0..).zip(self.sectors.iter().map(Vec::len).collect::<Vec<_>>()) {
             for first in 0..sectors as u64 {
                 let sectors = 1;
@@ -229,7 +229,7 @@ impl Guest {
         }
         let history = &self.sectors[volume][sector];
         let newest = history.last().map(|it| it.0);
-        let has_failed = |it: &&(u64, Told)| self.failed.contains(&it.0);
+        let has_failed = |it: &&(u64, Promise)| self.failed.contains(&it.0);
         let unsure = history.iter().rev().take_while(has_failed).count();
         let mut possible = history.iter().rev().take(unsure + 1);
         if !possible.any(|it| it.0 == found) {
@@ -241,8 +241,8 @@ impl Guest {
 }
 
 /// What lies before the newest durable write can never come back.
-fn forget_old(history: &mut Vec<(u64, Told)>) {
-    if let Some(at) = history.iter().rposition(|it| it.1 == Told::Durable) {
+fn forget_old(history: &mut Vec<(u64, Promise)>) {
+    if let Some(at) = history.iter().rposition(|it| it.1 == Promise::Durable) {
         history.drain(..at);
     }
 }

@@ -12,7 +12,7 @@ impl World {
         let tenure = self.newest().tenure(board);
         let reason = Reason::Leaseless;
         self.boards[at].is_frozen = true;
-        self.decree(Command::Fence {
+        self.commit(Command::Fence {
             board,
             tenure,
             reason,
@@ -23,7 +23,7 @@ impl World {
     pub fn fence_gone(&mut self, board: BoardId) {
         let tenure = self.newest().tenure(board);
         let reason = Reason::Silent;
-        self.decree(Command::Fence {
+        self.commit(Command::Fence {
             board,
             tenure,
             reason,
@@ -39,26 +39,26 @@ impl World {
             let (tenure, is_same) = (entry.tenure, entry.incarnation == board.incarnation);
             if tenure.0 != 0 && !(board.is_up && is_same) && is_noticed {
                 let reason = Reason::Silent;
-                self.decree(Command::Fence {
+                self.commit(Command::Fence {
                     board: id,
                     tenure,
                     reason,
                 });
             } else if tenure.0 == 0 && board.is_up && board.owner.is_none() && is_noticed {
                 let (incarnation, after) = (board.incarnation, self.newest().index);
-                self.decree(Command::Join {
+                self.commit(Command::Join {
                     board: id,
                     incarnation,
                     after,
                     capacity: Capacity::new(64, 1),
                 });
                 self.boards[at].is_frozen = false;
-                self.boards[at].sees = self.ledgers.len() - 1;
+                self.boards[at].sees = self.states.len() - 1;
             }
         }
         let (is_time, first) = (self.dice.below(20) == 0, self.dice.pick(self.boards.len()));
         if is_time
-            && !self.weather.is_stalled
+            && !self.conditions.is_stalled
             && self.newest().guest(GUEST).expect("known").phase == Phase::Unowned
         {
             self.start(first);
@@ -71,7 +71,7 @@ impl World {
         // A member whose board is about to join is waited for, unless another one is sound: it may not have restarted.
         let set = state.replicas(GUEST).expect("it has some");
         let is_away = |board: BoardId| {
-            let own = &self.boards[self.place(board)];
+            let own = &self.boards[self.replica_index(board)];
             let its = set.on(board);
             let is_any_sound = set.in_sync.iter().any(|it| state.is_intact(it));
             state.tenure(board).0 == 0
@@ -87,13 +87,13 @@ impl World {
         let Some(board) = choice else { return };
         // This follows from what has happened, and not from what the cluster state makes of it.
         let has_all = |it: &Replica| {
-            let own = &self.boards[self.place(it.board)];
+            let own = &self.boards[self.replica_index(it.board)];
             own.is_up && own.incarnation == it.incarnation
         };
         let is_weak = !set.in_sync.iter().any(has_all);
         let (epoch, tenure) = (state.epoch(GUEST), state.tenure(board));
         self.is_weak |= is_weak;
-        self.decree(Command::Place {
+        self.commit(Command::Place {
             guest: GUEST,
             epoch,
             board,

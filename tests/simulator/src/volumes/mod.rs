@@ -23,7 +23,7 @@ use cluster_proto::state::types::Operation;
 use crate::oracle::{Violation, violation};
 use crate::stats::Stats;
 use damage::Decay;
-use world::{FAIR, GUEST, WITHOUT, World};
+use world::{GUEST, HEALTHY, WITHOUT, World};
 
 /// What goes wrong, and how many microseconds after what went wrong before.
 pub type Strikes = Vec<(u64, Strike)>;
@@ -34,7 +34,7 @@ pub struct Plan {
     /// How many boards have the volumes.
     pub copies: u8,
     /// The guest turns to its volumes in one of so many steps. One that always does keeps the order full.
-    pub leisure: u64,
+    pub idle_ratio: u64,
     /// What goes wrong.
     pub strikes: Strikes,
 }
@@ -141,7 +141,7 @@ pub struct Failure {
     /// The strikes that are needed for it.
     pub plan: Plan,
     /// What happened.
-    pub told: Vec<String>,
+    pub trace: Vec<String>,
 }
 
 impl World {
@@ -156,7 +156,7 @@ impl World {
 
     /// Something goes wrong.
     fn strike(&mut self, strike: Strike) {
-        self.tell(format!("{strike:?}"));
+        self.log(format!("{strike:?}"));
         let what = match strike {
             Strike::Kill(at) => {
                 self.kill(at);
@@ -175,19 +175,19 @@ impl World {
                 "boot"
             }
             Strike::Cut(at, is_cut) => {
-                self.weather.cut[at] = is_cut;
+                self.conditions.cut[at] = is_cut;
                 "cut"
             }
             Strike::Deaf(at, is_deaf) => {
-                self.weather.deaf[at] = is_deaf;
+                self.conditions.deaf[at] = is_deaf;
                 "deaf"
             }
             Strike::Loss(loss) => {
-                self.weather.loss = loss;
+                self.conditions.loss = loss;
                 "loss"
             }
             Strike::Late(late) => {
-                self.weather.late = late;
+                self.conditions.late = late;
                 "late"
             }
             Strike::Slow(at, slowness) => {
@@ -200,11 +200,11 @@ impl World {
                 "disk_failed"
             }
             Strike::Restart => {
-                self.order(Operation::Restart { guest: GUEST });
+                self.submit(Operation::Restart { guest: GUEST });
                 "restart"
             }
             Strike::Move => {
-                self.order(Operation::Migrate {
+                self.submit(Operation::Migrate {
                     guest: GUEST,
                     to: None,
                     downtime: None,
@@ -241,7 +241,7 @@ impl World {
                 "patience"
             }
             Strike::Stall(is_stalled) => {
-                self.weather.is_stalled = is_stalled;
+                self.conditions.is_stalled = is_stalled;
                 "stall"
             }
             Strike::Idle(is_idle) => {
@@ -314,8 +314,8 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         }
         world.strike(*strike);
     }
-    world.tell("healed".into());
-    (world.weather, world.is_trapped) = (FAIR, None);
+    world.log("healed".into());
+    (world.conditions, world.is_trapped) = (HEALTHY, None);
     for at in 0..world.boards.len() {
         world.boards[at].disk.slowness = 500;
         world.repair(at);
@@ -349,7 +349,7 @@ fn settle(world: &mut World) -> Result<(), Violation> {
     while world.now < end {
         world.step()?;
         if world.are_in_sync() && world.is_quiet() {
-            let one = world.place(world.keeping().next().expect("there are some").id);
+            let one = world.replica_index(world.keeping().next().expect("there are some").id);
             let one = &world.boards[one].disk;
             let is_guarded = |id| !world.guest.unguarded.contains(&id);
             let difference = world
@@ -357,7 +357,7 @@ fn settle(world: &mut World) -> Result<(), Violation> {
                 .find_map(|it| one.difference(&it.disk, is_guarded));
             return match difference {
                 Some(detail) => violation("sameness", detail),
-                None => world.guest.look(one),
+                None => world.guest.verify_all(one),
             };
         }
     }
@@ -393,12 +393,12 @@ fn shrink(seed: u64, mut plan: Plan, mut violation: Violation) -> Failure {
         }
     }
     let mut world = World::new(seed, &plan, Fault::NONE);
-    world.told = Some(Vec::new());
+    world.trace = Some(Vec::new());
     let _ = both_phases(&mut world, &plan);
     Failure {
         seed,
         violation,
         plan,
-        told: world.told.unwrap_or_default(),
+        trace: world.trace.unwrap_or_default(),
     }
 }

@@ -46,11 +46,11 @@ impl World {
             return false;
         }
         let guest = GUEST;
-        self.order(Operation::Relocate { guest, boards });
+        self.submit(Operation::Relocate { guest, boards });
         let is_done = self.keepers() == boards;
         if is_done && members == 0 {
             let detail = format!("only board {at} had everything, and was given up");
-            self.wrong = violation("the last copy stays", detail);
+            self.violation = violation("the last copy stays", detail);
         }
         is_done
     }
@@ -64,7 +64,7 @@ impl World {
             self.kill(at);
             let seed = self.dice.roll();
             self.boards[at] = Board::new(new, seed, self.newest().fault);
-            self.boards[at].sees = self.ledgers.len() - 1;
+            self.boards[at].sees = self.states.len() - 1;
             self.fence_gone(id);
         }
         is_done
@@ -79,7 +79,7 @@ impl World {
     /// A board is switched off, and gets a new disk. What it has asked for is lost with it.
     pub fn replace(&mut self, at: usize) {
         self.kill(at);
-        self.questions.clear();
+        self.proposals.clear();
         self.boards[at].disk = Disk::new(&SIZES, self.dice.roll());
     }
 }

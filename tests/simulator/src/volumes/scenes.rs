@@ -11,7 +11,7 @@ const TIMEOUT: Span = ReplicaRules::DEFAULT.timeout();
 /// Strikes of a run, at most, beside those of its scene.
 const STRIKES: u64 = 16;
 /// How seldom guests write. With a lazy one replicas are often level when something strikes, and a life takes little time.
-const LEISURES: [u64; 8] = [1, 4, 4, 16, 16, 16, 64, 64];
+const IDLE_RATIOS: [u64; 8] = [1, 4, 4, 16, 16, 16, 64, 64];
 
 fn any_strike(dice: &mut Dice, copies: u8) -> Strike {
     let at = dice.pick(copies.into());
@@ -271,10 +271,10 @@ pub fn design(seed: u64) -> Plan {
         };
         strikes.push((pause, strike));
     }
-    let leisure = LEISURES[dice.pick(LEISURES.len())];
+    let idle_ratio = IDLE_RATIOS[dice.pick(IDLE_RATIOS.len())];
     Plan {
         copies,
-        leisure,
+        idle_ratio,
         strikes,
     }
 }

@@ -15,7 +15,7 @@ use cluster_proto::state::types::{
 };
 
 use super::Plan;
-use super::board::{Board, Frames, MENDED, Turn};
+use super::board::{Board, Frames, PollOutput, REPAIR_TOKEN};
 use super::checksums::BLOCK_SECTORS;
 use super::disk::Image;
 use super::guest::Guest;
@@ -41,14 +41,14 @@ pub type Agreed = ClusterState<{ 2 * REPLICAS + 1 }, 1, 4>;
 
 /// The least time between two steps, and the most, in microseconds.
 const STEP: u64 = 100;
-const LULL: u64 = 5_000;
+const MAX_STEP: u64 = 5_000;
 /// Frames of a stream that somebody keeps, and streams.
 const RECORDED: usize = 48;
 const STREAMS: usize = 4;
 
 /// What the network and the leader are like.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct Conditions {
     /// Whose frames reach no other board.
     pub cut: [bool; REPLICAS],
     /// Whom no frames reach.
@@ -62,7 +62,7 @@ pub struct Weather {
 }
 
 /// That of a healed world.
-pub const FAIR: Weather = Weather {
+pub const HEALTHY: Conditions = Conditions {
     cut: [false; REPLICAS],
     deaf: [false; REPLICAS],
     loss: 0,
@@ -87,18 +87,18 @@ pub struct World {
     pub dice: Dice,
     /// What has happened.
     pub stats: Stats,
-    pub(super) ledgers: Vec<Box<Agreed>>,
+    pub(super) states: Vec<Box<Agreed>>,
     /// Those with a replica.
     pub boards: Vec<Board>,
     frames: Vec<Frame>,
     /// The newest streams, as somebody has recorded them.
     recorded: Vec<(StreamId, Vec<Frame>)>,
     /// Changes of the set that are on their way to be agreed.
-    pub(super) questions: Vec<(Micros, Epoch, SetChange)>,
+    pub(super) proposals: Vec<(Micros, Epoch, SetChange)>,
     /// The guest.
     pub guest: Guest,
     /// The weather.
-    pub weather: Weather,
+    pub conditions: Conditions,
     /// The newest write when a board was lost last.
     shared: u64,
     /// A board that loses its power as soon as something later is durable for the guest, while its disk writes a mark.
@@ -108,7 +108,7 @@ pub struct World {
     /// Where it writes now: a volume, and the first sector.
     writes_at: (u8, u64),
     /// As its [`Plan`] says.
-    leisure: u64,
+    idle_ratio: u64,
     /// It writes nothing for a while.
     pub(super) is_idle: bool,
     /// A disk was damaged on purpose.
@@ -120,9 +120,9 @@ pub struct World {
     /// It could do something in the last step.
     is_busy: bool,
     /// Whether a strike has shown something wrong.
-    pub(super) wrong: Result<(), Violation>,
+    pub(super) violation: Result<(), Violation>,
     /// What has happened, if somebody wants to know.
-    pub told: Option<Vec<String>>,
+    pub trace: Option<Vec<String>>,
 }
 
 impl World {
@@ -135,27 +135,27 @@ impl World {
             now: Micros(1_000_000),
             dice: Dice::new(seed),
             stats: Stats::default(),
-            ledgers: vec![Box::new(first)],
+            states: vec![Box::new(first)],
             boards: (0..plan.copies)
                 .map(|at| Board::new(BoardId(at), seed ^ (u64::from(at) + 1) << 32, fault))
                 .collect(),
             frames: Vec::new(),
             recorded: Vec::new(),
-            questions: Vec::new(),
+            proposals: Vec::new(),
             guest: Guest::new(&SIZES),
-            weather: FAIR,
+            conditions: HEALTHY,
             shared: u64::MAX,
             is_trapped: None,
             is_weak: false,
             writes_at: (0, 0),
-            leisure: plan.leisure,
+            idle_ratio: plan.idle_ratio,
             is_idle: false,
             is_damaged: false,
             expects_repair: false,
             images: Default::default(),
             is_busy: false,
-            wrong: Ok(()),
-            told: None,
+            violation: Ok(()),
+            trace: None,
         };
         world.found();
         world
@@ -163,7 +163,7 @@ impl World {
 
     fn found(&mut self) {
         for (at, name) in ["a", "b", "c", "d", "e", "f", "g"].into_iter().enumerate() {
-            self.order(Operation::Admit {
+            self.submit(Operation::Admit {
                 board: BoardId(at as u8),
                 name: name.try_into().expect("short"),
                 witness: false,
@@ -175,9 +175,9 @@ impl World {
             kernel: [1; 32],
             ..GuestSpec::new("db".try_into().expect("short"), 2)
         };
-        self.order(Operation::CreateGuest { spec });
+        self.submit(Operation::CreateGuest { spec });
         for name in ["data", "log"] {
-            self.order(Operation::CreateVolume {
+            self.submit(Operation::CreateVolume {
                 volume: Volume {
                     name: name.try_into().expect("short"),
                     guest: GUEST,
@@ -194,7 +194,7 @@ impl World {
 
     /// Which of the replicas a board has, or can get.
     #[must_use]
-    pub fn place(&self, board: BoardId) -> usize {
+    pub fn replica_index(&self, board: BoardId) -> usize {
         board.at() % self.boards.len()
     }
 
@@ -210,30 +210,30 @@ impl World {
     }
 
     /// An operator's order.
-    pub fn order(&mut self, operation: Operation) {
+    pub fn submit(&mut self, operation: Operation) {
         let id = RequestId {
             operator: 1,
-            request: self.ledgers.len() as u64,
+            request: self.states.len() as u64,
         };
-        self.decree(Command::Operate { id, operation });
+        self.commit(Command::Operate { id, operation });
     }
 
     /// An operator changes how the volumes are kept.
     pub fn rule(&mut self, change: impl FnOnce(&mut ReplicaRules)) {
         let mut rules = self.newest().replicas(GUEST).expect("it has some").rules;
         change(&mut rules);
-        self.order(Operation::SetRules {
+        self.submit(Operation::SetRules {
             guest: GUEST,
             rules,
         });
     }
 
     /// Something is agreed.
-    pub fn decree(&mut self, command: Command) {
+    pub fn commit(&mut self, command: Command) {
         let mut next = self.newest().clone();
         let term = Term(1);
-        if self.told.is_some() {
-            self.tell(format!("{command:?}"));
+        if self.trace.is_some() {
+            self.log(format!("{command:?}"));
         }
         next.apply(
             next.index.next(),
@@ -247,35 +247,35 @@ impl World {
 
     /// The next cluster state.
     pub fn agree(&mut self, next: Agreed) {
-        if self.told.is_some() && next.replicas(GUEST) != self.newest().replicas(GUEST) {
-            self.tell(format!("  {:?}", next.replicas(GUEST)));
+        if self.trace.is_some() && next.replicas(GUEST) != self.newest().replicas(GUEST) {
+            self.log(format!("  {:?}", next.replicas(GUEST)));
         }
-        self.ledgers.push(Box::new(next));
+        self.states.push(Box::new(next));
     }
 
     /// Notes what has happened.
-    pub fn tell(&mut self, what: String) {
-        if let Some(told) = &mut self.told {
-            told.push(format!("{:>9} us  {what}", self.now.0));
+    pub fn log(&mut self, what: String) {
+        if let Some(trace) = &mut self.trace {
+            trace.push(format!("{:>9} us  {what}", self.now.0));
         }
     }
 
     /// What is agreed.
     #[must_use]
     pub fn newest(&self) -> &Agreed {
-        self.ledgers.last().expect("there is one")
+        self.states.last().expect("there is one")
     }
 
     fn owner(&self) -> Option<usize> {
         let guest = self.newest().guest(GUEST)?;
-        (guest.phase != Phase::Unowned).then(|| self.place(guest.owner))
+        (guest.phase != Phase::Unowned).then(|| self.replica_index(guest.owner))
     }
 
     /// Whether the guest runs, and all of its replicas have everything.
     #[must_use]
     pub fn are_in_sync(&self) -> bool {
         let is_sound = |it: &Replica| {
-            let board = &self.boards[self.place(it.board)];
+            let board = &self.boards[self.replica_index(it.board)];
             let is_same = board.id == it.board && board.incarnation == it.incarnation;
             self.newest().is_intact(it) && board.is_up && is_same
         };
@@ -297,7 +297,11 @@ impl World {
     pub fn is_quiet(&mut self) -> bool {
         let is_quiet = self.frames.is_empty()
             && self.keeping().all(Board::is_drained)
-            && self.keeping().filter(|it| !it.follows_well()).count() == 1;
+            && self
+                .keeping()
+                .filter(|it| !it.is_healthy_follower())
+                .count()
+                == 1;
         self.is_idle = !is_quiet;
         is_quiet
     }
@@ -343,7 +347,7 @@ impl World {
         let frames = self.frames.iter().map(|it| Some(it.due));
         let next = boards.chain(frames).flatten().min();
         let next = next.map_or(u64::MAX, |it| it.0);
-        Micros(next.clamp(soon, soon + LULL))
+        Micros(next.clamp(soon, soon + MAX_STEP))
     }
 
     /// One moment of everybody's.
@@ -351,16 +355,16 @@ impl World {
     /// # Errors
     /// A property that does not hold.
     pub fn step(&mut self) -> Result<(), Violation> {
-        std::mem::replace(&mut self.wrong, Ok(()))?;
+        std::mem::replace(&mut self.violation, Ok(()))?;
         self.now = self.next();
         self.is_busy = false;
         self.stats.steps += 1;
         self.lead();
-        while !self.weather.is_stalled
-            && let Some(at) = self.questions.iter().position(|it| it.0 <= self.now)
+        while !self.conditions.is_stalled
+            && let Some(at) = self.proposals.iter().position(|it| it.0 <= self.now)
         {
-            let (_, epoch, change) = self.questions.swap_remove(at);
-            self.decree(Command::Observe {
+            let (_, epoch, change) = self.proposals.swap_remove(at);
+            self.commit(Command::Observe {
                 guest: GUEST,
                 epoch,
                 seen: Observation::Replicated { change },
@@ -375,18 +379,18 @@ impl World {
             let Frame { to, bytes, .. } = self.frames.swap_remove(at);
             let board = &mut self.boards[to];
             if board.is_up {
-                let answers = board.receive(self.now, &self.ledgers[board.sees], &bytes);
+                let answers = board.receive(self.now, &self.states[board.sees], &bytes);
                 self.send(to, answers);
             }
         }
         for at in 0..self.boards.len() {
             if self.boards[at].is_up {
-                self.turn(at)?;
+                self.poll(at)?;
             }
             self.guest
                 .unguarded
                 .extend(self.boards[at].disk.unguarded.drain(..));
-            if let Some(wrong) = self.boards[at].disk.wrong.take() {
+            if let Some(wrong) = self.boards[at].disk.violation.take() {
                 return Err(wrong);
             }
         }
@@ -397,7 +401,10 @@ impl World {
         for (board, bytes) in frames {
             self.stats.frames += 1;
             self.stats.bytes += bytes.len() as u64;
-            let (to, due) = (self.place(board), self.now.0 + STEP + self.dice.below(400));
+            let (to, due) = (
+                self.replica_index(board),
+                self.now.0 + STEP + self.dice.below(400),
+            );
             let frame = Frame {
                 due: Micros(due),
                 from,
@@ -407,8 +414,8 @@ impl World {
             if let Some((name, Some(_))) = peek(&frame.bytes) {
                 self.record(name, &frame);
             }
-            let is_cut = self.weather.cut[from] || self.weather.deaf[to];
-            let is_lost = is_cut || self.dice.below(100) < self.weather.loss;
+            let is_cut = self.conditions.cut[from] || self.conditions.deaf[to];
+            let is_lost = is_cut || self.dice.below(100) < self.conditions.loss;
             if !is_lost && self.boards[to].id == board {
                 self.frames.push(frame);
             }
@@ -428,23 +435,23 @@ impl World {
         }
     }
 
-    fn turn(&mut self, at: usize) -> Result<(), Violation> {
-        let newest = self.ledgers.len() - 1;
+    fn poll(&mut self, at: usize) -> Result<(), Violation> {
+        let newest = self.states.len() - 1;
         let board = &mut self.boards[at];
         if self.dice.below(10) == 0 {
             board.sees += self.dice.pick(newest - board.sees + 1);
         }
-        let Turn {
+        let PollOutput {
             frames,
-            question,
+            proposal,
             ended,
-            unfit,
+            error,
             done,
             differing,
             read,
-            swept,
-        } = board.turn(self.now, &self.ledgers[board.sees], &mut self.dice);
-        let set = self.ledgers[board.sees].replicas(GUEST);
+            resyncs,
+        } = board.poll(self.now, &self.states[board.sees], &mut self.dice);
+        let set = self.states[board.sees].replicas(GUEST);
         let is_short = |it: &&Replicas| (1..it.rules.min_copies.into()).contains(&it.in_sync.len());
         // Until its disk has the set's mark, the owner goes by the one before.
         let is_marked = |set: &&Replicas| board.disk.mark.generation == set.generation;
@@ -467,26 +474,26 @@ impl World {
             Some(_) => self.stats.see("read_lost"),
             None => {}
         }
-        for swept in swept {
+        for resyncs in resyncs {
             let all = SIZES.iter().sum::<u64>() * SECTOR as u64;
             self.stats
-                .see(["swept_in_part", "swept"][usize::from(swept.compared == all)]);
+                .see(["swept_in_part", "swept"][usize::from(resyncs.compared == all)]);
         }
         done.into_iter()
-            .for_each(|(token, well)| self.guest.hear(token, well));
+            .for_each(|(token, succeeded)| self.guest.on_completion(token, succeeded));
         let is_marking = self.boards[at].disk.is_marking();
         if self.is_trapped == Some(at) && is_marking && self.guest.durable > self.shared {
             self.is_trapped = None;
             self.stats.see("trapped");
-            self.tell(format!("board {at} loses its power while it writes a mark"));
+            self.log(format!("board {at} loses its power while it writes a mark"));
             self.kill(at);
             return Ok(());
         }
-        if let Some((epoch, change)) = question
+        if let Some((epoch, change)) = proposal
             && self.dice.below(20) == 0
         {
-            let due = Micros(self.now.0 + self.dice.below(self.weather.late));
-            self.questions.push((due, epoch, change));
+            let due = Micros(self.now.0 + self.dice.below(self.conditions.late));
+            self.proposals.push((due, epoch, change));
         }
         // What a disk could not read counts as different.
         if differing > 0 && !self.has_seen_damage() {
@@ -494,11 +501,11 @@ impl World {
             return violation("copies in step are the same", detail);
         }
         let mut gone = ended.map(|epoch| (epoch, Reason::Operator));
-        if let Some((epoch, why)) = unfit {
-            self.tell(format!("board {at}: {why:?}"));
+        if let Some((epoch, why)) = error {
+            self.log(format!("board {at}: {why:?}"));
             let owner = self.boards[at].owner.take();
             let has_started = owner.is_some_and(|it| it.has_started);
-            let runs = has_started || self.has_come();
+            let runs = has_started || self.was_migrated();
             // With a broken disk it goes on at another board.
             if runs && self.owner() == Some(at) && why != OwnerError::DiskFailed {
                 let detail = format!("a guest that runs loses its volumes: {why:?}");
@@ -508,7 +515,7 @@ impl World {
         }
         if let Some((epoch, reason)) = gone {
             let seen = Observation::Gone { reason };
-            self.decree(Command::Observe {
+            self.commit(Command::Observe {
                 guest: GUEST,
                 epoch,
                 seen,
@@ -519,15 +526,15 @@ impl World {
     }
 
     /// Whether the guest has what it had in memory: it was moved while it ran, or was to be.
-    fn has_come(&self) -> bool {
+    fn was_migrated(&self) -> bool {
         let guest = self.newest().guest(GUEST).expect("known");
         guest.phase != Phase::Unowned && guest.origin != Origin::Fresh {}
     }
 
     /// The guest stands still, since it moves: when nothing is under way at its volumes another board is to have it.
     fn hand_over(&mut self, id: MigrationId) {
-        if self.guest.is_at_rest() {
-            self.decree(Command::Hand {
+        if self.guest.is_idle() {
+            self.commit(Command::Hand {
                 guest: GUEST,
                 epoch: self.newest().epoch(GUEST),
                 complete: Some(id),
@@ -544,7 +551,8 @@ impl World {
 
     fn use_volumes(&mut self, at: usize) -> Result<(), Violation> {
         let is_newest = self.owner() == Some(at);
-        let (has_come, is_faultless) = (self.has_come(), self.newest().fault == Fault::NONE);
+        let (was_migrated, is_faultless) =
+            (self.was_migrated(), self.newest().fault == Fault::NONE);
         let order = self
             .newest()
             .guest(GUEST)
@@ -559,8 +567,8 @@ impl World {
         }
         if !owner.has_started {
             owner.has_started = true;
-            if has_come {
-                self.guest.go_on(&board.disk)?;
+            if was_migrated {
+                self.guest.resume(&board.disk)?;
             } else {
                 let what = ["started", "started_after_outage"][usize::from(self.is_weak)];
                 self.stats.see(what);
@@ -568,7 +576,7 @@ impl World {
                 self.guest.start(&board.disk, is_weak)?;
             }
             let epoch = owner.epoch;
-            self.decree(Command::Observe {
+            self.commit(Command::Observe {
                 guest: GUEST,
                 epoch,
                 seen: Observation::Running {},
@@ -584,11 +592,11 @@ impl World {
                 return Ok(());
             }
             self.is_busy = true;
-            if self.leisure > 1 && self.dice.below(self.leisure) != 0 {
+            if self.idle_ratio > 1 && self.dice.below(self.idle_ratio) != 0 {
                 continue;
             }
             let run = any_run(&mut self.dice, &mut self.writes_at);
-            if [owner.mended, owner.reading]
+            if [owner.repairing, owner.reading]
                 .iter()
                 .flatten()
                 .any(|it| it.overlaps(&run))
@@ -598,7 +606,7 @@ impl World {
             // The scenes in which a deliberate fault shows stay as they are.
             if is_faultless
                 && !self.is_damaged
-                && owner.mended.is_none()
+                && owner.repairing.is_none()
                 && self.dice.below(UNREADABLE) == 0
             {
                 let run = SectorRange {
@@ -606,9 +614,9 @@ impl World {
                     ..run
                 };
                 if !owner.it.overlaps_pending_write(&run)
-                    && owner.it.repair_sectors(run, MENDED) == RepairStart::Begun
+                    && owner.it.repair_sectors(run, REPAIR_TOKEN) == RepairStart::Begun
                 {
-                    owner.mended = Some(run);
+                    owner.repairing = Some(run);
                     self.stats.see("mended");
                 }
                 continue;

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::node::Local;
 
-use super::{checkpoints, moves};
+use super::{checkpoints, migrations};
 
 /// Something that happens.
-pub(super) enum Happening {
+pub(super) enum ScheduledEvent {
     /// A frame arrives: to whom, from whom in which life, and whether it was touched.
     Arrive {
         to: usize,
@@ -28,7 +28,7 @@ pub(super) enum Happening {
         event: Local,
     },
     /// The next step of a move.
-    Transfer(moves::Transfer),
+    Transfer(migrations::Transfer),
     /// The next step of a checkpoint.
     Checkpoint(checkpoints::Stream),
     /// A tool has brought a guest from a file.
@@ -55,7 +55,7 @@ pub(super) struct Agenda {
 
 impl Agenda {
     /// Plans it for true time `at`, microseconds.
-    pub(super) fn plan(&mut self, at: u64, what: Happening) {
+    pub(super) fn plan(&mut self, at: u64, what: ScheduledEvent) {
         self.planned += 1;
         self.queue.push(Reverse(Due {
             at,
@@ -70,7 +70,7 @@ impl Agenda {
     }
 
     /// What happens next, and when.
-    pub(super) fn next(&mut self) -> Option<(u64, Happening)> {
+    pub(super) fn next(&mut self) -> Option<(u64, ScheduledEvent)> {
         self.queue.pop().map(|Reverse(due)| (due.at, due.what))
     }
 }
@@ -78,7 +78,7 @@ impl Agenda {
 struct Due {
     at: u64,
     order: u64,
-    what: Happening,
+    what: ScheduledEvent,
 }
 
 impl PartialEq for Due {

@@ -7,7 +7,7 @@ use cluster_proto::state::types::{
     Board, Capacity, GuestSpec, Membership, Operation, Reason, RequestId, Volume, VolumeKind,
 };
 
-use super::{Cast, Happening, World};
+use super::{ClusterSpec, ScheduledEvent, World};
 use crate::machine::{BOARDS, GUESTS, VOLUMES};
 use crate::oracle::Violation;
 
@@ -26,7 +26,7 @@ fn key(number: u8) -> FrameKey {
 pub(super) const REFORMER: u64 = 2;
 
 impl World {
-    fn first_cluster_state(cast: &Cast, state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>) {
+    fn first_cluster_state(cast: &ClusterSpec, state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>) {
         let mut membership = Membership::NONE;
         for at in 0..cast.boards {
             let witness = cast.witness && at + 1 == cast.boards;
@@ -102,7 +102,7 @@ impl World {
                 .wrapping_add(1 << 41);
         }
         let local = machine.clock.local(self.now);
-        let cast = Cast {
+        let cast = ClusterSpec {
             boards: self.packed[board].boards,
             guests: self.packed[board].guests,
             ..self.cast.clone()
@@ -135,7 +135,7 @@ impl World {
         }
         let life = machine.life;
         self.oracle.booted(board, &self.machines);
-        self.schedule(self.now, Happening::Wake { board, life });
+        self.schedule(self.now, ScheduledEvent::Wake { board, life });
     }
 
     fn setup(&mut self, board: usize) -> Setup {
@@ -202,7 +202,7 @@ impl World {
             machine.paused_until = self.now;
             machine.wake_at = self.now;
             let life = machine.life;
-            self.schedule(self.now, Happening::Wake { board, life });
+            self.schedule(self.now, ScheduledEvent::Wake { board, life });
         }
     }
 
@@ -287,7 +287,7 @@ impl World {
             reason: Reason::Crashed,
         };
         let life = self.machines[board].life;
-        self.schedule(self.now, Happening::Local { board, life, event });
+        self.schedule(self.now, ScheduledEvent::Local { board, life, event });
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use cluster_proto::ids::{BoardId, GuestId, MigrationId};
 use cluster_proto::node::{Arrival, Local};
 use cluster_proto::state::types::{Protection, Reason, Replica, SetChange};
 
-use super::{Happening, World};
+use super::{ScheduledEvent, World};
 use crate::oracle::{Violation, violation};
 use crate::protection::{Gate, StandbyCopy};
 
@@ -21,7 +21,7 @@ const TRIES_MAX: u64 = 40;
 
 /// Deliberate faults of boards, each of which breaks one rule of `docs/protection.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Slip {
+pub enum InjectedBug {
     /// Output leaves when its checkpoint is taken, and not when that is acknowledged.
     OutputEarly,
     /// What comes of a checkpoint goes into the copy at once.
@@ -129,7 +129,7 @@ impl World {
                 reason,
             };
             self.stats.see("backup_given_up");
-            self.schedule(self.now, Happening::Local { board, life, event });
+            self.schedule(self.now, ScheduledEvent::Local { board, life, event });
         }
     }
 
@@ -177,10 +177,10 @@ impl World {
         let Some(mut standby) = machine.standbys[guest.at()].take_if(|it| it.id == id) else {
             return Ok(None);
         };
-        if self.slip != Some(Slip::StartsUnapplied) {
+        if self.slip != Some(InjectedBug::StartsUnapplied) {
             standby.apply();
         }
-        self.oracle.outputs.may_go_on(guest.at(), &standby)?;
+        self.oracle.outputs.may_resume(guest.at(), &standby)?;
         let replicas = machine.node.cluster_state().replicas(guest);
         if replicas.is_some_and(|it| it.on(machine.node.board()).is_none()) {
             return violation(
@@ -214,7 +214,7 @@ impl World {
         };
         self.schedule(
             self.now + delay,
-            Happening::Checkpoint(Stream {
+            ScheduledEvent::Checkpoint(Stream {
                 step,
                 tries,
                 ..stream
@@ -231,7 +231,7 @@ impl World {
             epoch, id, wanted, ..
         } = stream.blank;
         if let Some(at) = self.paused(from) {
-            self.schedule(at, Happening::Checkpoint(stream));
+            self.schedule(at, ScheduledEvent::Checkpoint(stream));
             return Ok(());
         }
         // What is on its way arrives, whatever has become of its sender.
@@ -260,7 +260,7 @@ impl World {
             Step::Stop => {
                 stream.state = copy.count;
                 if wanted == Protection::Memory
-                    && (gate.cleared.is_none() || self.slip == Some(Slip::OutputEarly))
+                    && (gate.cleared.is_none() || self.slip == Some(InjectedBug::OutputEarly))
                 {
                     gate.cleared = Some(copy.count);
                 }
@@ -282,7 +282,7 @@ impl World {
         let era = self.oracle.era();
         self.oracle
             .outputs
-            .look(from, self.now, &self.machines, era)
+            .check(from, self.now, &self.machines, era)
     }
 
     fn carries(&mut self, from: usize, to: usize) -> bool {
@@ -304,7 +304,7 @@ impl World {
         let standby = slot.get_or_insert(blank);
         standby.apply();
         standby.staged[half] = Some(stream.state);
-        if self.slip == Some(Slip::NotStaged) {
+        if self.slip == Some(InjectedBug::NotStaged) {
             standby.memory[half] = Some(stream.state);
         }
         true

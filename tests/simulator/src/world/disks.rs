@@ -3,7 +3,7 @@
 use cluster_proto::ids::{Incarnation, Micros};
 use cluster_proto::node::{Journal, Recovered};
 
-use super::{Happening, World};
+use super::{ScheduledEvent, World};
 use crate::machine::{Disk, SimNode, Writing};
 use crate::oracle::Violation;
 
@@ -48,7 +48,7 @@ impl World {
         });
         if is_first {
             let life = machine.life;
-            self.schedule(at, Happening::Disk { board, life });
+            self.schedule(at, ScheduledEvent::Disk { board, life });
         }
     }
 
@@ -63,7 +63,7 @@ impl World {
         if disk.broken {
             if let Some(at) = awake_at {
                 let life = machine.life;
-                self.schedule(at, Happening::Disk { board, life });
+                self.schedule(at, ScheduledEvent::Disk { board, life });
                 return Ok(());
             }
             machine.writing.clear();
@@ -77,7 +77,7 @@ impl World {
         }
         if let Some(at) = awake_at {
             let life = machine.life;
-            self.schedule(at, Happening::Disk { board, life });
+            self.schedule(at, ScheduledEvent::Disk { board, life });
             return Ok(());
         }
         let written = std::mem::take(&mut machine.written);

@@ -9,7 +9,7 @@ use cluster_proto::state::types::{Class, Outcome, Reason};
 use cluster_proto::timing::Timing;
 
 use crate::dice::Dice;
-use crate::machine::{BOARDS, Clock, GUESTS, Machine, Running, Tray, Work};
+use crate::machine::{BOARDS, Clock, EffectQueue, GUESTS, Machine, Running, Work};
 use crate::oracle::{Oracle, Violation};
 use crate::stats::Stats;
 
@@ -17,19 +17,19 @@ mod agenda;
 mod boards;
 mod checkpoints;
 mod disks;
-mod moves;
+mod migrations;
 mod network;
 mod operator;
 mod restores;
 mod services;
 
-use agenda::{Agenda, Happening};
-pub use checkpoints::Slip;
+use agenda::{Agenda, ScheduledEvent};
+pub use checkpoints::InjectedBug;
 pub use services::Workload;
 
 /// What a cluster is made of.
 #[derive(Clone, Debug)]
-pub struct Cast {
+pub struct ClusterSpec {
     /// How many boards, the witness included.
     pub boards: u8,
     /// Whether the last one is a witness.
@@ -70,7 +70,7 @@ pub struct Packed {
 impl Packed {
     /// The first edition.
     #[must_use]
-    pub fn first(cast: &Cast) -> Self {
+    pub fn first(cast: &ClusterSpec) -> Self {
         Self {
             edition: 1,
             boards: cast.boards,
@@ -81,7 +81,7 @@ impl Packed {
     }
 }
 
-impl Cast {
+impl ClusterSpec {
     /// The class of that board.
     #[must_use]
     pub fn class(&self, board: usize) -> Class {
@@ -94,7 +94,7 @@ impl Cast {
 
 /// How the network treats frames.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct NetworkConditions {
     /// Lost frames per million.
     pub loss: u32,
     /// Frames per million that arrive twice.
@@ -108,7 +108,7 @@ pub struct Weather {
 }
 
 /// Links of one millisecond, and no losses.
-pub const FAIR: Weather = Weather {
+pub const FAIR: NetworkConditions = NetworkConditions {
     loss: 0,
     twice: 0,
     flipped: 0,
@@ -125,7 +125,7 @@ const PAUSE_BACKLOG: u64 = 400_000;
 /// The simulated world.
 pub struct World {
     /// Its cast.
-    pub cast: Cast,
+    pub cast: ClusterSpec,
     /// True time in microseconds.
     pub now: u64,
     /// Its boards.
@@ -141,7 +141,7 @@ pub struct World {
     /// Frames for everybody do not arrive from the first at the second.
     pub no_multicast: [[bool; BOARDS]; BOARDS],
     /// The weather.
-    pub weather: Weather,
+    pub weather: NetworkConditions,
     /// How likely a write breaks its disk, per million.
     pub disk_fails: u32,
     /// How likely a power cut damages the last record of a journal, per million.
@@ -153,7 +153,7 @@ pub struct World {
     /// How likely a tool does not bring all of a guest, per million.
     pub restore_fails: u32,
     /// The deliberate fault that boards make with checkpoints.
-    pub slip: Option<Slip>,
+    pub slip: Option<InjectedBug>,
     /// That of their cluster states, from their next boot on.
     pub cluster_state_fault: Fault,
     /// Whether a property that does not hold ends the run. It is off for runs that break an assumption on purpose.
@@ -165,7 +165,7 @@ pub struct World {
     dice: Dice,
     agenda: Agenda,
     kept: Vec<network::Kept>,
-    tray: Tray,
+    tray: EffectQueue,
     request: u64,
     operator: operator::Operator,
     data_planes: services::DataPlanes,
@@ -178,7 +178,7 @@ pub struct World {
 impl World {
     /// Boards without power.
     #[must_use]
-    pub fn new(cast: Cast, seed: u64) -> Self {
+    pub fn new(cast: ClusterSpec, seed: u64) -> Self {
         let mut dice = Dice::new(seed);
         let drift = i64::from(cast.drift_ppm);
         let machines = (0..usize::from(cast.boards))
@@ -221,7 +221,7 @@ impl World {
             dice,
             agenda: Agenda::default(),
             kept: Vec::new(),
-            tray: Tray::default(),
+            tray: EffectQueue::default(),
             request: 0,
             operator,
             data_planes: services::DataPlanes::default(),
@@ -230,7 +230,7 @@ impl World {
         }
     }
 
-    fn schedule(&mut self, at: u64, what: Happening) {
+    fn schedule(&mut self, at: u64, what: ScheduledEvent) {
         self.agenda.plan(at.max(self.now), what);
     }
 
@@ -268,50 +268,50 @@ impl World {
         self.machines[board].on && self.machines[board].life == life
     }
 
-    fn step(&mut self, what: Happening) -> Result<(), Violation> {
+    fn step(&mut self, what: ScheduledEvent) -> Result<(), Violation> {
         match what {
-            Happening::Arrive {
+            ScheduledEvent::Arrive {
                 to,
                 from,
                 life,
                 touched,
                 frame,
             } => self.arrive(to, from, life, touched, frame),
-            Happening::Wake { board, life } => {
+            ScheduledEvent::Wake { board, life } => {
                 if !self.lives(board, life) || (self.machines[board].wake_at > self.now) {
                     return Ok(());
                 }
                 if let Some(at) = self.paused(board) {
                     self.machines[board].wake_at = at;
-                    self.schedule(at, Happening::Wake { board, life });
+                    self.schedule(at, ScheduledEvent::Wake { board, life });
                     return Ok(());
                 }
                 self.enter(board, |node, now, tray| node.tick(now, tray))
             }
-            Happening::Local { board, life, event } => {
+            ScheduledEvent::Local { board, life, event } => {
                 if !self.lives(board, life) {
                     return Ok(());
                 }
                 if let Some(at) = self.paused(board) {
-                    self.schedule(at, Happening::Local { board, life, event });
+                    self.schedule(at, ScheduledEvent::Local { board, life, event });
                     return Ok(());
                 }
                 self.enter(board, |node, now, tray| node.local(now, event, tray))
             }
-            Happening::Transfer(transfer) => self.transfer(transfer),
-            Happening::Checkpoint(stream) => self.checkpoint(stream),
-            Happening::Brought {
+            ScheduledEvent::Transfer(transfer) => self.transfer(transfer),
+            ScheduledEvent::Checkpoint(stream) => self.checkpoint(stream),
+            ScheduledEvent::Brought {
                 board,
                 life,
                 guest,
                 epoch,
             } => self.brought(board, life, (guest, epoch)),
-            Happening::DataPlanes => self.poll_data_planes(),
-            Happening::Tool => {
+            ScheduledEvent::DataPlanes => self.poll_data_planes(),
+            ScheduledEvent::Tool => {
                 self.wake_tool();
                 Ok(())
             }
-            Happening::Disk { board, life } => {
+            ScheduledEvent::Disk { board, life } => {
                 if self.lives(board, life) {
                     self.tend_disk(board)?;
                 }
@@ -344,7 +344,7 @@ impl World {
             if at - self.now < PAUSE_BACKLOG {
                 self.schedule(
                     at,
-                    Happening::Arrive {
+                    ScheduledEvent::Arrive {
                         to,
                         from,
                         life,
@@ -370,7 +370,7 @@ impl World {
     fn enter(
         &mut self,
         board: usize,
-        call: impl FnOnce(&mut crate::machine::SimNode, Micros, &mut Tray),
+        call: impl FnOnce(&mut crate::machine::SimNode, Micros, &mut EffectQueue),
     ) -> Result<(), Violation> {
         self.stats.steps += 1;
         let mut tray = std::mem::take(&mut self.tray);
@@ -389,7 +389,7 @@ impl World {
         self.drop_arrived(board);
         self.drop_standbys(board);
         let (oracle, stats) = (&mut self.oracle, &mut self.stats);
-        let verdict = oracle.look(board, self.now, &self.machines, stats);
+        let verdict = oracle.check(board, self.now, &self.machines, stats);
         self.judge(verdict)?;
         self.plan_wake(board);
         Ok(())
@@ -408,7 +408,7 @@ impl World {
         if machine.wake_at <= self.now || due < machine.wake_at {
             machine.wake_at = due;
             let life = machine.life;
-            self.schedule(due, Happening::Wake { board, life });
+            self.schedule(due, ScheduledEvent::Wake { board, life });
         }
     }
 
@@ -450,7 +450,10 @@ impl World {
                     reason: Reason::Operator,
                 };
                 let delay = self.dice.between(100, 5_000);
-                self.schedule(self.now + delay, Happening::Local { board, life, event });
+                self.schedule(
+                    self.now + delay,
+                    ScheduledEvent::Local { board, life, event },
+                );
             }
             Work::Withdraw(address) => {
                 self.stats.see("address_withdrawn");
@@ -511,6 +514,9 @@ impl World {
             Local::Started { guest, epoch }
         };
         let life = self.machines[board].life;
-        self.schedule(self.now + delay, Happening::Local { board, life, event });
+        self.schedule(
+            self.now + delay,
+            ScheduledEvent::Local { board, life, event },
+        );
     }
 }

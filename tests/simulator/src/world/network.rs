@@ -5,7 +5,7 @@ use std::rc::Rc;
 use cluster_proto::wire::frame::{Party, Recipient};
 
 use super::operator::OPERATOR;
-use super::{Happening, World};
+use super::{ScheduledEvent, World};
 
 /// Frames that the adversary keeps, to send them again.
 const KEPT: usize = 256;
@@ -42,7 +42,7 @@ impl World {
                 if meant && to != kept.from {
                     let delay = self.dice.between(0, 5_000);
                     let frame = kept.frame.clone();
-                    let what = Happening::Arrive {
+                    let what = ScheduledEvent::Arrive {
                         to,
                         from: kept.from,
                         life: kept.life,
@@ -112,7 +112,7 @@ impl World {
             };
             self.schedule(
                 self.now + delay,
-                Happening::Arrive {
+                ScheduledEvent::Arrive {
                     to,
                     from,
                     life,

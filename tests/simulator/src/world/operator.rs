@@ -7,7 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet, Micros};
 use cluster_proto::state::types::{Operation, Outcome};
 use cluster_proto::wire::frame::{Party, Recipient};
 
-use super::{Happening, World};
+use super::{ScheduledEvent, World};
 use crate::machine::QuickTag;
 
 /// The tool's place among those who send, behind all boards.
@@ -74,7 +74,7 @@ impl World {
         let due = self.operator.client.deadline();
         if let Some(due) = due.filter(|_| !self.operator.wakes) {
             self.operator.wakes = true;
-            self.schedule(due.0.max(self.now + 1), Happening::Tool);
+            self.schedule(due.0.max(self.now + 1), ScheduledEvent::Tool);
         }
     }
 

@@ -4,7 +4,7 @@ use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::node::Local;
 use cluster_proto::state::types::Reason;
 
-use super::{Happening, World};
+use super::{ScheduledEvent, World};
 use crate::oracle::Violation;
 
 /// How long a tool takes to bring a guest, in microseconds.
@@ -18,7 +18,7 @@ impl World {
         self.machines[board].awaited[guest.at()] = Some(epoch);
         let life = self.machines[board].life;
         let takes = self.dice.between(BRING_MIN, BRING_MAX);
-        let brought = Happening::Brought {
+        let brought = ScheduledEvent::Brought {
             board,
             life,
             guest,
@@ -38,7 +38,7 @@ impl World {
             return Ok(());
         }
         if let Some(at) = self.paused(board) {
-            let later = Happening::Brought {
+            let later = ScheduledEvent::Brought {
                 board,
                 life,
                 guest,

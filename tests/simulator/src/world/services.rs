@@ -5,7 +5,7 @@ use cluster_proto::ids::{BoardId, GroupId, GuestId, GuestSet, ServiceId};
 use cluster_proto::service::balancing::BackendReport;
 use cluster_proto::service::load::{BoardLoad, GuestLoad, PERIOD, STALE};
 
-use super::{Happening, World};
+use super::{ScheduledEvent, World};
 use crate::machine::{BOARDS, GUESTS};
 use crate::oracle::{Violation, effective};
 
@@ -68,7 +68,7 @@ impl World {
     /// Changes the workload. The first call starts the data planes.
     pub fn set_workload(&mut self, workload: Workload) {
         match self.data_planes.workload.replace(workload) {
-            None => self.schedule(self.now, Happening::DataPlanes),
+            None => self.schedule(self.now, ScheduledEvent::DataPlanes),
             Some(old) if old.demand != workload.demand => {
                 self.oracle.groups.demand_changed(self.now)
             }
@@ -77,7 +77,7 @@ impl World {
     }
 
     pub(super) fn poll_data_planes(&mut self) -> Result<(), Violation> {
-        self.schedule(self.now + POLL_PERIOD, Happening::DataPlanes);
+        self.schedule(self.now + POLL_PERIOD, ScheduledEvent::DataPlanes);
         let workload = self.workload().unwrap_or_default();
         for board in 0..self.machines.len() {
             if self.machines[board].on && self.paused(board).is_none() {

@@ -25,7 +25,7 @@ fn plan(seed: u64, scene: Scene) -> Plan {
     let copies = 2 + dice.pick(2);
     Plan {
         copies: copies as u8,
-        leisure: [4, 16][dice.pick(2)],
+        idle_ratio: [4, 16][dice.pick(2)],
         strikes: scene(&mut dice, copies),
     }
 }

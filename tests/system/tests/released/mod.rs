@@ -34,7 +34,7 @@ fn a_released_cluster_goes_on_with_its_witness_and_its_saved_guest() {
         let package = format!("{board}.cpio");
         cluster.good(&["lab", "restart", board, "--package", &package]);
     }
-    cluster.said("desk", "it remembers what it promised");
+    cluster.wait_for_line("desk", "it remembers what it promised");
     let is_well = || cluster.run(&["status", "--check"]).status.success();
     assert!(cluster.until(WITHIN, is_well), "it is not whole");
 

@@ -5,7 +5,7 @@ use cluster_proto::placement::{Choice, choose, choose_live};
 use cluster_proto::service::load::BoardLoad;
 use cluster_proto::state::types::{CapLimits, Command, Operation, Phase, Reason, RequestId};
 
-use super::live::Living;
+use super::live::WeekRun;
 use super::{HOUR, STEP};
 use crate::dice::Dice;
 
@@ -14,7 +14,7 @@ const MINUTE: usize = 60 / STEP;
 
 /// One of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trouble {
+enum Fault {
     /// An operator drains a board.
     Drained(BoardId),
     /// A board is lost, and comes back.
@@ -32,17 +32,17 @@ enum Trouble {
 }
 
 /// The troubles of a week, one after the other.
-pub(super) struct Troubles {
+pub(super) struct Faults {
     dice: Dice,
-    now: Trouble,
+    now: Fault,
     /// At which step it ends, and the next begins.
     ends: usize,
     begins: usize,
 }
 
-impl Troubles {
+impl Faults {
     /// Those that follow from the week's seed. Some of its guests are to stay, have caps, or have what they need.
-    pub fn new(seed: u64, living: &mut Living<'_>) -> Self {
+    pub fn new(seed: u64, living: &mut WeekRun<'_>) -> Self {
         let guests: Vec<_> = living.places.guests().map(|it| it.0).collect();
         for guest in guests {
             let place = &mut living.places.guests[guest.at()].guest;
@@ -62,38 +62,38 @@ impl Troubles {
         }
         Self {
             dice: Dice::new(seed ^ 0x7261_6765),
-            now: Trouble::Past,
+            now: Fault::Past,
             ends: 0,
             begins: HOUR,
         }
     }
 
     /// Whether moves fail now.
-    pub fn fail_moves(&self) -> bool {
-        self.now == Trouble::Failing
+    pub fn migrations_fail(&self) -> bool {
+        self.now == Fault::Failing
     }
 
     /// Whether a voter is missing now.
-    pub fn lacks_a_voter(&self) -> bool {
-        self.now == Trouble::Voteless
+    pub fn is_voter_missing(&self) -> bool {
+        self.now == Fault::Voteless
     }
 
     /// Whether a board does not tell now how busy it is.
     pub fn silences(&self, board: BoardId) -> bool {
-        self.now == Trouble::Silent(board)
+        self.now == Fault::Silent(board)
     }
 
     /// Ends the present trouble or begins the next, if it is time, and does what follows from it.
-    pub fn poll(&mut self, living: &mut Living<'_>, now: Micros, step: usize) {
+    pub fn poll(&mut self, living: &mut WeekRun<'_>, now: Micros, step: usize) {
         if step == self.ends {
             end(living, self.now);
             self.now = match self.now {
                 // What it said before it was lost is all that anybody has heard of it for a while.
-                Trouble::Away(board) => {
+                Fault::Away(board) => {
                     self.ends = step + MINUTE * 10;
-                    Trouble::Silent(board)
+                    Fault::Silent(board)
                 }
-                _ => Trouble::Past,
+                _ => Fault::Past,
             };
         }
         if step == self.begins {
@@ -102,12 +102,12 @@ impl Troubles {
             self.begins = self.ends + MINUTE * (31 + self.dice.pick(90));
             self.now = self.begin(living, now);
         }
-        if let Trouble::Drained(board) = self.now {
+        if let Fault::Drained(board) = self.now {
             leave(living, now, board);
         }
     }
 
-    fn begin(&mut self, living: &mut Living<'_>, now: Micros) -> Trouble {
+    fn begin(&mut self, living: &mut WeekRun<'_>, now: Micros) -> Fault {
         let boards = living.places.boards().count();
         let board = BoardId(self.dice.pick(boards) as u8);
         match self.dice.pick(9) {
@@ -121,7 +121,7 @@ impl Troubles {
                         downtime,
                     },
                 );
-                Trouble::Drained(board)
+                Fault::Drained(board)
             }
             1 => {
                 let (tenure, reason) = (living.places.tenure(board), Reason::Silent);
@@ -131,32 +131,32 @@ impl Troubles {
                     reason,
                 });
                 place_all(living);
-                Trouble::Away(board)
+                Fault::Away(board)
             }
-            2 => Trouble::Silent(board),
+            2 => Fault::Silent(board),
             3 => {
                 order(living, Operation::Balance { on: false });
-                Trouble::Off
+                Fault::Off
             }
-            4 => Trouble::Failing,
-            5 => Trouble::Voteless,
+            4 => Fault::Failing,
+            5 => Fault::Voteless,
             6 => {
                 living.lead(now);
-                Trouble::Past
+                Fault::Past
             }
             _ => {
                 let guests = living.places.guests().count();
                 let guest = GuestId(self.dice.pick(guests) as u16);
                 migrate(living, now, (guest, board));
-                Trouble::Past
+                Fault::Past
             }
         }
     }
 }
 
-fn end(living: &mut Living<'_>, trouble: Trouble) {
+fn end(living: &mut WeekRun<'_>, trouble: Fault) {
     match trouble {
-        Trouble::Drained(board) => {
+        Fault::Drained(board) => {
             let (on, downtime) = (false, None);
             order(
                 living,
@@ -167,7 +167,7 @@ fn end(living: &mut Living<'_>, trouble: Trouble) {
                 },
             );
         }
-        Trouble::Away(board) => {
+        Fault::Away(board) => {
             let entry = living.places.board(board).expect("a board");
             let join = Command::Join {
                 board,
@@ -178,12 +178,12 @@ fn end(living: &mut Living<'_>, trouble: Trouble) {
             living.apply(join);
             place_all(living);
         }
-        Trouble::Off => order(living, Operation::Balance { on: true }),
-        Trouble::Silent(_) | Trouble::Failing | Trouble::Voteless | Trouble::Past => {}
+        Fault::Off => order(living, Operation::Balance { on: true }),
+        Fault::Silent(_) | Fault::Failing | Fault::Voteless | Fault::Past => {}
     }
 }
 
-fn order(living: &mut Living<'_>, operation: Operation) {
+fn order(living: &mut WeekRun<'_>, operation: Operation) {
     let id = RequestId {
         operator: 1,
         request: living.places.index.0,
@@ -192,8 +192,8 @@ fn order(living: &mut Living<'_>, operation: Operation) {
 }
 
 /// An operator moves a guest, if it can be moved.
-fn migrate(living: &mut Living<'_>, now: Micros, (guest, to): (GuestId, BoardId)) {
-    let moves = |living: &Living<'_>| {
+fn migrate(living: &mut WeekRun<'_>, now: Micros, (guest, to): (GuestId, BoardId)) {
+    let moves = |living: &WeekRun<'_>| {
         living
             .places
             .guest(guest)
@@ -217,7 +217,7 @@ fn migrate(living: &mut Living<'_>, now: Micros, (guest, to): (GuestId, BoardId)
 }
 
 /// Has the next guest leave a drained board.
-fn leave(living: &mut Living<'_>, now: Micros, board: BoardId) {
+fn leave(living: &mut WeekRun<'_>, now: Micros, board: BoardId) {
     let places = &living.places;
     if places.guests().any(|it| it.2.moving.is_some()) {
         return;
@@ -240,7 +240,7 @@ fn leave(living: &mut Living<'_>, now: Micros, board: BoardId) {
 }
 
 /// Starts guests that have no board.
-fn place_all(living: &mut Living<'_>) {
+fn place_all(living: &mut WeekRun<'_>) {
     let waiting = living.places.guests();
     let waiting = waiting.filter(|it| it.2.phase == Phase::Unowned);
     let waiting: Vec<_> = waiting.map(|it| it.0).collect();

@@ -12,7 +12,7 @@ use crate::known::Known;
 
 impl Situation {
     /// Looks for a property that does not hold, now that `board` has done something. `before` is what it knew until then.
-    pub(super) fn look(&mut self, board: usize, before: &Known) {
+    pub(super) fn check(&mut self, board: usize, before: &Known) {
         let node = self.stations[board].node.clone();
         if node.era() != before.era && node.role() == Role::Leader && self.is_new(node.era()) {
             let mut others = (0..VOTERS).filter(|other| *other != board);
@@ -52,7 +52,7 @@ impl Situation {
             index = index.previous();
         }
         for guest in 0..GUESTS {
-            self.look_at_guest(board, guest);
+            self.check_guest(board, guest);
         }
     }
 
@@ -77,7 +77,7 @@ impl Situation {
         (station.on && !frozen && permit.epoch() == epoch).then_some(epoch)
     }
 
-    fn look_at_guest(&mut self, board: usize, guest: usize) {
+    fn check_guest(&mut self, board: usize, guest: usize) {
         let Some(epoch) = self.effective(board, guest) else {
             return;
         };

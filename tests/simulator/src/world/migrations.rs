@@ -5,7 +5,7 @@ use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
 use cluster_proto::node::{Arrival, Local};
 use cluster_proto::state::types::Reason;
 
-use super::{Happening, World};
+use super::{ScheduledEvent, World};
 use crate::machine::Arrived;
 use crate::oracle::{Violation, violation};
 
@@ -77,7 +77,7 @@ impl World {
             self.give_up(&transfer, reason);
         } else {
             let rounds = self.dice.between(ROUNDS_MIN, ROUNDS_MAX);
-            self.schedule(self.now + rounds, Happening::Transfer(transfer));
+            self.schedule(self.now + rounds, ScheduledEvent::Transfer(transfer));
         }
     }
 
@@ -94,7 +94,7 @@ impl World {
             reason,
         };
         let (board, life) = (transfer.from, transfer.life);
-        self.schedule(self.now, Happening::Local { board, life, event });
+        self.schedule(self.now, ScheduledEvent::Local { board, life, event });
     }
 
     /// The driver of a move of `guest` on `board` changes its mind, whatever it has said before.
@@ -143,7 +143,7 @@ impl World {
             reason: Reason::Crashed,
         };
         let life = self.machines[board].life;
-        self.schedule(self.now, Happening::Local { board, life, event });
+        self.schedule(self.now, ScheduledEvent::Local { board, life, event });
     }
 
     /// Takes over what a move has brought. Returns the guest's state.
@@ -189,7 +189,7 @@ impl World {
             return Ok(());
         }
         if let Some(at) = self.paused(transfer.from) {
-            self.schedule(at, Happening::Transfer(transfer));
+            self.schedule(at, ScheduledEvent::Transfer(transfer));
             return Ok(());
         }
         let copy = &mut self.machines[transfer.from].copies[transfer.guest.at()];
@@ -222,7 +222,7 @@ impl World {
     fn poll(&mut self, transfer: Transfer, step: Step) {
         let rest = self.dice.between(REST_MIN, REST_MAX);
         let next = Transfer { step, ..transfer };
-        self.schedule(self.now + rest, Happening::Transfer(next));
+        self.schedule(self.now + rest, ScheduledEvent::Transfer(next));
     }
 
     fn try_again(&mut self, transfer: Transfer) {
@@ -235,7 +235,7 @@ impl World {
             tries: transfer.tries + 1,
             ..transfer
         };
-        self.schedule(self.now + RETRY, Happening::Transfer(next));
+        self.schedule(self.now + RETRY, ScheduledEvent::Transfer(next));
     }
 
     fn deliver(&mut self, transfer: Transfer) {
@@ -277,7 +277,10 @@ impl World {
         if self.dice.chance(self.move_fails) {
             let step = Step::Regret;
             let later = self.now + self.dice.between(0, REGRET_MAX);
-            self.schedule(later, Happening::Transfer(Transfer { step, ..transfer }));
+            self.schedule(
+                later,
+                ScheduledEvent::Transfer(Transfer { step, ..transfer }),
+            );
         }
         self.report(&transfer, None)
     }
