@@ -57,6 +57,20 @@ fn a_template_that_fits_nowhere_costs_no_member() {
 }
 
 #[test]
+fn a_template_that_fits_replaces_members_that_do_not() {
+    let mut cluster = Cluster::with_group(group(1, 9), 64);
+    let too_large = cluster.template(2_000);
+    cluster.update(group(2, 9), Some(too_large));
+    cluster.settle();
+    assert_eq!(cluster.0.group_obstacle(WEB), Some(GroupObstacle::NoRoom));
+    let corrected = cluster.template(128);
+    cluster.update(group(2, 9), Some(corrected));
+    cluster.settle();
+    assert_eq!(cluster.0.group_obstacle(WEB), None);
+    assert_eq!(memory_of_ready(&cluster).iter().sum::<u32>(), 64 + 128);
+}
+
+#[test]
 fn a_roll_halts_at_an_unhealthy_member_and_the_next_roll_replaces_that_first() {
     let mut cluster = Cluster::with_group(group(2, 9), 64);
     roll_to(&mut cluster, 2);

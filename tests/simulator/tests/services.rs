@@ -44,6 +44,13 @@ fn a_removed_check_costs_no_serving_member() {
     }
 }
 
+/// In this run a roll waits for a member that no board can run, and then the template becomes one that fits.
+#[test]
+fn a_corrected_template_lets_a_roll_finish() {
+    let (_, failure) = run_seed(4829);
+    assert!(failure.is_none(), "{failure:#?}");
+}
+
 #[test]
 fn a_second_announcer_is_seen() {
     for mutation in [Mutation::AnnounceWithoutLease, Mutation::ReleaseUnconfirmed] {

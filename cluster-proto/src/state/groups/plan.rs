@@ -47,19 +47,21 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn group_obstacle(&self, id: GroupId) -> Option<GroupObstacle> {
         let group = self.group(id).filter(|it| it.retiring.is_empty())?;
-        let lacks_room = |member| {
-            let guest = self.guest(member);
-            guest.is_some_and(|it| it.phase == Phase::Unowned && it.wanted == Wanted::Running)
-                && !fits_somewhere(self, member)
-        };
         match self.next_step(group) {
             Step::Blocked(obstacle) => Some(obstacle),
             _ => group
                 .members
                 .iter()
-                .any(lacks_room)
+                .any(|member| self.fits_nowhere(member))
                 .then_some(GroupObstacle::NoRoom),
         }
+    }
+
+    /// True if a member should run, and no board can take it.
+    fn fits_nowhere(&self, member: GuestId) -> bool {
+        let guest = self.guest(member);
+        guest.is_some_and(|it| it.phase == Phase::Unowned && it.wanted == Wanted::Running)
+            && !fits_somewhere(self, member)
     }
 
     /// A new member that an operator has stopped. The group's roll waits until it is started or deleted.
@@ -125,6 +127,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Step::Delete;
         }
         let (active, size) = (group.active(), usize::from(group.size));
+        // Nobody depends on a member that cannot start, so a template that can replaces it without waiting for a roll.
+        let mut outdated = (active & group.outdated).iter();
+        if let Some(member) = outdated.find(|it| self.fits_nowhere(*it))
+            && fits_somewhere(self, group.template)
+        {
+            return Step::Retire(member);
+        }
         if active.len() < size {
             return self.growth_step(group);
         }
