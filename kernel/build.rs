@@ -5,8 +5,8 @@ fn main() {
     for argument in [
         "-pie",
         "--no-dynamic-linker",
-        // Absolute addresses in read-only sections become relative relocations, which start.S applies before anything is
-        // read-only.
+        // Absolute addresses in read-only sections become relative relocations, which start.S applies before anything
+        // is read-only.
         "-znotext",
         "-znorelro",
         "--build-id=none",

@@ -1,8 +1,9 @@
 //! An operator's side of the protocol: one question at a time, to any board, until it is answered.
 //!
-//! Like a node it touches no clock and no socket: [`Client::ask`] begins, [`Client::tick`] and [`Client::receive`] go on, frames to send come out. A board
-//! that does not answer is given up for the next one; an order keeps its number then, so that it is carried out once. The
-//! tool and the board prove to each other that they live now, each by returning the other's challenge, before either believes the other.
+//! Like a node it touches no clock and no socket: [`Client::ask`] begins, [`Client::tick`] and [`Client::receive`] go
+//! on, frames to send come out. A board that does not answer is given up for the next one; an order keeps its number
+//! then, so that it is carried out once. The tool and the board prove to each other that they live now, each by
+//! returning the other's challenge, before either believes the other.
 
 use crate::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
 use crate::limits::{BOARDS_MAX, MAX_FRAME};
@@ -18,7 +19,8 @@ use crate::node::{Random, accept_sequence};
 
 /// Between two tries with one board.
 const RETRY_INTERVAL: Span = Span::millis(100);
-/// How long one board is tried before the next; that both may then be at it does no harm, since an order has its number.
+/// How long one board is tried before the next; that both may then be at it does no harm, since an order has its
+/// number.
 const BOARD_TIMEOUT: Span = Span::millis(2_000);
 /// How long a board that says nothing at all is tried.
 const SILENT_BOARD_TIMEOUT: Span = Span::millis(500);
@@ -78,7 +80,8 @@ pub enum Reply<'a> {
     Parcel(BoardId, &'a [u8]),
 }
 
-/// There is no answer, and nobody is asked any more. An order may still have been carried out, or be: look before it is given again.
+/// There is no answer, and nobody is asked any more. An order may still have been carried out, or be: look before it is
+/// given again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unanswered;
 
@@ -121,7 +124,8 @@ struct PendingRequest {
 }
 
 impl PendingRequest {
-    /// Whether an answer is the last word. One board that gave an order up does not speak for another that was given it, too.
+    /// Whether an answer is the last word. One board that gave an order up does not speak for another that was given
+    /// it, too.
     fn is_final(&mut self, board: BoardId, outcome: &Outcome) -> bool {
         if let Outcome::Refused {
             why: Denied::Busy | Denied::NoLeader,
@@ -153,7 +157,8 @@ pub struct Client<A> {
 }
 
 impl<A: Authenticator> Client<A> {
-    /// A tool for the cluster with this tag and key, whose boards are `boards`. `entropy` is random and different at every start of a tool.
+    /// A tool for the cluster with this tag and key, whose boards are `boards`. `entropy` is random and different at
+    /// every start of a tool.
     #[must_use]
     pub fn new(mut auth: A, key: &[u8; 32], cluster: u32, boards: BoardSet, entropy: u64) -> Self {
         auth.set_key(key);
@@ -235,8 +240,9 @@ impl<A: Authenticator> Client<A> {
         id
     }
 
-    /// Sends bytes beside the protocol to a board. Whether they were sent: where there is no session with it yet, one is asked for instead, and the caller
-    /// tries again. A board that no longer knows this tool drops them, and asks for a new session.
+    /// Sends bytes beside the protocol to a board. Whether they were sent: where there is no session with it yet, one
+    /// is asked for instead, and the caller tries again. A board that no longer knows this tool drops them, and asks
+    /// for a new session.
     pub fn send_service_message(
         &mut self,
         board: BoardId,
@@ -501,8 +507,8 @@ impl<A: Authenticator> Client<A> {
     }
 }
 
-/// Puts a page that was shown into `state`. Returns what to ask for next, or nothing when the cluster state is whole. It begins
-/// anew when the board's cluster state has moved on between two pages, or the board has changed.
+/// Puts a page that was shown into `state`. Returns what to ask for next, or nothing when the cluster state is whole.
+/// It begins anew when the board's cluster state has moved on between two pages, or the board has changed.
 pub fn gather<const B: usize, const G: usize, const D: usize>(
     state: &mut ClusterState<B, G, D>,
     head: &PageHead,

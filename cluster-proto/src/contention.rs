@@ -1,7 +1,8 @@
 //! How much guests wait for a board's cores, reckoned from what each of them wants.
 //!
-//! A vCPU that wants a third of a core wants a whole one for a third of the time. So guests wait for each other long before a board has no time left, and that is what this reckons:
-//! each vCPU wants a core or none at any moment, whatever the others do, and whoever is one too many waits.
+//! A vCPU that wants a third of a core wants a whole one for a third of the time. So guests wait for each other long
+//! before a board has no time left, and that is what this reckons: each vCPU wants a core or none at any moment,
+//! whatever the others do, and whoever is one too many waits.
 
 use crate::ids::{BoardId, GuestId};
 use crate::state::ClusterState;

@@ -1,9 +1,12 @@
-//! Whether a peer's heartbeats arrive as they should, by a timeout that follows what is measured: how much they are late, and how many are lost.
+//! Whether a peer's heartbeats arrive as they should, by a timeout that follows what is measured: how much they are
+//! late, and how many are lost.
 //!
-//! Loss is no jitter: of gaps between heartbeats of which one in twenty is lost mean and deviation hardly tell a run of three from one of two, but a run of three comes every few
-//! minutes. So the share of what is lost is kept, and such a run is waited for as comes once in 2^[`FALSE_ALARM_BITS`] heartbeats.
+//! Loss is no jitter: of gaps between heartbeats of which one in twenty is lost mean and deviation hardly tell a run of
+//! three from one of two, but a run of three comes every few minutes. So the share of what is lost is kept, and such a
+//! run is waited for as comes once in 2^[`FALSE_ALARM_BITS`] heartbeats.
 //!
-//! Suspicion is never safety: it makes a follower stand for election and a leader propose. So a wrong one costs a little, and a late one delays a failover.
+//! Suspicion is never safety: it makes a follower stand for election and a leader propose. So a wrong one costs a
+//! little, and a late one delays a failover.
 
 use crate::ids::{Micros, Span};
 use crate::limits::{DETECT_MAX, DETECT_MIN, FALSE_ALARM_BITS, HEARTBEAT};

@@ -45,7 +45,8 @@ pub fn guest_spec(
     })
 }
 
-/// A disk of `guest`, whose number in the cluster state is `id`, as the cluster state has it, if `digest` knows its image.
+/// A disk of `guest`, whose number in the cluster state is `id`, as the cluster state has it, if `digest` knows its
+/// image.
 pub fn guest_volume(
     guest: &Guest,
     disk: &Disk,

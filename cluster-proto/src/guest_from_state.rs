@@ -1,8 +1,10 @@
-//! A guest as the cluster state alone describes it: one that was created while the cluster ran, of which no package says more.
+//! A guest as the cluster state alone describes it: one that was created while the cluster ran, of which no package
+//! says more.
 //!
-//! What a manifest says beyond a guest's description stands in its [`DeviceSpec`]. Where the cluster state has none it is the same for all of them: one network card if it has an
-//! address, a source of random numbers, and disks in the order of their volumes that can be written whole. The memory that is kept for what is written is counted in the guest's
-//! `memory_mib`: whoever creates a guest asks [`memory_mib`] what to write there.
+//! What a manifest says beyond a guest's description stands in its [`DeviceSpec`]. Where the cluster state has none it
+//! is the same for all of them: one network card if it has an address, a source of random numbers, and disks in the
+//! order of their volumes that can be written whole. The memory that is kept for what is written is counted in the
+//! guest's `memory_mib`: whoever creates a guest asks [`memory_mib`] what to write there.
 
 use heapless::Vec;
 
@@ -132,7 +134,8 @@ pub fn guest_definition<const B: usize, const G: usize, const D: usize>(
     })
 }
 
-/// Whether the guest `id` of `state` is this one of a package, and not another that took its name: a board would make the same of both. `digest` knows the package's images.
+/// Whether the guest `id` of `state` is this one of a package, and not another that took its name: a board would make
+/// the same of both. `digest` knows the package's images.
 #[must_use]
 pub fn is_packed<const B: usize, const G: usize, const D: usize>(
     packed: &Guest,
@@ -168,8 +171,8 @@ pub fn is_packed<const B: usize, const G: usize, const D: usize>(
         && volumes().all(|volume| disks().any(|disk| Some(volume) == disk.as_ref()))
 }
 
-/// Takes from a guest of a package what its cards may do, unless the cluster state knows of it: boards may be members that do not know such rules.
-/// Its NICs get the addresses that the cluster state has, whatever the package says.
+/// Takes from a guest of a package what its cards may do, unless the cluster state knows of it: boards may be members
+/// that do not know such rules. Its NICs get the addresses that the cluster state has, whatever the package says.
 pub fn strip_uncommitted_rules<const B: usize, const G: usize, const D: usize>(
     packed: &mut Guest,
     state: &ClusterState<B, G, D>,

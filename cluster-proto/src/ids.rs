@@ -45,7 +45,8 @@ quantity! {
     Index(u64)
 }
 
-/// A guest's ownership epoch. Zero: never owned. Each era begins a range of its own, 2^32 apart, so people read it as `ERA.EPOCH`.
+/// A guest's ownership epoch. Zero: never owned. Each era begins a range of its own, 2^32 apart, so people read it as
+/// `ERA.EPOCH`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 
@@ -63,8 +64,9 @@ quantity! {
     Tenure(u64)
 }
 quantity! {
-    /// Which move of a guest: the log index of the log entry that ordered it. Zero is no move. One with its highest bit set is none between boards, but a
-    /// guest's way to or from a file ([`MigrationId::of_file`]), one with the next bit set the stream of writes to its volumes ([`MigrationId::of_volumes`]).
+    /// Which move of a guest: the log index of the log entry that ordered it. Zero is no move. One with its highest bit
+    /// set is none between boards, but a guest's way to or from a file ([`MigrationId::of_file`]), one with the next
+    /// bit set the stream of writes to its volumes ([`MigrationId::of_volumes`]).
     MigrationId(u64)
 }
 
@@ -78,13 +80,15 @@ impl MigrationId {
         Self(random | Self::FILE)
     }
 
-    /// The name of the stream by which an owner's writes reach another replica of its volumes: its owner's own count, so that an older one is told from a newer, and the board that it goes `to`.
+    /// The name of the stream by which an owner's writes reach another replica of its volumes: its owner's own count,
+    /// so that an older one is told from a newer, and the board that it goes `to`.
     #[must_use]
     pub const fn of_volumes(count: u32, to: BoardId) -> Self {
         Self((count as u64) << u8::BITS | to.0 as u64 | Self::VOLUMES)
     }
 
-    /// Whether a stream of writes to volumes is meant for that board. Its key depends on its name, so nobody can turn it to another one.
+    /// Whether a stream of writes to volumes is meant for that board. Its key depends on its name, so nobody can turn
+    /// it to another one.
     #[must_use]
     pub const fn is_addressed_to(self, board: BoardId) -> bool {
         self.0 as u8 == board.0

@@ -1,4 +1,5 @@
-//! A cluster's first cluster state, made from its manifest: the same on every board, whichever board the package is for.
+//! A cluster's first cluster state, made from its manifest: the same on every board, whichever board the package is
+//! for.
 
 use core::fmt;
 
@@ -56,8 +57,8 @@ impl fmt::Display for InitialStateError {
 
 impl core::error::Error for InitialStateError {}
 
-/// Fills the empty `state` with what `manifest` describes: no voter slot is taken, no board is in, and no guest runs. Its checksum is the digest by which
-/// boards see that they were packed alike.
+/// Fills the empty `state` with what `manifest` describes: no voter slot is taken, no board is in, and no guest runs.
+/// Its checksum is the digest by which boards see that they were packed alike.
 ///
 /// # Errors
 /// [`InitialStateError`] when it does not fit; the cluster state is of no use then.
@@ -117,7 +118,8 @@ fn add_services<const B: usize, const G: usize, const D: usize>(
     Ok(())
 }
 
-/// Who votes: witnesses, which do nothing else, and the first of the boards. An odd number, since one more than that survives no more losses.
+/// Who votes: witnesses, which do nothing else, and the first of the boards. An odd number, since one more than that
+/// survives no more losses.
 struct Voters {
     boards: usize,
     witnesses: usize,

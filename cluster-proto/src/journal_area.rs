@@ -1,8 +1,9 @@
 //! A voter's journal on a raw disk: two areas of it that take turns.
 //!
-//! A new journal is written into the area that the newest one does not have. It counts when its head is there, which is written last; then the old one's head
-//! is cleared, so that damage to the new one never brings an old memory back. Records lie behind one another in sectors that each have the journal's
-//! name and a sum. What is written at once begins with a sector of its own, so no sector that says something durable is written again.
+//! A new journal is written into the area that the newest one does not have. It counts when its head is there, which is
+//! written last; then the old one's head is cleared, so that damage to the new one never brings an old memory back.
+//! Records lie behind one another in sectors that each have the journal's name and a sum. What is written at once
+//! begins with a sector of its own, so no sector that says something durable is written again.
 
 use core::fmt;
 
@@ -49,8 +50,9 @@ impl Area {
     }
 }
 
-/// Whose a journal is: a description's, on one board. A copied card, or a board that was packed anew, does not go on with what another one promised.
-/// `manifest` is the first cluster state's checksum, `station` the board's Ethernet address.
+/// Whose a journal is: a description's, on one board. A copied card, or a board that was packed anew, does not go on
+/// with what another one promised. `manifest` is the first cluster state's checksum, `station` the board's Ethernet
+/// address.
 pub fn owner(cluster: u32, board: BoardId, manifest: u64, station: [u8; 6]) -> u64 {
     let cluster = cluster.to_le_bytes();
     let known: [&[u8]; 4] = [&cluster, &[board.0], &manifest.to_le_bytes(), &station];
@@ -248,7 +250,8 @@ enum Step {
     OldHead,
 }
 
-/// Turns the records of a journal into sectors to write, one [`Write`] at a time. What comes meanwhile is collected, and written at once.
+/// Turns the records of a journal into sectors to write, one [`Write`] at a time. What comes meanwhile is collected,
+/// and written at once.
 #[derive(Debug)]
 pub struct JournalWriter<'a> {
     owner: u64,
@@ -273,7 +276,8 @@ pub struct JournalWriter<'a> {
 }
 
 impl<'a> JournalWriter<'a> {
-    /// For `owner`'s journals on a disk whose newest is `newest`. `salt` is random. What is not written yet waits in `staging`, which is as long as an area.
+    /// For `owner`'s journals on a disk whose newest is `newest`. `salt` is random. What is not written yet waits in
+    /// `staging`, which is as long as an area.
     pub fn new(owner: u64, salt: u64, newest: Newest, staging: &'a mut [u8]) -> Self {
         Self {
             owner,
@@ -319,7 +323,8 @@ impl<'a> JournalWriter<'a> {
         Ok(())
     }
 
-    /// What is to be written next, if anything: it is in `buffer`, which is as long as an area and belongs to the disk until [`JournalWriter::done`].
+    /// What is to be written next, if anything: it is in `buffer`, which is as long as an area and belongs to the disk
+    /// until [`JournalWriter::done`].
     ///
     /// # Errors
     /// [`Full`], if the area has no room for it.

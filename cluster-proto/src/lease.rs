@@ -6,7 +6,8 @@ use crate::ids::{BoardId, Epoch, Micros, Span, StorageId, Tenure};
 use crate::limits::VOTER_SLOTS;
 use crate::state::types::Membership;
 
-/// How long a promise lasts on its voter's clock, so that it outlasts a lease of `lease` on a clock that is slow by the bound while the voter's is fast.
+/// How long a promise lasts on its voter's clock, so that it outlasts a lease of `lease` on a clock that is slow by the
+/// bound while the voter's is fast.
 #[must_use]
 pub fn promise_span(lease: Span, drift_ppm: u32) -> Span {
     const MILLION: u64 = 1_000_000;
@@ -194,8 +195,8 @@ impl Lease {
         self.tenure
     }
 
-    /// Counts a promise, with the voter slots that the board has applied, and those in its log. The lease rests on a majority of the first under the
-    /// first, or on one of each under either. Returns whether it runs longer now.
+    /// Counts a promise, with the voter slots that the board has applied, and those in its log. The lease rests on a
+    /// majority of the first under the first, or on one of each under either. Returns whether it runs longer now.
     pub fn on_promise(
         &mut self,
         promise: &Promise,

@@ -1,4 +1,5 @@
-//! Every capacity and every interval of the protocol, with the relations between them checked when the crate is compiled.
+//! Every capacity and every interval of the protocol, with the relations between them checked when the crate is
+//! compiled.
 
 use crate::ids::Span;
 
@@ -56,13 +57,16 @@ pub const OPERATORS: usize = 4;
 pub const ANSWERS: usize = 64;
 /// Events that the cluster state remembers.
 pub const EVENTS: usize = 128;
-/// So often the cluster moves a guest in a day by itself, at most, and so many of a guest's moves the cluster state remembers.
+/// So often the cluster moves a guest in a day by itself, at most, and so many of a guest's moves the cluster state
+/// remembers.
 pub const MIGRATIONS_PER_DAY: usize = 4;
 /// The largest frame in bytes, so that it fits an Ethernet frame with its UDP and IP headers.
 pub const MAX_FRAME: usize = 1_400;
-/// The largest frame that is sent, in bytes, so that it passes a tunnel whose packets hold 1,400: without the headers of IPv4 and UDP.
+/// The largest frame that is sent, in bytes, so that it passes a tunnel whose packets hold 1,400: without the headers
+/// of IPv4 and UDP.
 pub const PATH_FRAME: usize = 1_400 - 28;
-/// The largest frame of what can be cut anywhere, such as pages of the cluster state: packets of 1,280 bytes pass nearly everywhere (RFC 8200, section 5).
+/// The largest frame of what can be cut anywhere, such as pages of the cluster state: packets of 1,280 bytes pass
+/// nearly everywhere (RFC 8200, section 5).
 pub const NARROW_FRAME: usize = 1_280 - 28;
 /// Bytes of a frame beside what follows the longest head of a message: that one, the frame's header and its tag.
 pub const FRAME_HEADS: usize = 45 + 28 + 16;
@@ -95,11 +99,14 @@ pub const LEASE: Span = Span::millis(250);
 pub const DRIFT_PPM: u32 = 200;
 /// A peer of which the group has brought nothing for so long is heard by unicast alone.
 pub const GROUP_SILENCE: Span = Span::millis(500);
-/// A peer of which one of two networks has brought nothing for so long is not heard there: two lost heartbeats are no silence.
+/// A peer of which one of two networks has brought nothing for so long is not heard there: two lost heartbeats are no
+/// silence.
 pub const PATH_SILENCE: Span = DETECT_MIN;
-/// A peer that the group did not reach gets heartbeats of its own for so long, and then it is seen whether it needs more.
+/// A peer that the group did not reach gets heartbeats of its own for so long, and then it is seen whether it needs
+/// more.
 pub const UNICAST_SPAN: Span = Span::millis(1_000);
-/// When all voters are there, a cluster does not return before this: by then a board is heard that they do not know, and that may remember more.
+/// When all voters are there, a cluster does not return before this: by then a board is heard that they do not know,
+/// and that may remember more.
 pub const RETURN_PAUSE: Span = Span(2 * UNICAST_GAP.0);
 /// Between two heartbeats of its own to a peer that is silent.
 pub const UNICAST_GAP: Span = Span::millis(500);
@@ -107,7 +114,8 @@ pub const UNICAST_GAP: Span = Span::millis(500);
 pub const DETECT_MIN: Span = Span::millis(170);
 /// The detector suspects everybody later.
 pub const DETECT_MAX: Span = Span::millis(2_000);
-/// So rarely loss alone may look like the end of a peer: once in two to the power of this many heartbeats, which is more than a month.
+/// So rarely loss alone may look like the end of a peer: once in two to the power of this many heartbeats, which is
+/// more than a month.
 pub const FALSE_ALARM_BITS: u32 = 26;
 /// The random part of an election timeout.
 pub const ELECTION_SPREAD: Span = Span::millis(60);
@@ -121,7 +129,8 @@ pub const LEASELESS_TIMEOUT: Span = Span::millis(600);
 pub const LEADER_TRANSFER_DELAY: Span = Span::millis(1_000);
 /// Between two `Hello`s to one sender.
 pub const HELLO_GAP: Span = Span::millis(20);
-/// A new life of a board is believed when the one before has been silent for so long. Else two boards with one package would push each other out for ever.
+/// A new life of a board is believed when the one before has been silent for so long. Else two boards with one package
+/// would push each other out for ever.
 pub const TWIN_SILENCE: Span = Span(3 * HEARTBEAT.0);
 /// So many frames of another life under a board's own number are no stragglers of its former one.
 pub const TWIN_FRAMES: u64 = 20;
@@ -131,7 +140,8 @@ pub const APPEND_RETRY: Span = Span::millis(30);
 pub const INTRODUCTION_GAP: Span = Span::millis(1_000);
 /// After the last event a leader waits so long before it has it agreed when that was.
 pub const DATE_PAUSE: Span = Span::millis(250);
-/// A guest whose replicas have all lost power, or are out, waits so long for one that may only be out: it has what the others had not flushed.
+/// A guest whose replicas have all lost power, or are out, waits so long for one that may only be out: it has what the
+/// others had not flushed.
 pub const REPLICA_WAIT: Span = Span::millis(10_000);
 /// Between two orders of the same kind for one guest by the leader, and two reports of one guest by its owner.
 pub const REPORT_GAP: Span = Span::millis(50);
@@ -201,7 +211,8 @@ const _: () = {
     );
 };
 
-/// The least and the most that an operator may allow a guest to be still for a move, milliseconds: below, it could not be stopped and begin elsewhere.
+/// The least and the most that an operator may allow a guest to be still for a move, milliseconds: below, it could not
+/// be stopped and begin elsewhere.
 pub const DOWNTIME_MS_MIN: u16 = 2;
 /// See [`DOWNTIME_MS_MIN`].
 pub const DOWNTIME_MS_MAX: u16 = 10_000;

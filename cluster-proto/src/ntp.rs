@@ -1,7 +1,9 @@
-//! The time of day from an NTP server: a client as simple as RFC 5905, section 14, allows, and the answer of a server for tests.
+//! The time of day from an NTP server: a client as simple as RFC 5905, section 14, allows, and the answer of a server
+//! for tests.
 //!
-//! [`Client::poll_request`] makes requests when they are due, [`Client::on_reply`] reads replies; who sends them sees to addresses and ports. A request carries a random
-//! number where its time belongs, which the server returns: so nobody who has not seen the request can answer it. A reply is checked as RFC 4330, section 5, says.
+//! [`Client::poll_request`] makes requests when they are due, [`Client::on_reply`] reads replies; who sends them sees
+//! to addresses and ports. A request carries a random number where its time belongs, which the server returns: so
+//! nobody who has not seen the request can answer it. A reply is checked as RFC 4330, section 5, says.
 //!
 //! NTP is not authenticated here. Who can read what a board sends to its server can tell it any time.
 
@@ -29,12 +31,14 @@ const MAX_GAP: Span = Span::millis(4_096_000);
 const NEVER: Micros = Micros(u64::MAX);
 /// A reply that took longer says too little.
 const MAX_ROUND_TRIP: Span = Span::millis(1_000);
-/// A server that is further than that from true time, by its own account, is not believed: a second, in 16.16 fixed point.
+/// A server that is further than that from true time, by its own account, is not believed: a second, in 16.16 fixed
+/// point.
 const MAX_ERROR: u32 = 1 << 16;
 
 /// Seconds from 1900, when NTP's time begins, to 1970.
 const TO_1970: u64 = 2_208_988_800;
-/// 2026 in NTP's first era (RFC 5905, section 6). A smaller number of seconds is of the second era, which begins in 2036.
+/// 2026 in NTP's first era (RFC 5905, section 6). A smaller number of seconds is of the second era, which begins
+/// in 2036.
 const YEAR_2026: u64 = TO_1970 + 1_767_225_600;
 
 /// The leap indicator of a server whose own clock is not set.
@@ -60,7 +64,8 @@ pub struct Client {
     /// The request that waits for its reply: its random number, and when it was sent.
     pending: Option<(u64, Micros)>,
     due: Micros,
-    /// One more than how many of the [first requests](FIRST_REQUESTS) are left; zero once all had their time, or the server has spoken.
+    /// One more than how many of the [first requests](FIRST_REQUESTS) are left; zero once all had their time, or the
+    /// server has spoken.
     first: u8,
     /// The last gap; the next is twice as long.
     gap: Span,

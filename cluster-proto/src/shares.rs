@@ -1,7 +1,8 @@
 //! What guests have of their board's cores when all of them want as much as they may have.
 //!
-//! A board's scheduler serves the vCPU next that has had the least for its weight. So when a guest has some percent of a core, each other one has as much for its weight, or all
-//! that it can use. That says what each is sure of, whatever the others do, and whether a cap can be kept: it is the most that a guest has, and what it is promised.
+//! A board's scheduler serves the vCPU next that has had the least for its weight. So when a guest has some percent of
+//! a core, each other one has as much for its weight, or all that it can use. That says what each is sure of, whatever
+//! the others do, and whether a cap can be kept: it is the most that a guest has, and what it is promised.
 
 use crate::ids::{BoardId, GuestId};
 use crate::state::ClusterState;
@@ -31,7 +32,8 @@ impl Claim {
         u64::from(self.vcpus) * u64::from(self.share.weight)
     }
 
-    /// Whether it has so many percent of one core on a board of so many `cores`; `all` are the claims there, its own among them.
+    /// Whether it has so many percent of one core on a board of so many `cores`; `all` are the claims there, its own
+    /// among them.
     fn has(self, percent: u64, cores: u16, all: impl Iterator<Item = Self>) -> bool {
         // All of it times its own weight, so that nothing is lost by a division.
         let taken =
@@ -39,7 +41,8 @@ impl Claim {
         taken.sum::<u64>() <= u64::from(cores) * 100 * self.weight()
     }
 
-    /// How many percent of one core it is sure of on a board of so many `cores`; `all` are the claims there, its own among them.
+    /// How many percent of one core it is sure of on a board of so many `cores`; `all` are the claims there, its own
+    /// among them.
     #[must_use]
     pub fn guaranteed_percent(self, cores: u16, all: &[Self]) -> u64 {
         let has = |percent: &u64| self.has(*percent, cores, all.iter().copied());
@@ -70,8 +73,9 @@ pub fn keeps_caps<const B: usize, const G: usize, const D: usize>(
     capped.all(|claim| claim.has(claim.max_percent(), cores, there()))
 }
 
-/// Whether each guest on `board` would be sure of what it was promised with guest `id` there, if that had this share: of the cap that an operator gave it, or of the least between which
-/// its cap follows its need. Where it is already, it can only gain itself.
+/// Whether each guest on `board` would be sure of what it was promised with guest `id` there, if that had this share:
+/// of the cap that an operator gave it, or of the least between which its cap follows its need. Where it is already, it
+/// can only gain itself.
 #[must_use]
 pub fn keeps_promises<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,

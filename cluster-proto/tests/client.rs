@@ -413,7 +413,8 @@ fn tool(entropy: u64) -> Client<ClusterKey> {
     Client::new(ClusterKey::new(&KEY), &KEY, CLUSTER, BoardSet(1), entropy)
 }
 
-/// Has a tool ask a board whom it hears, on a wire that takes no time; the frames that pass, the tool's first one first.
+/// Has a tool ask a board whom it hears, on a wire that takes no time; the frames that pass, the tool's first one
+/// first.
 fn frames(node: &mut TestNode, tool: &mut Client<ClusterKey>, now: Micros) -> Vec<Vec<u8>> {
     let mut passed = Vec::new();
     let mut sent = Vec::new();

@@ -1,4 +1,5 @@
-//! Whatever can be written can be read back the same, and whatever comes from outside is read or refused, without a panic.
+//! Whatever can be written can be read back the same, and whatever comes from outside is read or refused, without a
+//! panic.
 
 use cluster_proto::ids::*;
 use cluster_proto::limits::MAX_FRAME;

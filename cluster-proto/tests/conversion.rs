@@ -1,4 +1,5 @@
-//! Copies of a guest's volumes in the cluster state: a second one comes and goes while the guest runs, and a lost one is taken over.
+//! Copies of a guest's volumes in the cluster state: a second one comes and goes while the guest runs, and a lost one
+//! is taken over.
 
 use cluster_proto::ids::*;
 use cluster_proto::placement::{Choice, choose, pinned_by_volume};

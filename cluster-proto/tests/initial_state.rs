@@ -273,7 +273,8 @@ fn an_image_that_is_not_there_is_noticed() {
     );
 }
 
-/// A board of an older release reads neither the package nor the cluster state: it stays outside rather than run the guest without.
+/// A board of an older release reads neither the package nor the cluster state: it stays outside rather than run the
+/// guest without.
 #[test]
 fn what_a_card_may_do_is_agreed_and_keeps_older_boards_out() {
     let plain = guest("web", &[]);

@@ -237,7 +237,8 @@ fn a_board_with_cores_enough_is_better_and_any_is_better_than_none() {
     assert_eq!(choose(&state, guest), Choice::Displace(BoardId(1), least));
 }
 
-/// Every board decides about a move when it applies the order: while boards of the last release may be in, all decide as those do.
+/// Every board decides about a move when it applies the order: while boards of the last release may be in, all decide
+/// as those do.
 #[test]
 fn a_guest_that_runs_shares_cores_once_no_older_board_is_in() {
     let mut state = boards(&[1_000, 1_000]);
@@ -453,7 +454,8 @@ fn a_spare_board_is_missed_when_the_others_cannot_take_its_guests() {
     }
     assert_eq!(missing_spare(&state), None);
     let heavy = owned(&mut state, spec(400, 1), 1);
-    // Without board 0 there are 100 and 500 left for its 300 and 200; without board 1, twice 500 for 900 in pieces of 400, 300 and 200.
+    // Without board 0 there are 100 and 500 left for its 300 and 200; without board 1, twice 500 for 900 in pieces of
+    // 400, 300 and 200.
     assert_eq!(missing_spare(&state), None);
     owned(&mut state, spec(250, 1), 2);
     assert_eq!(missing_spare(&state), Some(BoardId(0)));

@@ -1,4 +1,5 @@
-//! What an operator changes while the cluster runs: boards that come and go for good, and guests that are described anew.
+//! What an operator changes while the cluster runs: boards that come and go for good, and guests that are described
+//! anew.
 
 use cluster_proto::guest_from_state::guest_definition;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation, MigrationId, Tenure, Term};

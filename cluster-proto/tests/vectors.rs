@@ -417,8 +417,8 @@ fn a_tag_is_siphashs() {
     );
 }
 
-/// The derivation is HChaCha20; its published vector (draft-irtf-cfrg-xchacha-03, 2.2.1) has a nonce that no sender has, so what is checked here is
-/// that the input is laid out as `docs/protocol.md` says.
+/// The derivation is HChaCha20; its published vector (draft-irtf-cfrg-xchacha-03, 2.2.1) has a nonce that no sender
+/// has, so what is checked here is that the input is laid out as `docs/protocol.md` says.
 #[test]
 fn a_life_has_its_own_key() {
     let auth = ClusterKey::new(&key());

@@ -9,7 +9,8 @@ fn main() {
     preload(Path::new(&folder));
 }
 
-/// The library that boards under QEMU are started with: a crate of its own, of one file, which needs nothing but the C library.
+/// The library that boards under QEMU are started with: a crate of its own, of one file, which needs nothing but the C
+/// library.
 fn preload(folder: &Path) {
     for part in ["preload.rs", "page.rs"] {
         println!("cargo::rerun-if-changed=src/{part}");

@@ -61,8 +61,8 @@ impl BoardImage {
         })
     }
 
-    /// With zeros behind, as long as the memory that it takes: the Raspberry Pi's firmware puts the package right behind the file, where the image would write
-    /// over it.
+    /// With zeros behind, as long as the memory that it takes: the Raspberry Pi's firmware puts the package right
+    /// behind the file, where the image would write over it.
     pub fn with_memory(mut self) -> Vec<u8> {
         let length = self.bytes.len().max(self.memory);
         self.bytes.resize(length, 0);

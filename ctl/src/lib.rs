@@ -1,10 +1,11 @@
 //! `hearth`, the operator's tool: all of it but the program, which calls [`main`].
 //!
 //! One command a module, each with its clap arguments and a `run`: [`pack`] makes a board's boot package,
-//! [`show`] looks into one, [`flash`] makes the card that a board boots from, [`symbolize`] puts names to a board's backtrace, [`volume`] makes the volumes on a board's disk, and
-//! [`lab`] runs boards under QEMU, [`drill`] judges what a client of theirs saw;
-//! [`cluster`] has the commands that speak with boards, and [`witness`] votes among them. [`image`] is what boards run, [`manual`] prints what a package of the tool has for shells and
-//! `man`. What they share is [`hearth_common`].
+//! [`show`] looks into one, [`flash`] makes the card that a board boots from, [`symbolize`] puts names to a board's
+//! backtrace, [`volume`] makes the volumes on a board's disk, and [`lab`] runs boards under QEMU, [`drill`] judges what
+//! a client of theirs saw; [`cluster`] has the commands that speak with boards, and [`witness`] votes among them.
+//! [`image`] is what boards run, [`manual`] prints what a package of the tool has for shells and `man`. What they share
+//! is [`hearth_common`].
 
 mod cluster;
 mod flash;

@@ -1,4 +1,5 @@
-//! The commands `completions` and `manual`: what a package of this tool has for shells and for `man`, made from its own help.
+//! The commands `completions` and `manual`: what a package of this tool has for shells and for `man`, made from its own
+//! help.
 
 use std::fmt;
 use std::fs;

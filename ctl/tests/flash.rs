@@ -9,7 +9,8 @@ use el2_hyp::volume::slots::{BootChoice, BootSlots};
 use el2_hyp::volume::table::{Copies, Table};
 use serde_json::Value;
 
-/// A folder with a cluster of two boards and a witness, an image for boards, and files in place of the Raspberry Pi's own.
+/// A folder with a cluster of two boards and a witness, an image for boards, and files in place of the Raspberry Pi's
+/// own.
 fn cluster() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, bytes: &[u8]| {

@@ -1,4 +1,5 @@
-//! Labs as an operator's script sees them, with a stand-in for QEMU: what is left behind, what runs side by side, consoles, faults.
+//! Labs as an operator's script sees them, with a stand-in for QEMU: what is left behind, what runs side by side,
+//! consoles, faults.
 //!
 //! The stand-in greets as QEMU's control does, says a line on its console, and echoes what is typed.
 

@@ -235,7 +235,8 @@ fn images_go_in_and_out() {
 }
 
 /// A new volume does not show what another had in its place.
-/// Of a guest's replicated volumes none is what the cluster knows when one has other bytes. Another guest's stay what they are.
+/// Of a guest's replicated volumes none is what the cluster knows when one has other bytes. Another guest's stay what
+/// they are.
 #[test]
 fn an_import_ends_what_all_volumes_of_a_replica_are() {
     let folder = ready();

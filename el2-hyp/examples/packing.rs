@@ -1,5 +1,6 @@
-//! How much of a record's pages packing saves: `cargo run --release -p el2-hyp --example packing -- MEMORY...`, each file the memory of some guest (QEMU's
-//! `pmemsave`, for one). Prints how many pages are zeros, stay as they are, and are packed, and the bytes with and without.
+//! How much of a record's pages packing saves: `cargo run --release -p el2-hyp --example packing -- MEMORY...`, each
+//! file the memory of some guest (QEMU's `pmemsave`, for one). Prints how many pages are zeros, stay as they are, and
+//! are packed, and the bytes with and without.
 
 use std::process::ExitCode;
 

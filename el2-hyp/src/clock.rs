@@ -1,4 +1,5 @@
-//! What the counter's ticks are in microseconds, and to a guest. (The counter itself is the machine's: see `arch::timer`.)
+//! What the counter's ticks are in microseconds, and to a guest. (The counter itself is the machine's: see
+//! `arch::timer`.)
 
 const MICROSECONDS: u32 = 1_000_000;
 
@@ -28,8 +29,8 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// A reading of `physical` for a guest whose counter is `offset` behind, modulo 2^64 as CNTVOFF_EL2 has it: a guest that came from another board may be older
-    /// than this board's counter, which then is behind the guest's.
+    /// A reading of `physical` for a guest whose counter is `offset` behind, modulo 2^64 as CNTVOFF_EL2 has it: a guest
+    /// that came from another board may be older than this board's counter, which then is behind the guest's.
     pub const fn new(physical: u64, offset: u64) -> Self {
         let virt = physical.wrapping_sub(offset);
         Self { physical, virt }

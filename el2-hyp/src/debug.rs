@@ -1,7 +1,8 @@
 //! A vCPU's self-hosted debug registers (Arm ARM DDI 0487, D2 and D24): what a debugger in the guest has set.
 //!
-//! The registers trap, since hardly anybody uses them: what a guest writes is kept here, and the core's own hold it only while a vCPU is loaded that debugs
-//! ([`DebugRegisters::is_active`]). Debug exceptions go to EL1, so EL2 meets none of them, whatever a guest sets.
+//! The registers trap, since hardly anybody uses them: what a guest writes is kept here, and the core's own hold it
+//! only while a vCPU is loaded that debugs ([`DebugRegisters::is_active`]). Debug exceptions go to EL1, so EL2 meets
+//! none of them, whatever a guest sets.
 
 use core::iter;
 
@@ -40,7 +41,8 @@ impl Register {
     }
 }
 
-/// MDSCR_EL1.SS, TDCC, KDE and MDE: stepping, EL0's access to the debug channel, exceptions from EL1, break- and watchpoints. The others are an external debugger's.
+/// MDSCR_EL1.SS, TDCC, KDE and MDE: stepping, EL0's access to the debug channel, exceptions from EL1, break- and
+/// watchpoints. The others are an external debugger's.
 const CONTROL: u64 = 1 << 0 | 1 << 12 | 1 << 13 | 1 << 15;
 /// MDSCR_EL1.SS and MDE: without them no debug exception comes that needs a register.
 const ACTIVE: u64 = 1 << 0 | 1 << 15;
@@ -122,7 +124,8 @@ impl DebugRegisters {
     pub fn write(&mut self, register: Register, value: u64) {
         match register {
             Register::Control => self.control = value & CONTROL,
-            // It may be compared with CONTEXTIDR_EL1, which has all bits. The core ignores the lowest two of an address.
+            // It may be compared with CONTEXTIDR_EL1, which has all bits. The core ignores the lowest two of an
+            // address.
             Register::BreakpointValue(n) => self.breakpoints[usize::from(n)].value = value,
             Register::BreakpointControl(n) => {
                 self.breakpoints[usize::from(n)].control = value & BREAKPOINT_CONTROL;

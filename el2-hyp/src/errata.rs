@@ -1,8 +1,8 @@
-//! Faults of cores that EL2 works around only where a core has them. What costs nearly nothing is done on every core, and stands where it is done;
-//! `docs/architecture.md` has a table of both.
+//! Faults of cores that EL2 works around only where a core has them. What costs nearly nothing is done on every core,
+//! and stands where it is done; `docs/architecture.md` has a table of both.
 //!
-//! [`spectre`] has those by which one program learns of another's memory, and against which a board's firmware may have a call. [`rules`] are no faults: what the
-//! manuals ask of EL2 on some cores.
+//! [`spectre`] has those by which one program learns of another's memory, and against which a board's firmware may have
+//! a call. [`rules`] are no faults: what the manuals ask of EL2 on some cores.
 
 pub mod rules;
 pub mod spectre;
@@ -10,7 +10,8 @@ pub mod spectre;
 /// What a core with a fault needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cure {
-    /// An invalidation of translations is done twice, each with its barrier: the first may be over before another core's use of what it invalidates is.
+    /// An invalidation of translations is done twice, each with its barrier: the first may be over before another
+    /// core's use of what it invalidates is.
     RepeatInvalidation,
 }
 

@@ -195,14 +195,16 @@ pub fn decode(esr: u64, far: impl Fn() -> u64, hpfar: impl Fn() -> u64) -> Trap 
             write: iss & 1 << 6 != 0,
             maintenance: iss & 1 << 8 != 0,
         }),
-        // Unknown reason, coprocessor accesses from AArch32 EL0, FP and SVE, PAuth, LD64B, BTI, SME, 32-bit HVC and SMC.
+        // Unknown reason, coprocessor accesses from AArch32 EL0, FP and SVE, PAuth, LD64B, BTI, SME, 32-bit HVC and
+        // SMC.
         0x00 | 0x03..=0x0a | 0x0c..=0x0e | 0x11..=0x14 | 0x19..=0x1d => Trap::Undefined,
         _ => Trap::Unexpected { esr },
     }
 }
 
-/// Where a program of 32-bit instructions goes on, and with which PSTATE, when the one at `pc` that came here with `esr` is passed over. It is two bytes long unless ESR_EL2.IL
-/// says four, and may stand in an IT block of T32, which then is an instruction further (Arm ARM DDI 0487, AArch32.ITAdvance).
+/// Where a program of 32-bit instructions goes on, and with which PSTATE, when the one at `pc` that came here with
+/// `esr` is passed over. It is two bytes long unless ESR_EL2.IL says four, and may stand in an IT block of T32, which
+/// then is an instruction further (Arm ARM DDI 0487, AArch32.ITAdvance).
 pub const fn past_aarch32(esr: u64, pc: u64, pstate: u64) -> (u64, u64) {
     let length = if esr & 1 << 25 != 0 { 4 } else { 2 };
     // SPSR_EL2 has ITSTATE[7:2] in bits 15:10, and ITSTATE[1:0] in bits 26:25.

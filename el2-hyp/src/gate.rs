@@ -1,27 +1,32 @@
 //! The output gate: what a guest sends leaves the board only with a [`Permit`].
 //!
-//! At most one board's copy of a guest may have effects at any moment. A board that is not sure that its copy is the one must not let
-//! anything out, so a way out does not begin with asking whether one may; it takes a value that only the authority can make:
+//! At most one board's copy of a guest may have effects at any moment. A board that is not sure that its copy is the
+//! one must not let anything out, so a way out does not begin with asking whether one may; it takes a value that only
+//! the authority can make:
 //!
 //! ```compile_fail,E0451
 //! use el2_hyp::gate::{Permit, Ticks};
 //! let forged = Permit { until: Ticks(u64::MAX), epoch: 0 };
 //! ```
 //!
-//! The one way onto the wire for guests' frames is [`Uplink::send`](crate::switch::Uplink::send): it demands a permit, compares its end with the
-//! time that it is given, and owns the network card's transmit side. The time must be read after the decision to send, and nothing may come between
-//! the check and the doorbell: EL2 runs with interrupts masked, so that a core cannot be taken away in between.
+//! The one way onto the wire for guests' frames is [`Uplink::send`](crate::switch::Uplink::send): it demands a permit,
+//! compares its end with the time that it is given, and owns the network card's transmit side. The time must be read
+//! after the decision to send, and nothing may come between the check and the doorbell: EL2 runs with interrupts
+//! masked, so that a core cannot be taken away in between.
 //!
-//! What decides over leases and what sends run on different cores, so between them stands a [`Gate`] for each guest: the authority opens it until a
-//! moment, in an epoch, and who sends takes from it the permit that stands. Opening it wants the authority, too:
+//! What decides over leases and what sends run on different cores, so between them stands a [`Gate`] for each guest:
+//! the authority opens it until a moment, in an epoch, and who sends takes from it the permit that stands. Opening it
+//! wants the authority, too:
 //!
 //! ```compile_fail,E0061
 //! use el2_hyp::gate::{Gate, Ticks};
 //! Gate::shut().open(Ticks::NEVER, 0);
 //! ```
 //!
-//! **What waits for a standby.** If another board keeps a copy of the guest that is to go on in its stead, nothing may leave it before that copy has all that led to it. So a guest's frame enters the switch, its byte is shown on
-//! a console, and its write goes to replicated volumes only with a [`Cleared`] value, which the guest's gate alone makes: for what was sent before a checkpoint that is safe there, or of a guest without such a copy.
+//! **What waits for a standby.** If another board keeps a copy of the guest that is to go on in its stead, nothing may
+//! leave it before that copy has all that led to it. So a guest's frame enters the switch, its byte is shown on a
+//! console, and its write goes to replicated volumes only with a [`Cleared`] value, which the guest's gate alone makes:
+//! for what was sent before a checkpoint that is safe there, or of a guest without such a copy.
 //!
 //! ```compile_fail,E0423
 //! use el2_hyp::gate::Cleared;
@@ -94,7 +99,8 @@ impl Authority {
     }
 }
 
-/// Leave for a guest's output: whoever would go on in the guest's stead has all that led to it. Only a [`Gate`] makes one.
+/// Leave for a guest's output: whoever would go on in the guest's stead has all that led to it. Only a [`Gate`] makes
+/// one.
 #[derive(Debug)]
 pub struct Cleared(());
 
@@ -121,7 +127,8 @@ impl Gate {
         }
     }
 
-    /// The guest is at rest for a checkpoint, whose number this gives. What it sends from now on waits for the next one.
+    /// The guest is at rest for a checkpoint, whose number this gives. What it sends from now on waits for the next
+    /// one.
     pub fn checkpoint(&self) -> u64 {
         let number = self
             .awaited()
@@ -159,7 +166,8 @@ impl Gate {
 
     /// Opens it until a moment, exclusive, or shuts it with moment zero. One core at a time opens gates.
     ///
-    /// Whoever has taken a permit just before may still send with it; so an end that is brought forward is in force when the cores have left what they did.
+    /// Whoever has taken a permit just before may still send with it; so an end that is brought forward is in force
+    /// when the cores have left what they did.
     pub fn open(&self, _: &Authority, until: Ticks, epoch: u64) {
         if self.epoch.load(Ordering::Relaxed) != epoch {
             // Nobody is to see the new end with the old epoch.

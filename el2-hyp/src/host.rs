@@ -1,4 +1,5 @@
-//! What a virtual machine needs of the board that runs it. The kernel implements it with its drivers; nothing here is `dyn`.
+//! What a virtual machine needs of the board that runs it. The kernel implements it with its drivers; nothing here is
+//! `dyn`.
 
 use crate::device::pl011::Sink;
 use crate::device::virtio::block::disk::BoardDisk;
@@ -70,7 +71,8 @@ pub trait Host {
     fn wake(&self, guest: usize, vcpu: usize);
     /// A vCPU that was off is to begin.
     fn turn_on(&self, guest: usize, vcpu: usize);
-    /// This core must leave its guest at `deadline` (physical counter) at the latest, or need not on the guest's account.
+    /// This core must leave its guest at `deadline` (physical counter) at the latest, or need not on the guest's
+    /// account.
     fn set_deadline(&self, deadline: Option<u64>);
     /// A guest's watchdog is due earlier than when it was looked at last.
     fn watch(&self, guest: usize);

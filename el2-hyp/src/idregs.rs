@@ -1,7 +1,8 @@
 //! What a guest learns of its processor: the ID registers, field by field (Arm ARM DDI 0487 D19, DDI 0601).
 //!
-//! A field that is not named here reads as zero: a feature of a newer core is absent until somebody has made sure that a guest may use
-//! it. What needs state that EL2 does not switch, or a trap that EL2 does not open, is left out on purpose.
+//! A field that is not named here reads as zero: a feature of a newer core is absent until somebody has made sure that
+//! a guest may use it. What needs state that EL2 does not switch, or a trap that EL2 does not open, is left out on
+//! purpose.
 
 use crate::exit::SystemRegister;
 use crate::machine;
@@ -40,7 +41,8 @@ use Show::{AtMost, Fixed, Host};
 type Rule = (u32, u32, &'static [(u32, Show)]);
 
 const RULES: &[Rule] = &[
-    // The AArch32 group describes EL0 only: EL1 is AArch64. ID_PFR0, ID_PFR1 (no virtualisation, GIC or security extension), ID_DFR0.
+    // The AArch32 group describes EL0 only: EL1 is AArch64. ID_PFR0, ID_PFR1 (no virtualisation, GIC or security
+    // extension), ID_DFR0.
     (
         1,
         0,
@@ -65,7 +67,8 @@ const RULES: &[Rule] = &[
     (3, 1, ALL),
     (3, 2, ALL),
     (3, 4, &[(0, Host), (4, Host)]),
-    // ID_AA64PFR0_EL1: EL0, EL1 (AArch64 only); no EL2, EL3; FP, AdvSIMD; DIT, CSV2 (without the SCXTNUM registers), CSV3.
+    // ID_AA64PFR0_EL1: EL0, EL1 (AArch64 only); no EL2, EL3; FP, AdvSIMD; DIT, CSV2 (without the SCXTNUM registers),
+    // CSV3.
     (
         4,
         0,
@@ -104,7 +107,8 @@ const RULES: &[Rule] = &[
             (60, AtMost(1)),
         ],
     ),
-    // ID_AA64ISAR1_EL1: DPB, JSCVT, FCMA, LRCPC, FRINTTS, SB, BF16, DGH, I8MM; no pointer authentication, LS64, XS, SPECRES.
+    // ID_AA64ISAR1_EL1: DPB, JSCVT, FCMA, LRCPC, FRINTTS, SB, BF16, DGH, I8MM; no pointer authentication, LS64, XS,
+    // SPECRES.
     (
         6,
         1,
@@ -180,14 +184,16 @@ const ALL: &[(u32, Show)] = &[
 pub const PROCESSOR_FEATURES: [usize; 2] = [(4 - 1) * 8, (4 - 1) * 8 + 1];
 /// The place of ID_AA64DFR0_EL1.
 const DFR0: usize = (5 - 1) * 8;
-/// What it says in version 2 of the guest machine, on every core: two breakpoints and two watchpoints, the least that there can be.
+/// What it says in version 2 of the guest machine, on every core: two breakpoints and two watchpoints, the least that
+/// there can be.
 const DFR0_V2: u64 = 6 | 1 << 12 | 1 << 20;
 
 /// ID_AA64PFR0_EL1.GIC: the system registers of a GICv3 CPU interface.
 const PFR0_GIC_SHIFT: u32 = 24;
 
 impl IdRegisters {
-    /// What a guest of that version with that kind of interrupt controller sees on a core whose own registers `host` reads.
+    /// What a guest of that version with that kind of interrupt controller sees on a core whose own registers `host`
+    /// reads.
     pub fn new(host: impl Fn(usize) -> u64, gic: Version, machine: machine::Version) -> Self {
         let mut values = [0; REGISTERS];
         for &(crm, op2, fields) in RULES {
@@ -222,7 +228,8 @@ impl IdRegisters {
         self.0[index]
     }
 
-    /// The values by which boards are compared before a guest moves: a guest of version 2 sees the same, of whatever version this is.
+    /// The values by which boards are compared before a guest moves: a guest of version 2 sees the same, of whatever
+    /// version this is.
     pub fn comparable(&self) -> impl Iterator<Item = u64> {
         let places = self.0.iter().enumerate();
         places.map(|(at, value)| if at == DFR0 { DFR0_V2 } else { *value })

@@ -1,9 +1,10 @@
 //! Where a guest's kernel, initrd and device tree go in its memory.
 //!
 //! A kernel is an arm64 Linux `Image`, which says in its first 64 bytes where it wants to be and how much
-//! room it takes with its uninitialised data (the Linux kernel's Documentation/arch/arm64/booting.rst), or a flat binary,
-//! which says nothing and is put where QEMU's `virt` puts one. Whatever is neither but easily mistaken for one, a
-//! compressed kernel or a flash image of firmware, is refused by name. `hearth pack` unpacks what it can before it asks here.
+//! room it takes with its uninitialised data (the Linux kernel's Documentation/arch/arm64/booting.rst), or a flat
+//! binary, which says nothing and is put where QEMU's `virt` puts one. Whatever is neither but easily mistaken for one,
+//! a compressed kernel or a flash image of firmware, is refused by name. `hearth pack` unpacks what it can before it
+//! asks here.
 //!
 //! ```text
 //! start of memory + 0            text offset        middle, at most 128 MiB       next 2 MiB
@@ -11,8 +12,8 @@
 //! ```
 //!
 //! The middle is QEMU's rule: initrd and tree lie in the middle of memory, at most 128 MiB up, so that a flat binary
-//! (whose stacks and uninitialised data nobody knows) has that much to itself and finds the rest above the tree. An `Image`
-//! that is larger pushes them up; one in a tight memory has them right behind it.
+//! (whose stacks and uninitialised data nobody knows) has that much to itself and finds the rest above the tree. An
+//! `Image` that is larger pushes them up; one in a tight memory has them right behind it.
 //!
 //! All offsets are bytes from the start of the guest's memory, which is aligned to 2 MiB.
 
@@ -373,7 +374,8 @@ impl Kernel {
     /// Lays out `memory` bytes with this kernel and perhaps an initrd of some bytes.
     ///
     /// # Errors
-    /// [`ImageError::DoesNotFit`] names the first part that lies beyond the end. [`ImageError::BeyondReach`] if there is more memory than a guest can use.
+    /// [`ImageError::DoesNotFit`] names the first part that lies beyond the end. [`ImageError::BeyondReach`] if there
+    /// is more memory than a guest can use.
     pub fn layout(&self, memory: u64, initrd: Option<u64>) -> Result<Layout, ImageError> {
         if memory > MAX_MEMORY {
             return Err(ImageError::BeyondReach(memory));

@@ -1,5 +1,5 @@
-//! The exceptions that EL2 gives to a guest: what hardware does on taking an exception to EL1 (Arm ARM D1.3, AArch64.TakeException),
-//! as a calculation.
+//! The exceptions that EL2 gives to a guest: what hardware does on taking an exception to EL1 (Arm ARM D1.3,
+//! AArch64.TakeException), as a calculation.
 
 /// PSTATE bits in the form of SPSR_EL2.
 const MODE_MASK: u64 = 0x1f;
@@ -77,7 +77,8 @@ pub struct Before {
     pub has_pan: bool,
 }
 
-/// Synchronous external abort, not on a walk; on a walk at level 0 to 3 the status is 0b0101LL; level 3 is where ours are met.
+/// Synchronous external abort, not on a walk; on a walk at level 0 to 3 the status is 0b0101LL; level 3 is where ours
+/// are met.
 const STATUS_EXTERNAL: u64 = 0x10;
 const STATUS_EXTERNAL_ON_WALK: u64 = 0x17;
 

@@ -1,7 +1,8 @@
 //! The lock of everything that cores share at EL2.
 //!
-//! A core that waits says so with `yield`. [`core::hint::spin_loop`], which the `spin` crate's own strategy uses, is a barrier on
-//! this architecture: it tells nobody, and an emulator that runs its cores in turn would let the waiting one wait out its whole turn.
+//! A core that waits says so with `yield`. [`core::hint::spin_loop`], which the `spin` crate's own strategy uses, is a
+//! barrier on this architecture: it tells nobody, and an emulator that runs its cores in turn would let the waiting one
+//! wait out its whole turn.
 
 use spin::relax::RelaxStrategy;
 

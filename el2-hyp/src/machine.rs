@@ -1,7 +1,8 @@
 //! The guest machine's contract: what is where, and which interrupt it has.
 //!
 //! It is as close to QEMU's `virt` as what is there allows, so that images made for that run. Interrupt
-//! numbers are given as the device tree counts them, from 0 within their kind; [`Intid::shared`](crate::vgic::Intid::shared) makes them the GIC's.
+//! numbers are given as the device tree counts them, from 0 within their kind;
+//! [`Intid::shared`](crate::vgic::Intid::shared) makes them the GIC's.
 
 /// The contract's version: a guest keeps the one that it was started with, wherever it goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +78,8 @@ pub const GENERATION_BASE: u64 = 0x0907_0000;
 pub const GENERATION_BYTES: u64 = 16;
 /// The shared interrupt which tells that the ID has changed.
 pub const GENERATION_SPI: u32 = 3;
-/// A VM generation ID: random, and another one whenever a guest goes on from a state that it may have gone on from before.
+/// A VM generation ID: random, and another one whenever a guest goes on from a state that it may have gone on from
+/// before.
 pub type Generation = [u8; GENERATION_BYTES as usize];
 
 /// The first virtio-mmio slot.

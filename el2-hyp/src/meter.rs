@@ -1,4 +1,5 @@
-//! How long something has lasted in all, if it begins and ends again and again: one word that every core may read at any time.
+//! How long something has lasted in all, if it begins and ends again and again: one word that every core may read at
+//! any time.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,7 +1,7 @@
 //! What a guest asks of its firmware: PSCI 1.1 (Arm DEN 0022) and the discovery calls of SMCCC 1.1 (DEN 0028).
 //!
-//! [`Power`] holds which vCPUs are on and answers calls; it decides nothing about cores. What a call does beyond its answer is its
-//! [`Outcome`].
+//! [`Power`] holds which vCPUs are on and answers calls; it decides nothing about cores. What a call does beyond its
+//! answer is its [`Outcome`].
 
 mod record;
 #[cfg(test)]
@@ -130,7 +130,8 @@ pub struct Power {
 }
 
 impl Power {
-    /// `count` vCPUs of a guest machine of that version, of which the first is about to begin at `entry`, on a board that stands so to Spectre.
+    /// `count` vCPUs of a guest machine of that version, of which the first is about to begin at `entry`, on a board
+    /// that stands so to Spectre.
     ///
     /// # Panics
     /// If `count` is zero or more than [`MAX_VCPUS`].
@@ -198,7 +199,8 @@ impl Power {
             .filter(|&index| index < self.vcpus.len())
     }
 
-    /// Answers `x[0]`, the function, with `x[1..4]`, its arguments. `in_ram` tells whether an address is the guest's RAM.
+    /// Answers `x[0]`, the function, with `x[1..4]`, its arguments. `in_ram` tells whether an address is the guest's
+    /// RAM.
     pub fn call(&mut self, caller: usize, x: [u64; 4], in_ram: impl Fn(Ipa) -> bool) -> Outcome {
         let function = x[0] as u32;
         // The arguments of a 32-bit call are the low halves of the registers (DEN 0028, section 3.1).
@@ -242,7 +244,8 @@ impl Power {
                 };
                 self.fall_asleep(caller, entry, in_ram)
             }
-            // SMCCC_ARCH_WORKAROUND_1 and 3, too: they answer nothing, and where they help EL2 has made the call when the guest came.
+            // SMCCC_ARCH_WORKAROUND_1 and 3, too: they answer nothing, and where they help EL2 has made the call when
+            // the guest came.
             _ => Outcome::Return(code::NOT_SUPPORTED),
         }
     }

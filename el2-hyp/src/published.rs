@@ -1,8 +1,9 @@
 //! A thing that all cores find without a lock, and that can be taken away from under them.
 //!
-//! Each core counts its laps ([`Laps`]): it *passes* where it holds nothing that it has found. Who withdraws a thing notes how far each core is, and has the thing for
-//! itself when each has passed since ([`Withdrawn::take`]): none that found it before can still have it in hand, and none has found it after. So to find
-//! costs one load. Whoever withdraws sees to it that every core passes soon, and never waits: it asks again.
+//! Each core counts its laps ([`Laps`]): it *passes* where it holds nothing that it has found. Who withdraws a thing
+//! notes how far each core is, and has the thing for itself when each has passed since ([`Withdrawn::take`]): none that
+//! found it before can still have it in hand, and none has found it after. So to find costs one load. Whoever withdraws
+//! sees to it that every core passes soon, and never waits: it asks again.
 
 use alloc::boxed::Box;
 use core::ptr;
@@ -26,7 +27,8 @@ impl<const CORES: usize> Laps<CORES> {
     /// Core `core` passes.
     ///
     /// # Safety
-    /// It is that core which calls, and it keeps no reference that [`Published::find`] gave it, but to things that nobody withdraws while it keeps it.
+    /// It is that core which calls, and it keeps no reference that [`Published::find`] gave it, but to things that
+    /// nobody withdraws while it keeps it.
     #[inline]
     pub unsafe fn pass(&self, core: usize) {
         // What was done with things that were found comes before, and what is found comes after.
@@ -78,7 +80,8 @@ impl<T: Send + Sync> Published<T> {
         Self(AtomicPtr::new(ptr::null_mut()))
     }
 
-    /// The thing that is here. It is not kept beyond the core's next pass; what else it may be used for is [`Laps::pass`]'s contract.
+    /// The thing that is here. It is not kept beyond the core's next pass; what else it may be used for is
+    /// [`Laps::pass`]'s contract.
     #[inline(always)]
     pub fn find(&self) -> Option<&'static T> {
         // SAFETY: it came from a box, and nobody has that box back before this core has passed.
@@ -126,7 +129,8 @@ impl<T, const CORES: usize> Withdrawn<T, CORES> {
         if !self.round.is_over(laps) {
             return Err(self);
         }
-        // SAFETY: it came from a box in `publish`. Nobody finds it since `withdraw`, and whoever had found it has passed since, as `pass` was promised.
+        // SAFETY: it came from a box in `publish`. Nobody finds it since `withdraw`, and whoever had found it has
+        // passed since, as `pass` was promised.
         Ok(unsafe { Box::from_raw(self.at) })
     }
 }

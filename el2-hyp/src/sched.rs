@@ -1,14 +1,16 @@
 //! Which vCPU runs on which core: one queue for the board, the least served first.
 //!
-//! A vCPU's service is counted in ticks of the counter over its weight; the one with the least runs next, until it is a fixed lead ahead of the
-//! least served that waits. So vCPUs that always want to run get shares as their weights, however they are spread, and one that comes back
-//! from a wait runs at once, for it is that lead behind at most and at least what it was. Pure logic: the caller holds the lock, tells the time
-//! and sends the kicks.
+//! A vCPU's service is counted in ticks of the counter over its weight; the one with the least runs next, until it is a
+//! fixed lead ahead of the least served that waits. So vCPUs that always want to run get shares as their weights,
+//! however they are spread, and one that comes back from a wait runs at once, for it is that lead behind at most and at
+//! least what it was. Pure logic: the caller holds the lock, tells the time and sends the kicks.
 //!
-//! vCPUs can be held ([`Scheduler::hold`]): they stay off the cores, whatever wakes them or turns them on, until they are released. What happened to them
-//! meanwhile is remembered: one that was woken is ready when it is released, one whose timer ran out too.
+//! vCPUs can be held ([`Scheduler::hold`]): they stay off the cores, whatever wakes them or turns them on, until they
+//! are released. What happened to them meanwhile is remembered: one that was woken is ready when it is released, one
+//! whose timer ran out too.
 //!
-//! A guest can be capped: its vCPUs together have so much of a core at most. - [`share`]: weights, caps and budgets as numbers. - [`limits`]: what they do in the queue.
+//! A guest can be capped: its vCPUs together have so much of a core at most. - [`share`]: weights, caps and budgets as
+//! numbers. - [`limits`]: what they do in the queue.
 //! - [`contention`]: vCPUs that share a core and a lock.
 
 mod contention;
@@ -30,10 +32,12 @@ use set::Set;
 use share::Budget;
 pub use share::{Cap, Capper, PERIOD_MICROSECONDS, Weight};
 
-/// How much more service than the least served that waits a running vCPU may have. Two that always want to run take turns of twice this.
+/// How much more service than the least served that waits a running vCPU may have. Two that always want to run take
+/// turns of twice this.
 pub const LEAD_MICROSECONDS: u64 = 2500;
 
-/// How many leads a vCPU that comes off a core is ahead of the others at most: what it has had beyond that nobody else wanted, so it owes nothing for it.
+/// How many leads a vCPU that comes off a core is ahead of the others at most: what it has had beyond that nobody else
+/// wanted, so it owes nothing for it.
 const MOST_OWED: u64 = 32;
 const _: () = assert!(
     MOST_OWED >= 2 * (share::LONGEST_LEAD + 1),
@@ -146,7 +150,8 @@ pub struct Scheduler<const CORES: usize, const ENTITIES: usize, const GUESTS: us
     waiting: Set,
     /// Those that are parked until a time.
     timed: Set,
-    /// The most service of one picked, or of the one of those that ran with the least, when nobody waited: what comes back from a wait starts a lead behind it at most.
+    /// The most service of one picked, or of the one of those that ran with the least, when nobody waited: what comes
+    /// back from a wait starts a lead behind it at most.
     floor: u64,
     /// For each core, no later than the first timer that it keeps for parked vCPUs, or for a guest that is out.
     earliest: [u64; CORES],
@@ -205,7 +210,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         self.live > self.cores
     }
 
-    /// A vCPU that was off wants a core. Says which core should look at the queue, if any. One that is on stays as it is.
+    /// A vCPU that was off wants a core. Says which core should look at the queue, if any. One that is on stays as it
+    /// is.
     pub fn turn_on(&mut self, id: EntityId, now: u64) -> Option<CoreId> {
         let entity = &self.entities[usize::from(id.0)];
         if entity.state != State::Off {
@@ -215,7 +221,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         self.make_ready(id, now)
     }
 
-    /// What a parked vCPU waited for has come. Says which core should look at the queue, if any. One that is not parked stays as it is.
+    /// What a parked vCPU waited for has come. Says which core should look at the queue, if any. One that is not parked
+    /// stays as it is.
     pub fn wake(&mut self, id: EntityId, now: u64) -> Option<CoreId> {
         if !matches!(self.entities[usize::from(id.0)].state, State::Parked { .. }) {
             return None;
@@ -233,7 +240,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         self.enter_queue(id, now, self.lead)
     }
 
-    /// One that is ready, and neither held nor out, may be picked from here on. It is `behind` those that run by so much at most.
+    /// One that is ready, and neither held nor out, may be picked from here on. It is `behind` those that run by so
+    /// much at most.
     fn enter_queue(&mut self, id: EntityId, now: u64, behind: u64) -> Option<CoreId> {
         if self.waiting.is_empty() {
             self.raise_floor(now);
@@ -246,7 +254,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         self.core_for(last, now)
     }
 
-    /// Keeps a range of the table off the cores until it is released. Says which cores run one of them and should look at the queue.
+    /// Keeps a range of the table off the cores until it is released. Says which cores run one of them and should look
+    /// at the queue.
     pub fn hold(&mut self, ids: Range<u16>) -> Kicks<CORES> {
         let mut kicks = Kicks::NONE;
         for id in ids.map(EntityId) {
@@ -333,8 +342,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
 
     /// The vCPU that `core` should run now; it counts as running from here on. The core runs nothing when it asks.
     ///
-    /// Of those that are within a lead of the least served, one that last ran elsewhere is first: so pairs that share a core do not stay
-    /// together, and nobody is tied to a slower core than others.
+    /// Of those that are within a lead of the least served, one that last ran elsewhere is first: so pairs that share a
+    /// core do not stay together, and nobody is tied to a slower core than others.
     pub fn pick(&mut self, core: CoreId, now: u64) -> Option<EntityId> {
         assert_eq!(
             self.running[usize::from(core.0)],
@@ -358,7 +367,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         Some(best)
     }
 
-    /// A core that runs nothing while a vCPU waits: it should look at the queue. Several that came to wait at once may have been told to the same one.
+    /// A core that runs nothing while a vCPU waits: it should look at the queue. Several that came to wait at once may
+    /// have been told to the same one.
     pub fn spare(&self) -> Option<CoreId> {
         let idle = |core: &u8| self.running[usize::from(*core)].is_none();
         let waits = !self.waiting.is_empty();
@@ -408,7 +418,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         self.running[usize::from(core.0)] = None;
     }
 
-    /// Makes ready what waited on this core's timer until `now` or before, and keeps the caps. Says which other cores should look at the queue.
+    /// Makes ready what waited on this core's timer until `now` or before, and keeps the caps. Says which other cores
+    /// should look at the queue.
     pub fn expire(&mut self, core: CoreId, now: u64) -> Kicks<CORES> {
         let mut kicks = Kicks::NONE;
         if self.earliest[usize::from(core.0)] <= now {
@@ -443,7 +454,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         earliest
     }
 
-    /// Whether this core should look at the queue: it runs nothing, or what it runs has had its turn, and another waits; or what it runs is held or out.
+    /// Whether this core should look at the queue: it runs nothing, or what it runs has had its turn, and another
+    /// waits; or what it runs is held or out.
     pub fn should_yield(&self, core: CoreId, now: u64) -> bool {
         match self.running[usize::from(core.0)] {
             None => self.least_waiting().is_some(),
@@ -475,8 +487,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         Some(since.saturating_add(weight.ticks(end.saturating_sub(served))))
     }
 
-    /// When this core must look again: at the end of the turn if another waits, else a lead from now if another may come to wait that no
-    /// other core has room for; or at the first timer that it keeps for parked vCPUs, or at the
+    /// When this core must look again: at the end of the turn if another waits, else a lead from now if another may
+    /// come to wait that no other core has room for; or at the first timer that it keeps for parked vCPUs, or at the
     /// refill of a budget; or when the budget of what it runs ends; or to look whether that spins.
     pub fn next_event(&self, core: CoreId, now: u64) -> Option<u64> {
         let running = self.running[usize::from(core.0)].is_some();

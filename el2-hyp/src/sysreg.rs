@@ -1,4 +1,5 @@
-//! Which trapped system register means what: the encoding becomes an action, and what has no action is undefined to the guest.
+//! Which trapped system register means what: the encoding becomes an action, and what has no action is undefined to the
+//! guest.
 
 use crate::debug;
 use crate::exit::{SystemAccess, SystemRegister};
@@ -117,7 +118,8 @@ fn maintenance(r: SystemRegister) -> Action {
     }
 }
 
-/// The debug registers. Those of the channel to an external debugger and its locks have nothing behind them, but an operating system may set them up.
+/// The debug registers. Those of the channel to an external debugger and its locks have nothing behind them, but an
+/// operating system may set them up.
 fn debug(r: SystemRegister) -> Action {
     use debug::Register::*;
     match (r.op1(), r.crn(), r.crm(), r.op2()) {

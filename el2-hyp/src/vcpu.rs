@@ -18,8 +18,8 @@ use crate::vtimer::PhysicalTimer;
 /// PSTATE in which a vCPU begins: EL1h, all interrupts masked (Linux's boot protocol, PSCI's CPU_ON).
 const PSTATE_AT_ENTRY: u64 = 0x3c5;
 
-/// All that a guest can observe of one of its vCPUs, while it is not loaded. While it is, the machine holds the truth of all but
-/// `frame`, `physical_timer`, `caches` and `debug`.
+/// All that a guest can observe of one of its vCPUs, while it is not loaded. While it is, the machine holds the truth
+/// of all but `frame`, `physical_timer`, `caches` and `debug`.
 pub struct Context {
     /// The general registers.
     pub frame: Frame,
@@ -43,9 +43,9 @@ pub struct Context {
     pub debug: DebugRegisters,
 }
 
-/// Cache maintenance by set and way reaches one core's caches, and a vCPU does not know which those are. The first one of a series
-/// flushes all of the guest's memory; further ones need nothing until the guest turns its caches on or off, which is watched for and flushes
-/// once more.
+/// Cache maintenance by set and way reaches one core's caches, and a vCPU does not know which those are. The first one
+/// of a series flushes all of the guest's memory; further ones need nothing until the guest turns its caches on or off,
+/// which is watched for and flushes once more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SetWay {
     /// The guest's translation controls are watched.
@@ -185,8 +185,9 @@ impl Vcpu {
 
     /// Asks the vCPU to look; gives the core to kick, if it is loaded on one.
     ///
-    /// The order matters, here and in [`take_attention`](Self::take_attention)'s callers: who asks first sets the flag and then looks for
-    /// the place, who loads or parks first sets the place and then looks for the flag. So one of them sees the other.
+    /// The order matters, here and in [`take_attention`](Self::take_attention)'s callers: who asks first sets the flag
+    /// and then looks for the place, who loads or parks first sets the place and then looks for the flag. So one of
+    /// them sees the other.
     #[inline]
     pub fn request_attention(&self) -> Option<u8> {
         self.attention.store(true, Ordering::SeqCst);

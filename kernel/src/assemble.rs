@@ -1,5 +1,5 @@
-//! Which virtio devices a guest has, made from its description: disks first, then network cards, console and source of random numbers,
-//! each in the next slot; and what of the board they take for that.
+//! Which virtio devices a guest has, made from its description: disks first, then network cards, console and source of
+//! random numbers, each in the next slot; and what of the board they take for that.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -215,6 +215,7 @@ fn overlay_memory(
     let bytes = (all - size + room.min(size)).next_multiple_of(BLOCK_2M);
     let blocks = memory::allocate_blocks(bytes).ok_or(DeviceError::Memory(bytes >> 20))?;
     resources.memory.extend(&blocks);
-    // SAFETY: the blocks were just taken for this disk, and are given back when it is gone; the identity map covers them.
+    // SAFETY: the blocks were just taken for this disk, and are given back when it is gone; the identity map covers
+    // them.
     Ok(unsafe { OverlayMemory::new(blocks.into_boxed_slice()) })
 }

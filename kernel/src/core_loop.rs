@@ -58,7 +58,8 @@ pub fn run(host: &CoreHost) -> ! {
     }
 }
 
-/// Goes on with long work until `end`, by the counter, or until the core is asked to look at something. None when there is no more to do for now.
+/// Goes on with long work until `end`, by the counter, or until the core is asked to look at something. None when there
+/// is no more to do for now.
 fn poll(host: &CoreHost, mut work: Work, end: u64) -> Option<Work> {
     loop {
         work = work.poll(host)?;

@@ -1,6 +1,7 @@
 //! The board's own network cards and disk: found in the device tree, opened, and told apart by their interrupts.
 //!
-//! A board has one of each, and a second network card if the cluster has a link of its own; more are told of and left alone.
+//! A board has one of each, and a second network card if the cluster has a link of its own; more are told of and left
+//! alone.
 
 use alloc::vec::Vec;
 
@@ -81,7 +82,8 @@ fn open_genet(genet: &Genet) -> Result<OpenedNic, nic::genet::OpenError> {
 
 /// What a driver stands on whose device has these registers; there is one driver for each device of the tree.
 pub fn driver_host(region: Region, coherent: bool) -> BoardHost {
-    // SAFETY: the final map holds the devices of the tree, each of which has one user. What they write to memory is for their drivers to say.
+    // SAFETY: the final map holds the devices of the tree, each of which has one user. What they write to memory is for
+    // their drivers to say.
     let registers = unsafe { Mmio::new(region) };
     BoardHost::new(registers, coherent, || timer::microseconds(timer::now()))
 }
@@ -92,7 +94,8 @@ fn open_sd_card(host: &SdHost) -> Option<Opened<AnyDisk>> {
     let at = host.region.base();
     let interrupt = host.interrupt?;
     let below = driver_host(host.region, host.coherent);
-    // From the heap, which is part of the image: early Pi 4 have their controller reach the lowest GiB alone, where the loader puts it.
+    // From the heap, which is part of the image: early Pi 4 have their controller reach the lowest GiB alone, where the
+    // loader puts it.
     let pages = || Vec::leak((0..sd::PAGES).map(|_| Page::ZERO).collect());
     match sd::open(below, host.window, pages) {
         Ok(card) => {
@@ -122,7 +125,8 @@ fn open_virtio(slot: &VirtioSlot, has_link: bool, found: &mut Devices) -> Result
     };
     let at = slot.region.base();
     let kind = device.kind();
-    // A card that fails, for whatever reason, must not have the other one take its place: guests would be on the cluster's link.
+    // A card that fails, for whatever reason, must not have the other one take its place: guests would be on the
+    // cluster's link.
     found.nic_count += usize::from(kind == Kind::Network);
     let Some(interrupt) = slot.interrupt else {
         alert!(
@@ -167,6 +171,7 @@ fn wait(us: u32) {
 fn pages(count: usize) -> Option<&'static mut [Page]> {
     const { assert!(PAGE_BYTES as u64 == el2_hyp::addr::PAGE_SIZE) };
     let at = memory::allocate(count.next_power_of_two())?;
-    // SAFETY: the frames were just given to us, are never given back, and the identity map covers them. Any bytes are a page.
+    // SAFETY: the frames were just given to us, are never given back, and the identity map covers them. Any bytes are a
+    // page.
     Some(unsafe { core::slice::from_raw_parts_mut(at.0 as *mut Page, count) })
 }

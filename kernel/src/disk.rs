@@ -1,9 +1,10 @@
 //! The board's own disk: whose volumes guests have, and whose requests come and go.
 //!
-//! Requests are submitted by whatever core serves a guest's device. Completions are taken by core 0, which has the disk's interrupt. A
-//! request's name is its device's (guest and slot) and the device's own for it.
+//! Requests are submitted by whatever core serves a guest's device. Completions are taken by core 0, which has the
+//! disk's interrupt. A request's name is its device's (guest and slot) and the device's own for it.
 //!
-//! **Locks.** A guest's device, then the disk. Completions are first taken from the disk, and then, without its lock, to their devices.
+//! **Locks.** A guest's device, then the disk. Completions are first taken from the disk, and then, without its lock,
+//! to their devices.
 
 mod boot;
 mod buffer;
@@ -67,7 +68,8 @@ pub struct BoardDisk {
     has_failed: AtomicBool,
     /// What the disk says of its replicated volumes.
     metadata: Mutex<MetadataTable>,
-    /// Flushes of guests for which there was no place: a device without a driver that flushes asks for one behind each write, whether there is room or not.
+    /// Flushes of guests for which there was no place: a device without a driver that flushes asks for one behind each
+    /// write, whether there is room or not.
     late: Mutex<heapless::Deque<Tag, MOST_LATE>>,
     limits: Limits,
     /// Requests of guests, and their bytes: reads, then writes.
@@ -275,7 +277,8 @@ impl BoardDisk {
         let table = self.table.lock();
         let has = |name: &Label| table.as_ref().is_some_and(|it| it.find(name).is_some());
         let (holders, mut marks) = (self.holders(), self.metadata());
-        // At last a volume that is no replica any more loses its mark. That makes a guest wait after a reform, at the worst.
+        // At last a volume that is no replica any more loses its mark. That makes a guest wait after a reform, at the
+        // worst.
         let is_replica = |name: &Label| matches!(holders.of(name), Some(Holder::Group(_)));
         let written = marks.write(name, says, has);
         written.or_else(|| marks.write(name, says, is_replica))
@@ -295,7 +298,8 @@ impl BoardDisk {
         }
     }
 
-    /// Has it read or write a piece of a set's own memory at a sector of the volumes' place. It begins with [`start_submitted`](Self::start_submitted).
+    /// Has it read or write a piece of a set's own memory at a sector of the volumes' place. It begins with
+    /// [`start_submitted`](Self::start_submitted).
     pub fn submit_segment(
         &self,
         tag: Tag,
@@ -312,7 +316,8 @@ impl BoardDisk {
         }
         let first = platform::disk::Sector(self.absolute(first).0);
         let mut device = self.with_room()?;
-        // SAFETY: the set's own frames, whose piece nobody changes until the disk has answered, or reads while the disk writes there.
+        // SAFETY: the set's own frames, whose piece nobody changes until the disk has answered, or reads while the disk
+        // writes there.
         unsafe { device.submit(tag, operation, first, &[piece]) }?;
         drop(device);
         self.count(operation, &[piece]);
@@ -335,8 +340,8 @@ impl BoardDisk {
         data.extend(pieces.iter().map(segment));
         let first = platform::disk::Sector(self.absolute(first).0);
         let taken = self.with_room().and_then(|mut device| {
-            // SAFETY: the pieces are a guest's memory, to which EL2 has no references, and which is not used otherwise until the request has
-            // completed: `guests` waits for that before it starts a guest anew.
+            // SAFETY: the pieces are a guest's memory, to which EL2 has no references, and which is not used otherwise
+            // until the request has completed: `guests` waits for that before it starts a guest anew.
             unsafe { device.submit(tag, Operation::Read, first, &data) }
         });
         if taken.is_ok() {
@@ -401,7 +406,8 @@ impl BoardDisk {
         self.is_ours && !self.is_read_only()
     }
 
-    /// Reads into memory that was taken for it and that nobody refers to, and waits: only while there are no guests. Returns whether it can be read.
+    /// Reads into memory that was taken for it and that nobody refers to, and waits: only while there are no guests.
+    /// Returns whether it can be read.
     pub fn read_at_boot(&self, first: Sector, to: Segment) -> Result<bool, &'static str> {
         read_now(&mut self.device.lock(), self.absolute(first), to)
     }
@@ -451,7 +457,8 @@ impl BoardDisk {
         Ok(flush)
     }
 
-    /// Begins to read or write so many bytes of a buffer at a sector of the whole disk. It is left alone until [`Served`] says under that tag that it is done.
+    /// Begins to read or write so many bytes of a buffer at a sector of the whole disk. It is left alone until
+    /// [`Served`] says under that tag that it is done.
     ///
     /// # Errors
     /// It does not take that, or not now.
@@ -593,8 +600,9 @@ pub struct Served {
     pub is_broken: bool,
 }
 
-/// How many requests the disk takes of guests and for them. Each core asks for that before it gives the disk a guest's request, and others may do so in between. So there is a place left for each
-/// core, and for what the board does for itself.
+/// How many requests the disk takes of guests and for them. Each core asks for that before it gives the disk a guest's
+/// request, and others may do so in between. So there is a place left for each core, and for what the board does for
+/// itself.
 #[inline]
 fn room(device: &AnyDisk) -> usize {
     /// The journal, an upgrade, volumes that are made, and checksums.

@@ -1,7 +1,7 @@
 //! When EL2 itself fails: say what is known, and stop the board, or restart it where that needs no firmware.
 //!
-//! A fault of EL2 is a bug of ours, whatever a guest did. Nothing is trusted any more: no lock is taken, nothing is allocated, and the
-//! report goes straight to the UART. `scripts/symbolize` turns its addresses to functions and lines.
+//! A fault of EL2 is a bug of ours, whatever a guest did. Nothing is trusted any more: no lock is taken, nothing is
+//! allocated, and the report goes straight to the UART. `scripts/symbolize` turns its addresses to functions and lines.
 
 use core::arch::asm;
 use core::fmt::Write;

@@ -1,4 +1,5 @@
-//! What a Raspberry Pi's firmware is asked for: the cores' full clock, how the board is, and another partition to boot from once.
+//! What a Raspberry Pi's firmware is asked for: the cores' full clock, how the board is, and another partition to boot
+//! from once.
 
 use alloc::vec::Vec;
 
@@ -14,7 +15,8 @@ use crate::{alert, devices, info};
 
 static FIRMWARE: Mutex<Option<Firmware<BoardHost>>> = Mutex::new(None);
 
-/// Finds the firmware, if the board has one of this kind, and gives the cores their full clock: they start at less than half of it.
+/// Finds the firmware, if the board has one of this kind, and gives the cores their full clock: they start at less than
+/// half of it.
 pub fn initialise(tree: &Tree) {
     let Some(mailbox) = &tree.mailbox else { return };
     // From the heap, which is part of the image: the firmware reaches the lowest GiB alone.
@@ -32,14 +34,15 @@ pub fn initialise(tree: &Tree) {
     *FIRMWARE.lock() = Some(firmware);
 }
 
-/// Has the loader try the other partition at the next start; whether it will. A board without this firmware has nobody to tell.
+/// Has the loader try the other partition at the next start; whether it will. A board without this firmware has nobody
+/// to tell.
 pub fn request_trial_boot() -> bool {
     let mut firmware = FIRMWARE.lock();
     firmware.as_mut().is_none_or(Firmware::try_once)
 }
 
-/// After so long the firmware is asked again how the board is, microseconds. It answers within a fraction of a millisecond; one that does not is waited for much longer, which
-/// heartbeats would feel.
+/// After so long the firmware is asked again how the board is, microseconds. It answers within a fraction of a
+/// millisecond; one that does not is waited for much longer, which heartbeats would feel.
 const AGAIN_US: u64 = 1_000_000;
 const AGAIN_IF_SILENT_US: u64 = 600_000_000;
 

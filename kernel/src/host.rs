@@ -15,12 +15,14 @@ use crate::percore::{self, PerCore};
 use crate::protection::traffic;
 use crate::{console, disk, fault, guests, housekeeping, net, run_queue, smp, wall_clock, work};
 
-/// QEMU's GICv2 does not look at its lines when a guest ends a physical interrupt through a list register: a timer that is due again by then is told of only when something
-/// else happens at the controller, which on a board that waits may be never. So EL2's own timer comes after each interrupt of the virtual timer, in steps of this while that is
-/// active, microseconds.
+/// QEMU's GICv2 does not look at its lines when a guest ends a physical interrupt through a list register: a timer that
+/// is due again by then is told of only when something else happens at the controller, which on a board that waits may
+/// be never. So EL2's own timer comes after each interrupt of the virtual timer, in steps of this while that is active,
+/// microseconds.
 const TIMER_CHECK_US: u64 = 2_000;
-/// Where the virtual timer [misses its time](timer::VirtualTimer::misses_when_ahead), EL2's own comes at that time. A guest sets it without a trap, so it is looked at
-/// in steps of this while the vCPU runs, microseconds. One that waits leaves its core, and the queue keeps its time.
+/// Where the virtual timer [misses its time](timer::VirtualTimer::misses_when_ahead), EL2's own comes at that time. A
+/// guest sets it without a trap, so it is looked at in steps of this while the vCPU runs, microseconds. One that waits
+/// leaves its core, and the queue keeps its time.
 const TIMER_PROD_US: u64 = 1_000;
 
 /// The board, seen from one core.
@@ -45,8 +47,8 @@ impl CoreHost {
         self.per_core
     }
 
-    /// Sets this core's timer for what comes first: the queue's next event, the loaded vCPU's deadline, or what the board has
-    /// left to do, for which no other interrupt need come.
+    /// Sets this core's timer for what comes first: the queue's next event, the loaded vCPU's deadline, or what the
+    /// board has left to do, for which no other interrupt need come.
     pub fn rearm(&self) {
         let own = self.per_core;
         let work_at = own.work_at.load(Ordering::Relaxed);
@@ -79,8 +81,8 @@ impl CoreHost {
         self.do_housekeeping();
     }
 
-    /// Whether the console line has something for this core, which sees to it now. Its interrupt stays active until then: the line stays
-    /// up, and would come again and again to a core that has something else in hand.
+    /// Whether the console line has something for this core, which sees to it now. Its interrupt stays active until
+    /// then: the line stays up, and would come again and again to a core that has something else in hand.
     pub fn takes_console(&self) -> bool {
         let waits = self.per_core.console.swap(false, Ordering::SeqCst);
         if waits && let Some(console) = self.interrupts.console {
@@ -101,7 +103,8 @@ impl CoreHost {
         }
     }
 
-    /// Whether a vCPU that waits should leave this core: there are too many of them, the core has other work, or its timer would not wake it.
+    /// Whether a vCPU that waits should leave this core: there are too many of them, the core has other work, or its
+    /// timer would not wake it.
     pub fn wants_sharing(&self) -> bool {
         run_queue::is_shared()
             || self.per_core.work_at.load(Ordering::Relaxed) != u64::MAX
@@ -136,7 +139,8 @@ impl CoreHost {
     /// # Safety
     /// That is so: the one that it keeps is a guest that it runs, or puts into memory.
     pub unsafe fn report_quiescent(&self) {
-        // SAFETY: this core calls. A guest is not withdrawn while a vCPU of it runs, or while a core puts it into memory.
+        // SAFETY: this core calls. A guest is not withdrawn while a vCPU of it runs, or while a core puts it into
+        // memory.
         unsafe { percore::LAPS.pass(self.core.into()) };
     }
 
@@ -168,7 +172,8 @@ impl CoreHost {
         }
     }
 
-    /// Another core wants something of this one. What it wants of a vCPU, or of the queue, is looked at before the next entry.
+    /// Another core wants something of this one. What it wants of a vCPU, or of the queue, is looked at before the next
+    /// entry.
     fn serve_kick(&self) {
         if fault::has_failed() {
             smp::halt();

@@ -1,4 +1,5 @@
-//! What core 0 does for the whole board, beside the vCPUs that it runs: its devices, its guests' affairs, and its part in its cluster.
+//! What core 0 does for the whole board, beside the vCPUs that it runs: its devices, its guests' affairs, and its part
+//! in its cluster.
 
 use el2_hyp::arch::timer;
 use el2_hyp::host::Host;

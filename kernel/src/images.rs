@@ -1,7 +1,8 @@
-//! The images that this board has: those of its boot package, and those that were fetched from other boards or given by a tool.
+//! The images that this board has: those of its boot package, and those that were fetched from other boards or given by
+//! a tool.
 //!
-//! A fetched image lies in blocks of 2 MiB, as guests' own memory does. They are given back when the last [`StoredImage`] of it is dropped: what a guest was started
-//! from stays as long as that guest.
+//! A fetched image lies in blocks of 2 MiB, as guests' own memory does. They are given back when the last
+//! [`StoredImage`] of it is dropped: what a guest was started from stays as long as that guest.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -103,7 +104,8 @@ impl Blocks {
     /// This is called once, and nothing of what it gives is used when `self` is gone.
     unsafe fn bytes(&self) -> Vec<&'static mut [u8]> {
         let block = |at: &Pa| {
-            // SAFETY: the block was taken for this value alone, and the identity map covers it; the rest is the caller's.
+            // SAFETY: the block was taken for this value alone, and the identity map covers it; the rest is the
+            // caller's.
             unsafe { core::slice::from_raw_parts_mut(at.0 as *mut u8, BLOCK_2M as usize) }
         };
         self.0.iter().map(block).collect()

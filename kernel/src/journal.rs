@@ -1,4 +1,5 @@
-//! What the cluster's agent remembers, on the board's disk: a [`JournalWriter`] says what is to be written, this has it written and flushed, one step at a time.
+//! What the cluster's agent remembers, on the board's disk: a [`JournalWriter`] says what is to be written, this has it
+//! written and flushed, one step at a time.
 //!
 //! The agent's core uses it, and nobody waits for the disk.
 //!
@@ -64,7 +65,8 @@ struct DiskJournal {
 
 static DESK: Mutex<Option<DiskJournal>> = Mutex::new(None);
 
-/// The board's disk, if a journal can be kept there: it is made ready for volumes, so what lies between the copies of the table is nobody else's.
+/// The board's disk, if a journal can be kept there: it is made ready for volumes, so what lies between the copies of
+/// the table is nobody else's.
 fn place() -> Option<&'static BoardDisk> {
     disk::disk().filter(|disk| disk.can_hold_journal())
 }
@@ -89,7 +91,8 @@ pub fn open(owner: u64, recall: impl FnOnce(Found<'_>)) -> Result<(), &'static s
         readable &= disk.read_at_boot(start, segment(*frame, AREA_BYTES))?;
     }
     let [staging, room] = frames.map(|frame| {
-        // SAFETY: the frames were taken for this, are never given back, and the disk is done with them. `room` is not used after this function.
+        // SAFETY: the frames were taken for this, are never given back, and the disk is done with them. `room` is not
+        // used after this function.
         unsafe { core::slice::from_raw_parts_mut(frame.0 as *mut u8, AREA_BYTES) }
     });
     let (found, newest) = journal_area::find([&mut *staging, room], owner);

@@ -1,7 +1,8 @@
 //! The calls by which the compiler copies and fills memory.
 //!
-//! Rust's own are weak symbols, which these take the place of: without vector registers and with strict alignment they move a word or a byte a turn. As in
-//! [`copy`](el2_hyp::memory::copy) no access is aligned unless its addresses are, so EL2's translation is on before one is called with others.
+//! Rust's own are weak symbols, which these take the place of: without vector registers and with strict alignment they
+//! move a word or a byte a turn. As in [`copy`](el2_hyp::memory::copy) no access is aligned unless its addresses are,
+//! so EL2's translation is on before one is called with others.
 
 use core::arch::asm;
 
@@ -28,7 +29,8 @@ unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, length: usize) -> *mut
 unsafe extern "C" fn memset(to: *mut u8, byte: i32, length: usize) -> *mut u8 {
     // The byte, eight times.
     let word = u64::from(byte as u8) * (u64::MAX / 0xff);
-    // SAFETY: the loop writes 64 bytes while that many are left. What then is left is written by the bits of its length: together exactly `length`.
+    // SAFETY: the loop writes 64 bytes while that many are left. What then is left is written by the bits of its
+    // length: together exactly `length`.
     unsafe {
         asm!(
             "subs {left}, {left}, #64",

@@ -57,7 +57,8 @@ impl From<OutOfRange> for LoadError {
     }
 }
 
-/// Of a guest's memory so much is clear before it starts, at its beginning and at its end: an operating system begins there. The rest is cleared when it is touched.
+/// Of a guest's memory so much is clear before it starts, at its beginning and at its end: an operating system begins
+/// there. The rest is cleared when it is touched.
 const CLEAR_LOW: u64 = 192 << 20;
 const CLEAR_HIGH: u64 = 64 << 20;
 
@@ -80,8 +81,8 @@ enum Phase {
     Tree,
 }
 
-/// The filling of a guest's memory, step by step: images and device tree in their places, zero everywhere else. The guest begins with its caches off, so all
-/// of it is written back at once.
+/// The filling of a guest's memory, step by step: images and device tree in their places, zero everywhere else. The
+/// guest begins with its caches off, so all of it is written back at once.
 pub struct Loader {
     layout: Layout,
     tree: Vec<u8>,
@@ -194,7 +195,8 @@ impl Loader {
         Ok(None)
     }
 
-    /// Where in the board's memory the phase goes on, if it does: nothing is to be done for blocks that nobody has touched.
+    /// Where in the board's memory the phase goes on, if it does: nothing is to be done for blocks that nobody has
+    /// touched.
     fn next_touched(&mut self, guest: &Guest) -> Option<u64> {
         let blocks = guest.memory.blocks();
         while self.done < guest.memory.size() {

@@ -3,12 +3,28 @@
 //! It decides nothing about guests or clusters. In reading order:
 //! - [`boot`]: from the loader's jump to [`kernel_main`]. - [`memory`]: EL2's map, heap and frames.
 //! - [`console`]: the board's line, shared with its guests. - [`fault`]: when EL2 itself fails.
-//! - [`smp`], [`spectre`]: the cores. - [`interrupts`], [`percore`], [`run_queue`]: what they share. - [`power`]: the switch and the watchdog. - [`health`]: clock and temperature. - [`led`]: how the board is, for who stands before it. - [`random`]: random numbers. - [`clock`], [`wall_clock`]: the time. - [`usage`]: who has what of the cores.
-//! - [`host`]: the board as its guests need it. - [`guests`], [`assemble`], [`loader`]: guests from the boot package, with their devices, into memory.
-//! - [`migration`]: guests move while they run. - [`protection`]: they outlive their board. - [`standalone`]: what becomes of guests when no cluster decides.
-//! - [`devices`], [`net`], [`disk`]: the board's own card and disk, and what they are for. [`replication`]: volumes that another board has, too.
-//! - [`agent`]: the board's part in its cluster. - [`images`]: what guests are started from. - [`upgrade`]: the next image for a board that boots from a card.
-//! - [`housekeeping`]: what core 0 does for the whole board. - [`operator`]: what is asked for at the console. - [`work`]: what takes long, in steps. - [`core_loop`]: what every core does for ever.
+//! - [`smp`], [`spectre`]: the cores.
+//! - [`interrupts`], [`percore`], [`run_queue`]: what they share.
+//! - [`power`]: the switch and the watchdog.
+//! - [`health`]: clock and temperature.
+//! - [`led`]: how the board is, for who stands before it.
+//! - [`random`]: random numbers.
+//! - [`clock`], [`wall_clock`]: the time.
+//! - [`usage`]: who has what of the cores.
+//! - [`host`]: the board as its guests need it.
+//! - [`guests`], [`assemble`], [`loader`]: guests from the boot package, with their devices, into memory.
+//! - [`migration`]: guests move while they run.
+//! - [`protection`]: they outlive their board.
+//! - [`standalone`]: what becomes of guests when no cluster decides.
+//! - [`devices`], [`net`], [`disk`]: the board's own card and disk, and what they are for. [`replication`]: volumes
+//!   that another board has, too.
+//! - [`agent`]: the board's part in its cluster.
+//! - [`images`]: what guests are started from.
+//! - [`upgrade`]: the next image for a board that boots from a card.
+//! - [`housekeeping`]: what core 0 does for the whole board.
+//! - [`operator`]: what is asked for at the console.
+//! - [`work`]: what takes long, in steps.
+//! - [`core_loop`]: what every core does for ever.
 #![no_std]
 #![no_main]
 
@@ -119,7 +135,8 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     };
     let package = match &tree.initrd {
         Some(r) => {
-            // SAFETY: the loader put the boot package there; the memory is reserved and mapped, and nobody writes to it.
+            // SAFETY: the loader put the boot package there; the memory is reserved and mapped, and nobody writes to
+            // it.
             let archive =
                 unsafe { core::slice::from_raw_parts(r.base() as *const u8, r.size() as usize) };
             read_package(archive)
@@ -211,8 +228,8 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     }
     start_disk(&mut found);
     upgrade::initialise(tree.loader);
-    // What they had to say before their interrupts were let through left a line up, and an edge that nobody saw: without this
-    // look there would never be another.
+    // What they had to say before their interrupts were let through left a line up, and an edge that nobody saw:
+    // without this look there would never be another.
     if let Some(network) = net::network() {
         network.interrupt();
     }

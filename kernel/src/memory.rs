@@ -1,5 +1,5 @@
-//! The board's memory as EL2 has it: an identity map in which nothing is both written and executed, a heap for EL2's own small
-//! things, and the frames from which guests get theirs.
+//! The board's memory as EL2 has it: an identity map in which nothing is both written and executed, a heap for EL2's
+//! own small things, and the frames from which guests get theirs.
 
 use alloc::vec::Vec;
 use core::alloc::Layout;
@@ -64,7 +64,8 @@ pub fn initialise_heap() {
     unsafe { HEAP.lock().init(HEAP_MEMORY.0.get() as usize, HEAP_SIZE) };
 }
 
-/// Gives the heap as much again, once and for good: boards that keep no checkpoints do not pay for their streams. None if there is no memory for it.
+/// Gives the heap as much again, once and for good: boards that keep no checkpoints do not pay for their streams. None
+/// if there is no memory for it.
 pub fn double_heap() -> Option<()> {
     static DONE: Once = Once::new();
     let double = || {
@@ -262,7 +263,8 @@ pub fn free(at: Pa, pages: usize) {
     STATE.lock().free_frames += pages;
 }
 
-/// So many frames, a power of two, as bytes for EL2's own use. They hold whatever they did, and are given back when this is dropped.
+/// So many frames, a power of two, as bytes for EL2's own use. They hold whatever they did, and are given back when
+/// this is dropped.
 pub struct Owned<const PAGES: usize>(Pa);
 
 impl<const PAGES: usize> Owned<PAGES> {
@@ -302,8 +304,9 @@ impl<const PAGES: usize> Drop for Owned<PAGES> {
 /// Frames of a block of 2 MiB.
 const BLOCK_PAGES: usize = (BLOCK_2M / PAGE_SIZE) as usize;
 
-/// Frames for `size` bytes, a multiple of 2 MiB, of a guest's RAM, of what it writes to a disk, or of an image: as blocks of 2 MiB in the order of the bytes,
-/// taken from runs as long as there are. `None`, and nothing is taken, where the board has not that much.
+/// Frames for `size` bytes, a multiple of 2 MiB, of a guest's RAM, of what it writes to a disk, or of an image: as
+/// blocks of 2 MiB in the order of the bytes, taken from runs as long as there are. `None`, and nothing is taken, where
+/// the board has not that much.
 pub fn allocate_blocks(size: u64) -> Option<Vec<Pa>> {
     let mut blocks = Vec::with_capacity((size / BLOCK_2M) as usize);
     let mut run = 1usize << (FRAME_ORDERS - 1);

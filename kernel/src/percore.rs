@@ -67,7 +67,8 @@ impl PerCore {
         Some(EntityId(entity as u16))
     }
 
-    /// This core, which is the caller's, waits for an interrupt; it stays pending, since they are masked at EL2. `meter` counts how long, too.
+    /// This core, which is the caller's, waits for an interrupt; it stays pending, since they are masked at EL2.
+    /// `meter` counts how long, too.
     pub fn wait_for_interrupt(&self, meter: &Meter) {
         // The timer may just have been set: it counts from the barrier on that reading the counter begins with.
         let now = timer::now();

@@ -2,8 +2,9 @@
 //!
 //! A Raspberry Pi has both in its power manager, other boards ask their firmware, and have no watchdog here.
 //!
-//! Core 0 has every core pass its loop, again and again, and puts the watchdog off only when all have. The watchdog runs on a real Pi alone,
-//! which its loader has marked in the device tree, and wherever the loader has started it: QEMU's resets the board as soon as it is set.
+//! Core 0 has every core pass its loop, again and again, and puts the watchdog off only when all have. The watchdog
+//! runs on a real Pi alone, which its loader has marked in the device tree, and wherever the loader has started it:
+//! QEMU's resets the board as soon as it is set.
 
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
@@ -67,7 +68,8 @@ pub fn start_watchdog(tree: &Tree) {
     }
 }
 
-/// Puts the watchdog off before a part of the boot that waits: for a disk, or for another core. Each has its own limit, below a hang's, but all of them together may take longer.
+/// Puts the watchdog off before a part of the boot that waits: for a disk, or for another core. Each has its own limit,
+/// below a hang's, but all of them together may take longer.
 pub fn feed_watchdog() {
     if let Some(manager) = manager()
         && WATCHING.load(Ordering::Relaxed)
@@ -119,7 +121,8 @@ pub fn log_status() {
     }
 }
 
-/// This image cannot go on here. The board restarts where that needs no firmware, so that one on trial ends in the old image. Another board stops, with its complaint on the console.
+/// This image cannot go on here. The board restarts where that needs no firmware, so that one on trial ends in the old
+/// image. Another board stops, with its complaint on the console.
 pub fn give_up() -> ! {
     if manager().is_some() {
         restart();

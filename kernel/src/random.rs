@@ -1,7 +1,8 @@
 //! The board's random numbers, from which guests' seeds and their entropy devices' keys are drawn.
 //!
-//! One ChaCha20 generator, seeded once at boot from all that the board has: the seed that its loader drew for this boot (`rng-seed`), the
-//! core's own generator (RNDRRS) where there is one, and the counter. The counter alone is no secret: a board that has nothing else says so.
+//! One ChaCha20 generator, seeded once at boot from all that the board has: the seed that its loader drew for this boot
+//! (`rng-seed`), the core's own generator (RNDRRS) where there is one, and the counter. The counter alone is no secret:
+//! a board that has nothing else says so.
 
 use core::arch::asm;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -66,7 +67,8 @@ fn has_rndr() -> bool {
     isar0 >> 60 != 0
 }
 
-/// Words of the core's generator, reseeded for each; none if it fails (Arm ARM, D1.2 "RNDRRS": Z is set when there is none in time).
+/// Words of the core's generator, reseeded for each; none if it fails (Arm ARM, D1.2 "RNDRRS": Z is set when there is
+/// none in time).
 fn hardware_seed() -> Option<[u8; RngSeed::BYTES]> {
     let mut seed = [0; RngSeed::BYTES];
     for word in seed.chunks_exact_mut(size_of::<u64>()) {

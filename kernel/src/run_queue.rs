@@ -67,7 +67,8 @@ fn expire(queue: &mut Queue, core: CoreId, now: u64) {
     kick(queue.expire(core, now));
 }
 
-/// Whether what a core runs has had its turn, for which it may be a moment late if it may hold a lock. Timers of parked vCPUs that the core keeps are looked after by the way.
+/// Whether what a core runs has had its turn, for which it may be a moment late if it may hold a lock. Timers of parked
+/// vCPUs that the core keeps are looked after by the way.
 pub fn should_leave(core: u8, may_hold_lock: bool) -> bool {
     let (core, now) = (CoreId(core), timer::now());
     let mut queue = QUEUE.lock();
@@ -114,8 +115,8 @@ pub fn give_way(entity: EntityId) {
     QUEUE.lock().give_way(entity, timer::now());
 }
 
-/// The running vCPU waits, at the latest until `until`, unless somebody `has_asked` since it last looked: who asks sets its flag
-/// first and then wakes, so that one of the two is seen here.
+/// The running vCPU waits, at the latest until `until`, unless somebody `has_asked` since it last looked: who asks sets
+/// its flag first and then wakes, so that one of the two is seen here.
 pub fn park(entity: EntityId, until: Option<u64>, has_asked: impl Fn() -> bool) {
     let now = timer::now();
     let mut queue = QUEUE.lock();
@@ -181,7 +182,8 @@ pub fn set_cap(guest: usize, cap: Option<Cap>) {
     cap_by(Capper::Operator, guest, cap);
 }
 
-/// A guest has no more than so many percent of the speed that this board has for it, for the sake of its move; none for as much as it may.
+/// A guest has no more than so many percent of the speed that this board has for it, for the sake of its move; none for
+/// as much as it may.
 pub fn throttle(guest: usize, vcpus: usize, speed: Option<u8>) {
     let cores = vcpus.min(smp::running()) as u16;
     let cap = speed.and_then(|speed| Cap::new(cores * u16::from(speed)));

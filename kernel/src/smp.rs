@@ -36,8 +36,8 @@ pub fn report_online() {
     RUNNING.fetch_add(1, Ordering::AcqRel);
 }
 
-/// Lets others go first while this core waits for one of them. Unlike [`core::hint::spin_loop`], which is a barrier, this also makes an
-/// emulator that runs its cores in turn go to the next.
+/// Lets others go first while this core waits for one of them. Unlike [`core::hint::spin_loop`], which is a barrier,
+/// this also makes an emulator that runs its cores in turn go to the next.
 pub fn relax() {
     // SAFETY: a hint.
     unsafe { core::arch::asm!("yield", options(nomem, nostack, preserves_flags)) };
@@ -60,7 +60,8 @@ pub fn require_kind() {
         return;
     }
     let others = OTHERS.load(Ordering::Relaxed) + 1;
-    // SAFETY: one core comes up at a time, so nobody else writes there. Once that is told, this core's stack and number are the next one's: nothing but registers is used.
+    // SAFETY: one core comes up at a time, so nobody else writes there. Once that is told, this core's stack and number
+    // are the next one's: nothing but registers is used.
     unsafe {
         core::arch::asm!("stlr {}, [{}]", "2: wfi", "b 2b", in(reg) others, in(reg) OTHERS.as_ptr(), options(noreturn));
     }
@@ -82,8 +83,8 @@ enum StartOutcome {
     Late,
 }
 
-/// Starts the other cores, one after another, and waits for each. Cores that do not come, or are of another kind, are told and left out. The numbers are
-/// dense: a core gets the next number only when the one before it is up.
+/// Starts the other cores, one after another, and waits for each. Cores that do not come, or are of another kind, are
+/// told and left out. The numbers are dense: a core gets the next number only when the one before it is up.
 pub fn start_others(tree: &Tree) {
     let own = aarch64_mpidr();
     core_affinities[0].store(own, Ordering::Relaxed);

@@ -1,7 +1,8 @@
 //! A board that stands alone: what becomes of its guests when no cluster decides.
 //!
-//! They are started at boot, are started again when they ask for a reset, stay stopped when they turn themselves off, and may speak for ever: they exist nowhere else.
-//! The operator at the console can freeze one, and have one made anew. Core 0 does all of it.
+//! They are started at boot, are started again when they ask for a reset, stay stopped when they turn themselves off,
+//! and may speak for ever: they exist nowhere else. The operator at the console can freeze one, and have one made anew.
+//! Core 0 does all of it.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -35,11 +36,13 @@ static AUTHORITY: Authority = Authority::new();
 static NEXT: Mutex<[Option<Box<GuestSource>>; MAX_BOARD_GUESTS]> =
     Mutex::new([const { None }; MAX_BOARD_GUESTS]);
 
-/// Guests that start as soon as the time server has answered, or was given up: a bit for each place. Most read their clock just once, as they boot.
+/// Guests that start as soon as the time server has answered, or was given up: a bit for each place. Most read their
+/// clock just once, as they boot.
 static AWAIT_TIME: AtomicU16 = AtomicU16::new(0);
 const _: () = assert!(MAX_BOARD_GUESTS <= u16::BITS as usize);
 
-/// Makes and starts every guest of the package that is for this board, sound and fits, and tells what is wrong with the others.
+/// Makes and starts every guest of the package that is for this board, sound and fits, and tells what is wrong with the
+/// others.
 pub fn start_package(package: &Package<'static>) {
     if let Some(network) = net::network() {
         network.reserve_addresses(net::addresses::reserved_by_package(package));
@@ -124,7 +127,8 @@ pub fn freeze_or_resume(slot: &GuestSlot) {
     }
 }
 
-/// Moves a guest to another place of this board, while it runs: what a move to another board costs, rehearsed without one.
+/// Moves a guest to another place of this board, while it runs: what a move to another board costs, rehearsed without
+/// one.
 pub fn migrate_locally(slot: &GuestSlot) {
     let name = &slot.guest.name;
     match begin_move(slot) {
@@ -133,7 +137,8 @@ pub fn migrate_locally(slot: &GuestSlot) {
     }
 }
 
-/// Keeps a standby of a guest in another place of this board, or no longer: what protection costs, rehearsed without another board.
+/// Keeps a standby of a guest in another place of this board, or no longer: what protection costs, rehearsed without
+/// another board.
 pub fn protect_locally(slot: &GuestSlot) {
     let name = &slot.guest.name;
     if inbox::checkpoint_stream(slot.guest.id).is_some() {

@@ -1,7 +1,9 @@
-//! Another image for a board that boots from a card: a tool brings it (`agent`), it is written to the partition that the board did not boot from, read back, and
-//! tried once. The loader boots the other partition again after any restart, until this one is kept.
+//! Another image for a board that boots from a card: a tool brings it (`agent`), it is written to the partition that
+//! the board did not boot from, read back, and tried once. The loader boots the other partition again after any
+//! restart, until this one is kept.
 //!
-//! Nothing but that partition and the sector with the choice is ever written. Core 0 alone does all of it, one request of the disk at a time, and nobody waits.
+//! Nothing but that partition and the sector with the choice is ever written. Core 0 alone does all of it, one request
+//! of the disk at a time, and nobody waits.
 //!
 //! **Locks.** The agent's, this one, the disk's.
 
@@ -89,7 +91,8 @@ struct Upgrade {
     until: Option<u64>,
 }
 
-/// Takes note of a card with room for another image, if the loader has said from which partition it booted. There are no guests yet.
+/// Takes note of a card with room for another image, if the loader has said from which partition it booted. There are
+/// no guests yet.
 pub fn initialise(loader: Option<Loader>) {
     let found = loader.zip(disk()).and_then(|(loader, disk)| {
         let slots = BootSlots::find(&disk.read_sector_at_boot(Sector(0))?, disk.sectors())?;

@@ -1,11 +1,13 @@
-//! How long guests have run on the board's cores, and waited for them. It is counted where vCPUs come and go ([`crate::run_queue`]), and put together here when somebody asks.
+//! How long guests have run on the board's cores, and waited for them. It is counted where vCPUs come and go
+//! ([`crate::run_queue`]), and put together here when somebody asks.
 
 use el2_hyp::arch::timer::{self, microseconds};
 
 use crate::guests::{self, GuestSlot};
 use crate::{info, percore, run_queue};
 
-/// How long a guest's vCPUs have run here, and how long they have waited for cores, microseconds. Where they waited for interrupts they did not run.
+/// How long a guest's vCPUs have run here, and how long they have waited for cores, microseconds. Where they waited for
+/// interrupts they did not run.
 pub fn times(slot: &GuestSlot, now: u64) -> (u64, u64) {
     let usage = run_queue::usage(slot.guest.id, now);
     let vcpus = slot.guest.vcpus().iter();

@@ -1,7 +1,8 @@
 //! The time of day, as this board tells it to its guests.
 //!
-//! The cluster's counts first, or what an NTP server says to a board that stands alone; before either is known, the board's own clock, if it has one.
-//! A board that knows nothing gives the date of its boot package, than which it cannot be earlier.
+//! The cluster's counts first, or what an NTP server says to a board that stands alone; before either is known, the
+//! board's own clock, if it has one. A board that knows nothing gives the date of its boot package, than which it
+//! cannot be earlier.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

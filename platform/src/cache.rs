@@ -1,7 +1,8 @@
 //! Cache maintenance by address, for devices that go past the caches.
 //!
-//! A line is the unit: bytes that share one with a device's buffer are lost, or written over the device's. So a buffer that a device
-//! writes to begins and ends on a multiple of [`LINE_BYTES`]. Who maintains [waits](crate::dma::barrier::complete) once for many ranges.
+//! A line is the unit: bytes that share one with a device's buffer are lost, or written over the device's. So a buffer
+//! that a device writes to begins and ends on a multiple of [`LINE_BYTES`]. Who maintains
+//! [waits](crate::dma::barrier::complete) once for many ranges.
 
 /// No core that is supported has longer cache lines.
 pub const LINE_BYTES: u64 = 128;
@@ -58,7 +59,8 @@ macro_rules! maintain {
         }
         while _line < end {
             #[cfg(target_arch = "aarch64")]
-            // SAFETY: maintenance by address of memory that is mapped, else this is a fault of the caller's; who invalidates has promised that nothing is lost.
+            // SAFETY: maintenance by address of memory that is mapped, else this is a fault of the caller's; who
+            // invalidates has promised that nothing is lost.
             unsafe {
                 core::arch::asm!(concat!("dc ", $instruction, ", {}"), in(reg) _line, options(nostack, preserves_flags))
             };
@@ -73,11 +75,12 @@ pub fn clean(at: u64, bytes: u64, lines: Lines) {
     maintain!("cvac", at, bytes, lines);
 }
 
-/// Forgets the lines of a range: a core may have read ahead while a device wrote there. What a core reads behind it is what is in memory then, without any barrier
-/// between.
+/// Forgets the lines of a range: a core may have read ahead while a device wrote there. What a core reads behind it is
+/// what is in memory then, without any barrier between.
 ///
 /// # Safety
-/// The range is memory, no reference to it lives, and no core has written to its lines since they were [cleaned](clean): that would be lost.
+/// The range is memory, no reference to it lives, and no core has written to its lines since they were
+/// [cleaned](clean): that would be lost.
 #[inline(always)]
 pub unsafe fn invalidate(at: u64, bytes: u64, lines: Lines) {
     maintain!("ivac", at, bytes, lines);

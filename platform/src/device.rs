@@ -6,8 +6,9 @@ use crate::mmio::Mmio;
 
 /// The board below the driver, or a model of it in a test. A copy is of the same device.
 ///
-/// A device that goes past the caches reads what was [cleaned](Self::clean) before it was told of it, and the cores read what it wrote once they have
-/// [forgotten](Self::invalidate) what they had. Between either and the device stands [`settle`](Self::settle), which serves for a whole batch.
+/// A device that goes past the caches reads what was [cleaned](Self::clean) before it was told of it, and the cores
+/// read what it wrote once they have [forgotten](Self::invalidate) what they had. Between either and the device stands
+/// [`settle`](Self::settle), which serves for a whole batch.
 pub trait Host {
     /// Reads a word of the device's registers.
     fn read(&self, offset: usize) -> u32;
@@ -15,7 +16,8 @@ pub trait Host {
     fn write(&self, offset: usize, value: u32);
     /// Microseconds since some moment.
     fn now(&self) -> u64;
-    /// Writes back the lines of a range that a core has changed: the device reads them, and none is left that could be written over what the device writes.
+    /// Writes back the lines of a range that a core has changed: the device reads them, and none is left that could be
+    /// written over what the device writes.
     fn clean(&self, at: u64, bytes: u64);
     /// Makes the caches forget the lines of a range, so that the cores read what the device has written there.
     ///

@@ -1,8 +1,9 @@
 //! Memory that a device reads and writes by itself.
 //!
-//! The kernel gives a driver some [`Page`]s for good. [`Memory`] cuts them into typed parts ([`Shared`]): what a part is made of may
-//! change under the driver's eyes, so it consists of atomics, or of [`Buffer`]s whose bytes are reached only with a token that says
-//! that the device does not have them. EL2's map is the identity: a reference is a physical address.
+//! The kernel gives a driver some [`Page`]s for good. [`Memory`] cuts them into typed parts ([`Shared`]): what a part
+//! is made of may change under the driver's eyes, so it consists of atomics, or of [`Buffer`]s whose bytes are reached
+//! only with a token that says that the device does not have them. EL2's map is the identity: a reference is a physical
+//! address.
 //!
 //! A device that does not see memory as the cores do (`dma-coherent`) needs its lines cleaned before it is told of a
 //! buffer, and invalidated before the buffer is read ([`cache`]): the traits of [`crate::nic`] and [`crate::disk`] hand
@@ -27,8 +28,8 @@ impl Page {
 /// What may stand in memory that a device changes.
 ///
 /// # Safety
-/// All bits zero are a value, and every part of it may change at any time: it is made of atomics and of cells that are not read while
-/// the device may write to them.
+/// All bits zero are a value, and every part of it may change at any time: it is made of atomics and of cells that are
+/// not read while the device may write to them.
 pub unsafe trait Shared: Sync + 'static {}
 
 // SAFETY: integers that may change.
@@ -80,8 +81,8 @@ impl Memory {
         }
         let (taken, rest) = rest.split_at_mut(end);
         self.rest = rest;
-        // SAFETY: the part is aligned and as long as a `T`, zero, which is a value of it, and nobody else has it: its bytes have left
-        // `rest` for good.
+        // SAFETY: the part is aligned and as long as a `T`, zero, which is a value of it, and nobody else has it: its
+        // bytes have left `rest` for good.
         Ok(unsafe { &*taken.as_ptr().add(skip).cast::<T>() })
     }
 }

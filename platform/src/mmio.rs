@@ -13,8 +13,8 @@ impl Mmio {
     /// The registers in `region`.
     ///
     /// # Safety
-    /// The region is a device's, mapped as device memory, and every register of it may be written at any time by the owner of this
-    /// value without breaking memory safety.
+    /// The region is a device's, mapped as device memory, and every register of it may be written at any time by the
+    /// owner of this value without breaking memory safety.
     pub const unsafe fn new(region: Region) -> Self {
         Self {
             base: region.base() as usize,

@@ -9,7 +9,8 @@ use crate::tree::{Conduit, Psci, PsciVersion};
 pub struct Firmware(());
 
 impl Firmware {
-    /// The board's, if it has them: they came with SMCCC 1.1, which only PSCI 1.0 can tell of. By SMC alone, since an HVC of EL2 ends in EL2.
+    /// The board's, if it has them: they came with SMCCC 1.1, which only PSCI 1.0 can tell of. By SMC alone, since an
+    /// HVC of EL2 ends in EL2.
     pub fn find(firmware: Option<Psci>) -> Option<Self> {
         let psci = firmware?;
         let can_tell = psci.conduit == Conduit::Smc && psci.version != PsciVersion::V0_1;

@@ -1,4 +1,5 @@
-//! A program to debug: `total` becomes 1, 3, 6, … 45 by nine calls of `add`, and then 10 more each time, for ever, with some work between.
+//! A program to debug: `total` becomes 1, 3, 6, … 45 by nine calls of `add`, and then 10 more each time, for ever, with
+//! some work between.
 //!
 //! It is made like the exerciser beside it, and keeps its debug information.
 

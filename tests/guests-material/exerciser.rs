@@ -6,9 +6,9 @@
 //! them, so that every turn is an interrupt to each of them; a lost one stops the counters.
 //! Without SECONDS, or with 0, it goes on for ever.
 //! `exerciser counter`: how far the virtual counter has come, in microseconds.
-//! `exerciser answer IDENTITY`: the service that drills ask, on UDP port 7007: to each number it answers `IDENTITY COUNTER NUMBER`, the
-//! counter being how many it has answered (`tests/guests/src/bin/answer.rs` is the same without Linux).
-//! `exerciser xdp`: an XDP program on the first network card ([`xdp`]), for as long as this runs.
+//! `exerciser answer IDENTITY`: the service that drills ask, on UDP port 7007: to each number it answers
+//! `IDENTITY COUNTER NUMBER`, the counter being how many it has answered (`tests/guests/src/bin/answer.rs` is the same
+//! without Linux). `exerciser xdp`: an XDP program on the first network card ([`xdp`]), for as long as this runs.
 //!
 //! It is a static program for Linux on arm64, made with the same bare target as the image, so
 //! that a guest's test needs no second tool chain: hence no `std`, and system calls by number.

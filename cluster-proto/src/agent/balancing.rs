@@ -1,4 +1,5 @@
-//! The cluster steers itself: all boards hear how busy the others are, and a leader has guests leave boards that are short of cores, and their caps follow their needs.
+//! The cluster steers itself: all boards hear how busy the others are, and a leader has guests leave boards that are
+//! short of cores, and their caps follow their needs.
 //!
 //! What is to be done is [`balance`](crate::balance)'s to decide, and the cluster state's to agree.
 

@@ -1,13 +1,16 @@
 //! The time of day: which of those who tell it is to be believed, and who else is to know.
 //!
-//! A board has no clock of its own that says what day it is. It is told by an NTP server, by a witness, whose machine has one, or by an operator's tool; its own counter goes on from there. The best
-//! that is known is kept alone ([`Clock::offer`]), since whoever knows better says so again:
+//! A board has no clock of its own that says what day it is. It is told by an NTP server, by a witness, whose machine
+//! has one, or by an operator's tool; its own counter goes on from there. The best that is known is kept alone
+//! ([`Clock::offer`]), since whoever knows better says so again:
 //!
-//! - A better [`Source`] is believed at once, and keeps those behind it out for as long as it says something ([`FRESH`]).
-//! - Of sources of one kind, and once the better one is silent, the newest word counts. One that contradicts what is known is believed when it has been said
-//!   twice: so one wrong clock, or one wrong packet, changes nothing.
+//! - A better [`Source`] is believed at once, and keeps those behind it out for as long as it says something
+//!   ([`FRESH`]).
+//! - Of sources of one kind, and once the better one is silent, the newest word counts. One that contradicts what is
+//!   known is believed when it has been said twice: so one wrong clock, or one wrong packet, changes nothing.
 //!
-//! Everybody tells the leader what they know, and the leader tells everybody, so that the next leader knows it, too ([`PASS_ON`]); who has just booted asks it. What is told on keeps its age, so it goes no second round.
+//! Everybody tells the leader what they know, and the leader tells everybody, so that the next leader knows it, too
+//! ([`PASS_ON`]); who has just booted asks it. What is told on keeps its age, so it goes no second round.
 //!
 //! Nothing rests on any of it but the dates of events.
 
@@ -251,8 +254,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// A leader gives the time to all events that have none, once it can. Those that are old by then must not get it: while nobody says how late it is, or a board
-    /// does not know of dates, the node is told a time that is none, and gives that.
+    /// A leader gives the time to all events that have none, once it can. Those that are old by then must not get it:
+    /// while nobody says how late it is, or a board does not know of dates, the node is told a time that is none, and
+    /// gives that.
     fn poll_timestamps(&mut self) {
         let now = self.now;
         let time = self.time_of_day(now);

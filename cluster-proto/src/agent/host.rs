@@ -33,7 +33,8 @@ pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B
     /// Sends a frame. One that cannot be sent is lost, as frames are.
     fn send(&mut self, to: Destination, frame: &[u8]);
 
-    /// What was sent to somebody does not come, or no answer to it. A board with a link of the cluster's own is to send service messages there by both networks for a while.
+    /// What was sent to somebody does not come, or no answer to it. A board with a link of the cluster's own is to send
+    /// service messages there by both networks for a while.
     fn doubt_link(&mut self, _: Destination) {}
 
     /// Takes a journal's record, to be made durable behind those before it. Only a node with a journal asks for it.
@@ -68,10 +69,12 @@ pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B
     }
 }
 
-/// What an agent has its board do with guests, and with the images from which they start. Who runs none is a [`NoGuests`].
+/// What an agent has its board do with guests, and with the images from which they start. Who runs none is a
+/// [`NoGuests`].
 pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
-    /// Begins to start a guest, as `state` describes it: from its images, which are all here, or from the copy that move `arrived` brought in the epoch before.
-    /// [`Agent::local`] tells how that ends. If it is refused, there is no copy, and what arrived is dropped.
+    /// Begins to start a guest, as `state` describes it: from its images, which are all here, or from the copy that
+    /// move `arrived` brought in the epoch before. [`Agent::local`] tells how that ends. If it is refused, there is no
+    /// copy, and what arrived is dropped.
     ///
     /// # Errors
     /// Why it cannot. `Busy` is no refusal: it is asked again soon, for some seconds.
@@ -83,8 +86,9 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         state: &ClusterState<B, G, D>,
     ) -> Result<(), Reason>;
 
-    /// Begins to copy a running guest to board `to`, which is reached at `at`; it is to be still for `downtime` milliseconds at most, if that is given. [`Agent::local`] tells how that ends: [`Local::Ready`] or [`Local::Stays`]. A copy
-    /// that is destroyed ends it too.
+    /// Begins to copy a running guest to board `to`, which is reached at `at`; it is to be still for `downtime`
+    /// milliseconds at most, if that is given. [`Agent::local`] tells how that ends: [`Local::Ready`] or
+    /// [`Local::Stays`]. A copy that is destroyed ends it too.
     fn send_guest(
         &mut self,
         guest: GuestId,
@@ -148,7 +152,8 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         FullDisks::new()
     }
 
-    /// The volumes on the board's disk from that one on, as many as are told at once; none if it has no disk with volumes.
+    /// The volumes on the board's disk from that one on, as many as are told at once; none if it has no disk with
+    /// volumes.
     fn volumes(&self, _: u8) -> Option<DiskVolumes> {
         None
     }
@@ -163,12 +168,14 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         Resyncs::new()
     }
 
-    /// Has both copies of a guest's volumes compared for that number, and what differs mended if that is wanted; or says how far that is.
+    /// Has both copies of a guest's volumes compared for that number, and what differs mended if that is wanted; or
+    /// says how far that is.
     fn compare_volumes(&mut self, _: GuestId, _: u64, _: bool) -> Option<Comparison> {
         None
     }
 
-    /// Has the board's disk make what it lacks of a guest's replicated volumes, as large as the cluster state has them, or looks whether it could.
+    /// Has the board's disk make what it lacks of a guest's replicated volumes, as large as the cluster state has them,
+    /// or looks whether it could.
     ///
     /// # Errors
     /// Why it cannot have them.
@@ -202,7 +209,8 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         VolumeState::refused(VolumeError::NoDisk)
     }
 
-    /// Looks for the first chunk from that one on that holds anything, in the volume that is read by that order; how far that is.
+    /// Looks for the first chunk from that one on that holds anything, in the volume that is read by that order; how
+    /// far that is.
     fn seek_volume(&mut self, _: u64, _: u32) -> VolumeState {
         VolumeState::refused(VolumeError::NoDisk)
     }
@@ -225,7 +233,8 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         None
     }
 
-    /// Begins to keep a copy of a running guest up to date on a board, by an order that is named like a move. [`Agent::local`] tells how that goes: [`Local::Backed`], [`Local::Unbacked`].
+    /// Begins to keep a copy of a running guest up to date on a board, by an order that is named like a move.
+    /// [`Agent::local`] tells how that goes: [`Local::Backed`], [`Local::Unbacked`].
     fn protect(
         &mut self,
         _: (GuestId, Epoch, MigrationId),
@@ -245,14 +254,15 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// Ends a move, if it has not ended; a copy that was stopped for it goes on, unless it is frozen.
     fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId);
 
-    /// A copy that was stopped for its hand-over is in epoch `to` from here on, and is frozen. Its move is over. If it has ended meanwhile,
-    /// [`Agent::local`] says so in the new epoch.
+    /// A copy that was stopped for its hand-over is in epoch `to` from here on, and is frozen. Its move is over. If it
+    /// has ended meanwhile, [`Agent::local`] says so in the new epoch.
     fn renew(&mut self, guest: GuestId, from: Epoch, to: Epoch);
 
     /// How much of a guest is here that is to go on from a file, and is brought under the name `id`.
     fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> RestoreProgress;
 
-    /// Begins to save a running guest to the file of a tool that is reached at `at`, if it can; or says again how that ended. What is to be said to the tool, if anything.
+    /// Begins to save a running guest to the file of a tool that is reached at `at`, if it can; or says again how that
+    /// ended. What is to be said to the tool, if anything.
     fn save(
         &mut self,
         guest: GuestId,
@@ -291,7 +301,8 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// Gives back the room of fetched images that nobody `needs`.
     fn drop_images(&mut self, needs: &dyn Fn(&Digest) -> bool);
 
-    /// What a guest's console said from byte `from` on, into `to`: the position of the first byte, and how many there are. None if the guest is not here.
+    /// What a guest's console said from byte `from` on, into `to`: the position of the first byte, and how many there
+    /// are. None if the guest is not here.
     fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)>;
 
     /// Types at a guest's console; whether the guest is here.

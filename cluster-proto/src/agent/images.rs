@@ -1,7 +1,9 @@
-//! Images that are not here: fetched for a guest that is to start, or taken from a tool that offers one; and given to others.
+//! Images that are not here: fetched for a guest that is to start, or taken from a tool that offers one; and given to
+//! others.
 //!
-//! One image is fetched for guests and one is taken from a tool at a time. What came is announced in the cluster state, which is a hint: a board that is said to hold an
-//! image and does not is passed over, and corrects that. Of what guests need, a second board fetches a copy before it is needed there, so that no image is lost with one board.
+//! One image is fetched for guests and one is taken from a tool at a time. What came is announced in the cluster state,
+//! which is a hint: a board that is said to hold an image and does not is passed over, and corrects that. Of what
+//! guests need, a second board fetches a copy before it is needed there, so that no image is lost with one board.
 //! [`retention`] has what is kept.
 
 mod retention;
@@ -115,7 +117,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         all.find(|image| image.digest == *digest)
     }
 
-    /// Has an image sent for that a guest lacks which has waited since `since`. From when on it is to be counted now, since something may have come; none if it waits in vain.
+    /// Has an image sent for that a guest lacks which has waited since `since`. From when on it is to be counted now,
+    /// since something may have come; none if it waits in vain.
     pub(super) fn await_image<H: AgentHost<B, G, D>>(
         &mut self,
         digest: &Digest,

@@ -1,6 +1,8 @@
-//! How busy boards are: each looks at itself every few seconds and tells all others. So the leader knows of all, and whoever leads next does at once.
+//! How busy boards are: each looks at itself every few seconds and tells all others. So the leader knows of all, and
+//! whoever leads next does at once.
 //!
-//! Nothing is agreed about it, and nothing here rests on it. Boards that do not know of it are told nothing, and tell nothing.
+//! Nothing is agreed about it, and nothing here rests on it. Boards that do not know of it are told nothing, and tell
+//! nothing.
 
 use super::messages::encode_optional;
 use super::{Agent, AgentHost};
@@ -71,7 +73,8 @@ impl<const B: usize> Loads<B> {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    /// How busy a board was lately: this one, or another that tells it. Nothing of one that has been silent for a while.
+    /// How busy a board was lately: this one, or another that tells it. Nothing of one that has been silent for a
+    /// while.
     #[must_use]
     pub fn load(&self, board: BoardId) -> Option<&BoardLoad> {
         self.loads.recent(board, self.now)

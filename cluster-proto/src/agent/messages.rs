@@ -248,7 +248,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Sends what a volume holds from a chunk on: as many of the wanted pieces as a session has room for, and which there are.
+    /// Sends what a volume holds from a chunk on: as many of the wanted pieces as a session has room for, and which
+    /// there are.
     fn send_volume_contents<H: AgentHost<B, G, D>>(
         &mut self,
         to: Party,

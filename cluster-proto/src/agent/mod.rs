@@ -1,11 +1,14 @@
-//! A node with hands: the part of a board, or of a witness, that turns what the protocol wants into calls, the same wherever it runs.
+//! A node with hands: the part of a board, or of a witness, that turns what the protocol wants into calls, the same
+//! wherever it runs.
 //!
-//! Datagrams, time and what became of guests go in; a [`AgentHost`] is called. What the protocol leaves to its driver is here: where everybody lives
-//! ([`peers`]), images that a guest needs and that are not here ([`images`]), the time of day ([`clock`]), how busy boards are ([`load`]), starts that wait for them, permits published whenever they change, and consoles.
-//! It touches no clock, socket or heap, so a test drives several of them over a network of its own.
+//! Datagrams, time and what became of guests go in; a [`AgentHost`] is called. What the protocol leaves to its driver
+//! is here: where everybody lives ([`peers`]), images that a guest needs and that are not here ([`images`]), the time
+//! of day ([`clock`]), how busy boards are ([`load`]), starts that wait for them, permits published whenever they
+//! change, and consoles. It touches no clock, socket or heap, so a test drives several of them over a network of its
+//! own.
 //!
-//! A driver calls [`Agent::receive`] for each datagram, [`Agent::tick`] at [`Agent::deadline`] at the latest and when its disk has written something of the journal,
-//! and [`Agent::local`] when one of its guests started or is gone.
+//! A driver calls [`Agent::receive`] for each datagram, [`Agent::tick`] at [`Agent::deadline`] at the latest and when
+//! its disk has written something of the journal, and [`Agent::local`] when one of its guests started or is gone.
 
 mod balancing;
 #[cfg(test)]
@@ -301,7 +304,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.node.boot(setup, now, first);
     }
 
-    /// Says where the boards and witnesses of a manifest are to be found, until they are heard: at their addresses there, by the UDP port `port`.
+    /// Says where the boards and witnesses of a manifest are to be found, until they are heard: at their addresses
+    /// there, by the UDP port `port`.
     pub fn expect(&mut self, manifest: &ManifestView<'_>, port: u16) {
         for (at, board) in manifest.boards().enumerate() {
             if let Some(place) = board.address {
@@ -339,7 +343,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.peers.find(Recipient::One(Party::Board(board)))
     }
 
-    /// Where another board is that speaks under this one's number, if there is one: both were started with the same package.
+    /// Where another board is that speaks under this one's number, if there is one: both were started with the same
+    /// package.
     #[must_use]
     pub fn twin(&self) -> Option<Endpoint> {
         self.twin.twin(self.now)
@@ -489,7 +494,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.publish_permits(host);
     }
 
-    /// Starts a guest whose images are here, or sees to it that the next one comes. What arrived waits for none: the board took it with all that it needs.
+    /// Starts a guest whose images are here, or sees to it that the next one comes. What arrived waits for none: the
+    /// board took it with all that it needs.
     fn try_start<H: AgentHost<B, G, D>>(
         &mut self,
         guest: GuestId,
@@ -554,7 +560,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         now.since(pending.since) < START_TIMEOUT
     }
 
-    /// Somebody asks whether the copy of a guest that move `id` of epoch `epoch` brings is wanted here. Images that a guest needs beside it are sent for.
+    /// Somebody asks whether the copy of a guest that move `id` of epoch `epoch` brings is wanted here. Images that a
+    /// guest needs beside it are sent for.
     pub fn await_guest<H: AgentHost<B, G, D>>(
         &mut self,
         now: Micros,

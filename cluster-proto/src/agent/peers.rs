@@ -1,8 +1,9 @@
 //! Where everybody lives: learned from where their frames come from, so that nobody has to be told.
 //!
-//! An address is believed when its frame was authentic and fresh. Before that a board is looked for where the package says that it is, so that two find each other without
-//! multicast, too; one of which nothing is said is reached with everybody else. While a datagram is looked at, its
-//! sender is where it came from: so a challenge finds somebody who cannot have proved anything yet, and it is small and rare.
+//! An address is believed when its frame was authentic and fresh. Before that a board is looked for where the package
+//! says that it is, so that two find each other without multicast, too; one of which nothing is said is reached with
+//! everybody else. While a datagram is looked at, its sender is where it came from: so a challenge finds somebody who
+//! cannot have proved anything yet, and it is small and rare.
 
 use crate::ids::BoardId;
 use crate::limits::OPERATORS;
@@ -16,7 +17,8 @@ pub struct Endpoint {
     pub address: [u8; 4],
     /// The UDP port.
     pub port: u16,
-    /// The Ethernet address behind that, so that a board that sends has nobody to ask and nothing to wait for; zeros where it is not known, or a socket sees to it.
+    /// The Ethernet address behind that, so that a board that sends has nobody to ask and nothing to wait for; zeros
+    /// where it is not known, or a socket sees to it.
     pub station: [u8; 6],
 }
 
@@ -25,7 +27,8 @@ pub struct Endpoint {
 pub struct Linked {
     /// Its IPv4 address, which is the same on both networks.
     pub address: [u8; 4],
-    /// Its Ethernet address on the link; everybody's while nothing has come from it there, as on a link that carries in one direction alone.
+    /// Its Ethernet address on the link; everybody's while nothing has come from it there, as on a link that carries in
+    /// one direction alone.
     pub station: [u8; 6],
     /// How the link to it is.
     pub state: LinkState,

@@ -9,7 +9,8 @@ const GUEST: GuestId = GuestId(0);
 const AFTER: Span = Span::millis(20_000);
 const SOON: Span = Span::millis(6_000);
 
-/// A guest that runs with a replicated volume which only its owner has; the board that is to have the other copy, and the third one.
+/// A guest that runs with a replicated volume which only its owner has; the board that is to have the other copy, and
+/// the third one.
 fn lacking(replace_after_s: u32) -> (Lab, [usize; 3]) {
     let mut lab = Lab::new(&[0, 1, 2]);
     lab.until("an owner", SOON, |lab| lab.owner().is_some());

@@ -1,6 +1,7 @@
 //! Lost copies of guests' volumes are made anew by themselves (`docs/replication.md`).
 //!
-//! Only a board knows what its disk has room for. So each speaks for itself: the one that is to have a copy makes its volumes or declines, and others volunteer for a copy that is vacant.
+//! Only a board knows what its disk has room for. So each speaks for itself: the one that is to have a copy makes its
+//! volumes or declines, and others volunteer for a copy that is vacant.
 
 use super::{Agent, AgentHost};
 use crate::ids::{BoardId, GuestId, Micros, Span};

@@ -1,4 +1,5 @@
-//! Agents of a guest that goes to or comes from a file: what hands are told, and what whatever goes wrong leaves behind.
+//! Agents of a guest that goes to or comes from a file: what hands are told, and what whatever goes wrong leaves
+//! behind.
 
 use super::lab::Lab;
 use super::{RestoreProgress, START_TIMEOUT};

@@ -1,6 +1,7 @@
 //! Which tool upgrades the cluster's boards, so that no other begins meanwhile.
 //!
-//! Each board remembers it for itself, and not beyond its life: a tool claims all of them, and again before the time runs out that it named.
+//! Each board remembers it for itself, and not beyond its life: a tool claims all of them, and again before the time
+//! runs out that it named.
 
 use crate::ids::{Micros, Span};
 
@@ -18,7 +19,8 @@ impl UpgradeLock {
         until: Micros(0),
     };
 
-    /// `tool` claims it for so many seconds, unless another has it; 0 seconds give it up. Who has it now, 0 for nobody. A tool 0 only asks.
+    /// `tool` claims it for so many seconds, unless another has it; 0 seconds give it up. Who has it now, 0 for nobody.
+    /// A tool 0 only asks.
     pub(super) fn acquire(&mut self, now: Micros, tool: u64, seconds: u8) -> u64 {
         if now >= self.until {
             *self = Self::NONE;

@@ -32,8 +32,9 @@ impl CapScaler {
         peak: 0,
     };
 
-    /// Its board has said what the guest did lately under that cap. Which one it should have, if that is another: a higher one at once, a lower one when it was quiet for so long
-    /// ([`QUIET_FOR`]). That is said again until it has it.
+    /// Its board has said what the guest did lately under that cap. Which one it should have, if that is another: a
+    /// higher one at once, a lower one when it was quiet for so long ([`QUIET_FOR`]). That is said again until it has
+    /// it.
     pub fn observe(
         &mut self,
         now: Micros,

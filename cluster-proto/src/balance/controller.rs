@@ -1,4 +1,5 @@
-//! What a leader has decreed since it knows how busy boards are: guests leave boards that are short of cores, and caps follow needs.
+//! What a leader has decreed since it knows how busy boards are: guests leave boards that are short of cores, and caps
+//! follow needs.
 
 use super::{Balancer, CapScaler, DAY, QUIET_FOR, Rebalancing, Rule, Shortage};
 use crate::ids::{BoardId, GuestId, Index, Micros, MigrationId, Span};
@@ -7,7 +8,8 @@ use crate::service::load::BoardLoad;
 use crate::state::ClusterState;
 use crate::state::types::{CapLimits, Command, Guest, Origin, Phase, Reason};
 
-/// If a board cannot give a guest the cap that it needs, it gives as much as it can, in steps of so many percent of a core.
+/// If a board cannot give a guest the cap that it needs, it gives as much as it can, in steps of so many percent of a
+/// core.
 const STEP: usize = 10;
 
 /// What a board remembers, and a leader decides by. It knows no clock, and goes by what it was told alone.
@@ -70,8 +72,9 @@ impl<const B: usize, const G: usize> Controller<B, G> {
         migrations: [ObservedMigration::NONE; G],
     };
 
-    /// Begins to lead with that cluster state, at `unix_ms`, if that is known, and with what boards have said of late. Guests that were moved today count as that. The last of their moves, and
-    /// one of an unknown day, counts as if it had been now.
+    /// Begins to lead with that cluster state, at `unix_ms`, if that is known, and with what boards have said of late.
+    /// Guests that were moved today count as that. The last of their moves, and one of an unknown day, counts as if it
+    /// had been now.
     pub fn begin<const D: usize>(
         &mut self,
         now: Micros,
@@ -105,7 +108,8 @@ impl<const B: usize, const G: usize> Controller<B, G> {
         }
     }
 
-    /// Takes in what boards have said of themselves, and when, and which guests are on their way. What was taken in before changes nothing.
+    /// Takes in what boards have said of themselves, and when, and which guests are on their way. What was taken in
+    /// before changes nothing.
     pub fn observe<'l, const D: usize>(
         &mut self,
         now: Micros,
@@ -201,7 +205,8 @@ impl<const B: usize, const G: usize> Controller<B, G> {
         self.migrate(state, relief, Reason::Balanced)
     }
 
-    /// Gives a guest the cap that it needs: where it is, if its board has as much; else, after a while, on the one that will be least busy of those that have; else as much as its own has.
+    /// Gives a guest the cap that it needs: where it is, if its board has as much; else, after a while, on the one that
+    /// will be least busy of those that have; else as much as its own has.
     fn grant_cap<const D: usize>(
         &self,
         now: Micros,

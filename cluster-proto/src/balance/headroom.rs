@@ -1,4 +1,5 @@
-//! Whether a board has as much for a guest as that needs: what it is sure of even when all others are busy, or what they leave as things are.
+//! Whether a board has as much for a guest as that needs: what it is sure of even when all others are busy, or what
+//! they leave as things are.
 
 use super::{Balancer, Rule};
 use crate::contention::{SLIGHT, contention_by};
@@ -27,8 +28,9 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
                 || self.leaves_headroom(now, state, (id, cap), board))
     }
 
-    /// Whether the others on `board` want so little now that a guest with that cap would hardly wait for a core. A board to which it would have to move for that has to be so usually,
-    /// too: where it is, it costs nothing if they change their minds.
+    /// Whether the others on `board` want so little now that a guest with that cap would hardly wait for a core. A
+    /// board to which it would have to move for that has to be so usually, too: where it is, it costs nothing if they
+    /// change their minds.
     fn leaves_headroom<const D: usize>(
         &self,
         now: Micros,

@@ -1,11 +1,13 @@
 //! When the cluster moves a guest by itself, which, and where to.
 //!
-//! It moves guests against contention, not for evenness: only when a board has been short of cores for a minute, and a guest there has waited for one. A move has to pay: the shortage
-//! is expected to last as long again as it has lasted, and after that guests want what they usually want; copying a guest's memory takes cores, too. So small guests go soon,
-//! large ones when the trouble stays. Whoever was moved today needs better reasons with each further time.
+//! It moves guests against contention, not for evenness: only when a board has been short of cores for a minute, and a
+//! guest there has waited for one. A move has to pay: the shortage is expected to last as long again as it has lasted,
+//! and after that guests want what they usually want; copying a guest's memory takes cores, too. So small guests go
+//! soon, large ones when the trouble stays. Whoever was moved today needs better reasons with each further time.
 //!
-//! [`Balancer`] is a board's memory of it, and a pure function of what it was told; [`Controller`] has caps follow needs, too, and says what is to be decreed. All boards
-//! hear how busy the others are, so a new leader knows what guests want. It has patience of its own: nothing moves in its first minute. [`Rule`] names what may not be broken.
+//! [`Balancer`] is a board's memory of it, and a pure function of what it was told; [`Controller`] has caps follow
+//! needs, too, and says what is to be decreed. All boards hear how busy the others are, so a new leader knows what
+//! guests want. It has patience of its own: nothing moves in its first minute. [`Rule`] names what may not be broken.
 
 mod autoscale;
 mod controller;
@@ -28,7 +30,8 @@ use crate::shares::{keeps_promises, share_of};
 use crate::state::ClusterState;
 use crate::state::types::{Board, Guest, Overload, Phase, Wanted};
 
-/// A board is short of cores when more than this part of their time is used, in thousandths, and a guest [waits](WAITS).
+/// A board is short of cores when more than this part of their time is used, in thousandths, and a guest
+/// [waits](WAITS).
 pub const BUSY: u16 = 850;
 /// A guest counts as waiting from here on, thousandths of a core.
 pub const WAITS: u16 = 50;
@@ -41,9 +44,11 @@ pub const MAX_REPORT_AGE: Span = Span::millis(30_000);
 
 /// Moves that save less are not worth the trouble, thousandths of a core.
 const MIN_GAIN: i64 = 400;
-/// What copying a MiB of a guest there and back takes, on both boards together: thousandths of a core for a second. Nobody knows how long a shortage lasts.
+/// What copying a MiB of a guest there and back takes, on both boards together: thousandths of a core for a second.
+/// Nobody knows how long a shortage lasts.
 const COPY_COST: i64 = 40;
-/// What a move has to save beyond its cost if the guest was moved once today: thousandths of a core for a second. More than twice as much after the next.
+/// What a move has to save beyond its cost if the guest was moved once today: thousandths of a core for a second. More
+/// than twice as much after the next.
 const REPEAT_PENALTY: i64 = 600_000;
 /// What such a move has to save when all guests want what they usually want, thousandths of a core.
 const REPEAT_MIN_GAIN: i64 = 200;
@@ -51,7 +56,8 @@ const REPEAT_MIN_GAIN: i64 = 200;
 const HORIZON_S: i64 = 3_600;
 const DAY: Span = Span::millis(24 * 3_600_000);
 
-/// Times that boards tell of their load over which what a guest wants is averaged: now, and usually. Half a minute and an hour.
+/// Times that boards tell of their load over which what a guest wants is averaged: now, and usually. Half a minute and
+/// an hour.
 const AVERAGES: [u32; 2] = [10, 1_200];
 /// A shortage is over when that was heard this many times more often than the contrary.
 const CALM_REPORTS: u8 = 3;
@@ -209,7 +215,8 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         }
     }
 
-    /// A guest is moved from one board to another, for whatever reason, or its move has failed: it rests, and both boards are looked at anew.
+    /// A guest is moved from one board to another, for whatever reason, or its move has failed: it rests, and both
+    /// boards are looked at anew.
     pub fn moved<const N: usize>(&mut self, now: Micros, guest: GuestId, boards: [BoardId; N]) {
         if let Some(history) = self.guests.get_mut(guest.at()) {
             history.moved.rotate_right(1);
@@ -222,7 +229,8 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         }
     }
 
-    /// Begins to decide: who was moved is to be told anew, and boards have been short of cores from now on. What guests want is as it was heard before.
+    /// Begins to decide: who was moved is to be told anew, and boards have been short of cores from now on. What guests
+    /// want is as it was heard before.
     fn begin(&mut self) {
         for board in &mut self.boards {
             board.short.reset();
@@ -253,7 +261,8 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         }
     }
 
-    /// The move that helps most for what it costs, if one pays. None while a board is away or drained, or a guest is on its way.
+    /// The move that helps most for what it costs, if one pays. None while a board is away or drained, or a guest is on
+    /// its way.
     #[must_use]
     pub fn best_migration<const D: usize>(
         &self,
@@ -295,7 +304,8 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         lasted >= SHORTAGE_DURATION || !self.obeys(Rule::Patience)
     }
 
-    /// Whether the cluster may move a guest by itself: not one that is to stay, or was moved lately or too often today, or is protected: it has no standby while it moves.
+    /// Whether the cluster may move a guest by itself: not one that is to stay, or was moved lately or too often today,
+    /// or is protected: it has no standby while it moves.
     fn may_migrate<const D: usize>(
         &self,
         now: Micros,
@@ -350,7 +360,8 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
             .is_some_and(|heard| now.since(heard) <= MAX_REPORT_AGE || !self.obeys(Rule::Fresh))
     }
 
-    /// What a move saves beyond its cost, if it may be and pays: thousandths of a core for a second. Its board has been short of cores for so long.
+    /// What a move saves beyond its cost, if it may be and pays: thousandths of a core for a second. Its board has been
+    /// short of cores for so long.
     fn net_gain<const D: usize>(
         &self,
         now: Micros,

@@ -51,7 +51,8 @@ impl Scene {
         (guest.phase, guest.owner) = (Phase::Running, board);
     }
 
-    /// Boards tell of their load for so many seconds. The first move that is wanted, and after how many; it is carried out.
+    /// Boards tell of their load for so many seconds. The first move that is wanted, and after how many; it is carried
+    /// out.
     fn run(&mut self, seconds: u64) -> Option<(u64, Rebalancing)> {
         let begun = self.now;
         while self.now.since(begun) < Span::millis(seconds * 1_000) {

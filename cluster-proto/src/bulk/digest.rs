@@ -1,9 +1,12 @@
 //! What stands for a chunk in its frame's tag.
 //!
-//! Sending a guest is mostly a tag for each chunk, made and checked in software. So a chunk's bytes are not given to the pseudo-random function that makes the tag, but a digest of them:
-//! NH with words of 64 bits, a universal hash function that costs a multiplication for 16 bytes (Black et al., *UMAC: Fast and Secure Message Authentication*, CRYPTO 1999; with this size
-//! of words in VMAC, draft-krovetz-vmac-01). Two given chunks of one length have the same digest with a probability of 2^-64 at most, over the secret. A digest leaves the board only through
-//! the pseudo-random function, together with the chunk's number and length, so that nobody learns of the secret by looking at tags.
+//! Sending a guest is mostly a tag for each chunk, made and checked in software. So a chunk's bytes are not given to
+//! the pseudo-random function that makes the tag, but a digest of them: NH with words of 64 bits, a universal hash
+//! function that costs a multiplication for 16 bytes (Black et al., *UMAC: Fast and Secure Message Authentication*,
+//! CRYPTO 1999; with this size of words in VMAC, draft-krovetz-vmac-01). Two given chunks of one length have the same
+//! digest with a probability of 2^-64 at most, over the secret. A digest leaves the board only through the
+//! pseudo-random function, together with the chunk's number and length, so that nobody learns of the secret by looking
+//! at tags.
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 

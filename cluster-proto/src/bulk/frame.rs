@@ -6,9 +6,13 @@
 //! │ 3    │ kind │ guest  │ cluster │ epoch │ move   │ number  │ length │ part │ body          │ tag  │
 //! └──────┴──────┴────────┴─────────┴───────┴────────┴─────────┴────────┴──────┴───────────────┴──────┘
 //! ```
-//! Little-endian; `length` is the body's. Kind 0 is a chunk: `number` is its own, the body its bytes. Kind 2 is a [part](Part) of one: `part` is which, from 0 on, and how many there are (a byte each; 0 in other frames). Kind 1 is what the receiver says: `number` is the first chunk that has not come, the body has
-//! the bits of those behind it (16 bytes) and the verdict (one: 0 going, 1 whole, from 2 on a [refusal](super::Refusal)). Kind 3 is what else it says, at most [`MAX_REPLY`] bytes. The tag is over the header and the body's [digest](super::digest), under
-//! a key that is derived from the cluster's for this move ([`migration_key`]): a frame of another move, or of another life, is nobody's. A stream [within a board](StreamKey::local) has zeros there.
+//! Little-endian; `length` is the body's. Kind 0 is a chunk: `number` is its own, the body its bytes. Kind 2 is a
+//! [part](Part) of one: `part` is which, from 0 on, and how many there are (a byte each; 0 in other frames). Kind 1 is
+//! what the receiver says: `number` is the first chunk that has not come, the body has the bits of those behind it (16
+//! bytes) and the verdict (one: 0 going, 1 whole, from 2 on a [refusal](super::Refusal)). Kind 3 is what else it says,
+//! at most [`MAX_REPLY`] bytes. The tag is over the header and the body's [digest](super::digest), under a key that is
+//! derived from the cluster's for this move ([`migration_key`]): a frame of another move, or of another life, is
+//! nobody's. A stream [within a board](StreamKey::local) has zeros there.
 
 use super::digest::Digest;
 use super::{Ack, CHUNK, ReceiverStatus};
@@ -122,7 +126,8 @@ impl core::fmt::Debug for StreamKey {
     }
 }
 
-/// Which move a frame claims to be of, and which chunk to be, if it is one and not what the receiver says: to find who may look closely. None if it is no frame.
+/// Which move a frame claims to be of, and which chunk to be, if it is one and not what the receiver says: to find who
+/// may look closely. None if it is no frame.
 #[must_use]
 pub fn peek(frame: &[u8]) -> Option<(StreamId, Option<u32>)> {
     let (header, _) = frame.split_first_chunk::<HEADER>()?;
@@ -145,7 +150,8 @@ fn number(header: &[u8; HEADER], at: usize) -> u64 {
 }
 
 impl StreamKey {
-    /// That of a stream that never leaves its board. Its frames have no tags: whoever takes them is to know that the board sent them.
+    /// That of a stream that never leaves its board. Its frames have no tags: whoever takes them is to know that the
+    /// board sent them.
     #[must_use]
     pub const fn local(name: StreamId) -> Self {
         Self {

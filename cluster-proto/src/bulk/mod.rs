@@ -1,14 +1,20 @@
-//! The bulk stream: what a guest that moves is sent by, from board to board, or between a board and a tool that has it in a file, beside the protocol's own frames.
+//! The bulk stream: what a guest that moves is sent by, from board to board, or between a board and a tool that has it
+//! in a file, beside the protocol's own frames.
 //!
-//! - [`frame`]: a frame of the stream, authentic under a key that only this move has. - [`digest`]: what stands for a chunk in its tag. - [`SendWindow`], [`ReceiveWindow`]: its two ends. They know neither what is sent nor how time
-//!   passes: chunks of bytes go in at one end and come out at the other in order, once each, whatever datagrams do in between.
+//! - [`frame`]: a frame of the stream, authentic under a key that only this move has.
+//! - [`digest`]: what stands for a chunk in its tag.
+//! - [`SendWindow`], [`ReceiveWindow`]: its two ends. They know neither what is sent nor how time passes: chunks of
+//!   bytes go in at one end and come out at the other in order, once each, whatever datagrams do in between.
 //!
-//! **It yields.** A heartbeat must not wait behind it. So at most a window of chunks is on its way, and the window follows the delay that the stream itself causes (in the manner of LEDBAT,
-//! RFC 6817): it grows while a round trip is about as short as the shortest, and shrinks when one is longer by more than [`TARGET_DELAY`].
+//! **It yields.** A heartbeat must not wait behind it. So at most a window of chunks is on its way, and the window
+//! follows the delay that the stream itself causes (in the manner of LEDBAT, RFC 6817): it grows while a round trip is
+//! about as short as the shortest, and shrinks when one is longer by more than [`TARGET_DELAY`].
 
-//! **It finds what the way carries.** Nobody says how long packets may be, and what is too long may vanish without a word. So a chunk that is longer than all that have come goes alone. If the other end
-//! answers and has not got it, it goes again in [parts](frame::Fragment), and the next one is tried at the next of [`PROBE_LENGTHS`]. If long chunks vanish later, those on their way go in parts, too, and the search
-//! begins anew. Parts have their chunk's number, so that one that was only late comes once.
+//! **It finds what the way carries.** Nobody says how long packets may be, and what is too long may vanish without a
+//! word. So a chunk that is longer than all that have come goes alone. If the other end answers and has not got it, it
+//! goes again in [parts](frame::Fragment), and the next one is tried at the next of [`PROBE_LENGTHS`]. If long chunks
+//! vanish later, those on their way go in parts, too, and the search begins anew. Parts have their chunk's number, so
+//! that one that was only late comes once.
 
 pub mod digest;
 pub mod frame;
@@ -29,7 +35,8 @@ pub const CHUNK: usize = 1_424;
 const PACKET_OVERHEAD: usize = 28 + frame::MAX_FRAME - CHUNK;
 /// Bytes of a chunk, or of a part of one, that pass everywhere.
 pub const SAFE_CHUNK: usize = 496;
-/// Lengths of chunks that are tried: what packets of 1,500, 1,400 and 1,280 bytes hold, and of 576, which every network carries (RFC 791, section 3.1).
+/// Lengths of chunks that are tried: what packets of 1,500, 1,400 and 1,280 bytes hold, and of 576, which every network
+/// carries (RFC 791, section 3.1).
 const PROBE_LENGTHS: [usize; 4] = [
     CHUNK,
     1_400 - PACKET_OVERHEAD,
@@ -59,7 +66,8 @@ pub struct Chunk {
     is_acked: bool,
     /// How often something that was sent later came first.
     overtaken: u8,
-    /// How often it was sent whole and has not come, though the other end has answered since, and nothing else that is long has come.
+    /// How often it was sent whole and has not come, though the other end has answered since, and nothing else that is
+    /// long has come.
     probe_losses: u8,
     /// Of one that goes in parts: that it does (any bit); of one that comes so: which have come, a bit each.
     fragments: u8,

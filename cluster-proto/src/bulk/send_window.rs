@@ -115,7 +115,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         self.next
     }
 
-    /// When the other end was heard last. One that says that it is there, and gets nothing of what it is sent, is not heard.
+    /// When the other end was heard last. One that says that it is there, and gets nothing of what it is sent, is not
+    /// heard.
     pub fn last_heard(&self) -> Micros {
         if self.first > 0 && !self.is_all_acked() {
             return self.heard_at.min(self.progress_at);
@@ -252,7 +253,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         if before == sent {
             self.measure(now, now.since(sent));
         } else if is_whole && self.shortest.is_none() {
-            // None has come yet that was sent once: the way may be slower than was guessed, and who goes on sending twice fills it.
+            // None has come yet that was sent once: the way may be slower than was guessed, and who goes on sending
+            // twice fills it.
             let longer = Span(2 * self.round_trip.0).min(now.since(before));
             self.round_trip = self.round_trip.max(longer);
         }
@@ -289,7 +291,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         Span((2 * self.round_trip.0 + GRACE.0) << self.backoff)
     }
 
-    /// Whether the way seems to have lost a chunk. The first one also goes again while the other end says that it cannot take it yet.
+    /// Whether the way seems to have lost a chunk. The first one also goes again while the other end says that it
+    /// cannot take it yet.
     pub fn has_lost(&self, now: Micros) -> bool {
         let (ring, timeout) = (self.ring.as_ref(), self.timeout());
         let mut unacked = (self.first..self.next).map(|number| &ring[number as usize % ring.len()]);

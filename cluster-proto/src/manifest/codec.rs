@@ -22,11 +22,14 @@ const MAGIC: [u8; 8] = *b"HEARTHPK";
 const VERSION: u32 = 3;
 /// The version of one in which numbers of boards are unused: who does not know that would wait for them.
 const WITH_UNUSED: u32 = 4;
-/// The version of one in which a network card may do more than the usual, which stands behind the guests: who does not know that would run them without.
+/// The version of one in which a network card may do more than the usual, which stands behind the guests: who does not
+/// know that would run them without.
 const WITH_RULES: u32 = 5;
-/// The version of one in which guests are to stay on their boards. Which ones stands behind the guests and before the rules, bit *n* for guest *n*.
+/// The version of one in which guests are to stay on their boards. Which ones stands behind the guests and before the
+/// rules, bit *n* for guest *n*.
 const WITH_STAYS: u32 = 6;
-/// The version of one in which guests are protected. Two more such sets follow: those with snapshots, and those whose memory is kept.
+/// The version of one in which guests are protected. Two more such sets follow: those with snapshots, and those whose
+/// memory is kept.
 const WITH_PROTECTION: u32 = 7;
 /// The version of one with an [`Extension`], which stands between the three sets and the rules.
 const WITH_SERVICES: u32 = 8;
@@ -409,7 +412,8 @@ impl<'a> ManifestView<'a> {
         Records::new(self.rules, u16::MAX)
     }
 
-    /// Whether the rules are those of cards that there are, in order, and each once. The first guest's record has the number `first`.
+    /// Whether the rules are those of cards that there are, in order, and each once. The first guest's record has the
+    /// number `first`.
     fn check_rules(&self, first: u16) -> Result<(), ManifestError> {
         let mut guests = (0..).zip(Records::<Guest>::new(
             self.guests,
@@ -472,7 +476,8 @@ fn check_head(bytes: &[u8]) -> Result<(u32, &[u8]), ManifestError> {
     Ok((version, records))
 }
 
-/// The sets of so many guests, and what stands behind them. If an older version could say the same, that would be written.
+/// The sets of so many guests, and what stands behind them. If an older version could say the same, that would be
+/// written.
 fn take_sets(mut bytes: &[u8], version: u32, guests: u8) -> Result<(Sets, &[u8]), ManifestError> {
     let mut sets: Sets = [0; 3];
     let protects = version >= WITH_PROTECTION;

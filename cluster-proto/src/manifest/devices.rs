@@ -15,8 +15,8 @@ pub const MAX_NICS: usize = 4;
 /// Most disks of a guest.
 pub const MAX_DISKS: usize = 4;
 
-/// An Ethernet address that an operator may give: unicast and locally administered (IEEE Std 802, section 8.4), so that it is
-/// nobody's by manufacture.
+/// An Ethernet address that an operator may give: unicast and locally administered (IEEE Std 802, section 8.4), so that
+/// it is nobody's by manufacture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "[u8; 6]")]
 pub struct Mac([u8; 6]);
@@ -102,8 +102,8 @@ impl Ipv4Cidr {
     /// `address` in the network that its first `prefix` bits name, which is left through `gateway`.
     ///
     /// # Errors
-    /// [`OutOfRange::Address`] for a prefix that is none or beyond [`Self::MAX_PREFIX`], or an address that is no single host's
-    /// in that network; [`OutOfRange::Gateway`] for a gateway that is no other host of it.
+    /// [`OutOfRange::Address`] for a prefix that is none or beyond [`Self::MAX_PREFIX`], or an address that is no
+    /// single host's in that network; [`OutOfRange::Gateway`] for a gateway that is no other host of it.
     pub fn new(
         address: Ipv4Addr,
         prefix: u8,
@@ -223,7 +223,8 @@ impl TryFrom<u32> for DiskSize {
     }
 }
 
-/// What a disk tells when asked who it is: 1 to 20 visible characters (VIRTIO 1.2, section 5.2.6.1, `VIRTIO_BLK_ID_BYTES`).
+/// What a disk tells when asked who it is: 1 to 20 visible characters (VIRTIO 1.2, section 5.2.6.1,
+/// `VIRTIO_BLK_ID_BYTES`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String<{ Serial::MAX_BYTES }, u8>")]
 pub struct Serial(String<{ Serial::MAX_BYTES }, u8>);
@@ -263,7 +264,8 @@ impl TryFrom<String<{ Serial::MAX_BYTES }, u8>> for Serial {
 /// Where a disk's bytes are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Backing {
-    /// An image of the package, as it was packed at every start of the guest. What the guest writes is kept beside it, in memory.
+    /// An image of the package, as it was packed at every start of the guest. What the guest writes is kept beside it,
+    /// in memory.
     Ephemeral {
         /// The image; behind its end the disk is zero.
         image: ImageNumber,
@@ -277,7 +279,8 @@ pub enum Backing {
         /// The volume's name on that disk.
         volume: Name,
     },
-    /// A volume that is kept in step on the disks of two boards, on either of which the guest can run. Boards of version 5 do not know it.
+    /// A volume that is kept in step on the disks of two boards, on either of which the guest can run. Boards of
+    /// version 5 do not know it.
     Replicated {
         /// The volume's name on each of these disks.
         volume: Name,

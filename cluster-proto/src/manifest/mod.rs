@@ -7,8 +7,10 @@
 //!
 //! Its bytes ([`encode`], [`ManifestView`]): a head of [`HEAD_BYTES`] with magic, version, length and
 //! CRC-32C of the rest; then, in postcard's encoding one behind the other, a [`Summary`] and as many
-//! [`Board`]s, [`Image`]s and [`Guest`]s as that says. Where a network card may do more than the usual ([`NicRules`]), or a guest is to stay on its board or is protected, that follows, and the version is another. Records are decoded one at a time, so that a
-//! board needs no room for all of them at once. Module `extension` has addresses, groups and services.
+//! [`Board`]s, [`Image`]s and [`Guest`]s as that says. Where a network card may do more than the usual ([`NicRules`]),
+//! or a guest is to stay on its board or is protected, that follows, and the version is another. Records are decoded
+//! one at a time, so that a board needs no room for all of them at once. Module `extension` has addresses, groups and
+//! services.
 
 mod codec;
 mod devices;
@@ -77,7 +79,8 @@ pub struct Summary {
     pub board: BoardNumber,
     /// What that board's console shows.
     pub console: ConsoleMode,
-    /// The CRC-32C of the cluster's key, if the package has one: a board whose key is damaged would be mute without knowing why.
+    /// The CRC-32C of the cluster's key, if the package has one: a board whose key is damaged would be mute without
+    /// knowing why.
     pub key: Option<u32>,
     /// How many boards follow, 1 to [`MAX_BOARDS`].
     pub boards: u8,
@@ -103,7 +106,8 @@ pub struct Board {
 }
 
 impl Board {
-    /// Keeps the place of a board or witness that was removed, so that those behind it keep their numbers. It is written as what no witness is: one with memory.
+    /// Keeps the place of a board or witness that was removed, so that those behind it keep their numbers. It is
+    /// written as what no witness is: one with memory.
     ///
     /// # Errors
     /// `number` is none of a board's.

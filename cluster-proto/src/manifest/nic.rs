@@ -19,7 +19,8 @@ pub const VLAN_MAX: u16 = 4094;
 pub const MAX_NIC_RULES: usize = 1 + 2 + 6 * MAX_NIC_MACS + 5 + 1 + 4 + 1;
 
 record! {
-    /// What a network card may do beyond the usual. Boards know it since version 6, and manifests since theirs with version 5.
+    /// What a network card may do beyond the usual. Boards know it since version 6, and manifests since theirs with
+    /// version 5.
     #[derive(Default, Serialize, Deserialize)]
     NicRules {
         /// Whether it may send from every address that is nobody else's.
@@ -62,7 +63,8 @@ impl NicRules {
 pub struct Nic {
     /// Its address, different from every other in the cluster. It goes where the guest goes.
     pub mac: Mac,
-    /// What it may do beyond the usual. A manifest has that behind all guests, where a board of an older release sees that it does not know it.
+    /// What it may do beyond the usual. A manifest has that behind all guests, where a board of an older release sees
+    /// that it does not know it.
     #[serde(skip)]
     pub rules: NicRules,
     /// What the board's switch answers its DHCP requests with; none: they pass. Stored since version 8.
@@ -207,7 +209,8 @@ mod tests {
         let wrong = |index| Err(ManifestError::Record { index });
         type Change = fn(&mut Vec<u8>);
         let cases: [(Change, _); 6] = [
-            // Another guest's, a third card's, the first one's again, as usual, half a record, as if boards of old could read it.
+            // Another guest's, a third card's, the first one's again, as usual, half a record, as if boards of old
+            // could read it.
             (|bytes| put(bytes, 8, 1), wrong(2)),
             (|bytes| put(bytes, 7, 2), wrong(1)),
             (|bytes| put(bytes, 7, 0), wrong(1)),

@@ -1,7 +1,7 @@
 //! What an automatic return needs beyond a reform (`docs/protocol.md`, section 7).
 //!
-//! The board that remembers may have been cut off while the voter slots went to others. Its voters would then look as if they
-//! had lost their memory, and it would begin a second history beside the living one.
+//! The board that remembers may have been cut off while the voter slots went to others. Its voters would then look as
+//! if they had lost their memory, and it would begin a second history beside the living one.
 
 use super::Node;
 use crate::ids::{BoardId, BoardSet, Index, Micros};
@@ -51,7 +51,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         heard.any(|status| status.leader.is_some() && status.speaks > VERSION)
     }
 
-    /// The boards without a voter slot that this one knows of and does not hear. Every reform needs those with a voter slot.
+    /// The boards without a voter slot that this one knows of and does not hear. Every reform needs those with a voter
+    /// slot.
     fn unheard(&self, since: Option<Micros>) -> BoardSet {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::NonVotersUnheard) {

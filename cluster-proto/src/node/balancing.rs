@@ -1,4 +1,5 @@
-//! What a leader has agreed because of how busy boards are. Its driver decides that; the node sees to it that only a leader does, whom everybody understands.
+//! What a leader has agreed because of how busy boards are. Its driver decides that; the node sees to it that only a
+//! leader does, whom everybody understands.
 
 use super::{LinkState, Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, Index};
@@ -18,7 +19,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.is_settled_leader() && self.common_version() >= MIN_VERSION
     }
 
-    /// Whether this board leads a cluster of which nobody has decided anything yet: whoever led it before was lost before that.
+    /// Whether this board leads a cluster of which nobody has decided anything yet: whoever led it before was lost
+    /// before that.
     pub(super) fn begins_cluster(&self) -> bool {
         let is_first = |index: u64| {
             let entry = self.log.get(Index(index));
@@ -39,8 +41,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .collect()
     }
 
-    /// Whether all is well between the boards, as far as this one knows: all voters are there, each board hears each other one by all networks that both are on, and has a lease. Else the
-    /// cluster has better things to do than to balance itself.
+    /// Whether all is well between the boards, as far as this one knows: all voters are there, each board hears each
+    /// other one by all networks that both are on, and has a lease. Else the cluster has better things to do than to
+    /// balance itself.
     #[must_use]
     pub fn is_fully_connected(&self) -> bool {
         let mut membership = self.cluster_state.seats.iter();
@@ -62,7 +65,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && self.cut_off().is_empty()
     }
 
-    /// Says what a guest wants of the cores, thousandths of one, if that is known: guests go where they would not wait for each other, if they can.
+    /// Says what a guest wants of the cores, thousandths of one, if that is known: guests go where they would not wait
+    /// for each other, if they can.
     pub fn set_cpu_demand(&mut self, guest: GuestId, wants: Option<u16>) {
         if let Some(place) = self.cpu_demand.get_mut(guest.at()) {
             *place = wants;

@@ -19,8 +19,8 @@ const GENERATION_SHIFT: u32 = 32;
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Whether this is a voter that remembers nothing, and whose former life's promises have run out. One that has joined a history is none until that has had no leader
-    /// for long.
+    /// Whether this is a voter that remembers nothing, and whose former life's promises have run out. One that has
+    /// joined a history is none until that has had no leader for long.
     fn is_blank_voter(&self) -> bool {
         let silence = self.now.since(self.leader_heard);
         (self.era.is_blank() || silence > self.timing.era_timeout())
@@ -113,7 +113,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.complete_bootstrap(out);
     }
 
-    /// The memories of all configured voters, if each is there, remembers nothing, and has the same package, or may have an older one.
+    /// The memories of all configured voters, if each is there, remembers nothing, and has the same package, or may
+    /// have an older one.
     fn blank_membership(&self) -> Option<Membership> {
         if self.hears_existing_cluster() {
             return None;
@@ -140,7 +141,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Some(membership)
     }
 
-    /// Whether somebody is heard who remembers a cluster and votes there, or is about to go on with one, whatever this package says of him: nobody may found another beside that.
+    /// Whether somebody is heard who remembers a cluster and votes there, or is about to go on with one, whatever this
+    /// package says of him: nobody may found another beside that.
     fn hears_existing_cluster(&self) -> bool {
         // Another may still have a lease by what this one's former life has promised, if that cluster was more patient.
         let is_leased = |it: &Status| it.tenure.0 != 0 && it.leaseless_ms == 0;
@@ -167,7 +169,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         peer.status.as_ref().filter(|_| is_heard)
     }
 
-    /// Takes back the answer that this voter gave to a founding: whoever founds by it counts on a memory that is no more.
+    /// Takes back the answer that this voter gave to a founding: whoever founds by it counts on a memory that is no
+    /// more.
     pub(super) fn withdraw_bootstrap_ack(&mut self, out: &mut dyn Sink) {
         let noted = self.bootstrap.accepted.is_some();
         self.bootstrap = BootstrapState::NONE;
@@ -186,7 +189,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Another description counts if it is newer and has the same voters: of two that name others, each could found a cluster without the other's voters.
+    /// Another description counts if it is newer and has the same voters: of two that name others, each could found a
+    /// cluster without the other's voters.
     pub(super) fn on_bootstrap_proposal(
         &mut self,
         board: BoardId,
@@ -210,7 +214,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Notes a founding, if this voter remembers nothing, and says so. While this board proposes one itself, it yields to those only that come first.
+    /// Notes a founding, if this voter remembers nothing, and says so. While this board proposes one itself, it yields
+    /// to those only that come first.
     fn accept_bootstrap(
         &mut self,
         board: BoardId,
@@ -312,7 +317,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 u64::from(era.generation) << GENERATION_SHIFT,
             ));
             if let Some(guest) = &mut place.guest {
-                // No copy is carried into a new history, nor what one is yet to be made of: that guest is stopped again.
+                // No copy is carried into a new history, nor what one is yet to be made of: that guest is stopped
+                // again.
                 if matches!(guest.origin, Origin::Restored { .. }) && guest.phase == Phase::Starting
                 {
                     guest.phase = Phase::Unowned;
@@ -344,7 +350,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.start_leading(out);
     }
 
-    /// Whether a leader's message belongs to this board's history; joins it, or leaves the own one for it, by the rules.
+    /// Whether a leader's message belongs to this board's history; joins it, or leaves the own one for it, by the
+    /// rules.
     pub(super) fn check_era(&mut self, era: Era, out: &mut dyn Sink) -> bool {
         if era == self.era {
             return !era.is_blank();
@@ -379,9 +386,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         false
     }
 
-    /// Whether this board may leave its history for one that is not newer, whose leader speaks: when its own has been silent for long while
-    /// the other has been heard. There are two only when the operator reformed around a board that knew less than others
-    /// who were off, and has vouched for that.
+    /// Whether this board may leave its history for one that is not newer, whose leader speaks: when its own has been
+    /// silent for long while the other has been heard. There are two only when the operator reformed around a board
+    /// that knew less than others who were off, and has vouched for that.
     fn may_yield(&mut self, era: Era) -> bool {
         let (other, since, last) = self.foreign_era;
         let goes_on = other == era && self.now.since(last) <= self.timing.era_timeout();

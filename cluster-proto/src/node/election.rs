@@ -37,8 +37,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.reset_round_timer();
             return;
         }
-        // Whoever was a candidate has raised its term already, and asks first again: others may have a leader by now. It still wins by votes of its
-        // term that took longer.
+        // Whoever was a candidate has raised its term already, and asks first again: others may have a leader by now.
+        // It still wins by votes of its term that took longer.
         self.role = Role::Asking;
         self.leader = None;
         self.pre_votes = VoteTally::NONE;
@@ -47,7 +47,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.count_pre_vote(self.board, self.storage_id, out);
     }
 
-    /// Leaves the lead to a voter that has reached more boards for long: what this one decides does not come to those that it does not reach.
+    /// Leaves the lead to a voter that has reached more boards for long: what this one decides does not come to those
+    /// that it does not reach.
     fn transfer_if_better_connected(&mut self, out: &mut dyn Sink) {
         let Some(next) = self.better_connected_voter() else {
             self.best_connected_at = self.now;
@@ -68,7 +69,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.heartbeat_at = self.now;
     }
 
-    /// A voter that reaches all boards that this leader reaches, and another one. One that lacks so much that it is sent the cluster state could not win.
+    /// A voter that reaches all boards that this leader reaches, and another one. One that lacks so much that it is
+    /// sent the cluster state could not win.
     fn better_connected_voter(&self) -> Option<BoardId> {
         let own = self.reached_by(self.board);
         let keeps_up = |board: BoardId| {
@@ -120,7 +122,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// The newest of its own stamps that a majority has returned: since then it may be alone. A voter that has forgotten is no company.
+    /// The newest of its own stamps that a majority has returned: since then it may be alone. A voter that has
+    /// forgotten is no company.
     pub(super) fn last_quorum_contact(&self) -> Micros {
         let stamp = |(_, board, storage_id): (usize, BoardId, crate::ids::StorageId)| {
             if board == self.board {
@@ -218,8 +221,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.count_vote(board, storage_id, out);
     }
 
-    /// `board` has voted for this one in the present term. The own vote may still be on its way to the disk: without it this board could lead
-    /// the same term in another life.
+    /// `board` has voted for this one in the present term. The own vote may still be on its way to the disk: without it
+    /// this board could lead the same term in another life.
     fn count_vote(
         &mut self,
         board: BoardId,
@@ -328,11 +331,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // Only a completed founding has candidates: its founder may be gone before its first word came here.
             self.check_era(ask.era, out);
         }
-        // A newcomer may be asked before it has the entry that voter slots it: whoever is not counted does no harm by its vote.
+        // A newcomer may be asked before it has the entry that voter slots it: whoever is not counted does no harm by
+        // its vote.
         if ask.era != self.era || self.era.is_blank() {
             return;
         }
-        // Whether the asker has a voter slot is not asked: it may know a newer configuration, and whom it counts is its own affair. Its log decides.
+        // Whether the asker has a voter slot is not asked: it may know a newer configuration, and whom it counts is its
+        // own affair. Its log decides.
         let theirs = (ask.last_term, ask.last);
         let newer = theirs >= self.log_end()
             && self.recovery_allows_vote(theirs)

@@ -17,7 +17,8 @@ pub enum CopyState {
     Going,
 }
 
-/// What this board asks the cluster state about a copy that it has stopped for good, unless the cluster state gives it back.
+/// What this board asks the cluster state about a copy that it has stopped for good, unless the cluster state gives it
+/// back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct HandoverRequest {
     /// The move of which the destination has all; none: the guest is to stay.

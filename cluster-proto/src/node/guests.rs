@@ -1,4 +1,5 @@
-//! This board's copies of guests: brought in line with the cluster state, frozen by the clock alone, and only then let go on when the cluster state confirms.
+//! This board's copies of guests: brought in line with the cluster state, frozen by the clock alone, and only then let
+//! go on when the cluster state confirms.
 
 use super::guest_copy::{CopyReport, GuestCopy};
 use super::{CopyState, Effect, Node, Sink};
@@ -162,7 +163,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// A guest that failed before and has run for long since is steady: so it is said once for each time that it was started, at the most.
+    /// A guest that failed before and has run for long since is steady: so it is said once for each time that it was
+    /// started, at the most.
     fn report_if_steady(&mut self, id: GuestId) {
         let failed = self
             .cluster_state

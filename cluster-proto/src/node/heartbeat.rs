@@ -71,7 +71,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             stamp: self.now,
             leaseless_ms: u16::try_from(leaseless).unwrap_or(u16::MAX),
             config_at: self.config_at,
-            // One that is being fenced stays unwanted even when it is heard again: the log cannot go on before promises to it end.
+            // One that is being fenced stays unwanted even when it is heard again: the log cannot go on before promises
+            // to it end.
             unwanted: if self.role == Role::Leader {
                 self.to_fence | self.pending_fences
             } else {
@@ -158,14 +159,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.count_promise((self.board, self.storage_id), status, status.stamp);
     }
 
-    /// Counts a promise for the own heartbeat with `stamp`, by the voter that says `status` of itself. Returns whether the lease runs longer by it.
+    /// Counts a promise for the own heartbeat with `stamp`, by the voter that says `status` of itself. Returns whether
+    /// the lease runs longer by it.
     fn count_promise(
         &mut self,
         voter: (BoardId, crate::ids::StorageId),
         status: &Status,
         stamp: Micros,
     ) -> bool {
-        // One leader writes all entries of a term: of two logs that have one in common, or both end in its term, the shorter is the longer one's beginning.
+        // One leader writes all entries of a term: of two logs that have one in common, or both end in its term, the
+        // shorter is the longer one's beginning.
         let same = self.log.term_at(status.last) == Some(status.last_term)
             || (self.log.last() < status.last && self.log.last_term() == status.last_term);
         let under = if status.config_at <= self.cluster_state.seats_at {
@@ -201,7 +204,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         if self.role == Role::Leader && status.era == self.era && status.term > self.term {
-            // Whoever has a newer term follows no older one. It stood with a majority's leave, so the cluster moves on to it.
+            // Whoever has a newer term follows no older one. It stood with a majority's leave, so the cluster moves on
+            // to it.
             self.become_follower(status.term, None, out);
         }
         let Some(peer) = self.peers.get_mut(board.at()) else {
@@ -217,7 +221,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         peer.detector.on_heartbeat(now);
         if status.reforming && self.bootstrap.reform.is_none() {
-            // Whoever is reformed around counts on this when its heartbeat is echoed: no founding that was noted before is entered any more.
+            // Whoever is reformed around counts on this when its heartbeat is echoed: no founding that was noted before
+            // is entered any more.
             self.withdraw_bootstrap_ack(out);
         }
         let promised = self.may_promise(board, incarnation, &status);

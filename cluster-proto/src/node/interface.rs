@@ -24,7 +24,8 @@ pub struct Setup {
     pub incarnation: Incarnation,
     /// 64 more bits of entropy, for everything that is to be random later.
     pub seed: u64,
-    /// Whether both are random at all. A board that has no source of randomness may be called as in a former life, and could vote again with an empty memory: it has no vote.
+    /// Whether both are random at all. A board that has no source of randomness may be called as in a former life, and
+    /// could vote again with an empty memory: it has no vote.
     pub is_random: bool,
     /// What it has for guests.
     pub capacity: Capacity,
@@ -46,7 +47,8 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// A voter that runs no guests, keeps no journal, and is as patient as usual. `life` is its incarnation and its seed, both of this boot.
+    /// A voter that runs no guests, keeps no journal, and is as patient as usual. `life` is its incarnation and its
+    /// seed, both of this boot.
     #[must_use]
     pub const fn new(board: BoardId, key: FrameKey, life: (Incarnation, u64)) -> Self {
         Self {
@@ -103,7 +105,8 @@ pub enum Mutation {
     PaceUnpromised,
     /// When a majority has forgotten, the cluster goes on without waiting for a voter that is missing.
     MissingIgnored,
-    /// When a majority has forgotten, the cluster goes on around the first that remembers anything, and not around the one that remembers most.
+    /// When a majority has forgotten, the cluster goes on around the first that remembers anything, and not around the
+    /// one that remembers most.
     OlderState,
     /// A journal's last record that was completed and is damaged counts as one that was not written to its end.
     DamageForgiven,
@@ -149,7 +152,8 @@ pub enum Effect<'a> {
         /// Its bytes.
         frame: &'a [u8],
     },
-    /// Make a journal record durable, after those before it, and say so with [`Node::persisted`]. Nothing else waits for it.
+    /// Make a journal record durable, after those before it, and say so with [`Node::persisted`]. Nothing else waits
+    /// for it.
     Persist {
         /// Where it belongs.
         place: Journal,
@@ -162,8 +166,9 @@ pub enum Effect<'a> {
         guest: GuestId,
         /// In which ownership epoch.
         epoch: Epoch,
-        /// The move, in the epoch before, that brought the copy from which it goes on; none: it starts from its images. Without that copy it is
-        /// not started, and reported by [`Local::Gone`]. What a [file](MigrationId::of_file) is to bring has yet to come, and is waited for.
+        /// The move, in the epoch before, that brought the copy from which it goes on; none: it starts from its images.
+        /// Without that copy it is not started, and reported by [`Local::Gone`]. What a [file](MigrationId::of_file) is
+        /// to bring has yet to come, and is waited for.
         arrived: Option<MigrationId>,
     },
     /// Copy a running guest to another board, and report by [`Local::Ready`] or [`Local::Stays`] how that ends.
@@ -179,7 +184,8 @@ pub enum Effect<'a> {
         /// How long the copy may be still for it, milliseconds; none: as the driver sees fit.
         downtime: Option<u16>,
     },
-    /// A move is off: drop what was done for it, and let the copy go on if it was stopped for it. If it was given up before, nothing is to be done.
+    /// A move is off: drop what was done for it, and let the copy go on if it was stopped for it. If it was given up
+    /// before, nothing is to be done.
     Abandon {
         /// Which.
         guest: GuestId,
@@ -188,7 +194,8 @@ pub enum Effect<'a> {
         /// Which move.
         id: MigrationId,
     },
-    /// Keep a copy of a running guest up to date on another board, its standby, and report by [`Local::Backed`] and [`Local::Unbacked`] how that goes.
+    /// Keep a copy of a running guest up to date on another board, its standby, and report by [`Local::Backed`] and
+    /// [`Local::Unbacked`] how that goes.
     Protect {
         /// Which.
         guest: GuestId,
@@ -210,8 +217,8 @@ pub enum Effect<'a> {
         /// By which order it was one.
         id: MigrationId,
     },
-    /// A copy that was stopped for its hand-over stays the guest, in another epoch. It stays stopped until [`Effect::Resume`]. If it
-    /// has ended meanwhile, [`Local::Gone`] says so in the new epoch.
+    /// A copy that was stopped for its hand-over stays the guest, in another epoch. It stays stopped until
+    /// [`Effect::Resume`]. If it has ended meanwhile, [`Local::Gone`] says so in the new epoch.
     Renew {
         /// Which.
         guest: GuestId,
@@ -306,8 +313,8 @@ pub enum Local {
         /// Why.
         reason: Reason,
     },
-    /// A copy is stopped, and the destination of its move has all of it: the cluster state is to say which of the two is the guest. Until it has, this
-    /// one must not go on, whatever its driver learns.
+    /// A copy is stopped, and the destination of its move has all of it: the cluster state is to say which of the two
+    /// is the guest. Until it has, this one must not go on, whatever its driver learns.
     Ready {
         /// Which.
         guest: GuestId,
@@ -316,7 +323,8 @@ pub enum Local {
         /// Which move.
         id: MigrationId,
     },
-    /// A move is given up. Before [`Local::Ready`], the copy runs on; after it, the cluster state is asked to leave the guest here, and decides.
+    /// A move is given up. Before [`Local::Ready`], the copy runs on; after it, the cluster state is asked to leave the
+    /// guest here, and decides.
     Stays {
         /// Which.
         guest: GuestId,

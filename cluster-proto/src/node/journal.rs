@@ -1,7 +1,8 @@
 //! Memory that survives: what a voter with a disk writes before it answers, and how it is read back.
 //!
-//! A journal begins with an identity, pages of a cluster state, and the entries and vote of that moment; votes, entries and cuts follow as they come. Each record ends
-//! with a checksum. What promises were given is not in it: a voter waits them out after every boot.
+//! A journal begins with an identity, pages of a cluster state, and the entries and vote of that moment; votes, entries
+//! and cuts follow as they come. Each record ends with a checksum. What promises were given is not in it: a voter waits
+//! them out after every boot.
 
 use super::recovery::Recovery;
 use super::{Effect, Journal, Node, Sink};
@@ -61,7 +62,8 @@ tagged! {
     }
 }
 
-/// Why a journal does not give a memory back. The board starts as one that remembers nothing: boot it again without a journal.
+/// Why a journal does not give a memory back. The board starts as one that remembers nothing: boot it again without a
+/// journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalError {
     /// A record that was completed is damaged.
@@ -265,8 +267,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Takes back what the former life of this voter wrote, after [`Node::boot`] and before any other input. `records` are those of the newest
-    /// complete journal, in order. A last one that was not written to its end was never answered for, and is dropped.
+    /// Takes back what the former life of this voter wrote, after [`Node::boot`] and before any other input. `records`
+    /// are those of the newest complete journal, in order. A last one that was not written to its end was never
+    /// answered for, and is dropped.
     ///
     /// # Errors
     /// [`JournalError`] when the memory is not whole. The node is then of no use before it is booted again.

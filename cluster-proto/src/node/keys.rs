@@ -1,7 +1,8 @@
 //! The cluster's key, and the one before while boards are packed anew with another, one after another.
 //!
-//! A board that has both takes frames under either, and speaks to each board and tool under the newest that that one has shown; what is for everybody goes out under both.
-//! When it has heard every board that the cluster state knows under the new key, it refuses the former.
+//! A board that has both takes frames under either, and speaks to each board and tool under the newest that that one
+//! has shown; what is for everybody goes out under both. When it has heard every board that the cluster state knows
+//! under the new key, it refuses the former.
 
 use super::Node;
 use crate::ids::{BoardId, Incarnation};

@@ -36,8 +36,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.lead_at = self.lead_at.max(Micros(self.now.0 + 1));
     }
 
-    /// Wants fenced who is lost, and fences whom no promise protects any more. Returns who is disarmed and away: such a board keeps its guests, and
-    /// gets no others.
+    /// Wants fenced who is lost, and fences whom no promise protects any more. Returns who is disarmed and away: such a
+    /// board keeps its guests, and gets no others.
     fn fence_lost_boards(&mut self, out: &mut dyn Sink) -> BoardSet {
         let mut away = BoardSet(0);
         for at in 0..B {
@@ -283,8 +283,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// The next owner to be named, or guest to be displaced for one: highest priority first. A board that is being cleared for one guest takes no
-    /// other of lower priority, or the two would displace each other for ever.
+    /// The next owner to be named, or guest to be displaced for one: highest priority first. A board that is being
+    /// cleared for one guest takes no other of lower priority, or the two would displace each other for ever.
     fn next_placement(&mut self, avoid: PlacementHints<'_>) -> Option<Command> {
         let mut cleared = BoardSet(0);
         let mut last = None;
@@ -343,7 +343,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .max_by_key(|&(priority, id)| (priority, core::cmp::Reverse(id)))
     }
 
-    /// Whether a guest that failed so often may be tried again now. One that lost its place by no fault of its own waits for nothing.
+    /// Whether a guest that failed so often may be tried again now. One that lost its place by no fault of its own
+    /// waits for nothing.
     fn may_restart(&mut self, id: GuestId) -> bool {
         let guest = self.cluster_state.guest(id);
         let guest = guest.filter(|guest| !is_board_failure(guest.reason));
@@ -367,7 +368,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.now >= until
     }
 
-    /// The next guest that should leave a drained board, one after another. One whose board is away leaves when that is back, and nobody waits for it.
+    /// The next guest that should leave a drained board, one after another. One whose board is away leaves when that is
+    /// back, and nobody waits for it.
     fn next_evacuation(&mut self, away: BoardSet, avoid: PlacementHints<'_>) -> Option<Command> {
         let drains = |guest: &Guest| match &guest.moving {
             Some(order) => order.reason == Reason::Drained,
@@ -385,7 +387,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (0..G).find_map(|at| self.evacuation(GuestId(at as u16), away, avoid))
     }
 
-    /// How a guest leaves its board, if that is drained: while it runs, or, where that cannot be, to be started elsewhere.
+    /// How a guest leaves its board, if that is drained: while it runs, or, where that cannot be, to be started
+    /// elsewhere.
     fn evacuation(
         &mut self,
         id: GuestId,

@@ -1,4 +1,5 @@
-//! The log: proposed by a leader, taken by followers, agreed by majorities, applied by everybody; and snapshots for whom it is too long ago.
+//! The log: proposed by a leader, taken by followers, agreed by majorities, applied by everybody; and snapshots for
+//! whom it is too long ago.
 
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Span, Tenure, Term};
@@ -12,7 +13,8 @@ use crate::wire::message::{AppendHead, AppendResponse, Message, Role, read_entri
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// As leader, puts a log entry into its log. Returns whether there was room. It is sent by [`Self::broadcast_append`].
+    /// As leader, puts a log entry into its log. Returns whether there was room. It is sent by
+    /// [`Self::broadcast_append`].
     pub(super) fn propose(&mut self, command: Command, out: &mut dyn Sink) -> bool {
         // The last places are kept for what begins a term, without which nothing of the former ones could be agreed.
         let waiting = self.log.last().0 - self.cluster_state.index.0;
@@ -432,8 +434,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether enough voters have the log up to `index`. What lets a newcomer in needs a majority of the others; what follows
-    /// it, one with the newcomer.
+    /// Whether enough voters have the log up to `index`. What lets a newcomer in needs a majority of the others; what
+    /// follows it, one with the newcomer.
     fn has_quorum(&self, index: Index) -> bool {
         let uncounted = self.uncounted();
         let by_others = uncounted.is_none() || self.majority_has(index, uncounted);
@@ -442,8 +444,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         by_others && by_all
     }
 
-    /// Whoever is not counted in its own admission, while this leader's proposal of it is not agreed. A later leader counts it like
-    /// everybody, since the voter slot was emptied before without it.
+    /// Whoever is not counted in its own admission, while this leader's proposal of it is not agreed. A later leader
+    /// counts it like everybody, since the voter slot was emptied before without it.
     pub(super) fn uncounted(&self) -> Option<BoardId> {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::AmnesiacCounts) {

@@ -1,5 +1,6 @@
-//! Who votes: voters that lost their memory get their voter slots back, others take the voter slots of boards that were removed, and once all are packed from another description the
-//! voter slots follow that. One voter slot changes at a time.
+//! Who votes: voters that lost their memory get their voter slots back, others take the voter slots of boards that were
+//! removed, and once all are packed from another description the voter slots follow that. One voter slot changes at a
+//! time.
 
 use super::{Node, Sink};
 use crate::ids::{BoardId, StorageId};
@@ -13,7 +14,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     /// As leader, proposes the next change, once the one before is agreed.
     pub(super) fn poll_membership(&mut self, out: &mut dyn Sink) {
-        // A voter may hold a fence back for longer than a lease lasts. It would not know of a configuration behind it, and no promise under that would count for it.
+        // A voter may hold a fence back for longer than a lease lasts. It would not know of a configuration behind it,
+        // and no promise under that would count for it.
         let is_fencing = !self.pending_fences.is_empty();
         if self.config_at > self.commit || self.is_removing() || is_fencing {
             return;
@@ -38,7 +40,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         );
     }
 
-    /// Whether a board is to be removed by what the log has and the cluster state has not: it would be given a voter slot that nobody takes from it.
+    /// Whether a board is to be removed by what the log has and the cluster state has not: it would be given a voter
+    /// slot that nobody takes from it.
     fn is_removing(&self) -> bool {
         let dismisses = |command: &Command| {
             let Command::Operate { operation, .. } = command else {
@@ -50,8 +53,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         waiting.any(|(_, entry)| dismisses(&entry.decree))
     }
 
-    /// The next configuration, and whose voter slot is another in it. Whoever is gone loses its voter slot first, since it helps nobody to agree; whoever is still here
-    /// keeps its own until all others have theirs.
+    /// The next configuration, and whose voter slot is another in it. Whoever is gone loses its voter slot first, since
+    /// it helps nobody to agree; whoever is still here keeps its own until all others have theirs.
     fn next_membership(&self) -> Option<(Membership, BoardId)> {
         let (membership, goal) = (self.config, self.desired_voters());
         let goal = goal.as_ref();
@@ -104,8 +107,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .filter(|(membership, _)| membership.taken() > 0)
     }
 
-    /// Who is to vote; none: who has a voter slot now. Blank boards found a cluster as their packages say, and no majority may form without those whom these name. So the
-    /// voter slots follow the packages once all concerned have the same, and before that only in the place of boards that were removed: without them nobody founds by an old package.
+    /// Who is to vote; none: who has a voter slot now. Blank boards found a cluster as their packages say, and no
+    /// majority may form without those whom these name. So the voter slots follow the packages once all concerned have
+    /// the same, and before that only in the place of boards that were removed: without them nobody founds by an old
+    /// package.
     fn desired_voters(&self) -> Option<Membership> {
         let alike = |board: BoardId| {
             let status = self.live_status(board);

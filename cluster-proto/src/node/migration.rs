@@ -1,4 +1,5 @@
-//! Copies that move while they run: the driver is told, what it reports is passed on, and a copy for which the hand-over was asked waits for the cluster state.
+//! Copies that move while they run: the driver is told, what it reports is passed on, and a copy for which the
+//! hand-over was asked waits for the cluster state.
 
 use super::guest_copy::{CopyReport, GuestCopy, HandoverRequest};
 use super::guests::Assignment;
@@ -62,7 +63,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         copy.is_some_and(|copy| copy.handover.is_some())
     }
 
-    /// The cluster state leaves a guest here for whose hand-over this board had asked: its copy goes on in the next epoch.
+    /// The cluster state leaves a guest here for whose hand-over this board had asked: its copy goes on in the next
+    /// epoch.
     pub(super) fn renew_copy(&mut self, id: GuestId, charge: &Assignment, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
         let kept = charge.phase.is_some()
@@ -142,8 +144,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// A move is given up. One for which the hand-over was asked is not over with that: the question may be on its way, and the cluster state answers the
-    /// first that reaches it.
+    /// A move is given up. One for which the hand-over was asked is not over with that: the question may be on its way,
+    /// and the cluster state answers the first that reaches it.
     pub(super) fn on_migration_aborted(
         &mut self,
         guest: GuestId,

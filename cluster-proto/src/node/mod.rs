@@ -1,14 +1,16 @@
-//! The whole protocol of one board as one state machine. Time, frames, local events and commands go in; effects come out.
+//! The whole protocol of one board as one state machine. Time, frames, local events and commands go in; effects come
+//! out.
 //!
-//! Read [`Setup`] and [`Effect`] first, then the inputs ([`Node::boot`], [`Node::tick`], [`Node::receive`], [`Node::local`],
-//! [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session` (who lives now), `keys` (under which key), `bootstrap`
-//! (the first agreement) and `reform` and `auto_reform` (a new one, by order or by itself), `election`, `log_replication` (the log),
-//! `beat` (heartbeats, promises), `unicast` (where there is no multicast), `paths` (boards with two networks), `guests`
-//! (this board's copies of guests), `migration` (copies that move while they run), `replicas` and `readiness` (their
-//! volumes), `standbys` (their copies on other boards), `lead` (what a leader does), `seats` (who votes), `timestamps` (when
-//! things happened), `pace` (how patient the cluster is), `requests` (operators' commands), `operators` (their
-//! sessions), `journal` (memory that survives), `stable` (what waits for it), `durable` and `recovery` (a journal that
-//! is older than it should be), `services` (announcers and back ends), `spreading` (soft anti-affinity).
+//! Read [`Setup`] and [`Effect`] first, then the inputs ([`Node::boot`], [`Node::tick`], [`Node::receive`],
+//! [`Node::local`], [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session`
+//! (who lives now), `keys` (under which key), `bootstrap` (the first agreement) and `reform` and `auto_reform` (a new
+//! one, by order or by itself), `election`, `log_replication` (the log), `beat` (heartbeats, promises), `unicast`
+//! (where there is no multicast), `paths` (boards with two networks), `guests` (this board's copies of guests),
+//! `migration` (copies that move while they run), `replicas` and `readiness` (their volumes), `standbys` (their copies
+//! on other boards), `lead` (what a leader does), `seats` (who votes), `timestamps` (when things happened), `pace` (how
+//! patient the cluster is), `requests` (operators' commands), `operators` (their sessions), `journal` (memory that
+//! survives), `stable` (what waits for it), `durable` and `recovery` (a journal that is older than it should be),
+//! `services` (announcers and back ends), `spreading` (soft anti-affinity).
 
 mod auto_reform;
 mod balancing;
@@ -308,8 +310,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Begins a life. `first` makes the first cluster state, with its voter slots vacant, from the package's manifest; it is called on an empty one. By that cluster state's checksum
-    /// boards see that they were packed alike.
+    /// Begins a life. `first` makes the first cluster state, with its voter slots vacant, from the package's manifest;
+    /// it is called on an empty one. By that cluster state's checksum boards see that they were packed alike.
     /// A voter with a journal calls [`Node::replay_journal`] next, for every record.
     pub fn boot(
         &mut self,
@@ -439,7 +441,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.mutation == Some(mutation)
     }
 
-    /// Accepts no fence for as long as a promise may last that this voter does not know of, or that was given under another configuration.
+    /// Accepts no fence for as long as a promise may last that this voter does not know of, or that was given under
+    /// another configuration.
     fn hold_fences(&mut self) {
         self.hold_fences_until(self.now.after(self.promise_span));
     }
@@ -479,7 +482,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// A datagram came. What it is not allowed to do, it does not do; [`Node::counters`] says why. Returns whether it was authentic and fresh.
+    /// A datagram came. What it is not allowed to do, it does not do; [`Node::counters`] says why. Returns whether it
+    /// was authentic and fresh.
     pub fn receive(&mut self, now: Micros, datagram: &[u8], out: &mut dyn Sink) -> bool {
         self.receive_by(Path::Network, now, datagram, out)
     }
@@ -562,7 +566,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// An operator's command from this board itself. Its outcome comes as [`Effect::Answer`], unless nobody can say whether it will be carried out.
+    /// An operator's command from this board itself. Its outcome comes as [`Effect::Answer`], unless nobody can say
+    /// whether it will be carried out.
     pub fn command(
         &mut self,
         now: Micros,
@@ -575,7 +580,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// Sends bytes beside the protocol to a board, or to an operator who has a session. One who has none challenges, and the bytes are lost.
+    /// Sends bytes beside the protocol to a board, or to an operator who has a session. One who has none challenges,
+    /// and the bytes are lost.
     ///
     /// # Panics
     /// If they are more than [`MAX_BODY`](crate::wire::frame::MAX_BODY).
@@ -584,8 +590,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.send(Recipient::One(to), &Message::Parcel(bytes), out);
     }
 
-    /// Orders a new founding around this board, from this board itself. `lost` are voters that are off and of whose memory nothing is left:
-    /// the operator vouches for it, and every other voter has to be heard. The outcome comes as [`Effect::Answer`].
+    /// Orders a new founding around this board, from this board itself. `lost` are voters that are off and of whose
+    /// memory nothing is left: the operator vouches for it, and every other voter has to be heard. The outcome comes as
+    /// [`Effect::Answer`].
     pub fn reform(&mut self, now: Micros, id: RequestId, lost: BoardSet, out: &mut dyn Sink) {
         self.advance_clock(now, out);
         self.request_reform(id, lost, None, out);

@@ -1,7 +1,9 @@
 //! Boards with two network cards speak on both, and say by which they hear one another.
 //!
-//! Each frame goes out on both networks under one number. The one that comes first is taken in; the other one only tells that its network carries, too. Numbers are counted for
-//! each network by itself: a frame that was recorded on one and is played on the other says that this one carries, if it comes while its number is new. Then what is sent there and lost goes by both.
+//! Each frame goes out on both networks under one number. The one that comes first is taken in; the other one only
+//! tells that its network carries, too. Numbers are counted for each network by itself: a frame that was recorded on
+//! one and is played on the other says that this one carries, if it comes while its number is new. Then what is sent
+//! there and lost goes by both.
 
 use super::Node;
 use super::session::{WINDOW, accept_sequence};
@@ -62,7 +64,8 @@ impl PathHistories {
         Self([history; 2])
     }
 
-    /// An authentic frame of the session has come by `path`, whose newest number is `newest`. Whether it is the first with its number there, and no old one.
+    /// An authentic frame of the session has come by `path`, whose newest number is `newest`. Whether it is the first
+    /// with its number there, and no old one.
     pub fn on_frame(&mut self, path: Path, (sequence, newest): (u64, u64), now: Micros) -> bool {
         let history = &mut self.0[path as usize];
         let is_first = newest.saturating_sub(sequence) < WINDOW
@@ -73,7 +76,8 @@ impl PathHistories {
         is_first
     }
 
-    /// Whether a heartbeat of the peer is missing on the cluster's own link, and it has not had the time to say whether it hears this board there still.
+    /// Whether a heartbeat of the peer is missing on the cluster's own link, and it has not had the time to say whether
+    /// it hears this board there still.
     pub fn is_link_doubtful(&self, now: Micros, heartbeat: Span) -> bool {
         let heard_at = self.0[Path::Link as usize].heard_at;
         let silence = heard_at.map_or(0, |at| now.since(at).0);
@@ -95,7 +99,8 @@ impl PathHistories {
     }
 }
 
-/// Whom a board hears by the cluster's own link alone, as its echoes say. Where they do not tell it is as it was `before`: nothing has come of late by either network.
+/// Whom a board hears by the cluster's own link alone, as its echoes say. Where they do not tell it is as it was
+/// `before`: nothing has come of late by either network.
 pub(super) fn by_link(echoes: &[u8], before: BoardSet) -> BoardSet {
     let heard = read_echoes(echoes).filter(|echo| echo.heard);
     let by_link = heard.filter(|echo| match echo.paths {
@@ -109,7 +114,8 @@ pub(super) fn by_link(echoes: &[u8], before: BoardSet) -> BoardSet {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// The boards that are cut off from the guests' network, and heard by the cluster's own link; this one may be among them. None while no board is known to be on the network: then they are all alike.
+    /// The boards that are cut off from the guests' network, and heard by the cluster's own link; this one may be among
+    /// them. None while no board is known to be on the network: then they are all alike.
     #[must_use]
     pub fn cut_off(&self) -> BoardSet {
         let others = self.peers.iter().map(|peer| peer.by_link);

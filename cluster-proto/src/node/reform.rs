@@ -1,6 +1,7 @@
-//! A reform: the cluster goes on around one voter after the memory of a majority is gone. It does so by itself when all voters are back, around the one that
-//! remembers most. While some are missing the operator can order it, and vouches for those; whatever else would make it wrong this board sees
-//! for itself, once when it begins and again before it is done (`docs/protocol.md`, section 7).
+//! A reform: the cluster goes on around one voter after the memory of a majority is gone. It does so by itself when all
+//! voters are back, around the one that remembers most. While some are missing the operator can order it, and vouches
+//! for those; whatever else would make it wrong this board sees for itself, once when it begins and again before it is
+//! done (`docs/protocol.md`, section 7).
 
 use super::state::{Reform, ReformRequest};
 use super::{Node, Sink};
@@ -23,7 +24,8 @@ enum VoterState<'a> {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Orders a reform around this board: at once no promises any more, and when the last has run out and every voter has spoken since, the founding.
+    /// Orders a reform around this board: at once no promises any more, and when the last has run out and every voter
+    /// has spoken since, the founding.
     pub(super) fn request_reform(
         &mut self,
         id: RequestId,
@@ -59,7 +61,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.begin_reform(Some(order), lost);
     }
 
-    /// Begins a reform when all voters are here, too few of them remember to agree to anything, and nobody remembers more than this one.
+    /// Begins a reform when all voters are here, too few of them remember to agree to anything, and nobody remembers
+    /// more than this one.
     pub(super) fn poll_auto_reform(&mut self, out: &mut dyn Sink) {
         if self.is_last_to_remember() {
             self.destroy_copies(out);
@@ -88,7 +91,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         knows && self.reform_denied(BoardSet(0), None).is_none()
     }
 
-    /// Whether another board of this history is the one to go on from: it votes, or remembers more, or as much and has a voter slot, or comes first.
+    /// Whether another board of this history is the one to go on from: it votes, or remembers more, or as much and has
+    /// a voter slot, or comes first.
     fn is_outranked(&self) -> bool {
         let has_voter_slot = |board: BoardId| self.cluster_state.seats.storage_id(board).is_some();
         let log = (self.log.last_term(), self.log.last());
@@ -116,8 +120,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.cluster_state.board_set() | self.voter_boards()
     }
 
-    /// Whether this board was removed from the cluster, and every voter is there and remembers nothing of its history: what it knows is nobody's any more, and would only keep
-    /// them from founding a cluster anew.
+    /// Whether this board was removed from the cluster, and every voter is there and remembers nothing of its history:
+    /// what it knows is nobody's any more, and would only keep them from founding a cluster anew.
     fn is_last_to_remember(&self) -> bool {
         let is_removed = self.cluster_state.index.0 > 0
             && self.cluster_state.board(self.board).is_none()
@@ -135,7 +139,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         is_removed && !led && self.voter_boards().without(self.board).iter().all(blank)
     }
 
-    /// The boards with a voter slot in the cluster state, or in the newest configuration: that may have been agreed without this board's learning of it.
+    /// The boards with a voter slot in the cluster state, or in the newest configuration: that may have been agreed
+    /// without this board's learning of it.
     pub(super) fn voter_boards(&self) -> BoardSet {
         self.cluster_state.seats.boards() | self.config.boards()
     }
@@ -145,8 +150,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.cluster_state.seats.votes(board, storage_id) || self.config.votes(board, storage_id)
     }
 
-    /// Who has to be heard before the cluster goes on around this board: every voter. If this one has no voter slot, its newest configuration may be an old one:
-    /// then every board that it knows, since one of them votes as long as not all of them were replaced.
+    /// Who has to be heard before the cluster goes on around this board: every voter. If this one has no voter slot,
+    /// its newest configuration may be an old one: then every board that it knows, since one of them votes as long as
+    /// not all of them were replaced.
     fn required_boards(&self) -> BoardSet {
         let boards =
             match (self.cluster_state.seats.boards() & self.config.boards()).has(self.board) {
@@ -206,8 +212,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Why a reform around this board would be wrong, as far as it can know. With `since`, what others say must have been said after they heard what
-    /// this board sent then.
+    /// Why a reform around this board would be wrong, as far as it can know. With `since`, what others say must have
+    /// been said after they heard what this board sent then.
     fn reform_denied(&self, lost: BoardSet, since: Option<Micros>) -> Option<Denied> {
         // Its cluster state may not know yet what its log says of it.
         let is_known = self.may_vote() || self.known_boards().has(self.board);
@@ -280,8 +286,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Why a voter that says `status` is the reason not to reform here. A voter that votes remembers; among those who do the
-    /// one that remembers most is to be chosen, and nobody else while there is one.
+    /// Why a voter that says `status` is the reason not to reform here. A voter that votes remembers; among those who
+    /// do the one that remembers most is to be chosen, and nobody else while there is one.
     fn objection_from(&self, status: &Status, member: bool) -> Option<Denied> {
         if status.reforming || (status.role == Role::Leader && status.era == self.era) {
             return Some(Denied::NotAlone);

@@ -1,4 +1,5 @@
-//! Replicated volumes of guests that run here: the owner asks for another in-sync set, until the cluster state has answered (`docs/replication.md`).
+//! Replicated volumes of guests that run here: the owner asks for another in-sync set, until the cluster state has
+//! answered (`docs/replication.md`).
 
 use super::{Node, Sink};
 use crate::ids::{Epoch, GuestId, Micros};
@@ -20,8 +21,9 @@ pub(super) struct SetRequest {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Has this board's copy of `guest` in `epoch` ask for another in-sync set. It asks until the generation has changed, by this or by something else, or the epoch is over.
-    /// Another question takes the place of one that has no answer yet.
+    /// Has this board's copy of `guest` in `epoch` ask for another in-sync set. It asks until the generation has
+    /// changed, by this or by something else, or the epoch is over. Another question takes the place of one that has no
+    /// answer yet.
     pub fn request_in_sync_set(
         &mut self,
         now: Micros,
@@ -45,7 +47,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// Whether a guest is not to start yet, since none of the replicas that are in has been up all the time, and one that is out may have been: it may be back in a moment.
+    /// Whether a guest is not to start yet, since none of the replicas that are in has been up all the time, and one
+    /// that is out may have been: it may be back in a moment.
     pub(super) fn awaits_replica(&mut self, id: GuestId) -> bool {
         let set = self.cluster_state.replicas(id);
         let members = || set.into_iter().flat_map(|set| &set.in_sync);

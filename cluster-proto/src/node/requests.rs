@@ -13,7 +13,8 @@ use crate::wire::message::{Answer, ECHO, Forward, Message, PageHead, Request, Ro
 
 /// How long a board tries to have a command agreed before it says that it cannot.
 const TIMEOUT: Span = Span::millis(5_000);
-/// The same while there is no leader: an election takes a fraction of it. Below the turn that a tool gives a board, so that no other is asked for nothing.
+/// The same while there is no leader: an election takes a fraction of it. Below the turn that a tool gives a board, so
+/// that no other is asked for nothing.
 const LEADERLESS_TIMEOUT: Span = Span::millis(1_500);
 /// Between two tries.
 const RETRY_INTERVAL: Span = Span::millis(100);
@@ -100,7 +101,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.poll_forwards(out);
     }
 
-    /// As leader, has an order agreed, unless it is on its way. Returns whether it is in the log, of which a later leader may take it, too.
+    /// As leader, has an order agreed, unless it is on its way. Returns whether it is in the log, of which a later
+    /// leader may take it, too.
     pub(super) fn propose_operation(
         &mut self,
         id: RequestId,
@@ -141,7 +143,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && (!is_first_use || others.all(|it| self.peers[it.at()].version() >= version))
     }
 
-    /// An order to move a guest anywhere names a board that is on the guests' network, if only some are: the cluster state does not know which.
+    /// An order to move a guest anywhere names a board that is on the guests' network, if only some are: the cluster
+    /// state does not know which.
     fn with_destination(&self, operation: Operation) -> Operation {
         let Operation::Migrate {
             guest,
@@ -167,8 +170,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Sends waiting orders on their way, again after a while; gives up after a long one. Of one that was handed on nobody can say then that it
-    /// changes nothing, so nothing is said.
+    /// Sends waiting orders on their way, again after a while; gives up after a long one. Of one that was handed on
+    /// nobody can say then that it changes nothing, so nothing is said.
     pub(super) fn poll_forwards(&mut self, out: &mut dyn Sink) {
         let mut at = 0;
         while let Some(waiting) = self.forwards.get(at).cloned() {

@@ -1,4 +1,5 @@
-//! The cluster state as a whole, for whom the log is too long ago: page by page, checked as a whole, and only then in the place of the old one.
+//! The cluster state as a whole, for whom the log is too long ago: page by page, checked as a whole, and only then in
+//! the place of the old one.
 
 use super::state::IncomingSnapshot;
 use super::{Node, Sink};
@@ -14,7 +15,8 @@ use crate::wire::message::{Message, PageAck, PageHead, Role};
 pub(super) type PageBuffer = [u8; PATH_FRAME - FRAME_HEADS];
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Writes the page from `from` on that goes in a frame to whoever knows `version`, and where the next one begins. It is short, unless its first item is not.
+    /// Writes the page from `from` on that goes in a frame to whoever knows `version`, and where the next one begins.
+    /// It is short, unless its first item is not.
     pub(super) fn write_sent_page<'a>(
         &self,
         version: u8,

@@ -1,14 +1,15 @@
 //! What of a voter's memory is durable, and what it may say before the rest is.
 //!
-//! Heartbeats never wait for a disk. Two things do: a vote is given, and the own one counted, when it is on the disk; and entries are
-//! acknowledged, and counted as the leader's own, as far as they are there.
+//! Heartbeats never wait for a disk. Two things do: a vote is given, and the own one counted, when it is on the disk;
+//! and entries are acknowledged, and counted as the leader's own, as far as they are there.
 
 use super::{Node, Sink};
 use crate::ids::{Index, Micros, Span};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Message, Role, VoteResponse};
 
-/// How far the journal has got. All counts are of records from here on, so that two voters whose disks are done are equal.
+/// How far the journal has got. All counts are of records from here on, so that two voters whose disks are done are
+/// equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Stable {
     /// Records that the driver has, and that are not durable yet.
@@ -105,7 +106,8 @@ impl Stable {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// `count` more of the journal's records are durable, in the order in which they were emitted. To be called by the driver of a voter with a journal.
+    /// `count` more of the journal's records are durable, in the order in which they were emitted. To be called by the
+    /// driver of a voter with a journal.
     pub fn persisted(&mut self, now: Micros, count: u32, out: &mut dyn Sink) {
         self.advance_clock(now, out);
         let more = self.stable.persisted(count, self.log.last());
@@ -122,7 +124,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// The journal cannot be written any more. The voter goes on with its promises, so that nobody's lease ends, but has no more to say in votes.
+    /// The journal cannot be written any more. The voter goes on with its promises, so that nobody's lease ends, but
+    /// has no more to say in votes.
     pub fn lose_journal(&mut self, now: Micros, out: &mut dyn Sink) {
         self.advance_clock(now, out);
         self.stable.lost = self.journaled;
@@ -130,9 +133,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// Gives up a memory that is not written any more: this voter goes on under another name, and the others let it in as a newcomer that remembers
-    /// nothing. Its guests run on. It waits until the others are enough without it. If they can never be, though all are there, or if there is no
-    /// leader for want of its vote, the cluster returns as after a loss of power.
+    /// Gives up a memory that is not written any more: this voter goes on under another name, and the others let it in
+    /// as a newcomer that remembers nothing. Its guests run on. It waits until the others are enough without it. If
+    /// they can never be, though all are there, or if there is no leader for want of its vote, the cluster returns as
+    /// after a loss of power.
     pub(super) fn abandon_storage_id(&mut self, out: &mut dyn Sink) {
         if !self.stable.lost {
             return;
@@ -180,7 +184,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         false
     }
 
-    /// Answers the leader's entries, or its cluster state: at once, if all that is known to be its own is durable or it has to wait for a promise; else when more is.
+    /// Answers the leader's entries, or its cluster state: at once, if all that is known to be its own is durable or it
+    /// has to wait for a promise; else when more is.
     pub(super) fn acknowledge(&mut self, hold: Span, out: &mut dyn Sink) {
         self.stable.owes_answer = self.durable_log() < self.verified;
         if !self.stable.owes_answer || hold.0 > 0 {

@@ -1,4 +1,5 @@
-//! Copies that other boards keep up to date with guests here: the driver is told, what it reports is passed on, and the leader names who keeps them.
+//! Copies that other boards keep up to date with guests here: the driver is told, what it reports is passed on, and the
+//! leader names who keeps them.
 
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MigrationId};
@@ -95,7 +96,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether a guest is about to go on at its standby, since this leader wants its board fenced. Nothing is to take that standby away.
+    /// Whether a guest is about to go on at its standby, since this leader wants its board fenced. Nothing is to take
+    /// that standby away.
     pub(super) fn needs_standby(&self, id: GuestId) -> bool {
         let is_ready = self
             .cluster_state

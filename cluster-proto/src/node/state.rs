@@ -18,7 +18,8 @@ use crate::wire::auth::{Authenticator, IncarnationKey};
 use crate::wire::frame::{NEWEST, VERSION};
 use crate::wire::message::{Paths, Role, Status};
 
-/// SplitMix64: spreads 64 bits of entropy over as many numbers as are needed. Nothing here has to be secret, only different.
+/// SplitMix64: spreads 64 bits of entropy over as many numbers as are needed. Nothing here has to be secret, only
+/// different.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Random(pub u64);
 
@@ -139,7 +140,8 @@ impl Peer {
         }
     }
 
-    /// The newest version that both it and this board know. One that has said nothing yet is taken for one of the oldest.
+    /// The newest version that both it and this board know. One that has said nothing yet is taken for one of the
+    /// oldest.
     pub fn version(&self) -> u8 {
         let said = self.status.as_ref().map(|status| status.speaks);
         said.map_or(VERSION, |speaks| speaks.clamp(VERSION, NEWEST))
@@ -253,7 +255,8 @@ pub struct Counters {
     pub stranger: u64,
     /// Frames for somebody else, or from nobody.
     pub address: u64,
-    /// Frames of another life under this board's own number: another board has its package, or somebody repeats what a former life has sent.
+    /// Frames of another life under this board's own number: another board has its package, or somebody repeats what a
+    /// former life has sent.
     pub twin: u64,
     /// Frames with a wrong tag.
     pub forged: u64,
@@ -283,8 +286,8 @@ pub struct Counters {
     pub eras_left: u64,
     /// Entries that a newer leader's replaced.
     pub truncated: u64,
-    /// Times that a leader said what cannot be: another entry where one was agreed, or that it leads a term that this board leads. Zero
-    /// unless an assumption of the protocol is broken.
+    /// Times that a leader said what cannot be: another entry where one was agreed, or that it leads a term that this
+    /// board leads. Zero unless an assumption of the protocol is broken.
     pub contradictions: u64,
     /// Times that it dropped its journal and became a newcomer, because the journal was behind or contradicted a
     /// leader.
@@ -292,7 +295,8 @@ pub struct Counters {
 }
 
 impl core::hash::Hash for Counters {
-    /// Nothing: what was counted changes nothing that follows, and two nodes that differ in it only are the same to a model checker.
+    /// Nothing: what was counted changes nothing that follows, and two nodes that differ in it only are the same to a
+    /// model checker.
     fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
 }
 
@@ -466,7 +470,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.bootstrap.reform.is_some()
     }
 
-    /// The newest version that this board knows and everybody does who is heard or is in: what came later is not said to anybody.
+    /// The newest version that this board knows and everybody does who is heard or is in: what came later is not said
+    /// to anybody.
     #[must_use]
     pub fn common_version(&self) -> u8 {
         let counts = |(at, peer): &(usize, &Peer)| {

@@ -9,7 +9,8 @@ use crate::wire::auth::Authenticator;
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Says how late it is: `unix_ms` milliseconds since 1970 (UTC). The node itself goes by no such time; it dates what has happened.
+    /// Says how late it is: `unix_ms` milliseconds since 1970 (UTC). The node itself goes by no such time; it dates
+    /// what has happened.
     pub fn set_time(&mut self, now: Micros, unix_ms: u64) {
         self.wall_clock = Some((now, unix_ms));
     }
@@ -21,7 +22,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Some(unix_ms.saturating_add(later).saturating_sub(earlier))
     }
 
-    /// Has it agreed how late it is, once nothing more has happened for a moment: what has to be decided waits for no clock.
+    /// Has it agreed how late it is, once nothing more has happened for a moment: what has to be decided waits for no
+    /// clock.
     pub(super) fn timestamp_events(&mut self, out: &mut dyn Sink) {
         let Some(newest) = self
             .cluster_state

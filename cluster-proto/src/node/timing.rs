@@ -1,7 +1,8 @@
 //! How patient the cluster is: agreed, so that a lease is never longer than what voters promise.
 //!
-//! It follows the boards' packages once every voter has the same one. Then each promises by its own package for as long, since it booted, and the leases may grow. They
-//! shrink first, and the promises when every board that is in has said that it has the shorter lease.
+//! It follows the boards' packages once every voter has the same one. Then each promises by its own package for as
+//! long, since it booted, and the leases may grow. They shrink first, and the promises when every board that is in has
+//! said that it has the shorter lease.
 
 use super::{Node, Sink};
 use crate::ids::Span;

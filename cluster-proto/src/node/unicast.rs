@@ -1,7 +1,8 @@
 //! Heartbeats on networks that carry no multicast, found out without a setting.
 //!
-//! A heartbeat goes to the group. A peer that the group does not reach gets a copy of its own, by unicast. Two things tell who that is: own stamps that do not
-//! come back, which is noticed before the peer suspects anybody, and what the peer says in its echo: that it hears this board by unicast alone.
+//! A heartbeat goes to the group. A peer that the group does not reach gets a copy of its own, by unicast. Two things
+//! tell who that is: own stamps that do not come back, which is noticed before the peer suspects anybody, and what the
+//! peer says in its echo: that it hears this board by unicast alone.
 
 use super::{Node, Sink};
 use crate::ids::{BoardId, Micros, Span};
@@ -46,10 +47,11 @@ impl Unicast {
         now.since(self.multicast_at) > GROUP_SILENCE
     }
 
-    /// Whether the peer is to get a copy of the heartbeat that goes out now. `echoed` is the newest own stamp that it has returned, `heard` when it was
-    /// heard last, or this board's boot.
+    /// Whether the peer is to get a copy of the heartbeat that goes out now. `echoed` is the newest own stamp that it
+    /// has returned, `heard` when it was heard last, or this board's boot.
     fn needs_copy(&mut self, now: Micros, heartbeat: Span, echoed: Micros, heard: Micros) -> bool {
-        // What arrives comes back within two heartbeats and the way there and back. Where that way is long, stamps come back late, but one with each heartbeat.
+        // What arrives comes back within two heartbeats and the way there and back. Where that way is long, stamps come
+        // back late, but one with each heartbeat.
         let late = now.since(echoed).0 > heartbeat.0 * 5 / 2;
         if self.unicast_only || late && now.since(self.returned_at).0 > heartbeat.0 * 3 / 2 {
             self.until = now.after(UNICAST_SPAN);
@@ -117,8 +119,8 @@ mod tests {
             }
         }
 
-        /// At which of the heartbeats `from..to` it gets a copy. `echo` says at each which heartbeat's stamp it has just returned, if it speaks, and whether it
-        /// hears by unicast alone.
+        /// At which of the heartbeats `from..to` it gets a copy. `echo` says at each which heartbeat's stamp it has
+        /// just returned, if it speaks, and whether it hears by unicast alone.
         fn copies(
             &mut self,
             (from, to): (u64, u64),

@@ -1,9 +1,9 @@
 //! The boot package: what a board is given to run, in one file that its loader carries as the initrd.
 //!
-//! A newc cpio archive (module `cpio`) whose first entry is the `manifest` ([`crate::manifest`]), whose second is the cluster's `key`, and whose
-//! other entries are images, `images/` and the SHA-256 of their bytes, and the [`Settings`]. `hearth pack` writes it and
-//! finds mistakes there; a board that gets a damaged one says which entry is wrong and runs what is
-//! sound. So [`Package::parse`] fails only without a sound manifest, and [`Package::guests`] gives for each
+//! A newc cpio archive (module `cpio`) whose first entry is the `manifest` ([`crate::manifest`]), whose second is the
+//! cluster's `key`, and whose other entries are images, `images/` and the SHA-256 of their bytes, and the [`Settings`].
+//! `hearth pack` writes it and finds mistakes there; a board that gets a damaged one says which entry is wrong and runs
+//! what is sound. So [`Package::parse`] fails only without a sound manifest, and [`Package::guests`] gives for each
 //! guest either its description and images or the reason why not.
 //!
 //! Where an archive's chain of headers is broken, the images behind the break are taken from where `pack` puts
@@ -183,8 +183,8 @@ impl<'a> Package<'a> {
         self.find_key().ok()?
     }
 
-    /// What is wrong with the archive as a whole: where its chain of entries ends before its end mark, or that the key is not the one that was packed. The
-    /// board reports it, and goes on.
+    /// What is wrong with the archive as a whole: where its chain of entries ends before its end mark, or that the key
+    /// is not the one that was packed. The board reports it, and goes on.
     pub fn damage(&self) -> Option<PackageError> {
         let broken = Entries::new(self.archive).find_map(Result::err);
         let broken = broken.map(|(entry, what)| PackageError { entry, what });

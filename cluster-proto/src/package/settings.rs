@@ -1,7 +1,8 @@
 //! What a description says of its cluster beyond the manifest: the archive's entry `settings`.
 //!
-//! It is a list of fields, each a number, a length and a value, and the CRC-32C of them all behind it. A field that is not known is passed over, so that a package for a
-//! newer board is one for an older board, too, that does without. What is as it is in every cluster is left out, and an empty entry, too.
+//! It is a list of fields, each a number, a length and a value, and the CRC-32C of them all behind it. A field that is
+//! not known is passed over, so that a package for a newer board is one for an older board, too, that does without.
+//! What is as it is in every cluster is left out, and an empty entry, too.
 
 use super::{Fault, KEY_BYTES, crc32c};
 use crate::ids::BoardSet;
@@ -28,7 +29,8 @@ pub struct Settings {
     pub edition: u32,
     /// The IPv4 address of the server that boards ask for the time of day (NTP), if there is one.
     pub ntp: Option<[u8; 4]>,
-    /// When the newest file of those that it was made of was written, seconds since 1970 (UTC), than which no board can be earlier. Zero: nobody knows.
+    /// When the newest file of those that it was made of was written, seconds since 1970 (UTC), than which no board can
+    /// be earlier. Zero: nobody knows.
     pub date: u32,
     /// How patient the cluster is to be.
     pub pace: Timing,

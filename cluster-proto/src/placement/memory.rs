@@ -1,7 +1,8 @@
 //! What a board's guests and their images take of its memory.
 //!
-//! Images of a board's package lie beside the memory that it has for guests; others are fetched into that, and stay while a guest there needs them. A copy that a
-//! board keeps for others makes room when that is needed, and is not counted, unless it is the only one.
+//! Images of a board's package lie beside the memory that it has for guests; others are fetched into that, and stay
+//! while a guest there needs them. A copy that a board keeps for others makes room when that is needed, and is not
+//! counted, unless it is the only one.
 
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::SERVICE_MEMORY_MIB;

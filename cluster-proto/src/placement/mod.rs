@@ -28,7 +28,8 @@ pub const SHARED_SINCE: u8 = 6;
 /// From then on all boards count images, too.
 const IMAGES_SINCE: u8 = 6;
 
-/// What a guest is taken to want of the cores that nobody has seen running, thousandths of one: enough to keep it from a busy board.
+/// What a guest is taken to want of the cores that nobody has seen running, thousandths of one: enough to keep it from
+/// a busy board.
 const DEFAULT_DEMAND: u32 = 200;
 
 /// What keeps a guest from a board, or does not.
@@ -50,7 +51,8 @@ pub enum Verdict {
     NoReplica(BoardSet),
     /// It is of another class than the guest's, which differs in that.
     Class(Incompatibility),
-    /// It has fewer cores than the guest has vCPUs, and the guest is to go on there as it is: boards of version 5, which may still be in, know no such move.
+    /// It has fewer cores than the guest has vCPUs, and the guest is to go on there as it is: boards of version 5,
+    /// which may still be in, know no such move.
     Cores {
         /// What the guest needs.
         need: u16,
@@ -101,7 +103,8 @@ pub struct Explanation<const B: usize> {
     pub failures: u8,
     /// The move under way, if there is one.
     pub moving: Option<Migration>,
-    /// How many moves were given up since it last changed its place; the next one is tried after a pause that grows with it.
+    /// How many moves were given up since it last changed its place; the next one is tried after a pause that grows
+    /// with it.
     pub stays: u8,
     /// Why the last of them was given up.
     pub stay: Reason,
@@ -201,7 +204,8 @@ fn hard_constraint<'a, const B: usize, const G: usize, const D: usize>(
     Ok(entry)
 }
 
-/// How many vCPUs guest `id` has and how many cores `board` has, if those are fewer: there the guest's own vCPUs share cores, and it is slower than it could be.
+/// How many vCPUs guest `id` has and how many cores `board` has, if those are fewer: there the guest's own vCPUs share
+/// cores, and it is slower than it could be.
 #[must_use]
 pub fn shares_cores<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -213,7 +217,8 @@ pub fn shares_cores<const B: usize, const G: usize, const D: usize>(
     (need > has).then_some((need, has))
 }
 
-/// What keeps guest `id` from `board`, or how well it would fit. The guest's own present place is not counted against it.
+/// What keeps guest `id` from `board`, or how well it would fit. The guest's own present place is not counted against
+/// it.
 #[must_use]
 pub fn verdict<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -267,8 +272,9 @@ fn evaluate<const B: usize, const G: usize, const D: usize>(
     }
 }
 
-/// Where guest `id` should run: the best board into which it fits; else the one on which displacing guests of lower priority makes room, with the first of them to go. After a board
-/// that could not start it, the next that fits, by number.
+/// Where guest `id` should run: the best board into which it fits; else the one on which displacing guests of lower
+/// priority makes room, with the first of them to go. After a board that could not start it, the next that fits, by
+/// number.
 #[must_use]
 pub fn choose<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -277,12 +283,14 @@ pub fn choose<const B: usize, const G: usize, const D: usize>(
     choose_except(state, id, PlacementHints::NOTHING)
 }
 
-/// What a leader knows beyond the cluster state of where a guest had better not go. Boards that decide by the cluster state what all have to agree on know [nothing](Self::NOTHING).
+/// What a leader knows beyond the cluster state of where a guest had better not go. Boards that decide by the cluster
+/// state what all have to agree on know [nothing](Self::NOTHING).
 #[derive(Clone, Copy, Debug)]
 pub struct PlacementHints<'a> {
     /// To these boards not at all.
     pub away: BoardSet,
-    /// What guests want of the cores, by place, thousandths of one: to a board where they would wait for each other a guest goes only if no other does.
+    /// What guests want of the cores, by place, thousandths of one: to a board where they would wait for each other a
+    /// guest goes only if no other does.
     pub wants: &'a [Option<u16>],
 }
 
@@ -293,7 +301,8 @@ impl PlacementHints<'_> {
         wants: &[],
     };
 
-    /// How much longer guests would wait for cores on `board` with guest `id` there, thousandths of a core; zero if hardly.
+    /// How much longer guests would wait for cores on `board` with guest `id` there, thousandths of a core; zero if
+    /// hardly.
     fn added_contention<const B: usize, const G: usize, const D: usize>(
         self,
         state: &ClusterState<B, G, D>,
@@ -337,7 +346,8 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     })
 }
 
-/// Whether a guest has replicated volumes of which nobody knows yet which board has the newest: then the one is to be tried first where they began.
+/// Whether a guest has replicated volumes of which nobody knows yet which board has the newest: then the one is to be
+/// tried first where they began.
 fn begins_elsewhere<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -347,11 +357,11 @@ fn begins_elsewhere<const B: usize, const G: usize, const D: usize>(
     replicas.is_some_and(|it| it.in_sync.is_empty() && it.first != board)
 }
 
-/// Of the boards that fit and are not `away`, one on which no standby has to give way, then one that has a core for each
-/// vCPU, if there is one, then one on which all caps can be kept, then the least [crowded](crowding), then one where
-/// guests do not wait for cores, or the least, then one that has the guest's images, then the one that would have the
-/// most memory left, then the lowest number: a guest with too little of the cores is better off than one that does not
-/// run. If one has just `failed`, the next by number instead: so each has its turn before that one is tried again.
+/// Of the boards that fit and are not `away`, one on which no standby has to give way, then one that has a core for
+/// each vCPU, if there is one, then one on which all caps can be kept, then the least [crowded](crowding), then one
+/// where guests do not wait for cores, or the least, then one that has the guest's images, then the one that would have
+/// the most memory left, then the lowest number: a guest with too little of the cores is better off than one that does
+/// not run. If one has just `failed`, the next by number instead: so each has its turn before that one is tried again.
 fn best_board<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -384,8 +394,10 @@ fn best_board<const B: usize, const G: usize, const D: usize>(
     fits.min_by_key(rank).map(|(board, _)| board)
 }
 
-/// What keeps guest `id` from going on on `board` as a copy from a board of that class, or how well it would fit: as [`verdict`] says, and such a guest cannot leave its class.
-/// Every board decides by this when it applies an order, so all must come to the same: boards of version 5 take no guest on fewer cores than it has vCPUs, and do not count images.
+/// What keeps guest `id` from going on on `board` as a copy from a board of that class, or how well it would fit: as
+/// [`verdict`] says, and such a guest cannot leave its class. Every board decides by this when it applies an order, so
+/// all must come to the same: boards of version 5 take no guest on fewer cores than it has vCPUs, and do not count
+/// images.
 #[must_use]
 pub fn verdict_in_class<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -426,8 +438,8 @@ pub fn verdict_live<const B: usize, const G: usize, const D: usize>(
     }
 }
 
-/// Where guest `id` should go on, if it is to leave its board while it runs: the best other board that can take it so; after one that would not take it, the next that fits, by
-/// number. Nobody is displaced for that.
+/// Where guest `id` should go on, if it is to leave its board while it runs: the best other board that can take it so;
+/// after one that would not take it, the next that fits, by number. Nobody is displaced for that.
 #[must_use]
 pub fn choose_live<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -451,7 +463,8 @@ pub fn choose_live_except<const B: usize, const G: usize, const D: usize>(
     best_board(state, id, judged, (hints, failed), agreed_accounting(state))
 }
 
-/// The board that would not take guest `id`, or fell silent, if that is why its last move was given up; as far as the cluster state's events go back.
+/// The board that would not take guest `id`, or fell silent, if that is why its last move was given up; as far as the
+/// cluster state's events go back.
 fn refused_by<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -465,8 +478,8 @@ fn refused_by<const B: usize, const G: usize, const D: usize>(
     last.filter(|_| refused)?.board
 }
 
-/// Where guest `id`, which has no owner, should go on as it was saved on a board of that class: there, if a board is named and can take it, or on the best board of that
-/// class. Nobody is displaced for that.
+/// Where guest `id`, which has no owner, should go on as it was saved on a board of that class: there, if a board is
+/// named and can take it, or on the best board of that class. Nobody is displaced for that.
 #[must_use]
 pub fn choose_in_class<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,

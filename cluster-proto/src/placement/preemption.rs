@@ -7,8 +7,8 @@ use crate::limits::BOARD_GUESTS;
 use crate::state::ClusterState;
 use crate::state::records::{Board, Guest};
 
-/// The board on which the fewest guests of lower priority would have to go, with cores enough if there are several, and the one of them with the lowest priority. A guest that is
-/// kept apart counts as one that must go.
+/// The board on which the fewest guests of lower priority would have to go, with cores enough if there are several, and
+/// the one of them with the lowest priority. A guest that is kept apart counts as one that must go.
 pub(super) fn displace<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -31,7 +31,8 @@ pub(super) fn displace<const B: usize, const G: usize, const D: usize>(
     best.map(|(_, board, first)| (board, first))
 }
 
-/// How many guests must leave `board` for `guest`, lowest priority first, and the first of them. Nothing if that is not enough.
+/// How many guests must leave `board` for `guest`, lowest priority first, and the first of them. Nothing if that is not
+/// enough.
 fn victims<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,

@@ -8,8 +8,8 @@ use crate::limits::{BOARD_GUESTS, SERVICE_MEMORY_MIB};
 use crate::state::ClusterState;
 use crate::state::records::{Phase, Wanted};
 
-/// The first board whose loss the others could not absorb, by placing its guests one after another in order of priority; nothing when there is
-/// none (N+1).
+/// The first board whose loss the others could not absorb, by placing its guests one after another in order of
+/// priority; nothing when there is none (N+1).
 #[must_use]
 pub fn missing_spare<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -20,7 +20,8 @@ pub fn missing_spare<const B: usize, const G: usize, const D: usize>(
         .find(|&lost| !absorbs(state, lost))
 }
 
-/// Whether the guests of `lost` fit on the other boards, leaving those of lower priority and company aside: a first-fit estimate.
+/// Whether the guests of `lost` fit on the other boards, leaving those of lower priority and company aside: a first-fit
+/// estimate.
 #[must_use]
 pub fn absorbs<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,

@@ -6,7 +6,8 @@ use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::{BOARD_GUESTS, BOARD_STANDBYS};
 use crate::state::ClusterState;
 
-/// What a board has left, in MiB, beside its guests, the copies that it keeps, one `more`, and the images of all these; none if they do not fit.
+/// What a board has left, in MiB, beside its guests, the copies that it keeps, one `more`, and the images of all these;
+/// none if they do not fit.
 pub(super) fn free_mib_with_standbys<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     board: BoardId,
@@ -45,7 +46,8 @@ pub fn displaces_standby<const B: usize, const G: usize, const D: usize>(
         && (kept().any(is_apart) || free_mib_with_standbys(state, board, Some(id)).is_none())
 }
 
-/// What a board would have left, in MiB, if it kept a copy of guest `id`; none if it cannot. The guest must be able to go on there as it is, so its replicated volumes must be in step there.
+/// What a board would have left, in MiB, if it kept a copy of guest `id`; none if it cannot. The guest must be able to
+/// go on there as it is, so its replicated volumes must be in step there.
 #[must_use]
 pub fn free_mib_as_standby<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -63,7 +65,8 @@ pub fn free_mib_as_standby<const B: usize, const G: usize, const D: usize>(
     may.then(|| free_mib_with_standbys(state, board, Some(id)))?
 }
 
-/// The board that is to be the standby of guest `id`: of those that can, the one with the most memory left. After one that was given up, the next by number.
+/// The board that is to be the standby of guest `id`: of those that can, the one with the most memory left. After one
+/// that was given up, the next by number.
 #[must_use]
 pub fn choose_standby<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,

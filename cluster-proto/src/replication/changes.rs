@@ -1,9 +1,12 @@
 //! What other replicas' disks may lack, so that only that is compared when their boards are back.
 //!
-//! All ends note which regions are written. From time to time the owner has all disks flushed: a **turn**. When it has ended, only what was written since it began may be lacking. The
-//! owner begins the next one when its disk and those of all members are done with the last, so a member knows by a turn what these have, too, and can take the owner's place.
+//! All ends note which regions are written. From time to time the owner has all disks flushed: a **turn**. When it has
+//! ended, only what was written since it began may be lacking. The owner begins the next one when its disk and those of
+//! all members are done with the last, so a member knows by a turn what these have, too, and can take the owner's
+//! place.
 //!
-//! That holds because the owner's disk gets a write only when all members have it. Another member may have got more than this one: it names that itself ([`Tail`](super::word::Tail)).
+//! That holds because the owner's disk gets a write only when all members have it. Another member may have got more
+//! than this one: it names that itself ([`Tail`](super::word::Tail)).
 
 use heapless::Vec;
 
@@ -64,7 +67,8 @@ impl Regions {
     }
 }
 
-/// The regions in which other replicas' disks may differ. It outlives the ends, as long as the board is up. `M` has a bit for each region.
+/// The regions in which other replicas' disks may differ. It outlives the ends, as long as the board is up. `M` has a
+/// bit for each region.
 pub struct Changes<M> {
     regions: Regions,
     /// Written since the last turn began.

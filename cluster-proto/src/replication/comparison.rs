@@ -1,4 +1,5 @@
-//! Copies are compared while they are in step, because somebody wants to know: disks forget, and nobody reads another copy before it is needed. The owner's is compared with one after another.
+//! Copies are compared while they are in step, because somebody wants to know: disks forget, and nobody reads another
+//! copy before it is needed. The owner's is compared with one after another.
 
 use super::owner::{Owner, RequestKind};
 use super::peer::{Progress, Stream};
@@ -17,7 +18,8 @@ record! {
     Comparison {
         /// How much was compared, in thousandths.
         done: u16,
-        /// Blocks of 4 KiB that differed, in all other copies together; a wrong one counts once. If that was asked for, they are the same again, as on the board that runs the guest; but for those that are wrong.
+        /// Blocks of 4 KiB that differed, in all other copies together; a wrong one counts once. If that was asked for,
+        /// they are the same again, as on the board that runs the guest; but for those that are wrong.
         differing: u32,
         /// Of these, so many were repaired, on whichever board, from a copy that passes the checksum.
         right: u32,
@@ -85,8 +87,9 @@ impl Comparing {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has all copies that are in step compared while the guest writes, and what differs mended where a checksum shows this copy to be right; also where there is none, if that is wanted. How far that
-    /// is. Who asks again gives the same number. Of two who ask at the same time both hear of the first one's. None: no other copy is in step.
+    /// Has all copies that are in step compared while the guest writes, and what differs mended where a checksum shows
+    /// this copy to be right; also where there is none, if that is wanted. How far that is. Who asks again gives the
+    /// same number. Of two who ask at the same time both hear of the first one's. None: no other copy is in step.
     pub fn compare(&mut self, id: u64, repairs: bool) -> Option<Comparison> {
         if let Some(view) = &mut self.comparing {
             if view.report.is_in_flight() && view.id != id {

@@ -65,7 +65,8 @@ pub enum Mutation {
     StaleMarkCounts,
 }
 
-/// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is compiled away.
+/// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is
+/// compiled away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Fault(#[cfg(feature = "mutations")] pub Option<Mutation>);
 

@@ -1,6 +1,7 @@
 //! The board that has a replica and does not run the guest: it writes what the owner sends, in the owner's order.
 //!
-//! What has come and is not on the disk yet outlives the stream that brought it, and is written before anything else is done with the volumes.
+//! What has come and is not on the disk yet outlives the stream that brought it, and is written before anything else is
+//! done with the volumes.
 
 use heapless::{Deque, Vec};
 
@@ -16,7 +17,8 @@ use crate::ids::{BoardId, Incarnation};
 use crate::manifest::MAX_DISKS;
 use crate::wire::codec::{Malformed, whole};
 
-/// Whether the board `own`, which has heard `newest` last, may take the stream `name` in its place: that is meant for it, and no older one that somebody sends again.
+/// Whether the board `own`, which has heard `newest` last, may take the stream `name` in its place: that is meant for
+/// it, and no older one that somebody sends again.
 #[must_use]
 pub fn may_follow(own: BoardId, name: StreamId, newest: Option<StreamId>) -> bool {
     name.id.is_addressed_to(own)
@@ -80,7 +82,8 @@ struct ReplicaState {
     saving: Option<u64>,
     /// The owner is to be told the word again: it has changed, or the owner asks.
     is_status_due: bool,
-    /// What was read for the owner and is not sent yet: the number of its question, and the bytes; none of them if the disk has failed to.
+    /// What was read for the owner and is not sent yet: the number of its question, and the bytes; none of them if the
+    /// disk has failed to.
     fetched: Option<(u64, Vec<u8, BLOCK>)>,
 }
 
@@ -93,7 +96,8 @@ pub struct Follower<R> {
 }
 
 impl<R: AsMut<[Chunk]>> Follower<R> {
-    /// The replica on a disk whose volumes have these sectors, and which says `metadata`, in the life `own` of its board. Where it stands is known if it was followed or owned before.
+    /// The replica on a disk whose volumes have these sectors, and which says `metadata`, in the life `own` of its
+    /// board. Where it stands is known if it was followed or owned before.
     #[must_use]
     pub fn new(
         own: Incarnation,
@@ -134,7 +138,8 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         self.replica.queue.fault = fault;
     }
 
-    /// Another stream begins, of the board `owner`, whose chunks `ring` keeps; what the one before brought is written all the same.
+    /// Another stream begins, of the board `owner`, whose chunks `ring` keeps; what the one before brought is written
+    /// all the same.
     pub fn begin(&mut self, owner: BoardId, ring: R) {
         self.replica.owner = owner;
         self.incoming = Some(ReceiveWindow::new(ring));
@@ -170,7 +175,8 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         self.poll(board);
     }
 
-    /// Whether the owner is to be told something now: a record is whole, a chunk lacks, or it has waited for long enough.
+    /// Whether the owner is to be told something now: a record is whole, a chunk lacks, or it has waited for long
+    /// enough.
     #[must_use]
     pub fn is_ack_due(&self) -> bool {
         let ack = self
@@ -533,7 +539,8 @@ impl ReplicaState {
         }
     }
 
-    /// The replica lacks something: it is none until it has been brought up to date, whoever asks. Nothing that comes behind makes it durable or gives it a name.
+    /// The replica lacks something: it is none until it has been brought up to date, whoever asks. Nothing that comes
+    /// behind makes it durable or gives it a name.
     fn fail(&mut self) {
         (self.status.standing, self.has_failed) = (FollowerHealth::DiskFailed, true);
         (self.position, self.metadata) = (Position::UNKNOWN, ReplicaMetadata::NONE);
@@ -607,7 +614,8 @@ impl ReplicaState {
                     let damaged = damaged_blocks(board, run, at, succeeded).unwrap_or(0);
                     each_block(damaged).for_each(|it| board.report(run.block(it), Damage::Found));
                 }
-                // There are no more comparisons at once than answers that are kept: of the one that was given first the owner has heard.
+                // There are no more comparisons at once than answers that are kept: of the one that was given first the
+                // owner has heard.
                 self.status.compared.rotate_right(1);
                 self.status.compared[0] = Differing {
                     number,

@@ -114,7 +114,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         }
     }
 
-    /// Sends what is lost, and more of the record that has begun; how many chunks there may still be in this turn, of so many.
+    /// Sends what is lost, and more of the record that has begun; how many chunks there may still be in this turn, of
+    /// so many.
     pub fn send(
         &mut self,
         now: Micros,
@@ -155,7 +156,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         self.window.has_lost(now)
     }
 
-    /// Sends again what is taken for lost, and asks the other end if it has been silent for long. How many chunks there may still be in this turn.
+    /// Sends again what is taken for lost, and asks the other end if it has been silent for long. How many chunks there
+    /// may still be in this turn.
     pub fn retransmit(&mut self, now: Micros, send: &mut dyn FnMut(&Body<'_>)) -> usize {
         let mut budget = BATCH;
         while budget > 0

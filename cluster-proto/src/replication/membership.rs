@@ -1,7 +1,8 @@
-//! What an owner makes of the cluster state: when its volumes open, for whom its writes wait, and for which in-sync set it asks.
+//! What an owner makes of the cluster state: when its volumes open, for whom its writes wait, and for which in-sync set
+//! it asks.
 //!
-//! It acts on a set when the disks of all members say so, too ([`ReplicaMetadata`]). It never takes back a question that could still be carried out: whoever was to be let in is waited for until the
-//! generation has changed.
+//! It acts on a set when the disks of all members say so, too ([`ReplicaMetadata`]). It never takes back a question
+//! that could still be carried out: whoever was to be let in is waited for until the generation has changed.
 
 use heapless::Vec;
 
@@ -17,7 +18,8 @@ use crate::ids::{BoardId, BoardSet, Incarnation, Micros, Span};
 use crate::state::ClusterState;
 use crate::state::types::{Replica, ReplicaRules, Replicas, SetChange};
 
-/// How long a guest that starts waits for another replica to say that it has the same bytes. Without that it is brought up to date anew.
+/// How long a guest that starts waits for another replica to say that it has the same bytes. Without that it is brought
+/// up to date anew.
 pub(super) const HELLO_TIMEOUT: Span = Span::millis(1_000);
 /// After so long another stream is tried where one was refused.
 const RETRY_INTERVAL: Span = Span::millis(10_000);
@@ -86,7 +88,8 @@ pub enum OwnerError {
 }
 
 impl ReplicaMetadata {
-    /// Whether a guest could ever get its volumes on the board whose disk says this. While the cluster state does not know who is in step, a copy without a name counts on the first board only.
+    /// Whether a guest could ever get its volumes on the board whose disk says this. While the cluster state does not
+    /// know who is in step, a copy without a name counts on the first board only.
     #[must_use]
     pub fn may_count(&self, set: &Replicas, board: BoardId) -> bool {
         self.name != 0 || !set.in_sync.is_empty() || set.first == board
@@ -115,7 +118,8 @@ pub(super) struct SetMembership {
     /// Boards whose streams are to end, since too much of its own volumes could not be read, or a piece could not be
     /// written.
     pub given_up: BoardSet,
-    /// In which generation all replicas were found in step, with their disks saying so. Nothing is to be decided until that changes, or a stream ends.
+    /// In which generation all replicas were found in step, with their disks saying so. Nothing is to be decided until
+    /// that changes, or a stream ends.
     pub stable_in: Option<(u32, ReplicaRules)>,
     rounds: Rounds,
     /// Those for which the peers have places.
@@ -368,7 +372,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let is_slow = now.since(stream.progress_at) >= self.membership.timeout;
             let is_over = stream.link.is_exhausted() || self.membership.given_up.has(stream.board);
             if !takes || !is_replicated || is_slow || is_over {
-                // One that has answered, and was sent nothing since, is only asked anew: two have to be heard at the same time.
+                // One that has answered, and was sent nothing since, is only asked anew: two have to be heard at the
+                // same time.
                 let is_idle = takes && stream.status.is_some() && stream.progress == Progress::None;
                 if is_replicated && !is_idle {
                     *rest_until = now.after(RETRY_INTERVAL);
@@ -380,7 +385,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         peer.connect_to = incarnation.filter(|_| now >= peer.retry_at);
     }
 
-    /// The replicas that were brought up to date and have flushed that. So have all members: none of these has less than such a one.
+    /// The replicas that were brought up to date and have flushed that. So have all members: none of these has less
+    /// than such a one.
     fn ready(&self) -> BoardSet {
         let streams = self.streams().filter(|it| {
             matches!(it.progress, Progress::Flushing { flush } if it.flushed.min(self.confirmed) >= flush)
@@ -388,7 +394,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         streams.map(|it| it.board).collect()
     }
 
-    /// Finds out how the other members stand, and has their disks say what `metadata` does. None is in step with a board that has restarted.
+    /// Finds out how the other members stand, and has their disks say what `metadata` does. None is in step with a
+    /// board that has restarted.
     fn check_members(
         &mut self,
         now: Micros,
@@ -436,7 +443,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         members
     }
 
-    /// Whether the member in that place has the same bytes as this board. When that turns out, everything goes there from then on.
+    /// Whether the member in that place has the same bytes as this board. When that turns out, everything goes there
+    /// from then on.
     fn is_in_sync(
         &mut self,
         at: usize,
@@ -509,7 +517,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.propose(set, &others);
     }
 
-    /// The peer in that place is no member: it is brought up to date, once the cluster state knows that the volumes `have_grown`.
+    /// The peer in that place is no member: it is brought up to date, once the cluster state knows that the volumes
+    /// `have_grown`.
     fn resync_peer(
         &mut self,
         at: usize,

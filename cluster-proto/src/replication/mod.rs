@@ -3,15 +3,18 @@
 //! - [`queue`]: writes in their order, in a ring of memory, and which of them may be under way at the same time.
 //! - [`record`]: what the owner sends, and [`status`] what another board says.
 //! - [`changes`]: which parts of the volumes another replica may lack.
-//! - [`owner`]: the board that runs the guest. [`peer`] is what it has of each other board, and [`link`] its end of the stream there; [`membership`] what it makes of the cluster state, and [`newest`] of
-//!   the disks' marks; [`write_path`] how writes go their way, [`resync`] how a replica is brought up to date, [`comparison`] how replicas are compared, and [`read_repair`] how what cannot be read is fetched.
+//! - [`owner`]: the board that runs the guest. [`peer`] is what it has of each other board, and [`link`] its end of the
+//!   stream there; [`membership`] what it makes of the cluster state, and [`newest`] of the disks' marks;
+//!   [`write_path`] how writes go their way, [`resync`] how a replica is brought up to date, [`comparison`] how
+//!   replicas are compared, and [`read_repair`] how what cannot be read is fetched.
 //! - [`follower`]: each other board.
 //! - [`intents`]: which checksums can be trusted after a power cut. [`repair`] verifies and repairs what the owner
 //!   reads, and `staleness` recognises a disk that has gone back in time.
 //!
 //! [`fault`] has the deliberate faults that the simulator has to find.
 //!
-//! Neither end touches a disk, a network or a clock: a [`Board`] does, and says when it is done. Which replicas are in step is agreed in the [cluster state](crate::ledger).
+//! Neither end touches a disk, a network or a clock: a [`Board`] does, and says when it is done. Which replicas are in
+//! step is agreed in the [cluster state](crate::ledger).
 
 pub mod changes;
 pub mod comparison;
@@ -92,7 +95,8 @@ pub trait Board {
     /// So many bytes of the ring's memory, which the disk does not have.
     fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8];
 
-    /// Has the disk read or write sectors; the memory is the disk's until it has answered. False: it takes nothing more now.
+    /// Has the disk read or write sectors; the memory is the disk's until it has answered. False: it takes nothing more
+    /// now.
     fn submit(&mut self, tag: Tag, operation: Operation, run: SectorRange, at: usize) -> bool;
 
     /// Has the disk make durable what it has written. False: it takes nothing more now.
@@ -101,7 +105,8 @@ pub trait Board {
     /// Has a mark written to the disk, and made durable. False: it takes nothing more now.
     fn write_mark(&mut self, tag: Tag, metadata: &ReplicaMetadata) -> bool;
 
-    /// The sectors that were read to the memory at `at` are to be as they are: the disk's checksums of them, if it has any, are taken anew. False: not now.
+    /// The sectors that were read to the memory at `at` are to be as they are: the disk's checksums of them, if it has
+    /// any, are taken anew. False: not now.
     fn accept(&mut self, _run: SectorRange, _at: usize) -> bool {
         true
     }

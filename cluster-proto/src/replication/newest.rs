@@ -1,7 +1,9 @@
-//! The cluster state does not know who is in step, before the first use or after a reform: the [marks](super::ReplicaMetadata) on the disks have to say it.
+//! The cluster state does not know who is in step, before the first use or after a reform: the
+//! [marks](super::ReplicaMetadata) on the disks have to say it.
 //!
-//! Nothing is acknowledged without a member before the disks of all who stay say so, and nobody is let in before the disks of all members name it. So a replica has everything if all whom
-//! its mark names answer, and none of them knows a later generation.
+//! Nothing is acknowledged without a member before the disks of all who stay say so, and nobody is let in before the
+//! disks of all members name it. So a replica has everything if all whom its mark names answer, and none of them knows
+//! a later generation.
 
 use super::membership::{HELLO_TIMEOUT, OwnerError};
 use super::owner::Owner;
@@ -53,7 +55,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if is_member {
             // A member whose disk says nothing of it has lost its replica, which may have been the newest.
             let kept = self.answering(|its| its.name != 0 || its.generation >= own.generation);
-            // Where a member's copy was given up, any board may have gone on from it. If this disk knows more than the cluster state, that member itself may have the newest.
+            // Where a member's copy was given up, any board may have gone on from it. If this disk knows more than the
+            // cluster state, that member itself may have the newest.
             let is_sure = others.covers(fellows)
                 || self.answering(|its| its.generation != 0).covers(others)
                     && own.generation <= set.generation;

@@ -1,4 +1,5 @@
-//! The board that runs the guest: its writes reach its own disk and the other replicas in one order, and are answered when all have them that must.
+//! The board that runs the guest: its writes reach its own disk and the other replicas in one order, and are answered
+//! when all have them that must.
 
 use heapless::{Deque, Vec};
 
@@ -212,7 +213,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         is_open && is_within_share && self.queue.has_space(SEGMENT)
     }
 
-    /// Takes a write of at most a [`SEGMENT`]; `fill` puts its bytes in their place. [`next_done`](Self::next_done) answers it by `token`.
+    /// Takes a write of at most a [`SEGMENT`]; `fill` puts its bytes in their place. [`next_done`](Self::next_done)
+    /// answers it by `token`.
     ///
     /// # Panics
     /// If there is no [room](Self::has_room).
@@ -289,7 +291,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.queue.overlaps(run, is_write)
     }
 
-    /// The next write or flush that has ended, and whether it went well. What ends while there are too few copies is told when there are enough again: the new one has it then.
+    /// The next write or flush that has ended, and whether it went well. What ends while there are too few copies is
+    /// told when there are enough again: the new one has it then.
     pub fn next_done(&mut self) -> Option<(u32, bool)> {
         let is_short = self.membership.lacks_copies;
         if is_short && !self.is_closed {
@@ -321,7 +324,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             _ if self.membership.can_fail_over => {
                 self.membership.error = Some(OwnerError::DiskFailed)
             }
-            // It hears of the failure. What differs now may have been compared already, and this replica has not what it stands for.
+            // It hears of the failure. What differs now may have been compared already, and this replica has not what
+            // it stands for.
             _ => {
                 self.membership.given_up = self.peers_where(|_| true);
                 self.position = Position::UNKNOWN;
@@ -456,7 +460,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Goes on with everything. `view` is what the cluster state says now. When it has to be called again if nothing happens.
+    /// Goes on with everything. `view` is what the cluster state says now. When it has to be called again if nothing
+    /// happens.
     pub fn poll(
         &mut self,
         now: Micros,
@@ -526,7 +531,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         next
     }
 
-    /// The guest is gone: what it has under way is answered as soon as this board's disk is done with it, and nothing more is taken.
+    /// The guest is gone: what it has under way is answered as soon as this board's disk is done with it, and nothing
+    /// more is taken.
     pub fn close(&mut self) {
         if self.is_closed {
             return;

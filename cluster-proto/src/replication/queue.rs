@@ -1,6 +1,7 @@
 //! What is under way, in its order, with its bytes in a ring of memory.
 //!
-//! Of two entries that overlap, the later one reaches the disk when the earlier one has ended. So all boards' disks have the same bytes, whatever they do at the same time.
+//! Of two entries that overlap, the later one reaches the disk when the earlier one has ended. So all boards' disks
+//! have the same bytes, whatever they do at the same time.
 
 use heapless::Deque;
 
@@ -254,8 +255,9 @@ impl<T> RequestQueue<T> {
         entries.any(|entry| entry.run.overlaps(run) && is_in_flight(entry))
     }
 
-    /// Gives the disk what waits for it and may go. `operation` says what is to be done with an entry, if anything; `keeps` whether one that the disk is done with still keeps others from
-    /// its sectors, which it never begins to do again. False when the disk takes nothing more.
+    /// Gives the disk what waits for it and may go. `operation` says what is to be done with an entry, if anything;
+    /// `keeps` whether one that the disk is done with still keeps others from its sectors, which it never begins to do
+    /// again. False when the disk takes nothing more.
     pub fn submit(
         &mut self,
         board: &mut impl Board,

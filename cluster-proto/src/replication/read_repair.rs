@@ -1,4 +1,5 @@
-//! Sectors that the owner's disk cannot read are fetched from another replica, and written anew: disks put a bad sector elsewhere when it is written.
+//! Sectors that the owner's disk cannot read are fetched from another replica, and written anew: disks put a bad sector
+//! elsewhere when it is written.
 //!
 //! Here the caller names the sectors and judges what comes. A board uses [`repair`](super::repair), which shares the
 //! fetch and judges by the disk's checksums.
@@ -165,7 +166,8 @@ impl Fetch {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has at most a [`BLOCK`] written anew as another replica has it. No write to these sectors is under way, and none begins before [`next_done`](Self::next_done) has answered by `token`.
+    /// Has at most a [`BLOCK`] written anew as another replica has it. No write to these sectors is under way, and none
+    /// begins before [`next_done`](Self::next_done) has answered by `token`.
     ///
     /// # Panics
     /// If there are no sectors, or too many.
@@ -173,7 +175,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.fetch(run, token, true)
     }
 
-    /// As [`repair_sectors`](Self::repair_sectors), but what has come is written only if it is [approved](Self::approve) before the next turn. Else `token` is answered as a write that has failed.
+    /// As [`repair_sectors`](Self::repair_sectors), but what has come is written only if it is
+    /// [approved](Self::approve) before the next turn. Else `token` is answered as a write that has failed.
     pub fn consult(&mut self, run: SectorRange, token: u32) -> RepairStart {
         self.fetch(run, token, false)
     }
@@ -192,7 +195,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         RepairStart::Begun
     }
 
-    /// If all has come about which a replica was [consulted](Self::consult) by that token, `judge` says what becomes of it. It is told whether no other replica is left to be asked.
+    /// If all has come about which a replica was [consulted](Self::consult) by that token, `judge` says what becomes of
+    /// it. It is told whether no other replica is left to be asked.
     pub fn approve(&mut self, token: u32, judge: impl FnOnce(&[u8], bool) -> Opinion) {
         let in_sync = self.in_sync();
         let has_come =

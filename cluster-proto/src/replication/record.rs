@@ -1,4 +1,5 @@
-//! What an owner sends: records, one behind another. Each begins with a chunk of its stream, and goes on in as many as it needs.
+//! What an owner sends: records, one behind another. Each begins with a chunk of its stream, and goes on in as many as
+//! it needs.
 //!
 //! ```text
 //!  0      1        2   4         8       16       24      32
@@ -28,7 +29,8 @@ pub const EXTENDED: u32 = 1;
 /// A record's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// The first: for which life of the other board this is, and how many volumes there are. Their sectors follow, 8 bytes for each.
+    /// The first: for which life of the other board this is, and how many volumes there are. Their sectors follow, 8
+    /// bytes for each.
     Hello {
         /// That life.
         incarnation: Incarnation,

@@ -1,4 +1,5 @@
-//! The owner's work beside the guest's writes: it brings other replicas up to date, and has all disks flushed now and then, so that little has to be compared the next time.
+//! The owner's work beside the guest's writes: it brings other replicas up to date, and has all disks flushed now and
+//! then, so that little has to be compared the next time.
 
 use super::fault::Mutation;
 use super::link::RecordOrigin;
@@ -181,7 +182,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             members: self.metadata.members.without(board),
         };
         self.membership.required.set(board, true);
-        // A write that waits for a third board may be older than this stream. What this disk has was compared, or comes before the flush.
+        // A write that waits for a third board may be older than this stream. What this disk has was compared, or comes
+        // before the flush.
         for entry in self.queue.iter_mut() {
             if matches!(entry.part.kind, RequestKind::Write { .. }) && entry.is_settled() {
                 entry.part.acked_by.set(board, true);
@@ -335,7 +337,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         is_pushed
     }
 
-    /// How far the replica that is furthest behind is brought up to date, in thousandths, and how long the rest takes at that pace; none if nothing is under way for that.
+    /// How far the replica that is furthest behind is brought up to date, in thousandths, and how long the rest takes
+    /// at that pace; none if nothing is under way for that.
     #[must_use]
     pub fn resync_progress(&self, now: Micros) -> Option<(u16, Span)> {
         let all = self.streams().filter_map(|stream| {

@@ -38,7 +38,8 @@ impl Differing {
     };
 }
 
-/// The last writes that a replica has got. The owner that sent them may have been lost before the third replica had them, and if that is the next owner it does not know where to compare.
+/// The last writes that a replica has got. The owner that sent them may have been lost before the third replica had
+/// them, and if that is the next owner it does not know where to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
     /// It does not know them: its board has restarted, say.

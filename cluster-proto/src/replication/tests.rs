@@ -293,7 +293,8 @@ impl Pair {
     }
 }
 
-/// The other replica gets the blocks that differ, and no others, and is let in when it has flushed them. Then both are compared once more, and what a disk has lost is found.
+/// The other replica gets the blocks that differ, and no others, and is let in when it has flushed them. Then both are
+/// compared once more, and what a disk has lost is found.
 #[test]
 fn a_comparison_finds_what_differs() {
     let mut pair = Pair::new();

@@ -167,8 +167,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         true
     }
 
-    /// Begins the next entry that is owed to it, of an owner in `epoch`; `barrier` is the number of the flush that begins
-    /// a turn, and the turn's own. False: there is none, or it has to wait.
+    /// Begins the next entry that is owed to it, of an owner in `epoch`; `barrier` is the number of the flush that
+    /// begins a turn, and the turn's own. False: there is none, or it has to wait.
     fn begin_next(
         &mut self,
         queue: &mut RequestQueue<Request>,

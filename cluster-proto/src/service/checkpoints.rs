@@ -1,4 +1,5 @@
-//! How guests' standbys are kept up to date, as the guests' board tells who asks. It decides nothing: which standby counts is in the cluster state.
+//! How guests' standbys are kept up to date, as the guests' board tells who asks. It decides nothing: which standby
+//! counts is in the cluster state.
 
 use heapless::Vec;
 
@@ -13,7 +14,8 @@ record! {
         guest: GuestId,
         /// Bytes that are left to send of the first copy, at most; zero once the standby has that.
         first_left: u64,
-        /// The age of the newest checkpoint that is safe, microseconds: so much the guest would lose. Zero while there is none.
+        /// The age of the newest checkpoint that is safe, microseconds: so much the guest would lose. Zero while there
+        /// is none.
         lag_us: u32,
         /// Over how long the rest is counted, milliseconds. Zero: nothing was counted yet.
         window_ms: u32,

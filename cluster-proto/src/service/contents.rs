@@ -1,7 +1,8 @@
 //! What a volume holds, on its way from a tool to a board's disk or back.
 //!
-//! It goes by chunks, which the disk reads or writes at once, and each over the wire in pieces. The tool chooses the chunks, one after the other, and leaves out those that are zeros: the board has cleared
-//! the volume. It says with every few pieces that it waits for an answer, which names what is missing.
+//! It goes by chunks, which the disk reads or writes at once, and each over the wire in pieces. The tool chooses the
+//! chunks, one after the other, and leaves out those that are zeros: the board has cleared the volume. It says with
+//! every few pieces that it waits for an answer, which names what is missing.
 
 use crate::wire::codec::record;
 
@@ -15,7 +16,8 @@ const _: () = assert!(CHUNK / CHUNK_PIECE == u64::BITS as usize, "a bit each");
 record! {
     /// How far a board is with a chunk.
     ///
-    /// Of a volume that a tool reads it is the first chunk, from the one on that was asked for, that holds anything but zeros; or none, behind the last of them.
+    /// Of a volume that a tool reads it is the first chunk, from the one on that was asked for, that holds anything but
+    /// zeros; or none, behind the last of them.
     #[derive(Copy)]
     ChunkProgress {
         /// Which one came last.

@@ -1,7 +1,7 @@
 //! Pulling one image: a window of pieces at a time, asked for again until it is whole.
 //!
-//! Pieces go to where they belong as they come, in any order; the digest is carried on window by window, so that no step is long. Time comes in, what
-//! to ask comes out; where the bytes are kept is [`Store`]'s to know.
+//! Pieces go to where they belong as they come, in any order; the digest is carried on window by window, so that no
+//! step is long. Time comes in, what to ask comes out; where the bytes are kept is [`Store`]'s to know.
 
 use sha2::{Digest as _, Sha256};
 
@@ -19,7 +19,8 @@ pub trait Store {
     /// Puts bytes of an image that is being fetched to their place.
     fn write(&mut self, digest: &Digest, from: u32, bytes: &[u8]);
 
-    /// All bytes of an image that is being fetched pass by here in their order, as they go into its digest: for a sum of the store's own.
+    /// All bytes of an image that is being fetched pass by here in their order, as they go into its digest: for a sum
+    /// of the store's own.
     fn pass(&mut self, digest: &Digest, bytes: &[u8]) {
         let _ = (digest, bytes);
     }

@@ -1,7 +1,9 @@
 //! How busy a board and its guests are. `docs/load.md` says what the numbers mean.
 //!
-//! - [`Totals`] are what a board has counted since it began; it is asked for them again and again, and [`BoardLoad::between`] works out what was so in between.
-//! - [`BoardLoad`] is that, small enough to be sent to the leader all the time. [`LoadHistories`] are the last minutes of it, for people.
+//! - [`Totals`] are what a board has counted since it began; it is asked for them again and again, and
+//!   [`BoardLoad::between`] works out what was so in between.
+//! - [`BoardLoad`] is that, small enough to be sent to the leader all the time. [`LoadHistories`] are the last minutes
+//!   of it, for people.
 //! - [`Counts`] are what was counted of a board or a guest, all of it, for who keeps books.
 
 use heapless::Vec;
@@ -122,7 +124,8 @@ impl BoardLoad {
 }
 
 record! {
-    /// What was used of the cores over the last periods, the newest last, each in [`PARTS`] of a core; the largest number is that or more.
+    /// What was used of the cores over the last periods, the newest last, each in [`PARTS`] of a core; the largest
+    /// number is that or more.
     LoadHistory {
         /// By which guest; none: by all, and the board itself.
         guest: Option<GuestId>,

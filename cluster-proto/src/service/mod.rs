@@ -1,15 +1,22 @@
-//! What boards and tools tell one another beside the protocol: images, piece by piece, guests' consoles, how moves go ([`progress`]), and [`checkpoints`], what passes guests' network cards ([`cards`]), how busy boards and guests are ([`load`]), how warm boards are ([`health`]), which guests sleep or are [`silent`], whose disks are full ([`overlays`]), which [`volumes`] there are, which image a board runs and which one its [`sd_card`] is to have, and how late it is ([`time`]).
+//! What boards and tools tell one another beside the protocol: images, piece by piece, guests' consoles, how moves go
+//! ([`progress`]), and [`checkpoints`], what passes guests' network cards ([`cards`]), how busy boards and guests are
+//! ([`load`]), how warm boards are ([`health`]), which guests sleep or are [`silent`], whose disks are full
+//! ([`overlays`]), which [`volumes`] there are, which image a board runs and which one its [`sd_card`] is to have, and
+//! how late it is ([`time`]).
 //!
-//! None of it decides anything about the cluster. It travels as service messages ([`crate::node::Effect::Parcel`]) in the protocol's own frames, so whoever sends
-//! is authenticated, and nothing here is believed of a stranger. Nothing here is relied on to arrive: who wants something asks again.
+//! None of it decides anything about the cluster. It travels as service messages ([`crate::node::Effect::Parcel`]) in
+//! the protocol's own frames, so whoever sends is authenticated, and nothing here is believed of a stranger. Nothing
+//! here is relied on to arrive: who wants something asks again.
 //!
-//! **Images are pulled.** Who lacks an image asks for a window of pieces and gets them in any order ([`fetch::Fetch`]); the other side keeps nothing
-//! between two questions. A tool that has an image to give offers it, and is asked for it like a board. An image is there when the SHA-256 of all of it is its name.
+//! **Images are pulled.** Who lacks an image asks for a window of pieces and gets them in any order ([`fetch::Fetch`]);
+//! the other side keeps nothing between two questions. A tool that has an image to give offers it, and is asked for it
+//! like a board. An image is there when the SHA-256 of all of it is its name.
 //!
-//! **Consoles are read from a position on**, counted in bytes since the guest's first, so that a lost answer loses nothing.
-//! So is a board's own [`log`]. Console [`input`] is acknowledged. [`alerts`] say what is wrong with a board.
+//! **Consoles are read from a position on**, counted in bytes since the guest's first, so that a lost answer loses
+//! nothing. So is a board's own [`log`]. Console [`input`] is acknowledged. [`alerts`] say what is wrong with a board.
 //!
-//! **A guest is saved** by a bulk stream ([`crate::bulk`]) of which only the beginning, and what became of it, is said here.
+//! **A guest is saved** by a bulk stream ([`crate::bulk`]) of which only the beginning, and what became of it, is said
+//! here.
 
 pub mod alerts;
 pub mod balancing;
@@ -49,7 +56,8 @@ use volumes::VolumeState;
 
 /// Bytes of an image in one piece; the last of an image may be shorter.
 pub const PIECE: usize = 1_280;
-/// Pieces that are asked for at once: few enough that a heartbeat that they overtake is still inside of a session's window of sequence numbers.
+/// Pieces that are asked for at once: few enough that a heartbeat that they overtake is still inside of a session's
+/// window of sequence numbers.
 pub const WINDOW: u32 = 16;
 /// The longest image, bytes.
 pub const IMAGE_MAX: u32 = 1 << 30;
@@ -182,7 +190,8 @@ pub enum ServiceMessage<'a> {
         /// What.
         bytes: &'a [u8],
     },
-    /// Answers [`Listen`](Self::Listen), [`Type`](Self::Type) and [`Wake`](Self::Wake): the guest does not run on this board.
+    /// Answers [`Listen`](Self::Listen), [`Type`](Self::Type) and [`Wake`](Self::Wake): the guest does not run on this
+    /// board.
     Elsewhere {
         /// Which.
         guest: GuestId,
@@ -298,7 +307,8 @@ pub enum ServiceMessage<'a> {
         /// [`Counts`](load::Counts), encoded; nothing if the guest is not here.
         counts: &'a [u8],
     },
-    /// From a tool: which image does the board run? One that upgrades boards says so, for as long as it may be silent. Known since version 6, as the answer.
+    /// From a tool: which image does the board run? One that upgrades boards says so, for as long as it may be silent.
+    /// Known since version 6, as the answer.
     AskImage {
         /// The tool's number; 0 for one that only asks.
         tool: u64,
@@ -312,7 +322,8 @@ pub enum ServiceMessage<'a> {
         /// The number of the tool that upgrades boards; 0 if none does.
         tool: u64,
     },
-    /// From a tool: a board that boots from a card is to take a step of its upgrade. Known since version 6, as the answer.
+    /// From a tool: a board that boots from a card is to take a step of its upgrade. Known since version 6, as the
+    /// answer.
     Card {
         /// Which.
         step: CardStep,
@@ -368,7 +379,8 @@ pub enum ServiceMessage<'a> {
         /// The piece's [bytes](contents::CHUNK_PIECE); none: no chunk follows.
         bytes: &'a [u8],
     },
-    /// From a tool: what does a volume hold that it reads? Answered by some [`Contents`](Self::Contents), and by [`VolumeIs`](Self::VolumeIs).
+    /// From a tool: what does a volume hold that it reads? Answered by some [`Contents`](Self::Contents), and by
+    /// [`VolumeIs`](Self::VolumeIs).
     AskContents {
         /// By which order: its number.
         id: u64,

@@ -1,7 +1,8 @@
-//! How a guest's move goes, as the boards at its ends tell who asks. It decides nothing: what became of a move is in the cluster state.
+//! How a guest's move goes, as the boards at its ends tell who asks. It decides nothing: what became of a move is in
+//! the cluster state.
 //!
-//! Each end tells what it knows by its own clock. The source: rounds, rates, and of the stop how long it took to bring the guest to rest and to send what was
-//! left. The destination: from when all was there to when the guest went on.
+//! Each end tells what it knows by its own clock. The source: rounds, rates, and of the stop how long it took to bring
+//! the guest to rest and to send what was left. The destination: from when all was there to when the guest went on.
 
 use crate::ids::{Epoch, MigrationId};
 use crate::wire::codec::{choice, record};
@@ -47,7 +48,8 @@ record! {
         left: u64,
         /// Bytes in a second, in this round.
         rate: u64,
-        /// How long the round goes on at the speed at which it has gone so far, milliseconds; the largest number if nobody knows.
+        /// How long the round goes on at the speed at which it has gone so far, milliseconds; the largest number if
+        /// nobody knows.
         left_ms: u32,
         /// Percent of its speed at which the guest runs.
         speed: u8,

@@ -1,7 +1,8 @@
-//! Another image for a board that boots from a card: what a tool asks for, one step after another, and how far the board is.
+//! Another image for a board that boots from a card: what a tool asks for, one step after another, and how far the
+//! board is.
 //!
-//! The tool first gives the board the bytes of a boot partition like an image for guests ([`super::fetch`]). Each step may be asked for again and again: it is
-//! taken once.
+//! The tool first gives the board the bytes of a boot partition like an image for guests ([`super::fetch`]). Each step
+//! may be asked for again and again: it is taken once.
 
 use crate::wire::codec::{choice, record};
 

@@ -1,4 +1,5 @@
-//! What a tool brings to a board's card has the cluster's key in it: it travels as a cipher, under a key that is derived from that one.
+//! What a tool brings to a board's card has the cluster's key in it: it travels as a cipher, under a key that is
+//! derived from that one.
 
 use chacha20::XChaCha20;
 use chacha20::cipher::{KeyIvInit as _, StreamCipher as _, StreamCipherSeek as _};

@@ -3,7 +3,8 @@
 use crate::ids::Span;
 use crate::wire::codec::{choice, record};
 
-/// The first moment that is a time of day: 2026-01-01, 00:00 UTC, milliseconds since 1970. A clock that says less was never set.
+/// The first moment that is a time of day: 2026-01-01, 00:00 UTC, milliseconds since 1970. A clock that says less was
+/// never set.
 pub const FIRST_MS: u64 = 1_767_225_600_000;
 /// The first moment behind the last one: 2101-01-01, 00:00 UTC, milliseconds since 1970.
 pub const END_MS: u64 = 4_133_980_800_000;
@@ -27,7 +28,8 @@ record! {
         unix_ms: u64,
         /// Who said so first.
         source: Source,
-        /// How long ago that was. It grows on the way from board to board, so that what is told on never looks newer than it is.
+        /// How long ago that was. It grows on the way from board to board, so that what is told on never looks newer
+        /// than it is.
         age: Span,
     }
 }

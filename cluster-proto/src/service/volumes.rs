@@ -1,4 +1,5 @@
-//! The volumes on a board's disk: which there are, a tool's order to make or remove one while guests run, and how far another board's copies of them are brought up to date.
+//! The volumes on a board's disk: which there are, a tool's order to make or remove one while guests run, and how far
+//! another board's copies of them are brought up to date.
 
 use heapless::Vec;
 
@@ -32,7 +33,8 @@ record! {
         taken: bool,
         /// It can be used. Until then it is being made.
         ready: bool,
-        /// The name of the replica that it is a part of, as the disk has it; 0 if it is new, or was not brought up to date.
+        /// The name of the replica that it is a part of, as the disk has it; 0 if it is new, or was not brought up to
+        /// date.
         replica: u32,
     }
 }
@@ -66,9 +68,11 @@ choice! {
         Read = 4,
         /// It becomes larger, and holds zeros behind what it held. No guest runs with it.
         Grow = 5,
-        /// It holds what another one does, which is gone then. What it held before gets a third name. No guest runs with it.
+        /// It holds what another one does, which is gone then. What it held before gets a third name. No guest runs
+        /// with it.
         Exchange = 6,
-        /// It is made, and holds what a guest's volumes hold, one behind another, at the moment at which the guest is [saved](super::Parcel::Save) under the order's number.
+        /// It is made, and holds what a guest's volumes hold, one behind another, at the moment at which the guest is
+        /// [saved](super::Parcel::Save) under the order's number.
         CopyWhenSaved = 7,
         /// Like [`Read`](Self::Read), but damage does not end it: a damaged block comes as the disk has it, and an
         /// unreadable chunk as zeros. Boards of older releases do not answer.
@@ -133,7 +137,8 @@ record! {
         done: u16,
         /// Why it is not carried out.
         trouble: VolumeError,
-        /// What has come of what the volume is to hold, while the board waits for that; or what can be had of one that is read.
+        /// What has come of what the volume is to hold, while the board waits for that; or what can be had of one that
+        /// is read.
         gathered: Option<ChunkProgress>,
     }
 }

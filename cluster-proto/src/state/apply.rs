@@ -1,5 +1,5 @@
-//! How a log entry changes the cluster state. Every log entry is checked against the state that it meets, since between its proposal and
-//! its turn others may have come; one that no longer fits changes nothing.
+//! How a log entry changes the cluster state. Every log entry is checked against the state that it meets, since between
+//! its proposal and its turn others may have come; one that no longer fits changes nothing.
 
 use super::ClusterState;
 use super::command::{Command, Entry, Observation};
@@ -18,7 +18,8 @@ const GUEST_MIB_MAX: u32 = 1 << 20;
 const GUEST_VCPUS_MAX: u16 = 64;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Applies the entry that stands at `index`, which must be the next. Returns the outcome if it is an operator's command.
+    /// Applies the entry that stands at `index`, which must be the next. Returns the outcome if it is an operator's
+    /// command.
     pub fn apply(&mut self, index: Index, entry: &Entry) -> Option<(RequestId, Outcome)> {
         debug_assert_eq!(index, self.index.next());
         self.index = index;
@@ -158,8 +159,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         None
     }
 
-    /// Whether that life of a board may be let in: it is out, and this life either never was in, or knows that its last tenure
-    /// ended (and so has destroyed what it ran).
+    /// Whether that life of a board may be let in: it is out, and this life either never was in, or knows that its last
+    /// tenure ended (and so has destroyed what it ran).
     #[must_use]
     pub fn may_join(&self, board: BoardId, incarnation: Incarnation, after: Index) -> bool {
         self.board(board).is_some_and(|entry| {

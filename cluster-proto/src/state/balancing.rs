@@ -67,7 +67,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.record_event(EventKind::Scaled, Reason::Needed, owner, Some(id));
     }
 
-    /// Has a guest's cap follow its need between `limits`, from where it is or from the least of them on; or leaves it as it is.
+    /// Has a guest's cap follow its need between `limits`, from where it is or from the least of them on; or leaves it
+    /// as it is.
     pub(super) fn set_cap_limits(
         &mut self,
         id: GuestId,

@@ -7,7 +7,8 @@ use super::records::{Board, Denied, Digest, NO_NUMBER, Name, Volume, VolumeKind}
 use crate::ids::BoardId;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Makes a board or witness known, or gives it another name. `edition` is that of the description that names it: one that was removed since then stays outside.
+    /// Makes a board or witness known, or gives it another name. `edition` is that of the description that names it:
+    /// one that was removed since then stays outside.
     pub(super) fn add_board(
         &mut self,
         board: BoardId,
@@ -37,7 +38,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(NO_NUMBER)
     }
 
-    /// Removes a board that has no guest and keeps no guest's volume. Its tenure ends with it: nobody lost anything by that.
+    /// Removes a board that has no guest and keeps no guest's volume. Its tenure ends with it: nobody lost anything by
+    /// that.
     pub(super) fn remove_board(&mut self, board: BoardId) -> Result<u16, Denied> {
         self.board(board).ok_or(Denied::Unknown)?;
         if self.bound_to(board).next().is_some() {

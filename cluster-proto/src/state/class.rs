@@ -3,7 +3,8 @@
 use crate::wire::codec::record;
 
 record! {
-    /// What a guest that runs has found on its board, and must find again where it goes on. [`Class::NONE`] for a witness, and for a board that has not been in yet.
+    /// What a guest that runs has found on its board, and must find again where it goes on. [`Class::NONE`] for a
+    /// witness, and for a board that has not been in yet.
     Class {
         /// The model of its cores (MIDR_EL1).
         processor: u32,

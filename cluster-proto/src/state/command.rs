@@ -133,8 +133,8 @@ tagged! {
             /// Why.
             reason: Reason,
         },
-        /// Says which of two copies is the guest from here on: the owner has stopped its own, and asks. Whatever it says, the ownership
-        /// epoch grows by one, so that of two questions the first decides.
+        /// Says which of two copies is the guest from here on: the owner has stopped its own, and asks. Whatever it
+        /// says, the ownership epoch grows by one, so that of two questions the first decides.
         9 => Hand {
             /// Which guest.
             guest: GuestId,
@@ -222,8 +222,8 @@ record! {
 }
 
 impl Entry {
-    /// Writes it for whoever knows `version`. What such a board does not know, and can do without, it gets as a log entry that changes nothing: so its vote counts
-    /// for whatever stands in the log.
+    /// Writes it for whoever knows `version`. What such a board does not know, and can do without, it gets as a log
+    /// entry that changes nothing: so its vote counts for whatever stands in the log.
     ///
     /// # Errors
     /// [`Full`] when it does not fit.

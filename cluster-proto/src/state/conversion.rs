@@ -1,4 +1,5 @@
-//! The volumes of a guest that runs get a second copy, or lose it. That is also how local volumes move with their guest (`docs/replication.md`).
+//! The volumes of a guest that runs get a second copy, or lose it. That is also how local volumes move with their guest
+//! (`docs/replication.md`).
 
 use super::ClusterState;
 use super::events::EventKind;
@@ -47,10 +48,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         names(one).any(|name| names(other).any(|it| it == name))
     }
 
-    /// Has the local volumes of a guest that runs kept on another board, too. What its own board has counts, whatever the other one has.
+    /// Has the local volumes of a guest that runs kept on another board, too. What its own board has counts, whatever
+    /// the other one has.
     ///
     /// # Errors
-    /// `NotRunning`, `Invalid` unless it has local volumes and may write to all of them, `NoBoard` for a board that may not have them, `Capacity`.
+    /// `NotRunning`, `Invalid` unless it has local volumes and may write to all of them, `NoBoard` for a board that may
+    /// not have them, `Capacity`.
     pub(super) fn replicate(&mut self, id: GuestId, to: BoardId) -> Result<u16, Denied> {
         let owner = self.settled_owner(id)?;
         let is_local = |it: &&Volume| it.guest == id && it.kind == VolumeKind::Local;
@@ -85,10 +88,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Has the replicated volumes of a guest that runs kept on its board alone. The other copies leave the set by this log entry.
+    /// Has the replicated volumes of a guest that runs kept on its board alone. The other copies leave the set by this
+    /// log entry.
     ///
     /// # Errors
-    /// `NotRunning`, `Moving`, `Invalid` for a guest without such volumes, `LocalVolume` for one that is protected, `NoData` unless its board is known to have everything.
+    /// `NotRunning`, `Moving`, `Invalid` for a guest without such volumes, `LocalVolume` for one that is protected,
+    /// `NoData` unless its board is known to have everything.
     pub(super) fn localize(&mut self, id: GuestId) -> Result<u16, Denied> {
         let owner = self.settled_owner(id)?;
         let described = self.replicated(id).next().ok_or(Denied::Invalid)?.board;
@@ -107,7 +112,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Whether `by`, in the place of `id`, could be left with a copy that lacks something: it has a local volume that is a replicated one of `id`. While that runs, any copy can fall behind.
+    /// Whether `by`, in the place of `id`, could be left with a copy that lacks something: it has a local volume that
+    /// is a replicated one of `id`. While that runs, any copy can fall behind.
     pub(super) fn may_lose_data(&self, id: GuestId, by: GuestId) -> bool {
         let has_ended = self.guest(id).is_some_and(|it| it.phase == Phase::Unowned);
         self.volumes.iter().flatten().any(|local| {
@@ -117,7 +123,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         })
     }
 
-    /// The board of a guest that runs and does not move. One with a successor stays as it is: that was made for its volumes as they are.
+    /// The board of a guest that runs and does not move. One with a successor stays as it is: that was made for its
+    /// volumes as they are.
     fn settled_owner(&self, id: GuestId) -> Result<BoardId, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;
         if self.successor(id).is_some() {
@@ -137,7 +144,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// The local volumes of `by`, which takes the place of `id`, are where those of `id` have moved to, if it has one of them and is described with the same board. That board, then.
+    /// The local volumes of `by`, which takes the place of `id`, are where those of `id` have moved to, if it has one
+    /// of them and is described with the same board. That board, then.
     pub(super) fn inherit_home(&mut self, id: GuestId, by: GuestId) -> Option<BoardId> {
         let described = pinned_by_volume(self, by)?;
         let home = self.current_home(id, described);

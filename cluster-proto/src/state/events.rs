@@ -7,8 +7,9 @@ use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice};
 use crate::wire::frame::VERSION_6;
 
 choice! {
-    /// What happened. An operator's order has a kind of its own, unless what follows from it at once tells as much: a move, and a guest that goes on from a file. A guest's
-    /// volumes are noted with the guest, and images not at all: they would push out what is worth remembering.
+    /// What happened. An operator's order has a kind of its own, unless what follows from it at once tells as much: a
+    /// move, and a guest that goes on from a file. A guest's volumes are noted with the guest, and images not at all:
+    /// they would push out what is worth remembering.
     EventKind {
         /// A cluster was founded.
         Founded = 0,
@@ -82,7 +83,8 @@ choice! {
         Unprotected = 34,
         /// A guest can go on at a board, its standby, if its own is lost.
         Backed = 35,
-        /// A guest's standby was given up. Directly before `Left` it says that the guest's memory is lost: with a fence's reason there was no standby to go on, with `StartFailed` the standby could not.
+        /// A guest's standby was given up. Directly before `Left` it says that the guest's memory is lost: with a
+        /// fence's reason there was no standby to go on, with `StartFailed` the standby could not.
         Unbacked = 36,
         /// A guest whose board was lost goes on at its standby.
         Continued = 37,
@@ -178,7 +180,8 @@ pub struct Event {
     pub name: Name,
     /// In which ownership epoch.
     pub epoch: Epoch,
-    /// The cap that the guest has since then, if it was given another share, percent of one core; zero for as much as there is. Known since version 6.
+    /// The cap that the guest has since then, if it was given another share, percent of one core; zero for as much as
+    /// there is. Known since version 6.
     pub cap: Option<u16>,
     /// The service that it concerns; [`ClusterState::service_name_of`] gives its name. Known since version 7.
     pub service: Option<ServiceId>,

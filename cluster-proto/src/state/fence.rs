@@ -47,7 +47,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Makes this the first cluster state of a reformed cluster around `keeper`: every other board is out, and what it owned has no owner.
+    /// Makes this the first cluster state of a reformed cluster around `keeper`: every other board is out, and what it
+    /// owned has no owner.
     pub fn reform(&mut self, keeper: BoardId) {
         for at in 0..B {
             // B is at most 64.

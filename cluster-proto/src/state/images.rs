@@ -1,4 +1,5 @@
-//! The table of images: as large as some tables of guests, since a capacity cannot be computed from another. What guests need of them, and who is to hold one.
+//! The table of images: as large as some tables of guests, since a capacity cannot be computed from another. What
+//! guests need of them, and who is to hold one.
 
 use core::cmp::Reverse;
 
@@ -28,8 +29,8 @@ const FETCHED_OFFSET: u8 = 32;
 const _: () =
     assert!(BOARDS <= FETCHED_OFFSET as usize && FETCHED_OFFSET as usize + BOARDS <= BOARDS_MAX);
 
-/// The number under which a board notes, beside its own, that it took memory for an image that it has: then the image is none of its package. Boards of version 5 keep
-/// that note as any other board's, so all have the same cluster state.
+/// The number under which a board notes, beside its own, that it took memory for an image that it has: then the image
+/// is none of its package. Boards of version 5 keep that note as any other board's, so all have the same cluster state.
 #[must_use]
 pub fn fetched_marker(board: BoardId) -> BoardId {
     BoardId(board.0 + FETCHED_OFFSET)
@@ -42,7 +43,8 @@ impl Image {
         BoardSet(self.held.0 & ((1 << FETCHED_OFFSET) - 1))
     }
 
-    /// What it takes of a board's memory for guests while it is there, or would take, in MiB: nothing if the board's package has it.
+    /// What it takes of a board's memory for guests while it is there, or would take, in MiB: nothing if the board's
+    /// package has it.
     #[must_use]
     pub fn memory_mib(&self, board: BoardId) -> u32 {
         if self.held.has(board) && !self.held.has(fetched_marker(board)) {
@@ -200,7 +202,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         })
     }
 
-    /// Whether a board holds an image only so that there is another copy: no guest that needs it is there, or comes there.
+    /// Whether a board holds an image only so that there is another copy: no guest that needs it is there, or comes
+    /// there.
     #[must_use]
     pub fn is_spare(&self, digest: &Digest, board: BoardId) -> bool {
         let mut others = self.copies(digest);
@@ -209,8 +212,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         !others.is_empty() && !self.bound_to(board).any(|(guest, _, _)| needs(guest))
     }
 
-    /// The board that is to fetch an image, so that the guests that need it survive the loss of any board: of those that do not hold it, the one
-    /// with the most memory left, the lowest number among equals. None if no guest needs it, there are [`IMAGE_COPIES`], or nobody has room for another.
+    /// The board that is to fetch an image, so that the guests that need it survive the loss of any board: of those
+    /// that do not hold it, the one with the most memory left, the lowest number among equals. None if no guest needs
+    /// it, there are [`IMAGE_COPIES`], or nobody has room for another.
     #[must_use]
     pub fn next_holder(&self, digest: &Digest) -> Option<BoardId> {
         let copies = self.copies(digest);
@@ -226,7 +230,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         best.map(|(id, _)| id)
     }
 
-    /// Notes that a board holds an image, or no longer. One that nobody holds is forgotten; so is, where there is no room for another, the oldest that no guest needs.
+    /// Notes that a board holds an image, or no longer. One that nobody holds is forgotten; so is, where there is no
+    /// room for another, the oldest that no guest needs.
     ///
     /// # Errors
     /// `Capacity` when guests need all that there are.

@@ -1,4 +1,5 @@
-//! A guest that is moved while it runs: the order, its end, and the one step that says which of two copies is the guest.
+//! A guest that is moved while it runs: the order, its end, and the one step that says which of two copies is the
+//! guest.
 
 use super::ClusterState;
 use super::events::EventKind;
@@ -13,7 +14,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.guests.get_mut(id.at())?.guest.as_mut()
     }
 
-    /// Has a running guest moved, if it still runs in that epoch, is not being moved, and the destination in that tenure can take it.
+    /// Has a running guest moved, if it still runs in that epoch, is not being moved, and the destination in that
+    /// tenure can take it.
     pub(super) fn begin_migration(
         &mut self,
         id: GuestId,
@@ -70,8 +72,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.record_event(EventKind::Stayed, reason, owner, Some(id));
     }
 
-    /// Says whose the guest is from here on: the destination's, if the move that is `complete` is the one under way and the guest's replicated volumes are in step there; its owner's otherwise.
-    /// Only that move: what an earlier one left on a board was dropped when that one ended.
+    /// Says whose the guest is from here on: the destination's, if the move that is `complete` is the one under way and
+    /// the guest's replicated volumes are in step there; its owner's otherwise. Only that move: what an earlier one
+    /// left on a board was dropped when that one ended.
     pub(super) fn apply_handover(
         &mut self,
         id: GuestId,
@@ -141,7 +144,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Has the guests of a board leave it, each still for so long at most, or lets them come back, and those stay that are on their way.
+    /// Has the guests of a board leave it, each still for so long at most, or lets them come back, and those stay that
+    /// are on their way.
     pub(super) fn drain(
         &mut self,
         board: BoardId,

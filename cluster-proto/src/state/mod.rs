@@ -1,8 +1,9 @@
 //! The replicated state: boards, guests, volumes, images, events, and who votes.
 //!
-//! [`types`] and [`terms`] say what there is and [`class`] what tells boards apart, [`command`] in which steps it changes, [`apply`] how each changes it, [`events`] what it
-//! remembers of that and [`timestamps`] when it was, [`page`] how it travels. The cluster state is a pure function of
-//! its first state and the log entries; it knows no clock.
+//! [`types`] and [`terms`] say what there is and [`class`] what tells boards apart, [`command`] in which steps it
+//! changes, [`apply`] how each changes it, [`events`] what it remembers of that and [`timestamps`] when it was,
+//! [`page`] how it travels. The cluster state is a pure function of its first state and the log entries; it knows no
+//! clock.
 //!
 //! After every log entry, `reconcile` brings the `backends` and `announcers` of `services`, and `groups`, up to date.
 
@@ -64,7 +65,8 @@ pub struct GuestEntry {
     pub guest: Option<Guest>,
 }
 
-/// The cluster state: `B` boards, `G` guests and [`IMAGES_PER_GUEST`](crate::limits::IMAGES_PER_GUEST) times as many images, `D` volumes.
+/// The cluster state: `B` boards, `G` guests and [`IMAGES_PER_GUEST`](crate::limits::IMAGES_PER_GUEST) times as many
+/// images, `D` volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     /// The newest log entry in it.

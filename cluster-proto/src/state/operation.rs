@@ -44,7 +44,8 @@ tagged! {
             board: BoardId,
             /// Leave or come back.
             on: bool,
-            /// How long each may be still for it, milliseconds, in the range of an order to move one; none: as boards see fit.
+            /// How long each may be still for it, milliseconds, in the range of an order to move one; none: as boards
+            /// see fit.
             downtime: Option<u16>,
         },
         /// No failover from this board, or again.
@@ -115,7 +116,8 @@ tagged! {
             /// Where; none: on the board that suits it best.
             to: Option<BoardId>,
         },
-        /// Makes a board or witness known, or gives it another name. A board orders that for itself, too. This and what follows is known since version 6.
+        /// Makes a board or witness known, or gives it another name. A board orders that for itself, too. This and what
+        /// follows is known since version 6.
         14 => Admit {
             /// Its number.
             board: BoardId,
@@ -188,7 +190,8 @@ tagged! {
             /// On whose disk.
             board: BoardId,
         },
-        /// Has a guest's replicated volumes kept on these boards: a replica that is on another one now is given up, and one on a new board brought up to date.
+        /// Has a guest's replicated volumes kept on these boards: a replica that is on another one now is given up, and
+        /// one on a new board brought up to date.
         23 => Relocate {
             /// Which guest's.
             guest: GuestId,

@@ -1,5 +1,5 @@
-//! The cluster state in pieces: for snapshots, journals and an operator's view. A cursor names an item; a page is as many items from
-//! a cursor on as fit. Reading builds the same cluster state again.
+//! The cluster state in pieces: for snapshots, journals and an operator's view. A cursor names an item; a page is as
+//! many items from a cursor on as fit. Reading builds the same cluster state again.
 //!
 //! What came with version 6 stands behind the head, in its section, and is left out for whoever knows version 5 only.
 
@@ -143,8 +143,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Writes as many items from `from` on as fit, each as section, place, length and value; empty places are left out. Returns where the next page begins,
-    /// [`Cursor::END`] when this is the last.
+    /// Writes as many items from `from` on as fit, each as section, place, length and value; empty places are left out.
+    /// Returns where the next page begins, [`Cursor::END`] when this is the last.
     pub fn write_page(&self, from: Cursor, to: &mut Writer<'_>) -> Cursor {
         self.write_page_for(NEWEST, from, to)
     }
@@ -190,7 +190,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(())
     }
 
-    /// Takes a page into this cluster state. Pages in order, from an empty cluster state on, make the cluster state that was written.
+    /// Takes a page into this cluster state. Pages in order, from an empty cluster state on, make the cluster state
+    /// that was written.
     ///
     /// # Errors
     /// [`Malformed`] when an item is none or has no place here; what was read before it stays.
@@ -241,13 +242,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(())
     }
 
-    /// A 64-bit checksum (FNV-1a) of the cluster state's encoding. It finds mistakes, not malice: frames are authenticated.
+    /// A 64-bit checksum (FNV-1a) of the cluster state's encoding. It finds mistakes, not malice: frames are
+    /// authenticated.
     #[must_use]
     pub fn checksum(&self) -> u64 {
         self.checksum_for(NEWEST)
     }
 
-    /// By what boards see that they were packed alike, of the first cluster state: as version 5 reckons it, unless the description wants something that boards of that version cannot do.
+    /// By what boards see that they were packed alike, of the first cluster state: as version 5 reckons it, unless the
+    /// description wants something that boards of that version cannot do.
     #[must_use]
     pub fn package_digest(&self) -> u64 {
         let is_plain = self.terms == ClusterSettings::FIRST;

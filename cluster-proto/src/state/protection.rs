@@ -1,4 +1,5 @@
-//! Guests of which another board keeps a copy, their standby, so that they go on there when their own board is lost (`docs/protection.md`).
+//! Guests of which another board keeps a copy, their standby, so that they go on there when their own board is lost
+//! (`docs/protection.md`).
 
 use super::ClusterState;
 use super::events::EventKind;
@@ -42,7 +43,8 @@ record! {
         board: BoardId,
         /// In which of its tenures.
         tenure: Tenure,
-        /// Whether the guest can go on there: the copy is whole, and from then on its owner sees to it that it stays of use.
+        /// Whether the guest can go on there: the copy is whole, and from then on its owner sees to it that it stays of
+        /// use.
         ready: bool,
     }
 }
@@ -56,7 +58,8 @@ record! {
         wanted: Protection,
         /// Its standby; only while it runs and does not move.
         backup: Option<Standby>,
-        /// How many standbys were given up in a row. The count ends when one is ready or its board is fenced, when the guest stops or moves, and when an operator touches this.
+        /// How many standbys were given up in a row. The count ends when one is ready or its board is fenced, when the
+        /// guest stops or moves, and when an operator touches this.
         lapses: u8,
         /// Why the last one was given up.
         lapse: Reason,
@@ -134,7 +137,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         volumes.all(|it| it.guest != id || wanted.allows(it.kind))
     }
 
-    /// Whether a guest's protection allows it a volume of that kind, and the protection that it inherits as a successor.
+    /// Whether a guest's protection allows it a volume of that kind, and the protection that it inherits as a
+    /// successor.
     pub(super) fn protection_allows(&self, id: GuestId, kind: VolumeKind) -> bool {
         let mut former = self.outfits.iter().filter(|it| it.successor == Some(id));
         self.protection_state(id).wanted.allows(kind)
@@ -144,7 +148,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Says what is to be left of a guest's memory when its board is lost.
     ///
     /// # Errors
-    /// `LocalVolume` if its volumes, or its successor's, and its memory would not be of one moment ([`Protection::allows`]).
+    /// `LocalVolume` if its volumes, or its successor's, and its memory would not be of one moment
+    /// ([`Protection::allows`]).
     pub(super) fn protect(&mut self, id: GuestId, wanted: Protection) -> Result<u16, Denied> {
         self.guest(id).ok_or(Denied::Unknown)?;
         let allows = |guest| self.volumes_allow(guest, wanted);
@@ -218,7 +223,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.record_event(EventKind::Unbacked, reason, standby.board, Some(id));
     }
 
-    /// A board is fenced. If it was the guest's standby, the next is named without a pause, also where the owner noticed the loss first.
+    /// A board is fenced. If it was the guest's standby, the next is named without a pause, also where the owner
+    /// noticed the loss first.
     pub(super) fn lose_standby(&mut self, id: GuestId, board: BoardId) {
         if let Some(standby) = self
             .protection_state(id)

@@ -172,8 +172,8 @@ tagged! {
         },
         /// The same owner had it in the epoch before, asked for a hand-over, and was told to keep it.
         2 => Kept {},
-        /// An operator's tool brings it from a file, once this board is the owner; it goes on from that. Until it runs it is wanted stopped, so that whatever
-        /// fails leaves it stopped.
+        /// An operator's tool brings it from a file, once this board is the owner; it goes on from that. Until it runs
+        /// it is wanted stopped, so that whatever fails leaves it stopped.
         3 => Restored {
             /// Under which name the file comes.
             id: MigrationId,
@@ -200,7 +200,8 @@ record! {
 record! {
     /// What a guest may have of its board's cores.
     Share {
-        /// How much each of its vCPUs counts beside others that want a core: 1 to [`WEIGHT_MAX`](crate::limits::WEIGHT_MAX).
+        /// How much each of its vCPUs counts beside others that want a core: 1 to
+        /// [`WEIGHT_MAX`](crate::limits::WEIGHT_MAX).
         weight: u16,
         /// Percent of one core that it has at the most, all its vCPUs together; zero for as much as there is.
         cap: u16,
@@ -232,7 +233,8 @@ record! {
         owner: BoardId,
         /// In which tenure of the owner.
         tenure: Tenure,
-        /// How often it failed since it last ran for [`STEADY`](crate::limits::STEADY), or since the operator touched it.
+        /// How often it failed since it last ran for [`STEADY`](crate::limits::STEADY), or since the operator touched
+        /// it.
         failures: u8,
         /// Why it last changed its place.
         reason: Reason,
@@ -336,7 +338,8 @@ choice! {
         Restored = 16,
         /// What was to come from a file did not come whole, or was not taken.
         NotRestored = 17,
-        /// Its board could not move it just then: it was frozen or being copied for something else, or memory was short.
+        /// Its board could not move it just then: it was frozen or being copied for something else, or memory was
+        /// short.
         Busy = 18,
         /// An image that it starts from could not be had: no board that answers has it, or its own has no room for it.
         NoImage = 19,

@@ -1,4 +1,5 @@
-//! How a guest's replicated volumes are kept, and how a copy that is lost comes to be made on another board (`docs/replication.md`).
+//! How a guest's replicated volumes are kept, and how a copy that is lost comes to be made on another board
+//! (`docs/replication.md`).
 
 use serde::{Deserialize, Serialize};
 
@@ -17,9 +18,11 @@ record! {
         copies: u8,
         /// With fewer copies in step the guest waits for its volumes: 1 to `copies`.
         min_copies: u8,
-        /// A copy whose board lives leaves the set after so many seconds without an answer: 1 to [`MAX_TIMEOUT_S`](Self::MAX_TIMEOUT_S).
+        /// A copy whose board lives leaves the set after so many seconds without an answer: 1 to
+        /// [`MAX_TIMEOUT_S`](Self::MAX_TIMEOUT_S).
         patience_s: u16,
-        /// A copy whose board is out for so many seconds is made on another board. Zero: the cluster replaces no copy by itself.
+        /// A copy whose board is out for so many seconds is made on another board. Zero: the cluster replaces no copy
+        /// by itself.
         replace_after_s: u32,
     }
 }
@@ -28,7 +31,8 @@ impl ReplicaRules {
     /// The longest patience. The guest's writes wait that long.
     pub const MAX_TIMEOUT_S: u16 = 600;
 
-    /// Those of which nothing is said. An SD card's flush is slow, and a board that is restarted or upgraded is back within minutes.
+    /// Those of which nothing is said. An SD card's flush is slow, and a board that is restarted or upgraded is back
+    /// within minutes.
     pub const DEFAULT: Self = Self {
         copies: MIN_REPLICAS as u8,
         min_copies: 1,
@@ -86,10 +90,12 @@ pub struct Vacancy {
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Says how a guest's replicated volumes are kept. Before they were ever used that also chooses boards for their copies; later an operator does, who has looked at the disks.
+    /// Says how a guest's replicated volumes are kept. Before they were ever used that also chooses boards for their
+    /// copies; later an operator does, who has looked at the disks.
     ///
     /// # Errors
-    /// `Invalid` for a guest without such volumes, for a value out of its range, and for another number of copies of volumes that were used; `NoBoard` or `Capacity` if there is no board for a copy.
+    /// `Invalid` for a guest without such volumes, for a value out of its range, and for another number of copies of
+    /// volumes that were used; `NoBoard` or `Capacity` if there is no board for a copy.
     pub fn set_rules(&mut self, id: GuestId, rules: ReplicaRules) -> Result<u16, Denied> {
         let set = self.replicas(id).filter(|_| rules.is_valid());
         let set = set.ok_or(Denied::Invalid)?;
@@ -122,8 +128,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.lagging(id).has(board).then_some(declined.why)
     }
 
-    /// A copy of a running guest's volumes that is lost, since its board is out or cannot keep it; of two the one that is to be taken over first. None while that board is disarmed: somebody is
-    /// at work there.
+    /// A copy of a running guest's volumes that is lost, since its board is out or cannot keep it; of two the one that
+    /// is to be taken over first. None while that board is disarmed: somebody is at work there.
     #[must_use]
     pub fn vacancy(&self, id: GuestId) -> Option<Vacancy> {
         let after_s = self.replicas(id)?.rules.replace_after_s;

@@ -43,7 +43,8 @@ record! {
         forced: bool,
         /// Grows with each change of the set.
         generation: u32,
-        /// Who has every write that was acknowledged. Empty: that is not known, and what stands on the boards' disks has to say.
+        /// Who has every write that was acknowledged. Empty: that is not known, and what stands on the boards' disks
+        /// has to say.
         in_sync: InSync,
         /// How large the volumes were when the set last changed. A board that lacks them makes them so.
         sizes: Sizes,
@@ -125,7 +126,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         its.count() < BOARD_REPLICAS
     }
 
-    /// A guest gets another replicated volume, whose board is `home`. The first says on which boards all of them are: that one, and the next by number that may run the guest.
+    /// A guest gets another replicated volume, whose board is `home`. The first says on which boards all of them are:
+    /// that one, and the next by number that may run the guest.
     ///
     /// # Errors
     /// `NoBoard` if there are too few boards, `Capacity` if they have as many replicas as they can.
@@ -145,7 +147,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(())
     }
 
-    /// So many boards for a guest's replicated volumes: `home`, and the next by number that may run the guest. Those of `has` have them already, and come first.
+    /// So many boards for a guest's replicated volumes: `home`, and the next by number that may run the guest. Those of
+    /// `has` have them already, and come first.
     ///
     /// # Errors
     /// `NoBoard` if there are too few boards, `Capacity` if they have as many replicas as they can.
@@ -173,7 +176,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         is_enough.then_some(boards).ok_or(Denied::Capacity)
     }
 
-    /// Whether a replica's board is in, and has been up since the replica joined the set: it has what it has not flushed, too.
+    /// Whether a replica's board is in, and has been up since the replica joined the set: it has what it has not
+    /// flushed, too.
     #[must_use]
     pub fn is_intact(&self, replica: &Replica) -> bool {
         let any_life = self.fault.is(Mutation::RebootedIsSound);
@@ -182,7 +186,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         })
     }
 
-    /// The boards on which a guest that runs could go on now, as far as its replicated volumes are concerned: there they are in step.
+    /// The boards on which a guest that runs could go on now, as far as its replicated volumes are concerned: there
+    /// they are in step.
     #[must_use]
     pub fn in_sync(&self, id: GuestId) -> BoardSet {
         match self.replicas(id) {
@@ -209,8 +214,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Whether a guest's replicated volumes allow it to start on `board`: a replica is there that is in step, and none that is in has more than it. While the set is not known the
-    /// board finds out for itself.
+    /// Whether a guest's replicated volumes allow it to start on `board`: a replica is there that is in step, and none
+    /// that is in has more than it. While the set is not known the board finds out for itself.
     #[must_use]
     pub fn has_data_on(&self, id: GuestId, board: BoardId) -> bool {
         let Some(replicas) = self.replicas(id) else {
@@ -237,7 +242,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .collect()
     }
 
-    /// Carries out a change for which the guest's owner asked. A replica whose board has left, or was started anew, is left out: the owner would ask for that next.
+    /// Carries out a change for which the guest's owner asked. A replica whose board has left, or was started anew, is
+    /// left out: the owner would ask for that next.
     pub(super) fn change_in_sync_set(&mut self, id: GuestId, change: &SetChange) {
         let owner = self.guest(id).filter(|it| it.phase != Phase::Unowned);
         let (Some(owner), Some(known)) = (owner.map(|it| it.owner), self.replicas(id)) else {
@@ -303,11 +309,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Has a guest's replicated volumes kept on these boards from now on; those on which they were.
     ///
-    /// A replica that is given up leaves the set by this log entry, like one that its owner goes on without. The generation grows, so that no question which is under way changes the new set.
+    /// A replica that is given up leaves the set by this log entry, like one that its owner goes on without. The
+    /// generation grows, so that no question which is under way changes the new set.
     ///
     /// # Errors
-    /// `Invalid` for a guest without such volumes, `NoBoard` for boards that may not have them or are too few or too many, `Capacity` for one that has as many replicas as it can, `Moving` while the guest moves, `NoData` if
-    /// none of them has everything, or the guest runs on another one.
+    /// `Invalid` for a guest without such volumes, `NoBoard` for boards that may not have them or are too few or too
+    /// many, `Capacity` for one that has as many replicas as it can, `Moving` while the guest moves, `NoData` if none
+    /// of them has everything, or the guest runs on another one.
     pub(super) fn relocate_replicas(
         &mut self,
         id: GuestId,
@@ -361,15 +369,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(before)
     }
 
-    /// After a reform what is known of the sets may be old: what stands on the disks has to say which replicas are the newest.
+    /// After a reform what is known of the sets may be old: what stands on the disks has to say which replicas are the
+    /// newest.
     pub(super) fn clear_in_sync_sets(&mut self) {
         for extensions in &mut self.outfits {
             extensions.replicas.in_sync.clear();
         }
     }
 
-    /// What is agreed of the replicas of `by` when it takes the place of `id`. With a volume of the same name they stay on the boards where they are, whatever the description would choose now; with the same
-    /// volumes, what is in step stays so, too.
+    /// What is agreed of the replicas of `by` when it takes the place of `id`. With a volume of the same name they stay
+    /// on the boards where they are, whatever the description would choose now; with the same volumes, what is in step
+    /// stays so, too.
     pub(super) fn inherited_set(&self, id: GuestId, by: GuestId) -> Replicas {
         let names = |guest| self.replicated(guest).map(|volume| &volume.name);
         let is_kept = names(id).any(|name| names(by).any(|it| it == name));

@@ -1,7 +1,8 @@
 //! A stopped guest that goes on from a file.
 //!
-//! Its owner is named first, as for any guest that starts, and what it goes on from comes then: so there is one owner in one epoch, which a fence or an operator ends
-//! like any other's. Until the owner says that it runs the guest is wanted stopped, and whatever goes wrong leaves it so.
+//! Its owner is named first, as for any guest that starts, and what it goes on from comes then: so there is one owner
+//! in one epoch, which a fence or an operator ends like any other's. Until the owner says that it runs the guest is
+//! wanted stopped, and whatever goes wrong leaves it so.
 
 use super::ClusterState;
 use super::class::Class;
@@ -15,8 +16,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Names the owner that is to take a guest in under the name `id`.
     ///
     /// # Errors
-    /// `Running` for a guest that has an owner or is to get one, `LocalVolume` for one with volumes while boards of version 5 may be members, `NoBoard` if none of that class (or that one) can take it, `Invalid` for a name that is none
-    /// of a file's, and for a guest that waits to take another's place.
+    /// `Running` for a guest that has an owner or is to get one, `LocalVolume` for one with volumes while boards of
+    /// version 5 may be members, `NoBoard` if none of that class (or that one) can take it, `Invalid` for a name that
+    /// is none of a file's, and for a guest that waits to take another's place.
     pub(super) fn restore(
         &mut self,
         guest: GuestId,

@@ -1,6 +1,8 @@
-//! What the cluster state knows since version 6: which edition of its description the cluster follows, and of each guest what a manifest says beyond [`GuestSpec`](super::records::GuestSpec).
+//! What the cluster state knows since version 6: which edition of its description the cluster follows, and of each
+//! guest what a manifest says beyond [`GuestSpec`](super::records::GuestSpec).
 //!
-//! A cluster state in which an operator has used any of it is none for boards of version 5: they stay outside until they know it, too ([`ClusterSettings::version`]).
+//! A cluster state in which an operator has used any of it is none for boards of version 5: they stay outside until
+//! they know it, too ([`ClusterSettings::version`]).
 
 use heapless::{String, Vec};
 
@@ -25,7 +27,8 @@ record! {
         edition: u32,
         /// How long a lease is, milliseconds.
         lease_ms: u16,
-        /// For how long a lease voters promise, milliseconds: the same, or longer while boards may still have longer ones.
+        /// For how long a lease voters promise, milliseconds: the same, or longer while boards may still have longer
+        /// ones.
         promise_ms: u16,
         /// Whether guests leave boards that are short of cores by themselves.
         balances: bool,
@@ -132,7 +135,8 @@ record! {
 record! {
     /// What is known of a guest's place since version 6.
     GuestExtensions {
-        /// What the guest has beyond its description; none: as its package says, or as guests have it of which nothing is said.
+        /// What the guest has beyond its description; none: as its package says, or as guests have it of which nothing
+        /// is said.
         gear: Option<DeviceSpec>,
         /// The guest that takes its place when it has ended next.
         successor: Option<GuestId>,
@@ -181,7 +185,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.outfits.get(id.at())?.limits
     }
 
-    /// Whether a guest is to stay on a board that is short of cores, and goes elsewhere only when an operator or a failure wants it.
+    /// Whether a guest is to stay on a board that is short of cores, and goes elsewhere only when an operator or a
+    /// failure wants it.
     #[must_use]
     pub fn is_to_stay(&self, id: GuestId) -> bool {
         self.outfits.get(id.at()).is_some_and(|it| it.stay)
@@ -218,7 +223,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.outfits.iter().any(|it| it.successor == Some(id))
     }
 
-    /// Has boards take leases of so many milliseconds, and voters promise for as long or longer. What is out of range changes nothing.
+    /// Has boards take leases of so many milliseconds, and voters promise for as long or longer. What is out of range
+    /// changes nothing.
     pub(super) fn set_timing(&mut self, lease_ms: u16, promise_ms: u16) {
         let are_paces = Timing::new(lease_ms).is_some() && Timing::new(promise_ms).is_some();
         if are_paces && lease_ms <= promise_ms {

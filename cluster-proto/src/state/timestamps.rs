@@ -1,4 +1,5 @@
-//! When things happened. Boards have no clock; the leader has the moments agreed that it knows, each behind what happened up to then.
+//! When things happened. Boards have no clock; the leader has the moments agreed that it knows, each behind what
+//! happened up to then.
 
 use super::ClusterState;
 use crate::ids::Index;
@@ -16,7 +17,8 @@ record! {
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Agrees that it is `at`, or, by what is no time, that nobody knows. Time never goes back here, whatever a leader's clock says.
+    /// Agrees that it is `at`, or, by what is no time, that nobody knows. Time never goes back here, whatever a
+    /// leader's clock says.
     pub(crate) fn record_timestamp(&mut self, at: u64) {
         let last = self.marks.iter().map(|mark| mark.at).max().unwrap_or(0);
         let index = self.index;
@@ -24,7 +26,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.marks.push(LogTimestamp { index, at });
     }
 
-    /// When the log entry `index` was carried out, milliseconds since 1970 (UTC), if that is known: no later than this, and later than what stands before the mark before.
+    /// When the log entry `index` was carried out, milliseconds since 1970 (UTC), if that is known: no later than this,
+    /// and later than what stands before the mark before.
     #[must_use]
     pub fn happened_at(&self, index: Index) -> Option<u64> {
         let mut marks = self.marks.iter();

@@ -1,4 +1,5 @@
-//! A guest that is described anew while it exists: at once where that makes no difference to what runs, else by a successor, which takes its place when it has ended next.
+//! A guest that is described anew while it exists: at once where that makes no difference to what runs, else by a
+//! successor, which takes its place when it has ended next.
 
 use super::ClusterState;
 use super::events::EventKind;
@@ -18,7 +19,8 @@ pub(super) struct GuestUpdate<'a> {
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Gives a guest another name, priority or choice of boards, or says whether it is to stay. One that runs where it may not any more is not driven away: it goes elsewhere when it next starts.
+    /// Gives a guest another name, priority or choice of boards, or says whether it is to stay. One that runs where it
+    /// may not any more is not driven away: it goes elsewhere when it next starts.
     pub(super) fn update_guest(
         &mut self,
         id: GuestId,
@@ -74,7 +76,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Has the guest `by`, which does not run, take the place of `id` when that has ended next; with `now` that is ended for it.
+    /// Has the guest `by`, which does not run, take the place of `id` when that has ended next; with `now` that is
+    /// ended for it.
     pub(super) fn replace(&mut self, id: GuestId, by: GuestId, now: bool) -> Result<u16, Denied> {
         self.guest(id).ok_or(Denied::Unknown)?;
         let heir = self.guest(by).ok_or(Denied::Unknown)?;

@@ -11,7 +11,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Adds a volume; also how a manifest's volumes come into the first cluster state.
     ///
     /// # Errors
-    /// `Unknown` for a guest or board that is not there, `Running` for a guest with an owner, `Invalid` for a size out of range, `LocalVolume` for one that the guest's protection does not allow, `Taken`, `Capacity`, and for a replicated one `NoBoard`.
+    /// `Unknown` for a guest or board that is not there, `Running` for a guest with an owner, `Invalid` for a size out
+    /// of range, `LocalVolume` for one that the guest's protection does not allow, `Taken`, `Capacity`, and for a
+    /// replicated one `NoBoard`.
     pub fn create_volume(&mut self, volume: &Volume) -> Result<u16, Denied> {
         if volume.size_mib > VOLUME_MIB_MAX {
             return Err(Denied::Invalid);

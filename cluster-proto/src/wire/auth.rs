@@ -1,9 +1,10 @@
 //! Who may speak: a keyed tag over every frame.
 //!
-//! From the cluster's 256-bit key HChaCha20 derives one key per life of a sender, once; a frame's tag is SipHash-2-4 with 128 bits of output
-//! under that key. Both are pseudo-random functions: unlike with a one-time authenticator, nothing is lost should two
-//! lives ever draw the same incarnation. On a core without cryptographic instructions, and without floating point registers to
-//! vectorise in, this costs a fifth of ChaCha20-Poly1305 for frames as short as these.
+//! From the cluster's 256-bit key HChaCha20 derives one key per life of a sender, once; a frame's tag is SipHash-2-4
+//! with 128 bits of output under that key. Both are pseudo-random functions: unlike with a one-time authenticator,
+//! nothing is lost should two lives ever draw the same incarnation. On a core without cryptographic instructions, and
+//! without floating point registers to vectorise in, this costs a fifth of ChaCha20-Poly1305 for frames as short as
+//! these.
 
 use core::hash::Hasher;
 
@@ -21,14 +22,16 @@ pub struct IncarnationKey(pub [u8; 16]);
 
 /// Byte 1 of what a cluster's tag is derived from; zero is for lives.
 const TAG_USE: u8 = 1;
-/// Byte 1 of what the key of an era's moves is derived from, and of what the secret of their [digest](crate::bulk::digest) is.
+/// Byte 1 of what the key of an era's moves is derived from, and of what the secret of their
+/// [digest](crate::bulk::digest) is.
 const MIGRATION_USE: u8 = 2;
 const DIGEST_USE: u8 = 3;
 /// Byte 1 of what the key is derived from under which boards' cards are written over the network.
 const CARD_USE: u8 = 4;
 
-/// The 32 bits that name a cluster in every frame's header ([`super::frame::Envelope::cluster`]), from its key and its name. Who sees them learns nothing of the key:
-/// they are a part of a pseudo-random function's output under a key that serves nothing else.
+/// The 32 bits that name a cluster in every frame's header ([`super::frame::Envelope::cluster`]), from its key and its
+/// name. Who sees them learns nothing of the key: they are a part of a pseudo-random function's output under a key that
+/// serves nothing else.
 #[must_use]
 pub fn cluster_tag(key: &[u8; 32], name: &str) -> u32 {
     let mut input = [0; 16];
@@ -37,7 +40,8 @@ pub fn cluster_tag(key: &[u8; 32], name: &str) -> u32 {
     u32::from_le_bytes([a, b, c, d])
 }
 
-/// The key under which a move's bulk stream is authentic, from the cluster's. Names of moves begin anew with each [`Era`], so that its nonce is a part of it.
+/// The key under which a move's bulk stream is authentic, from the cluster's. Names of moves begin anew with each
+/// [`Era`], so that its nonce is a part of it.
 #[must_use]
 pub fn migration_key(key: &[u8; 32], era: Era, guest: GuestId, id: MigrationId) -> IncarnationKey {
     let mut input = [0; 16];
@@ -99,7 +103,8 @@ fn constant_time_eq(right: &[u8; TAG], its: &[u8; TAG]) -> bool {
     core::hint::black_box(differences) == 0
 }
 
-/// Makes and checks tags. There is one for boards; a simulation may bring a cheaper one, since what it tests is not the cipher.
+/// Makes and checks tags. There is one for boards; a simulation may bring a cheaper one, since what it tests is not the
+/// cipher.
 pub trait Authenticator: Clone {
     /// One without a key, which a node holds until it boots.
     const BLANK: Self;

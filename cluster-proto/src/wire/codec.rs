@@ -1,4 +1,5 @@
-//! Bytes to values and back: fixed little-endian integers, one-byte discriminants, counted strings. Nothing here allocates or panics.
+//! Bytes to values and back: fixed little-endian integers, one-byte discriminants, counted strings. Nothing here
+//! allocates or panics.
 
 use crate::ids::{
     BoardId, BoardSet, Epoch, Era, GroupId, GuestId, GuestSet, Incarnation, Index, Micros,

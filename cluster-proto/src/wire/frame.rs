@@ -9,7 +9,8 @@ use crate::wire::message::KIND_SERVICE_MESSAGE;
 pub const MAGIC: [u8; 2] = *b"He";
 /// The version that this code speaks.
 pub const VERSION: u8 = 5;
-/// The newest version whose messages and log entries this code knows. Those that are new since [`VERSION`] are sent while everybody says that they know them.
+/// The newest version whose messages and log entries this code knows. Those that are new since [`VERSION`] are sent
+/// while everybody says that they know them.
 pub const NEWEST: u8 = 7;
 /// The version that added changes to a running cluster, balancing, replicated volumes and protection.
 pub const VERSION_6: u8 = 6;
@@ -193,8 +194,8 @@ pub struct Envelope {
     pub sequence: u64,
 }
 
-/// Completes the frame whose body of `body` bytes stands in `buffer` from [`HEADER`] on: writes the header before and the tag,
-/// which `tag` makes, behind it. Returns the whole length.
+/// Completes the frame whose body of `body` bytes stands in `buffer` from [`HEADER`] on: writes the header before and
+/// the tag, which `tag` makes, behind it. Returns the whole length.
 pub fn seal(
     buffer: &mut [u8; MAX_FRAME],
     body: usize,

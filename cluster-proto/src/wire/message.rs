@@ -38,7 +38,8 @@ choice! {
 record! {
     /// What a board says about itself at every interval.
     Status {
-        /// The newest version of the protocol that it could speak; it speaks the one of its frames. So a cluster in the middle of an update is seen.
+        /// The newest version of the protocol that it could speak; it speaks the one of its frames. So a cluster in the
+        /// middle of an update is seen.
         speaks: u8,
         /// Its era.
         era: Era,
@@ -318,7 +319,8 @@ record! {
 }
 
 record! {
-    /// Asks the leader which of two copies is the guest from here on. The sender's own copy is stopped until the cluster state has answered.
+    /// Asks the leader which of two copies is the guest from here on. The sender's own copy is stopped until the
+    /// cluster state has answered.
     HandOver {
         /// In which history.
         era: Era,
@@ -432,7 +434,8 @@ pub enum Message<'a> {
     Shown(PageHead, &'a [u8]),
     /// To an operator: the board's status, and the echoes' bytes.
     Peers(Status, &'a [u8]),
-    /// Bytes that the node carries and does not look into: what boards and tools tell one another beside the protocol ([`crate::service`]).
+    /// Bytes that the node carries and does not look into: what boards and tools tell one another beside the protocol
+    /// ([`crate::service`]).
     Parcel(&'a [u8]),
 }
 

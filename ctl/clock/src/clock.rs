@@ -13,7 +13,8 @@ use super::pace::Pace;
 use super::shared::Shared;
 use super::threads::{self, Threads};
 
-/// Between two looks at how boards are served, of this machine's time. Shorter than [`AHEAD`](super::service::AHEAD), or an idle lab would stand still between them.
+/// Between two looks at how boards are served, of this machine's time. Shorter than [`AHEAD`](super::service::AHEAD),
+/// or an idle lab would stand still between them.
 const LOOK: Duration = Duration::from_millis(4);
 /// How fast the lab's time has gone is told of so long, of this machine's time.
 const SPEED_OF: Duration = Duration::from_secs(5);
@@ -134,7 +135,8 @@ impl Clock {
         self.looks
     }
 
-    /// How long to wait, of this machine's time, until the lab's is `due`, or until the next look, which may change that.
+    /// How long to wait, of this machine's time, until the lab's is `due`, or until the next look, which may change
+    /// that.
     pub fn wait(&self, due: Duration) -> Duration {
         let now = real();
         let timebase = self.page.timebase();

@@ -1,7 +1,7 @@
 //! The time by which this process works: this machine's, or the lab's whose boards it speaks with.
 //!
-//! Whoever waits for a lab's boards, or judges them, has to count by their time: [`follow`] sees to that, and from then on [`Instant`] and the
-//! functions here tell it.
+//! Whoever waits for a lab's boards, or judges them, has to count by their time: [`follow`] sees to that, and from then
+//! on [`Instant`] and the functions here tell it.
 
 use std::io;
 use std::ops::{Add, AddAssign, Sub};
@@ -22,7 +22,8 @@ static FOLLOWED: OnceLock<Followed> = OnceLock::new();
 #[derive(Debug)]
 struct Followed {
     page: Shared,
-    /// How much the lab's time was behind this machine's when the following began, ns: moments from before stay in order with later ones.
+    /// How much the lab's time was behind this machine's when the following began, ns: moments from before stay in
+    /// order with later ones.
     behind: u64,
     /// The last moment of this machine's clock, and of the lab's, that counts, once the lab is gone.
     left: OnceLock<(u64, u64)>,
@@ -45,7 +46,8 @@ pub fn real() -> u64 {
     Duration::from(time.expect("a monotonic clock")).as_nanos() as u64
 }
 
-/// From now on the time is that of the lab whose clock this file is. A process follows the first lab that it speaks with, and no other.
+/// From now on the time is that of the lab whose clock this file is. A process follows the first lab that it speaks
+/// with, and no other.
 ///
 /// # Errors
 /// If it cannot be read, or is no clock.
@@ -88,8 +90,8 @@ pub fn since_epoch() -> Duration {
     }
 }
 
-/// What has passed since this machine was switched on, the time that it slept included; no time service makes it faster or slower. Of a lab's time, what has
-/// passed since some moment before the lab.
+/// What has passed since this machine was switched on, the time that it slept included; no time service makes it faster
+/// or slower. Of a lab's time, what has passed since some moment before the lab.
 pub fn since_boot() -> Duration {
     match FOLLOWED.get() {
         Some(followed) => Duration::from_nanos(followed.at(real())),

@@ -1,9 +1,12 @@
-//! The page of memory by which a lab tells its time: written by the lab alone, read by its boards and by tools that speak with them.
+//! The page of memory by which a lab tells its time: written by the lab alone, read by its boards and by tools that
+//! speak with them.
 //!
-//! The lab's time goes on with this machine's, as fast as `pace` says, but never past `limit`, which the lab moves on as long as all goes well. So a lab that
-//! gets no core itself, or sees that a board gets none, has its time stand still without anybody being told.
+//! The lab's time goes on with this machine's, as fast as `pace` says, but never past `limit`, which the lab moves on
+//! as long as all goes well. So a lab that gets no core itself, or sees that a board gets none, has its time stand
+//! still without anybody being told.
 //!
-//! It is compiled into the tool and into the library that boards are started with (`preload.rs`), and needs nothing but `core`.
+//! It is compiled into the tool and into the library that boards are started with (`preload.rs`), and needs nothing but
+//! `core`.
 
 use core::sync::atomic::{AtomicU64, Ordering, fence};
 
@@ -30,7 +33,8 @@ pub struct Timebase {
 }
 
 impl Timebase {
-    /// The lab's time at a moment of this machine's clock. A moment from before the course counts as its beginning, so that nobody sees time go back.
+    /// The lab's time at a moment of this machine's clock. A moment from before the course counts as its beginning, so
+    /// that nobody sees time go back.
     pub fn at(&self, real: u64) -> u64 {
         let passed = (u128::from(real.saturating_sub(self.real)) * u128::from(self.pace)) >> 32;
         let lab = u128::from(self.lab) + passed;
@@ -38,7 +42,8 @@ impl Timebase {
         lab.min(self.limit.into()) as u64
     }
 
-    /// How long to wait from a moment of this machine's clock on for `lab` ns of the lab's time to pass, if all goes well. While that time stands still, as long as it takes to look again.
+    /// How long to wait from a moment of this machine's clock on for `lab` ns of the lab's time to pass, if all goes
+    /// well. While that time stands still, as long as it takes to look again.
     pub fn wait(&self, real: u64, lab: u64) -> u64 {
         let wait = (u128::from(lab) << 32) / u128::from(self.pace.max(1));
         let wait = wait.min(u64::MAX.into()) as u64;

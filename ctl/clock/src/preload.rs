@@ -1,7 +1,8 @@
-//! The library that a lab starts its boards with: QEMU asks the C library for the time and for how long to wait, and is answered with the lab's time.
+//! The library that a lab starts its boards with: QEMU asks the C library for the time and for how long to wait, and is
+//! answered with the lab's time.
 //!
-//! It is loaded before all others (`LD_PRELOAD`, ld.so(8)) and stands in for two functions of theirs. Where there is no lab's clock they do what
-//! they always do. Built by `build.rs` for itself, without the standard library.
+//! It is loaded before all others (`LD_PRELOAD`, ld.so(8)) and stands in for two functions of theirs. Where there is no
+//! lab's clock they do what they always do. Built by `build.rs` for itself, without the standard library.
 
 #![no_std]
 
@@ -105,7 +106,8 @@ fn clock() -> Clock {
 
 /// Maps the page that the environment names.
 fn attach() -> Option<&'static Page> {
-    // SAFETY: the name is a C string. Nobody changes the environment while a process begins, and what is found is used at once.
+    // SAFETY: the name is a C string. Nobody changes the environment while a process begins, and what is found is used
+    // at once.
     let path = unsafe { getenv(page::VARIABLE.as_ptr()) };
     if path.is_null() {
         return None;
@@ -123,8 +125,8 @@ fn attach() -> Option<&'static Page> {
     if at == MAP_FAILED {
         return None;
     }
-    // SAFETY: a file of the lab's lies there, at least as long as a `Page`, which is made of atomics alone: whatever others write there at any time is a value. It is
-    // never unmapped.
+    // SAFETY: a file of the lab's lies there, at least as long as a `Page`, which is made of atomics alone: whatever
+    // others write there at any time is a value. It is never unmapped.
     let page = unsafe { &*at.cast::<Page>() };
     page.is_clock().then(|| {
         page.readers.fetch_add(1, Ordering::Relaxed);
@@ -178,8 +180,8 @@ pub unsafe extern "C" fn clock_gettime(which: c_int, time: *mut Timespec) -> c_i
     }
 }
 
-/// Stands in for ppoll(2): the longest wait is in the lab's time. It may end early when that time stands still; whoever waits for a moment looks at the clock
-/// and waits again.
+/// Stands in for ppoll(2): the longest wait is in the lab's time. It may end early when that time stands still; whoever
+/// waits for a moment looks at the clock and waits again.
 ///
 /// # Safety
 /// As the system's: `files` are `count` that can be written, `patience` and `mask` can be read or are null.

@@ -1,12 +1,14 @@
 //! How far a lab's time may go, so that no thread of a board loses more of it than [`MOST_LOST`] to this machine.
 //!
-//! A thread is served while it runs, and while it wants no core. For each thread there is a horizon: the lab's time up to which it has been served, and
-//! a little beyond it that it may lose. The lab's time stays behind all horizons. Three boards that keep two cores busy are each served for two thirds of
-//! the time, so their lab goes at two thirds of this machine's pace, and to each it looks as if it had a core of its own.
+//! A thread is served while it runs, and while it wants no core. For each thread there is a horizon: the lab's time up
+//! to which it has been served, and a little beyond it that it may lose. The lab's time stays behind all horizons.
+//! Three boards that keep two cores busy are each served for two thirds of the time, so their lab goes at two thirds of
+//! this machine's pace, and to each it looks as if it had a core of its own.
 
 /// The lab's time that a thread may lose by waiting for a core, ns.
 const MOST_LOST: u64 = 10_000_000;
-/// How far the lab's time may go beyond what a thread was seen to be served, ns. As much again goes by unseen, if the thread waits from right after a look on.
+/// How far the lab's time may go beyond what a thread was seen to be served, ns. As much again goes by unseen, if the
+/// thread waits from right after a look on.
 pub const AHEAD: u64 = MOST_LOST / 2;
 
 /// What was seen of a thread.
@@ -27,7 +29,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// A thread that was seen first at this moment of this machine's clock, when it had waited for so long, and at that time of the lab's.
+    /// A thread that was seen first at this moment of this machine's clock, when it had waited for so long, and at that
+    /// time of the lab's.
     pub fn new(real: u64, waited: u64, lab: u64) -> Self {
         Self {
             served: served(real, waited),
@@ -43,7 +46,8 @@ impl Service {
             self.horizon += served - self.served;
             self.served = served;
         }
-        // What it did not need is not saved for later; what it has lost already, to a machine that stood still, it does not get back.
+        // What it did not need is not saved for later; what it has lost already, to a machine that stood still, it does
+        // not get back.
         let [least, most] = [signed(lab) - signed(AHEAD), signed(lab + AHEAD)];
         self.horizon = self.horizon.clamp(least, most);
         self.horizon.max(signed(lab)).unsigned_abs()
@@ -67,7 +71,8 @@ mod tests {
     /// Between two looks.
     const LOOK: u64 = 4 * MS;
 
-    /// Threads on a machine that gives them cores in slices; the lab's time and the longest that a thread lost of it at a time.
+    /// Threads on a machine that gives them cores in slices; the lab's time and the longest that a thread lost of it at
+    /// a time.
     struct Play {
         real: u64,
         lab: u64,

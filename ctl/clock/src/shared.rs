@@ -66,7 +66,8 @@ impl Deref for Shared {
     type Target = Page;
 
     fn deref(&self) -> &Page {
-        // SAFETY: it is mapped until `self` is dropped, aligned to the system's pages, and made of atomics, so that others may write it meanwhile.
+        // SAFETY: it is mapped until `self` is dropped, aligned to the system's pages, and made of atomics, so that
+        // others may write it meanwhile.
         unsafe { self.0.as_ref() }
     }
 }

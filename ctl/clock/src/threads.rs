@@ -46,8 +46,9 @@ pub struct Threads {
 }
 
 impl Threads {
-    /// Looks at all threads of the process, at that moment of this machine's clock and that time of the lab's. How far the lab's time may go for them; `may_stop` says whether
-    /// somebody may have stopped them on purpose, so that nobody waits for them.
+    /// Looks at all threads of the process, at that moment of this machine's clock and that time of the lab's. How far
+    /// the lab's time may go for them; `may_stop` says whether somebody may have stopped them on purpose, so that
+    /// nobody waits for them.
     pub fn sample(&mut self, process: u32, real: u64, lab: u64, may_stop: bool) -> u64 {
         if self.looks < FIRST || self.looks.is_multiple_of(SEARCH) {
             self.search(process, real, lab);

@@ -1,8 +1,10 @@
 //! What the commands of `hearth` share.
 //!
-//! [`report`] prints how a command has ended, [`source`] what is wrong in the operator's files. [`whole`] makes files that are there whole or not at all, and [`state`] knows where the
-//! tool keeps its own. [`progress`] shows how far something long is, [`size`] is a number of bytes for people, [`process`] what goes on when a command has returned, [`interrupt`] Ctrl-C, [`terminal`] a console in this terminal, and [`wire`] carries datagrams to boards.
-//! [`units`] parses sizes and times.
+//! [`report`] prints how a command has ended, [`source`] what is wrong in the operator's files. [`whole`] makes files
+//! that are there whole or not at all, and [`state`] knows where the tool keeps its own. [`progress`] shows how far
+//! something long is, [`size`] is a number of bytes for people, [`process`] what goes on when a command has returned,
+//! [`interrupt`] Ctrl-C, [`terminal`] a console in this terminal, and [`wire`] carries datagrams to boards. [`units`]
+//! parses sizes and times.
 
 pub mod interrupt;
 pub mod process;

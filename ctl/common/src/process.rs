@@ -1,6 +1,8 @@
-//! A process of this program's own, which goes on when the command that began it has returned: the lab's, a drill's watch.
+//! A process of this program's own, which goes on when the command that began it has returned: the lab's, a drill's
+//! watch.
 //!
-//! It is given its order as one line of JSON on its standard input, tells by one line on its standard output how the beginning went, and complains in a file.
+//! It is given its order as one line of JSON on its standard input, tells by one line on its standard output how the
+//! beginning went, and complains in a file.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -10,7 +12,8 @@ use std::process::{Command, Stdio};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Starts this program with the words `verb`, which are to [`read_request`]. What it tells of its beginning; nothing, if it ended before.
+/// Starts this program with the words `verb`, which are to [`read_request`]. What it tells of its beginning; nothing,
+/// if it ended before.
 ///
 /// # Errors
 /// What the system says.
@@ -37,7 +40,8 @@ pub fn spawn(command: &[&str], request: &impl Serialize, log: &Path) -> io::Resu
 /// # Errors
 /// What comes is none.
 pub fn read_request<T: DeserializeOwned>() -> Result<T, String> {
-    // Whoever closes the terminal, or interrupts a script, does not mean this process. It fails only for a leader, which this is not.
+    // Whoever closes the terminal, or interrupts a script, does not mean this process. It fails only for a leader,
+    // which this is not.
     let _ = nix::unistd::setsid();
     let mut line = String::new();
     io::stdin()

@@ -10,7 +10,8 @@ use crate::size::Size;
 /// Between two times that a line is written. What takes no longer shows nothing.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A line on standard error that is written anew as something goes on, if that is a terminal, and leaves nothing behind.
+/// A line on standard error that is written anew as something goes on, if that is a terminal, and leaves nothing
+/// behind.
 #[derive(Debug)]
 pub struct Line {
     is_terminal: bool,
@@ -29,7 +30,8 @@ impl Default for Line {
 }
 
 impl Line {
-    /// Writes what `text` gives, unless the last was a moment ago. Nobody may be reading, so what cannot be written is not.
+    /// Writes what `text` gives, unless the last was a moment ago. Nobody may be reading, so what cannot be written is
+    /// not.
     pub fn show<T: fmt::Display>(&self, text: impl FnOnce() -> T) {
         if self.is_terminal && self.written.get().elapsed() >= REDRAW_INTERVAL {
             self.written.set(Instant::now());

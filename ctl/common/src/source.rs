@@ -22,7 +22,8 @@ pub struct Source {
 /// What some editors put in front of a text.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// The text of a file, which may begin with a byte-order mark, and be in UTF-16 then: some editors of Windows save it so.
+/// The text of a file, which may begin with a byte-order mark, and be in UTF-16 then: some editors of Windows save it
+/// so.
 ///
 /// # Errors
 /// What the system says, or that it is no text.
@@ -41,7 +42,8 @@ pub fn resolve(folder: &Path, path: impl AsRef<Path>) -> PathBuf {
     in_home.map_or_else(|| folder.join(path), |(rest, home)| home.join(rest))
 }
 
-/// When the newest of some files was written, seconds since 1970 (UTC); zero if nobody knows. One from the future does not count.
+/// When the newest of some files was written, seconds since 1970 (UTC); zero if nobody knows. One from the future does
+/// not count.
 pub fn newest<'a>(paths: impl Iterator<Item = &'a Path>) -> u32 {
     let now = SystemTime::now();
     let times = paths.filter_map(|path| fs::metadata(path).and_then(|it| it.modified()).ok());

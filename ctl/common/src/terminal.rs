@@ -9,7 +9,8 @@ use std::str::FromStr;
 use nix::libc::termios;
 use nix::sys::termios::{LocalFlags, SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 
-/// To the terminal's other screen, without a cursor, where long lines are cut and not broken; and back (xterm's DECSET and DECRST, which all know).
+/// To the terminal's other screen, without a cursor, where long lines are cut and not broken; and back (xterm's DECSET
+/// and DECRST, which all know).
 const ENTER_SCREEN: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 const LEAVE_SCREEN: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 
@@ -75,7 +76,8 @@ fn help(escape: EscapeKey) -> String {
     )
 }
 
-/// The terminal as it was; dropping brings that back. Signals drop nothing: who has one catches them ([`Interrupt::catch_all`](crate::interrupt::Interrupt::catch_all)).
+/// The terminal as it was; dropping brings that back. Signals drop nothing: who has one catches them
+/// ([`Interrupt::catch_all`](crate::interrupt::Interrupt::catch_all)).
 pub struct Raw {
     before: termios,
     /// What is written to the terminal then.
@@ -91,7 +93,8 @@ impl Raw {
         Self::change(before, "", cfmakeraw)
     }
 
-    /// Takes the whole screen for a while, and gives each key as it is typed, without showing it; also those that send signals. Standard input and output are terminals.
+    /// Takes the whole screen for a while, and gives each key as it is typed, without showing it; also those that send
+    /// signals. Standard input and output are terminals.
     pub fn screen() -> Option<Self> {
         let before = tcgetattr(stdin().as_fd()).ok()?;
         let keys = Self::change(before, LEAVE_SCREEN, |raw| {
@@ -170,8 +173,8 @@ impl Keys {
     }
 }
 
-/// Passes on what comes from standard input, as long as `pass` takes it; whether the operator left. What comes from a file is passed as it is, and its end leaves the
-/// console open.
+/// Passes on what comes from standard input, as long as `pass` takes it; whether the operator left. What comes from a
+/// file is passed as it is, and its end leaves the console open.
 pub fn type_keys(escape: EscapeKey, mut pass: impl FnMut(Vec<u8>) -> bool) -> bool {
     let terminal = stdin().is_terminal();
     let escaped = false;

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use crate::report::Failure;
 
-/// Has `write` make a file beside `path`, which then takes that name, in place of one that may be there. A file that comes only half into being goes away again.
+/// Has `write` make a file beside `path`, which then takes that name, in place of one that may be there. A file that
+/// comes only half into being goes away again.
 ///
 /// # Errors
 /// Those of `write`, or that the file cannot take the name.

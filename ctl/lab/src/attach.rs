@@ -29,7 +29,8 @@ pub fn attach(answered: Answered, escape: EscapeKey) -> Result<(), String> {
     // Before any thread is there, so that all of them have the signals blocked.
     let interrupt = Interrupt::catch_all()?;
     let raw = Raw::console_of(&board, escape);
-    // Both threads end with the process, or by closing the connection: then the loop below ends, and the terminal is put back.
+    // Both threads end with the process, or by closing the connection: then the loop below ends, and the terminal is
+    // put back.
     thread::spawn(move || {
         while !interrupt.wait(AGAIN) {}
         let _ = line.shutdown(Shutdown::Both);

@@ -1,4 +1,5 @@
-//! Files that a thread of their own writes: a busy disk makes a writer wait for a fraction of a second, and boards whose frames waited meanwhile would take one another for lost.
+//! Files that a thread of their own writes: a busy disk makes a writer wait for a fraction of a second, and boards
+//! whose frames waited meanwhile would take one another for lost.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -10,7 +11,8 @@ use std::thread::{self, JoinHandle};
 /// Bytes that wait for the disk, at most.
 const MAX_WAITING: usize = 256 << 20;
 
-/// A file that is written in the background. What is wrong with it is the error of a later write. All has been written when it is dropped.
+/// A file that is written in the background. What is wrong with it is the error of a later write. All has been written
+/// when it is dropped.
 #[derive(Debug)]
 pub struct BackgroundFile {
     /// None once there is no more to come.

@@ -1,7 +1,7 @@
 //! What the tool brings along for boards, so that an installed one starts a cluster with QEMU alone.
 //!
-//! `build.rs` puts these files into the program when it is built for a release. One built in a checkout has none inside and
-//! takes those that `scripts/build` leaves beside it: so the tool is not compiled again whenever the image changes.
+//! `build.rs` puts these files into the program when it is built for a release. One built in a checkout has none inside
+//! and takes those that `scripts/build` leaves beside it: so the tool is not compiled again whenever the image changes.
 
 use std::env;
 use std::fs;

@@ -23,7 +23,8 @@ pub fn labs() -> Result<Vec<String>, String> {
         .map_err(|error| format!("cannot read {SOCKETS}: {error}"))?;
     let prefix = format!("@{}", address_prefix());
     let name = |line: &str| {
-        // Num RefCount Protocol Flags Type St Inode Path. A connection that is open is listed under the name of its lab, too.
+        // Num RefCount Protocol Flags Type St Inode Path. A connection that is open is listed under the name of its
+        // lab, too.
         let mut columns = line.split_ascii_whitespace().skip(3);
         columns.next().filter(|flags| *flags == LISTENS)?;
         Some(columns.last()?.strip_prefix(&prefix)?.to_string())

@@ -1,7 +1,8 @@
 //! Datagrams over a connection to a lab, and the tool's end of it: boards of a lab as a tool reaches them.
 //!
-//! Each datagram is a head, the length of its payload (2 bytes, little endian), the port (2, little endian) and the IPv4 address of whom it is for or
-//! who sent it (4), and the payload. A datagram for which there is no room at either end is lost, as on any network.
+//! Each datagram is a head, the length of its payload (2 bytes, little endian), the port (2, little endian) and the
+//! IPv4 address of whom it is for or who sent it (4), and the payload. A datagram for which there is no room at either
+//! end is lost, as on any network.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddrV4};

@@ -12,10 +12,10 @@
 //!
 //! All of them live by a clock that waits for boards that get no core ([`lab_clock`]).
 //!
-//! Read [`switch`] first, which is pure logic; then [`ports`], [`forward`] and [`station`], what lies behind its ports; [`background`], [`plan`], [`spawn`], [`scrollback`], [`starved`] and
-//! [`board`]; [`supervisor`], which has them all; [`protocol`], [`client`], [`datagrams`] and [`frames`]; [`describe`],
-//! [`emulator`], [`mod@up`], [`misbehave`], [`attach`] and [`commands`], the operator's side. [`carried`] is what boards
-//! run unless told otherwise, and
+//! Read [`switch`] first, which is pure logic; then [`ports`], [`forward`] and [`station`], what lies behind its ports;
+//! [`background`], [`plan`], [`spawn`], [`scrollback`], [`starved`] and [`board`]; [`supervisor`], which has them all;
+//! [`protocol`], [`client`], [`datagrams`] and [`frames`]; [`describe`], [`emulator`], [`mod@up`], [`misbehave`],
+//! [`attach`] and [`commands`], the operator's side. [`carried`] is what boards run unless told otherwise, and
 //! [`drill`] judges what a client of theirs saw.
 
 pub mod address;
@@ -168,7 +168,8 @@ pub fn restart(lab: &str, board: &str) -> Result<(), String> {
     .map(drop)
 }
 
-/// Starts a board anew from other files, on trial: unless it is [kept](keep) within so much of the lab's time, or is started anew otherwise, it has its former ones again.
+/// Starts a board anew from other files, on trial: unless it is [kept](keep) within so much of the lab's time, or is
+/// started anew otherwise, it has its former ones again.
 ///
 /// # Errors
 /// Why the lab cannot.

@@ -9,7 +9,8 @@ use super::switch::{Direction, Segment};
 /// A link, or one direction of it.
 #[derive(Args)]
 pub struct Link {
-    /// A board's link, `BOARD.link` for that of its second card, or `lab` for that of the lab's clients; all links unless given.
+    /// A board's link, `BOARD.link` for that of its second card, or `lab` for that of the lab's clients; all links
+    /// unless given.
     pub link: Option<String>,
     /// Only what the board sends.
     #[arg(long, conflicts_with = "to")]
@@ -47,7 +48,8 @@ pub struct Faults {
     /// Frames to groups are lost, as on many wireless and virtual networks, but for ARP's broadcasts.
     #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = switch)]
     no_multicast: Option<bool>,
-    /// The longest IP packet that passes, 576 to 65535 bytes; longer ones are lost, and nobody is told, as in a tunnel whose ICMP is filtered.
+    /// The longest IP packet that passes, 576 to 65535 bytes; longer ones are lost, and nobody is told, as in a tunnel
+    /// whose ICMP is filtered.
     #[arg(long, value_name = "BYTES")]
     mtu: Option<Mtu>,
     /// How many frames are lost: 20%.
@@ -56,7 +58,8 @@ pub struct Faults {
     /// How many have one bit flipped.
     #[arg(long, value_name = "P")]
     corrupt: Option<Probability>,
-    /// How many of the cluster's own frames have one bit of their datagram flipped, and its checksum made right again: only their code tells.
+    /// How many of the cluster's own frames have one bit of their datagram flipped, and its checksum made right again:
+    /// only their code tells.
     #[arg(long, value_name = "P")]
     tamper: Option<Probability>,
     /// How many come twice.

@@ -1,7 +1,7 @@
 //! Frames in a file that Wireshark and tcpdump read.
 //!
-//! The format is that of draft-ietf-opsawg-pcap ("PCAP Capture File Format"), with nanoseconds, little-endian: sections 4
-//! (file header) and 5 (packet record).
+//! The format is that of draft-ietf-opsawg-pcap ("PCAP Capture File Format"), with nanoseconds, little-endian: sections
+//! 4 (file header) and 5 (packet record).
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};

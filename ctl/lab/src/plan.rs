@@ -203,7 +203,8 @@ impl BoardPlan {
 }
 
 impl Emulated {
-    /// QEMU's arguments for the board of this name, with these descriptors for console and control, and the addresses and descriptors of its network card and of its second one.
+    /// QEMU's arguments for the board of this name, with these descriptors for console and control, and the addresses
+    /// and descriptors of its network card and of its second one.
     pub fn arguments(
         &self,
         name: &str,
@@ -272,7 +273,8 @@ impl Emulated {
     }
 }
 
-/// A disk's serial number, from its board's name (Virtual I/O Device (VIRTIO) Version 1.2, section 5.2.6: up to 20 bytes).
+/// A disk's serial number, from its board's name (Virtual I/O Device (VIRTIO) Version 1.2, section 5.2.6: up to 20
+/// bytes).
 fn serial(name: &str) -> &str {
     &name[..name.len().min(20)]
 }

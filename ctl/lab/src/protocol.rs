@@ -1,9 +1,9 @@
 //! What the tool and a lab say to each other.
 //!
-//! A lab listens on an abstract Unix socket, which has no file and is gone with its process. A connection carries one request,
-//! a line of JSON, and its answer, another: `{"ok":true,…}` or `{"ok":false,"trouble":"…"}`. After the answer to
-//! [`Request::Console`] the connection is the board's console, byte by byte in both directions; after that to [`Request::Datagrams`] it
-//! carries datagrams ([`super::datagrams`]).
+//! A lab listens on an abstract Unix socket, which has no file and is gone with its process. A connection carries one
+//! request, a line of JSON, and its answer, another: `{"ok":true,…}` or `{"ok":false,"trouble":"…"}`. After the answer
+//! to [`Request::Console`] the connection is the board's console, byte by byte in both directions; after that to
+//! [`Request::Datagrams`] it carries datagrams ([`super::datagrams`]).
 
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
@@ -330,7 +330,8 @@ pub struct LabState {
     pub pace: Pace,
     /// How fast it has gone in the last seconds, against this machine's.
     pub speed: f64,
-    /// The file from which programs of this machine can read its time, while it is up. Empty of a lab that an earlier release runs.
+    /// The file from which programs of this machine can read its time, while it is up. Empty of a lab that an earlier
+    /// release runs.
     #[serde(default)]
     pub clock: PathBuf,
     /// Its boards.

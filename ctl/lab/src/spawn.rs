@@ -1,7 +1,7 @@
 //! Starts a board's QEMU so that it cannot outlive the lab.
 //!
-//! A board gets its network, console and control as sockets that it inherits, so that nothing has a name which could be left behind.
-//! The kernel kills it when the thread that started it ends, which is the supervisor's only one.
+//! A board gets its network, console and control as sockets that it inherits, so that nothing has a name which could be
+//! left behind. The kernel kills it when the thread that started it ends, which is the supervisor's only one.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -32,8 +32,8 @@ pub fn spawn(mut command: Command, inherited: Vec<OwnedFd>) -> io::Result<Child>
         }
         Ok(())
     };
-    // SAFETY: the closure runs between fork and exec. It makes system calls alone, and neither allocates nor takes a lock: the errors
-    // that it makes are plain numbers and kinds.
+    // SAFETY: the closure runs between fork and exec. It makes system calls alone, and neither allocates nor takes a
+    // lock: the errors that it makes are plain numbers and kinds.
     unsafe { command.pre_exec(prepare) };
     command.process_group(0).spawn()
 }

@@ -1,4 +1,5 @@
-//! How long this machine kept a board from a core. One that gets none is silent, and the others take it for lost: whoever judges them is to know.
+//! How long this machine kept a board from a core. One that gets none is silent, and the others take it for lost:
+//! whoever judges them is to know.
 
 use std::collections::HashMap;
 use std::fs;
@@ -19,7 +20,8 @@ pub struct Starved {
 }
 
 impl Starved {
-    /// The longest wait for a core that a thread of the process has had since the last look, if there was one that is worth telling.
+    /// The longest wait for a core that a thread of the process has had since the last look, if there was one that is
+    /// worth telling.
     pub fn sample(&mut self, process: u32) -> Option<Duration> {
         let now = Instant::now();
         let waits = waits(process);
@@ -35,12 +37,14 @@ impl Starved {
     }
 }
 
-/// Waits are counted when they end. Those that began since the last look are no longer than the time since then; what the sum is longer is a part of one that had begun before.
+/// Waits are counted when they end. Those that began since the last look are no longer than the time since then; what
+/// the sum is longer is a part of one that had begun before.
 fn one_of(sum: Duration, since: Duration) -> Option<Duration> {
     (sum >= since + TOLD).then_some(sum)
 }
 
-/// Of each thread as it stands in its `schedstat` (Linux, Documentation/scheduler/sched-stats.rst): time on a core, time spent waiting for one, turns. A kernel without it tells of none.
+/// Of each thread as it stands in its `schedstat` (Linux, Documentation/scheduler/sched-stats.rst): time on a core,
+/// time spent waiting for one, turns. A kernel without it tells of none.
 fn waits(process: u32) -> Waits {
     let threads = fs::read_dir(format!("/proc/{process}/task"));
     let threads = threads.into_iter().flatten().flatten();

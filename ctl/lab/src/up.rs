@@ -44,7 +44,8 @@ pub struct Arguments {
     /// What the dice of all faults begin with.
     #[arg(env = "HEARTH_SEED", long)]
     seed: Option<u64>,
-    /// How fast the lab's time may go: 1, or a part of it such as 1/4. It goes slower while boards wait for a core; `real` is this machine's time, whoever waits.
+    /// How fast the lab's time may go: 1, or a part of it such as 1/4. It goes slower while boards wait for a core;
+    /// `real` is this machine's time, whoever waits.
     #[arg(env = "HEARTH_PACE", long)]
     pace: Option<Pace>,
     /// End the lab when this process ends.
@@ -68,7 +69,8 @@ pub struct Arguments {
     /// The board's disk, a file; `{board}` in it is the board's name.
     #[arg(long, value_name = "FILE")]
     disk: Option<String>,
-    /// Disks that are not there are made of this size, ready for volumes; without --disk they are `{board}.img` beside the description.
+    /// Disks that are not there are made of this size, ready for volumes; without --disk they are `{board}.img` beside
+    /// the description.
     #[arg(long, value_name = "SIZE", value_parser = Size::parse)]
     disk_size: Option<u64>,
     /// What becomes of a disk's writes: writeback, writethrough, none, directsync or unsafe.

@@ -45,7 +45,8 @@ fn owner_only(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-/// A new file, in which nothing is written where it holds zeros: disks are mostly empty. [`SparseFile::finish`] gives it its length.
+/// A new file, in which nothing is written where it holds zeros: disks are mostly empty. [`SparseFile::finish`] gives
+/// it its length.
 struct SparseFile(File);
 
 impl SparseFile {
@@ -75,8 +76,9 @@ impl Write for SparseFile {
     }
 }
 
-/// The manifest first, then the key, then the images in the manifest's order, with nothing in it that differs from run to run. A witness runs no guests and is
-/// given no images. Who can read the package has the key, so only its owner can.
+/// The manifest first, then the key, then the images in the manifest's order, with nothing in it that differs from run
+/// to run. A witness runs no guests and is given no images. Who can read the package has the key, so only its owner
+/// can.
 fn write_beside(path: &Path, plan: &Plan, key: &[u8; KEY_BYTES]) -> io::Result<()> {
     let manifest = plan.manifest(Some(crc32c(key))).map_err(io::Error::other)?;
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, SparseFile(owner_only(path)?));

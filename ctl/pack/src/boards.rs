@@ -41,7 +41,8 @@ struct Taken {
     addresses: HashMap<std::net::Ipv4Addr, std::ops::Range<usize>>,
 }
 
-/// Notes where there are more witnesses than make sense: they break ties between boards, and are no cluster by themselves.
+/// Notes where there are more witnesses than make sense: they break ties between boards, and are no cluster by
+/// themselves.
 pub fn limit_witnesses(
     keys: &mut Keys<'_, '_, '_>,
     boards: &[Located<&DeTable<'_>>],
@@ -69,7 +70,8 @@ pub fn limit_witnesses(
     }
 }
 
-/// Gives boards and witnesses their numbers: those in `lock`, or, where that names none, in the order in which they are written.
+/// Gives boards and witnesses their numbers: those in `lock`, or, where that names none, in the order in which they are
+/// written.
 pub fn number_boards(
     boards: &mut [ReadBoard],
     witnesses: &mut [ReadBoard],

@@ -119,7 +119,8 @@ impl Disk {
         self.place.first().0 * SECTOR_BYTES + offset
     }
 
-    /// Makes a range zeros without writing them, where the system can: a hole in a file, a discard that zeros on a device.
+    /// Makes a range zeros without writing them, where the system can: a hole in a file, a discard that zeros on a
+    /// device.
     pub fn clear_at_once(&self, offset: u64, length: u64) -> bool {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         fallocate(&self.file, flags, self.at(offset), length).is_ok()

@@ -61,7 +61,8 @@ pub struct Owner<'o> {
     pub role: Role,
     /// Where it starts.
     pub board: BoardNumber,
-    /// The boards that can have its replicated volumes, in the order in which they get them; fewer than [`REPLICAS`] if no more may run it.
+    /// The boards that can have its replicated volumes, in the order in which they get them; fewer than [`REPLICAS`] if
+    /// no more may run it.
     pub replicas: &'o [BoardNumber],
     /// Where paths start.
     pub folder: &'o Path,
@@ -128,7 +129,8 @@ fn copies_of(planned: &PlannedDisk) -> Option<u8> {
     }
 }
 
-/// Notes a volume on fewer boards than another: it would keep the guest on those, and the other's further copies would be of no use.
+/// Notes a volume on fewer boards than another: it would keep the guest on those, and the other's further copies would
+/// be of no use.
 fn check_copies(
     tables: &[Located<&DeTable<'_>>],
     disks: &[PlannedDisk],

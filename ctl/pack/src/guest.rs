@@ -328,7 +328,8 @@ fn find_board(
     Some(BoardNumber(boards.get(place?)?.number))
 }
 
-/// The boards that can have the replicated volumes of a guest: where it starts, and the next by number that may run it. The cluster state chooses the same.
+/// The boards that can have the replicated volumes of a guest: where it starts, and the next by number that may run it.
+/// The cluster state chooses the same.
 fn replica_boards(boards: &[ReadBoard], first: BoardNumber, allowed: u16) -> Vec<BoardNumber> {
     let behind =
         |board: &BoardNumber| (usize::from(board.0) + BOARDS - usize::from(first.0)) % BOARDS;
@@ -345,7 +346,8 @@ fn bit(board: BoardNumber) -> u16 {
     1u16.checked_shl(board.0.into()).unwrap_or(0)
 }
 
-/// The boards that a guest may run on, bit *n* for board *n*: none for all. The one that it starts on must be among them.
+/// The boards that a guest may run on, bit *n* for board *n*: none for all. The one that it starts on must be among
+/// them.
 fn read_allowed(
     keys: &mut Keys<'_, '_, '_>,
     boards: &[ReadBoard],

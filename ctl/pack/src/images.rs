@@ -1,8 +1,8 @@
 //! The images of a package: named by digest, packed once however many guests use them.
 //!
-//! Disks may be larger than one likes to hold in memory, so an image is read twice in pieces: first for its digest, checksum and
-//! length, which the manifest in front of all images needs, and then into the archive, where it must still be the same. What a file holds
-//! for a guest, and so all that is said here, is [`Content`]'s.
+//! Disks may be larger than one likes to hold in memory, so an image is read twice in pieces: first for its digest,
+//! checksum and length, which the manifest in front of all images needs, and then into the archive, where it must still
+//! be the same. What a file holds for a guest, and so all that is said here, is [`Content`]'s.
 
 use std::collections::HashMap;
 use std::io::{self, Write};

@@ -1,8 +1,10 @@
 //! `hearth pack`: from `cluster.toml` to a board's boot package.
 //!
-//! [`plan`] reads and checks the text with [`keys`]: [`boards`], each [`guest`] with its [`disks`] and [`network`] cards and how to [`protect`] it,
-//! what its [`lock`] keeps, their [`images`] with the [`content`] of files, and whether there is [`capacity`] for them, in memory and in the cluster's [`state`]. The cluster's key is [`secret`]'s. [`archive`] writes it out, and reads it back the way a board does.
-//! What is then said of a guest's [`devices`] is what `hearth show` says, too. [`disk`] is a board's disk on this machine.
+//! [`plan`] reads and checks the text with [`keys`]: [`boards`], each [`guest`] with its [`disks`] and [`network`]
+//! cards and how to [`protect`] it, what its [`lock`] keeps, their [`images`] with the [`content`] of files, and
+//! whether there is [`capacity`] for them, in memory and in the cluster's [`state`]. The cluster's key is [`secret`]'s.
+//! [`archive`] writes it out, and reads it back the way a board does. What is then said of a guest's [`devices`] is
+//! what `hearth show` says, too. [`disk`] is a board's disk on this machine.
 //!
 //! Each [`group`] and [`service`] is read after the guests; [`parse`] shares their values with the command line.
 //! The [`address_map`] finds clashes between them, boards and each [`nic_address`]; [`balancing`] lists them.

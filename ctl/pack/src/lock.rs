@@ -1,7 +1,9 @@
 //! `cluster.lock` beside `cluster.toml`: what has to stay the same from one edition of a description to the next.
 //!
-//! A board keeps its number, whatever is written before it later; a guest keeps the Ethernet addresses that were made for it, even under another name; and editions are
-//! counted, so that nobody carries out an older one over a newer. A cluster whose key was there before its lock has none until `hearth apply` makes it: its boards are numbered as they are written.
+//! A board keeps its number, whatever is written before it later; a guest keeps the Ethernet addresses that were made
+//! for it, even under another name; and editions are counted, so that nobody carries out an older one over a newer. A
+//! cluster whose key was there before its lock has none until `hearth apply` makes it: its boards are numbered as they
+//! are written.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -189,7 +191,8 @@ impl Lock {
         }
     }
 
-    /// The numbers of these boards and witnesses: those that they have, and for a new one the first that nobody had, or else that nobody has. None where there are too many.
+    /// The numbers of these boards and witnesses: those that they have, and for a new one the first that nobody had, or
+    /// else that nobody has. None where there are too many.
     pub fn numbers(&self, names: &[Option<&Name>]) -> Vec<Option<u8>> {
         let mut taken = self.boards.clone();
         let known = |name: &&Name| self.boards.iter().position(|it| it == name.as_str());

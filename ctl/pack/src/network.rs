@@ -98,7 +98,8 @@ pub struct Macs {
 }
 
 impl Macs {
-    /// Takes `mac`, unless someone has it; notes that. One that is made from a guest's name may be that of a guest that had the name before.
+    /// Takes `mac`, unless someone has it; notes that. One that is made from a guest's name may be that of a guest that
+    /// had the name before.
     pub fn take(&mut self, keys: &mut Keys<'_, '_, '_>, mac: &Located<Mac>, is_made: bool) -> bool {
         let free = self.owned.insert(mac.value, mac.span.clone()).is_none();
         if !free {
@@ -143,7 +144,8 @@ pub fn check_listed(macs: &Macs, problems: &mut Vec<Problem>) {
     }
 }
 
-/// From what a guest's addresses are made: the cluster's id, or its name where it has none, and the name that the guest had first.
+/// From what a guest's addresses are made: the cluster's id, or its name where it has none, and the name that the guest
+/// had first.
 pub struct Seed {
     text: Option<String>,
     /// The addresses that the lock records for the guest, which take precedence.
@@ -173,8 +175,8 @@ impl Seed {
         }
     }
 
-    /// The address of network card `index` if the description gives none: the same whenever and wherever it is packed. 02,
-    /// and the first five bytes of the SHA-256 of `CLUSTER/GUEST/INDEX`.
+    /// The address of network card `index` if the description gives none: the same whenever and wherever it is packed.
+    /// 02, and the first five bytes of the SHA-256 of `CLUSTER/GUEST/INDEX`.
     fn mac(&self, index: usize) -> Option<Mac> {
         if let Some(pinned) = self.pinned.get(index) {
             return pinned.parse().ok();

@@ -1,4 +1,5 @@
-//! The keys of a disk that say how its copies are kept. All replicated volumes of a guest change together, so what one disk says counts for all.
+//! The keys of a disk that say how its copies are kept. All replicated volumes of a guest change together, so what one
+//! disk says counts for all.
 
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::ReplicaRules;

@@ -1,7 +1,7 @@
 //! The cluster's key: 32 random bytes, as 64 hexadecimal digits in a file that only its owner reads.
 //!
-//! Who has it commands the cluster. It is made by the first `hearth pack`, goes into every board's package, and is what the operator's commands
-//! prove themselves with.
+//! Who has it commands the cluster. It is made by the first `hearth pack`, goes into every board's package, and is what
+//! the operator's commands prove themselves with.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -89,7 +89,8 @@ pub fn read_former(path: &Path) -> Result<Option<[u8; KEY_BYTES]>, Failure> {
     Ok(read(&former_path(path))?.map(|secret| secret.key))
 }
 
-/// Puts a new key in the place of the one in `path`, which is kept beside it. Whoever was interrupted in this begins anew.
+/// Puts a new key in the place of the one in `path`, which is kept beside it. Whoever was interrupted in this begins
+/// anew.
 ///
 /// # Errors
 /// There is no key, another is being changed, or the files cannot be written.

@@ -63,8 +63,8 @@ impl Plan {
         Ok(state)
     }
 
-    /// Takes note in `lock`, which is kept beside `description`, of what is described here, and in the package of which edition it is. A cluster whose lock nobody
-    /// has made counts none.
+    /// Takes note in `lock`, which is kept beside `description`, of what is described here, and in the package of which
+    /// edition it is. A cluster whose lock nobody has made counts none.
     ///
     /// # Errors
     /// It cannot be written.

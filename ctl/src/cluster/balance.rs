@@ -191,7 +191,8 @@ fn advise(
     })
 }
 
-/// Why a guest is left on its board although it waits for a core there; nothing if it does not wait there, or is to stay.
+/// Why a guest is left on its board although it waits for a core there; nothing if it does not wait there, or is to
+/// stay.
 pub(super) fn why_not_moved(
     view: &ClusterView,
     loads: &[(BoardId, BoardLoad)],

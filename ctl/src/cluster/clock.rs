@@ -44,7 +44,8 @@ pub fn own_ms() -> u64 {
 }
 
 impl Session {
-    /// Tells those who have answered what this machine's clock says. They take it if they know nothing better. A clock that was never set says nothing.
+    /// Tells those who have answered what this machine's clock says. They take it if they know nothing better. A clock
+    /// that was never set says nothing.
     ///
     /// # Errors
     /// The way there is broken.

@@ -204,7 +204,8 @@ impl Console {
         Ok(())
     }
 
-    /// Looks where the guest is now. A copy that goes on there goes on with what it said, too; another is read from the start.
+    /// Looks where the guest is now. A copy that goes on there goes on with what it said, too; another is read from the
+    /// start.
     fn locate(&mut self, name: &str) {
         let Ok(view) = self.client.view() else {
             return;

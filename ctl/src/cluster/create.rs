@@ -311,7 +311,8 @@ fn digest_of(files: &GuestFiles, number: ImageNumber) -> Option<[u8; 32]> {
     files.image(number).map(|image| image.digest.0)
 }
 
-/// Where a new guest is and why, as soon as a board was chosen if it is to start. The guest is made, even if nobody tells.
+/// Where a new guest is and why, as soon as a board was chosen if it is to start. The guest is made, even if nobody
+/// tells.
 fn wait_placed(client: &mut Session, guest: GuestId, starts: bool) -> Option<GuestExplanation> {
     let started = Instant::now();
     loop {
@@ -357,7 +358,8 @@ pub fn upload_images(
     Ok(())
 }
 
-/// The board that is given the images: of those that may run the guest and answer, the one with the most memory left behind them.
+/// The board that is given the images: of those that may run the guest and answer, the one with the most memory left
+/// behind them.
 fn upload_target(
     view: &ClusterView,
     spec: &GuestSpec,

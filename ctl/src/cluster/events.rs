@@ -289,7 +289,8 @@ impl Period {
         Self { since, until }
     }
 
-    /// Those of `events` that happened in it. What has no time is as old as what has one behind it, or else has only just happened.
+    /// Those of `events` that happened in it. What has no time is as old as what has one behind it, or else has only
+    /// just happened.
     fn select(self, mut events: Vec<EventRecord>) -> Vec<EventRecord> {
         if let Some(since) = self.since {
             let older = events
@@ -398,7 +399,8 @@ impl Deduplicator {
         events
     }
 
-    /// Leaves out what has happened just now: the cluster dates it in a moment. At the next look it is shown in any case.
+    /// Leaves out what has happened just now: the cluster dates it in a moment. At the next look it is shown in any
+    /// case.
     fn dated(&mut self, mut events: Vec<EventRecord>) -> Vec<EventRecord> {
         let newest = events.last().filter(|event| event.at.is_none());
         let newest = newest.map_or(0, |event| event.index);

@@ -229,7 +229,8 @@ pub fn check_placeable(
     }
 }
 
-/// Why the cluster does not have guest `id` go on from a file, of that class and on that board if one was named, and what to do.
+/// Why the cluster does not have guest `id` go on from a file, of that class and on that board if one was named, and
+/// what to do.
 pub fn refusal(
     view: &ClusterView,
     id: GuestId,

@@ -1,4 +1,5 @@
-//! `hearth volume force`: a guest goes on from an older copy of its replicated volumes, since those with everything are gone for good.
+//! `hearth volume force`: a guest goes on from an older copy of its replicated volumes, since those with everything are
+//! gone for good.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
 use cluster_proto::state::types::{EventKind, Operation, Phase, Reason, Wanted};
@@ -94,7 +95,8 @@ fn obstacle(view: &ClusterView, id: GuestId, holders: BoardSet, board: BoardId) 
     })
 }
 
-/// The copies of a guest's volumes, as boards' disks have them: the cluster state does not know of a disk that was exchanged.
+/// The copies of a guest's volumes, as boards' disks have them: the cluster state does not know of a disk that was
+/// exchanged.
 type Copies = Vec<(BoardId, CopyState)>;
 
 fn copies(

@@ -17,7 +17,8 @@ pub struct Links {
     pub faults: Vec<String>,
     /// For each board that answered: whom of the others it hears.
     pub hears: BTreeMap<String, BTreeMap<String, bool>>,
-    /// For each board on the cluster's own link that answered: by which networks it hears the others there: `both`, `network` or `link`.
+    /// For each board on the cluster's own link that answered: by which networks it hears the others there: `both`,
+    /// `network` or `link`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub by: BTreeMap<String, BTreeMap<String, &'static str>>,
     /// Their order.
@@ -192,7 +193,8 @@ impl PathTable {
     }
 }
 
-/// What a guest's board is to be told of: that nobody outside reaches it, since all others hear it by the cluster's own link alone.
+/// What a guest's board is to be told of: that nobody outside reaches it, since all others hear it by the cluster's own
+/// link alone.
 pub fn out_of_reach(view: &ClusterView, board: BoardId) -> Option<String> {
     let boards: Vec<_> = view.state.boards().map(|(id, _)| id).collect();
     let is_heard_only_by = PathTable::of(view, &boards).is_heard_only_by(board, Paths::Link);
@@ -212,7 +214,8 @@ mod tests {
     use super::super::scene::{ALPHA, BETA, GAMMA, Scene};
     use super::*;
 
-    /// What is said where `paths` tells by which networks one board hears another; `beta` does not answer if it is cut off from the network.
+    /// What is said where `paths` tells by which networks one board hears another; `beta` does not answer if it is cut
+    /// off from the network.
     fn faults_with(paths: impl Fn(BoardId, BoardId) -> Paths) -> (Vec<String>, Option<String>) {
         let mut scene = Scene::new();
         scene.pack([1; 3]);

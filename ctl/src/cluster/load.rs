@@ -75,7 +75,8 @@ pub fn percent_cell(percent: Option<f64>) -> String {
 }
 
 impl ClusterStatus {
-    /// Takes in how busy the board called `name` is. What it says of a guest that is another board's by now does not count.
+    /// Takes in how busy the board called `name` is. What it says of a guest that is another board's by now does not
+    /// count.
     pub fn add_load(&mut self, name: &str, load: &BoardLoad) {
         if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {
             board.busy_percent = Some(percent(load.busy()));

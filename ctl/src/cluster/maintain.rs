@@ -30,13 +30,15 @@ pub struct Drain {
     /// Wait until its guests and service addresses have left, and say what each waits for.
     #[arg(long)]
     wait: bool,
-    /// Wait as with --wait, and no longer than so many seconds; then the exit code is 1, and the board goes on being drained.
+    /// Wait as with --wait, and no longer than so many seconds; then the exit code is 1, and the board goes on being
+    /// drained.
     #[arg(long, alias = "patience", value_name = "SECONDS")]
     timeout: Option<u64>,
     /// Take it back: guests may come again.
     #[arg(long, conflicts_with_all = ["wait", "timeout", "downtime"])]
     cancel: bool,
-    /// How long each guest may be still at most while it moves, in milliseconds: 2 to 10,000 (see `hearth migrate --help`).
+    /// How long each guest may be still at most while it moves, in milliseconds: 2 to 10,000 (see
+    /// `hearth migrate --help`).
     #[arg(long, value_name = "MS", value_parser = super::migrate::downtime())]
     downtime: Option<u16>,
     #[command(flatten)]
@@ -182,7 +184,8 @@ pub fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<String> {
     left
 }
 
-/// Has the guests of `board` leave it while they run, even if they are slower elsewhere: else they would be stopped, and started there.
+/// Has the guests of `board` leave it while they run, even if they are slower elsewhere: else they would be stopped,
+/// and started there.
 fn let_share_cores(client: &mut Session, board: BoardId) -> Result<(), Failure> {
     let view = client.view()?;
     let mut guests = view.state.owned_by(board);
@@ -233,7 +236,8 @@ pub fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String> {
     view.state.owned_by(board).map(why).collect()
 }
 
-/// Who is about to get its vote back: a board that was started anew votes again a moment later, and until then no other is to be switched off.
+/// Who is about to get its vote back: a board that was started anew votes again a moment later, and until then no other
+/// is to be switched off.
 fn returning_voters(view: &ClusterView, board: BoardId) -> Vec<String> {
     let storage_of = |voter: BoardId| Some(view.report(voter)?.status.memory);
     let waits = waiting_for_votes(&view.state.seats, board, storage_of);
@@ -242,7 +246,8 @@ fn returning_voters(view: &ClusterView, board: BoardId) -> Vec<String> {
         .collect()
 }
 
-/// The voters beside `board` that answer and have another memory than their voter slots name. `remembers` tells which; one without random numbers has none, and no vote.
+/// The voters beside `board` that answer and have another memory than their voter slots name. `remembers` tells which;
+/// one without random numbers has none, and no vote.
 fn waiting_for_votes(
     membership: &Membership,
     board: BoardId,

@@ -1,8 +1,15 @@
 //! The tool's side of a cluster's protocol: the commands with which an operator looks after boards that run.
 //!
-//! [`hearth_common::wire`] carries datagrams, [`reach`] knows which cluster is meant and where its boards are, [`session`] asks questions until they are answered. On these
-//! stand the commands: [`status`] ([`view`], [`troubles`], [`links`] and [`load`] work it out, [`screen`] shows it), [`top`] (how busy it is), [`metrics`] (the same for Prometheus), [`events`], [`why`], [`guest`] with [`console`], [`create`], [`save`] and [`restore`] ([`saved`] is the file between them,
-//! [`fitting`] says whether it fits), [`migrate`], [`protect`], [`sleep`], [`scale`], [`balance`], [`volumes`] (on boards' disks), [`force`] (an older copy of them), [`relocate`] (a copy on another board), [`maintain`] (drain, disarm, reform), [`apply`] (a description carried out on a cluster that runs), [`board`] (new hardware), [`upgrade`] (another image) and [`up`], with [`quick`] for who has no description yet. [`agreed`] asks before, [`orders`] gives an order and waits for what follows, [`words`] says in words what the protocol says in numbers, [`replicas`] where replicated volumes are, [`when`] moments, and [`clock`] tells boards the time of day.
+//! [`hearth_common::wire`] carries datagrams, [`reach`] knows which cluster is meant and where its boards are,
+//! [`session`] asks questions until they are answered. On these stand the commands: [`status`] ([`view`], [`troubles`],
+//! [`links`] and [`load`] work it out, [`screen`] shows it), [`top`] (how busy it is), [`metrics`] (the same for
+//! Prometheus), [`events`], [`why`], [`guest`] with [`console`], [`create`], [`save`] and [`restore`] ([`saved`] is the
+//! file between them, [`fitting`] says whether it fits), [`migrate`], [`protect`], [`sleep`], [`scale`], [`balance`],
+//! [`volumes`] (on boards' disks), [`force`] (an older copy of them), [`relocate`] (a copy on another board),
+//! [`maintain`] (drain, disarm, reform), [`apply`] (a description carried out on a cluster that runs), [`board`] (new
+//! hardware), [`upgrade`] (another image) and [`up`], with [`quick`] for who has no description yet. [`agreed`] asks
+//! before, [`orders`] gives an order and waits for what follows, [`words`] says in words what the protocol says in
+//! numbers, [`replicas`] where replicated volumes are, [`when`] moments, and [`clock`] tells boards the time of day.
 //!
 //! [`service`] and [`group`] put many guests behind one address. They build on [`addresses`] (which addresses guests
 //! have), [`release`] (whether all boards support that) and [`waiting`].

@@ -155,9 +155,10 @@ pub fn rehearse(state: &mut FullClusterState, operation: Operation) -> Result<u1
     }
 }
 
-/// Sees to it that a guest can go on on a board with fewer cores than it has vCPUs, if that is all that keeps it from `to`, or from every other board: one that runs, or one that was
-/// `saved` on a board of that class. Boards of the last release know no such thing: an order that they do not know either has to come first, and keeps them out from then on. So it is given only while
-/// every board and witness answers, and knows it.
+/// Sees to it that a guest can go on on a board with fewer cores than it has vCPUs, if that is all that keeps it from
+/// `to`, or from every other board: one that runs, or one that was `saved` on a board of that class. Boards of the last
+/// release know no such thing: an order that they do not know either has to come first, and keeps them out from then
+/// on. So it is given only while every board and witness answers, and knows it.
 ///
 /// # Errors
 /// Nobody answers.

@@ -25,7 +25,8 @@ pub enum Choice {
     First,
 }
 
-/// The description that is given, or named by the variable, or lies in `folder`; a first one for a folder that is empty but for hidden files.
+/// The description that is given, or named by the variable, or lies in `folder`; a first one for a folder that is empty
+/// but for hidden files.
 ///
 /// # Errors
 /// There is none, and the folder has something else.

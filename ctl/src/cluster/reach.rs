@@ -131,7 +131,8 @@ impl Target {
         let lab = self.lab_of(&config.outline).map_err(Failure::Trouble)?;
         let mut client = begin(&config, &config.key, lab.clone())?;
         if let Some(former) = config.former_key {
-            // Boards drop it a moment after the last one was packed anew. Only one that was started from an old package has nothing else then.
+            // Boards drop it a moment after the last one was packed anew. Only one that was started from an old package
+            // has nothing else then.
             let all = config.addresses.iter().flatten().count();
             let answering = client.answering()?;
             if answering < all {
@@ -177,7 +178,8 @@ impl Target {
         self.connect()?.view()
     }
 
-    /// While the cluster's key is changed, the boards and witnesses that do not answer under the new one; nothing if it is not.
+    /// While the cluster's key is changed, the boards and witnesses that do not answer under the new one; nothing if it
+    /// is not.
     ///
     /// # Errors
     /// Those of [`Target::connect`].
@@ -219,7 +221,8 @@ impl Target {
         }
     }
 
-    /// The lab in which the cluster is: the one that is named, or the only one that has its boards. Who says where boards are means no lab.
+    /// The lab in which the cluster is: the one that is named, or the only one that has its boards. Who says where
+    /// boards are means no lab.
     ///
     /// # Errors
     /// There are several.

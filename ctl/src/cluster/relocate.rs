@@ -1,4 +1,5 @@
-//! `hearth volume move`: another board gets a copy of a guest's replicated volumes, instead of one that has it. A third copy comes and goes in the same way.
+//! `hearth volume move`: another board gets a copy of a guest's replicated volumes, instead of one that has it. A third
+//! copy comes and goes in the same way.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{Operation, Phase, Replicas};
@@ -87,7 +88,8 @@ fn relocate(client: &mut Session, arguments: &Arguments) -> Result<Answer, Failu
     Ok(Done::new(change.told(&view, from, is_done)).into())
 }
 
-/// Has a copy of the volumes of a guest that runs made on the board to which it is to move, if they are on others, and waits until that has everything.
+/// Has a copy of the volumes of a guest that runs made on the board to which it is to move, if they are on others, and
+/// waits until that has everything.
 ///
 /// # Errors
 /// Why that cannot be, or which board has failed.
@@ -132,7 +134,8 @@ pub fn bring(
     change.wait(client, view)
 }
 
-/// Gives the replicated volumes of a guest a third copy, on the board `to` or on the one with the most room. If the guest runs, this waits until that has everything.
+/// Gives the replicated volumes of a guest a third copy, on the board `to` or on the one with the most room. If the
+/// guest runs, this waits until that has everything.
 ///
 /// # Errors
 /// Why that cannot be, or which board has failed.
@@ -156,7 +159,8 @@ pub fn add(
     }
 }
 
-/// Takes one of three copies away, that of the board `from` or the one that is worth least, and gives its room back. False if somebody said no.
+/// Takes one of three copies away, that of the board `from` or the one that is worth least, and gives its room back.
+/// False if somebody said no.
 ///
 /// # Errors
 /// Why that cannot be.
@@ -314,7 +318,8 @@ impl Change {
     }
 }
 
-/// Whose copy is given up if nobody says it: that of a board that is out or lacks something, or else one that neither runs the guest nor is its standby. None if nothing tells two apart; of three the last.
+/// Whose copy is given up if nobody says it: that of a board that is out or lacks something, or else one that neither
+/// runs the guest nor is its standby. None if nothing tells two apart; of three the last.
 fn least_valuable(view: &ClusterView, id: GuestId, replicas: &Replicas) -> Option<BoardId> {
     let guest = view.state.guest(id)?;
     let owner = (guest.phase != Phase::Unowned).then_some(guest.owner);

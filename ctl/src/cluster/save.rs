@@ -26,7 +26,8 @@ use super::volumes::names_of;
 use super::volumes::saved::Aside;
 use super::words::{self, listed};
 
-/// A board is asked again after this silence. One that has given up a guest's backup for the save has to be asked every 500 ms.
+/// A board is asked again after this silence. One that has given up a guest's backup for the save has to be asked every
+/// 500 ms.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// It is told what has come at least so often.
 const TELL_EVERY: Duration = Duration::from_millis(200);
@@ -386,7 +387,8 @@ impl Saving<'_> {
         self.client.send_bulk(self.board, &frame[..length])
     }
 
-    /// Tells the board the end, as surely as can be without waiting for an answer: one that does not hear it finds out by itself.
+    /// Tells the board the end, as surely as can be without waiting for an answer: one that does not hear it finds out
+    /// by itself.
     fn bid_farewell(&mut self, last: ReceiverStatus) {
         for _ in 0..FAREWELLS {
             if self.say(last).is_err() {

@@ -140,8 +140,8 @@ enum Placement {
     Move { to: BoardId, why: String },
 }
 
-/// Who would be short of a board's cores if guest `id` were there with that claim, in words: itself, if it were not sure of its cap, or another with a cap, if that were sure of less
-/// than now. Nobody, if the board can give as much.
+/// Who would be short of a board's cores if guest `id` were there with that claim, in words: itself, if it were not
+/// sure of its cap, or another with a cap, if that were sure of less than now. Nobody, if the board can give as much.
 pub(super) fn shortfall(
     view: &ClusterView,
     board: BoardId,

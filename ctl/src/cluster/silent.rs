@@ -9,7 +9,8 @@ use hearth_common::report::Failure;
 use super::clock::QUERIES_SINCE;
 use super::session::{ClusterView, Session};
 
-/// For how many seconds each guest has run without a sign of life, if that is too long: of the boards that answer and know of it, or of `only` one.
+/// For how many seconds each guest has run without a sign of life, if that is too long: of the boards that answer and
+/// know of it, or of `only` one.
 ///
 /// # Errors
 /// The way there is broken.
@@ -33,7 +34,8 @@ pub fn ask(
     )
 }
 
-/// What boards tell of guests of their own: those that answer, know the time of day's version and have a guest, or `only` one.
+/// What boards tell of guests of their own: those that answer, know the time of day's version and have a guest, or
+/// `only` one.
 ///
 /// # Errors
 /// The way there is broken.

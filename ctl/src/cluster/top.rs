@@ -108,7 +108,8 @@ fn query(client: &mut Session) -> Result<Top, Failure> {
     Ok(Top::of(status, &histories))
 }
 
-/// Shows it again and again until q, Ctrl-C or another signal: on a terminal in place, in JSON an object a line. What it was like in the end.
+/// Shows it again and again until q, Ctrl-C or another signal: on a terminal in place, in JSON an object a line. What
+/// it was like in the end.
 fn watch(client: &mut Session, json: bool) -> Result<Top, Failure> {
     let interrupt = Interrupt::catch_all().map_err(Failure::Trouble)?;
     let screen = (!json && stdin().is_terminal()).then(Raw::screen).flatten();

@@ -66,7 +66,8 @@ pub fn troubles(status: &ClusterStatus, look: &ClusterView) -> Vec<String> {
     troubles
 }
 
-/// What is not wrong and yet good to know: a guest that is bound to its board cannot be carried on elsewhere, and was meant so.
+/// What is not wrong and yet good to know: a guest that is bound to its board cannot be carried on elsewhere, and was
+/// meant so.
 pub fn notes(status: &ClusterStatus) -> Vec<String> {
     let drained = status.boards.iter().filter(|board| board.drained);
     let drained = drained.map(|board| {
@@ -161,7 +162,8 @@ fn board_troubles(board: &BoardStatus, status: &ClusterStatus) -> Vec<String> {
     troubles
 }
 
-/// Boards that were packed from another description than others. Where all have the same there is nothing to say, even if it is not the newest: much is changed without packing anew.
+/// Boards that were packed from another description than others. Where all have the same there is nothing to say, even
+/// if it is not the newest: much is changed without packing anew.
 pub fn package_mismatches(view: &ClusterView) -> Vec<String> {
     let Some(reference) = view.report(view.source) else {
         return Vec::new();

@@ -8,7 +8,8 @@ use hearth_common::report::Failure;
 use super::clock::QUERIES_SINCE;
 use super::session::{ClusterView, Session};
 
-/// Of a guest that failed and does not run: which boards could not start it when they last tried, and why. Boards of older releases do not tell.
+/// Of a guest that failed and does not run: which boards could not start it when they last tried, and why. Boards of
+/// older releases do not tell.
 ///
 /// # Errors
 /// The way there is broken.

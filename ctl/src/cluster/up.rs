@@ -143,7 +143,8 @@ pub fn up(arguments: &Up) -> Result<Answer, Failure> {
     }
 }
 
-/// The description to start, which is made if there is none and the folder is empty. Nothing is written before it is clear that it can be started.
+/// The description to start, which is made if there is none and the folder is empty. Nothing is written before it is
+/// clear that it can be started.
 fn configuration(arguments: &Up) -> Result<PathBuf, Failure> {
     let variable = std::env::var_os("HEARTH_CLUSTER").map(PathBuf::from);
     let here = Path::new("");

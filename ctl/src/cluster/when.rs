@@ -45,7 +45,8 @@ impl LocalTime {
         self.zone.to_datetime(self.now).date()
     }
 
-    /// When the clocks here showed this. What they skipped is taken for an hour later, and what they showed twice for the first time.
+    /// When the clocks here showed this. What they skipped is taken for an hour later, and what they showed twice for
+    /// the first time.
     fn timestamp(&self, shown: DateTime) -> Timestamp {
         let found = self.zone.to_timestamp(shown);
         // Only the ends of the calendar are out of reach.

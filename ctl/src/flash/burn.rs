@@ -27,8 +27,8 @@ pub enum WriteError {
 /// Who wants to know how far it is: what is done, bytes of how many. Whether to go on.
 pub type OnProgress<'a> = dyn FnMut(&'static str, u64, u64) -> bool + 'a;
 
-/// Writes these ranges of `image` to the same places of `card`. The partition table, in the first range's first sector, is taken away first
-/// and written last.
+/// Writes these ranges of `image` to the same places of `card`. The partition table, in the first range's first sector,
+/// is taken away first and written last.
 ///
 /// # Errors
 /// [`WriteError`]; the card has no partition table then, unless that itself could not be written.

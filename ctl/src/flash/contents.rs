@@ -18,8 +18,8 @@ use super::layout::Layout;
 const IMAGE: &str = "hearth.img";
 const PACKAGE: &str = "boot.cpio";
 
-/// Tells the firmware what to load. The package comes right behind the image's file. The watchdog runs from before the image's first instruction, and the image goes on
-/// with it: [`firmware::WATCHDOG`].
+/// Tells the firmware what to load. The package comes right behind the image's file. The watchdog runs from before the
+/// image's first instruction, and the image goes on with it: [`firmware::WATCHDOG`].
 const CONFIG: &str = "\
 # Made by `hearth flash`.
 arm_64bit=1
@@ -59,7 +59,8 @@ impl Contents<'_> {
         Ok(package + own as u64 + self.firmware.length()?)
     }
 
-    /// Fills an image that is empty; what of it was written. The first sector, without which the card is none, is in the first range.
+    /// Fills an image that is empty; what of it was written. The first sector, without which the card is none, is in
+    /// the first range.
     ///
     /// # Errors
     /// What the system says.

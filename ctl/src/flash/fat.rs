@@ -46,8 +46,8 @@ impl TimeProvider for FixedTime {
 /// A file for the card: its name, and where its bytes come from.
 pub type Entry<'a> = (&'static str, Box<dyn Read + 'a>);
 
-/// Makes a file system with `files` in its root. How many bytes from the partition's start on were written; what lies behind is not part of
-/// anything.
+/// Makes a file system with `files` in its root. How many bytes from the partition's start on were written; what lies
+/// behind is not part of anything.
 ///
 /// # Errors
 /// What the system says.

@@ -20,7 +20,8 @@ pub const FILES: [&str; 4] = [
 /// What the licence asks, in a few words.
 pub const LICENCE: &str = "start4.elf and fixup4.dat are Broadcom's, and may be used with a Raspberry Pi only: LICENCE.broadcom on the card";
 
-/// The firmware's word in `config.txt` for starting the watchdog before the image. Firmware of before July 2025 does not know it.
+/// The firmware's word in `config.txt` for starting the watchdog before the image. Firmware of before July 2025 does
+/// not know it.
 pub const WATCHDOG: &str = "kernel_watchdog_timeout";
 
 /// What the operator should know of firmware that does not.

@@ -1,8 +1,8 @@
 //! `hearth flash`: from `cluster.toml` to the card that a Raspberry Pi 4 boots from.
 //!
-//! [`layout`] says where on the card everything is, [`contents`] what: files in a [`fat`] file system, among them the maker's [`firmware`], and
-//! an empty table of volumes. An image of the card is always made first. [`target`] is where it goes: to a file, or to a [`disk`] that may be
-//! overwritten, by [`burn`].
+//! [`layout`] says where on the card everything is, [`contents`] what: files in a [`fat`] file system, among them the
+//! maker's [`firmware`], and an empty table of volumes. An image of the card is always made first. [`target`] is where
+//! it goes: to a file, or to a [`disk`] that may be overwritten, by [`burn`].
 
 mod answer;
 mod burn;
@@ -138,7 +138,8 @@ fn all_boards(arguments: &Arguments) -> Result<Vec<(Option<String>, PathBuf)>, F
         .collect())
 }
 
-/// Writes what `board` boots to `file`, as a partition of `sectors` has it: the firmware's files, the image and the package. How many bytes have a meaning.
+/// Writes what `board` boots to `file`, as a partition of `sectors` has it: the firmware's files, the image and the
+/// package. How many bytes have a meaning.
 ///
 /// # Errors
 /// They do not fit, or what the system says.

@@ -1,7 +1,9 @@
-//! `hearth volume`: volumes on boards' disks: of a cluster that runs ([`crate::cluster::volumes`]), or on any machine that has the disk or an image of it.
+//! `hearth volume`: volumes on boards' disks: of a cluster that runs ([`crate::cluster::volumes`]), or on any machine
+//! that has the disk or an image of it.
 //!
-//! The table is read and written by the board's own code, [`el2_hyp::volume::table`]; [`Disk`] brings its bytes from and to a file or block
-//! device, and [`bytes`] those of volumes. Each command changes the disk in the order in which a crash does least: bytes first, the table last.
+//! The table is read and written by the board's own code, [`el2_hyp::volume::table`]; [`Disk`] brings its bytes from
+//! and to a file or block device, and [`bytes`] those of volumes. Each command changes the disk in the order in which a
+//! crash does least: bytes first, the table last.
 
 mod answer;
 mod bytes;
@@ -62,7 +64,8 @@ enum Command {
         /// Make a new image file of this size. It takes space only as it is written.
         #[arg(long, value_parser = Size::parse)]
         size: Option<u64>,
-        /// Go on even though the disk is not empty. Its volumes, or whatever begins there, are lost; all partitions too, if none of them is for volumes.
+        /// Go on even though the disk is not empty. Its volumes, or whatever begins there, are lost; all partitions
+        /// too, if none of them is for volumes.
         #[arg(long)]
         force: bool,
         /// Take the whole disk even though it has a partition for volumes. All partitions are lost.
@@ -160,7 +163,8 @@ enum Command {
         #[command(flatten)]
         on: OnBoards,
     },
-    /// Compare the copies of a volume while its guest runs, and mend other boards' where checksums show them to be wrong. Exit code 1: they differed.
+    /// Compare the copies of a volume while its guest runs, and mend other boards' where checksums show them to be
+    /// wrong. Exit code 1: they differed.
     Check {
         /// The volume. All others that its guest has on several boards are compared, too.
         #[arg(value_parser = parse_name)]
@@ -173,12 +177,14 @@ enum Command {
     },
     /// Make a volume larger, while its guest is stopped. It holds zeros behind what it held.
     ///
-    /// Other copies are made the same as one of them afterwards, so `hearth volume check` them before the guest is stopped.
+    /// Other copies are made the same as one of them afterwards, so `hearth volume check` them before the guest is
+    /// stopped.
     Grow {
         /// The volume.
         #[arg(value_parser = parse_name)]
         name: Label,
-        /// Its size from now on. Where there is no room behind it, it is copied, and the disk needs room for all of that.
+        /// Its size from now on. Where there is no room behind it, it is copied, and the disk needs room for all of
+        /// that.
         #[arg(long, value_parser = Size::parse)]
         size: u64,
         #[command(flatten)]
@@ -394,7 +400,8 @@ fn init(path: &Path, size: Option<u64>, room: VolumeRegion, force: bool) -> Resu
     Ok(Done::Init(VolumeList::new(&disk, &table, 2)))
 }
 
-/// Clears what a board remembers there of its cluster, and of its volumes. Where nothing is, nothing is written, so that a new image stays sparse.
+/// Clears what a board remembers there of its cluster, and of its volumes. Where nothing is, nothing is written, so
+/// that a new image stays sparse.
 fn clear_journal(disk: &Disk) -> Result<(), Failure> {
     // The marks lie behind each of the journal's areas.
     let mut area = vec![0; JOURNAL_SECTORS as usize * SECTOR_BYTES as usize + REGION_BYTES];
@@ -424,7 +431,8 @@ fn read_replica_metadata(disk: &Disk) -> MetadataTable {
     MetadataTable::read([first, second])
 }
 
-/// Clears what the disk says of a volume's part in replication: from now on its bytes are others than the cluster knows. Volumes of the same replica are of no use without it.
+/// Clears what the disk says of a volume's part in replication: from now on its bytes are others than the cluster
+/// knows. Volumes of the same replica are of no use without it.
 fn clear_replica_metadata(disk: &Disk, table: &Table, name: &Label) -> Result<(), Failure> {
     let marks = read_replica_metadata(disk);
     let replica = |name: &Label| ReplicaMetadata::read(marks.find(name)?).map(|mark| mark.name);

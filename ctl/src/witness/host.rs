@@ -49,7 +49,8 @@ impl AgentHost<BOARDS, GUESTS, VOLUMES> for Host {
             }
             Destination::One(there) => {
                 let there = SocketAddrV4::new(there.address.into(), there.port);
-                // An address that this machine cannot send to concerns one board. A wire that is broken shows when all are spoken to, or heard.
+                // An address that this machine cannot send to concerns one board. A wire that is broken shows when all
+                // are spoken to, or heard.
                 drop(self.wire.send(there, frame));
             }
         }

@@ -1,8 +1,10 @@
-//! A witness' memory on disk: records behind one another, each there before anything that follows from it leaves this machine.
+//! A witness' memory on disk: records behind one another, each there before anything that follows from it leaves this
+//! machine.
 //!
-//! A file is a head (magic and version) and records, each behind its length (4 bytes, little endian); a record ends with its own checksum, which the node looks at
-//! (`docs/protocol.md`, section 8). A new journal is written beside the old one and takes its place when it is complete. A last record that was not written out
-//! whole was never answered for, and is dropped.
+//! A file is a head (magic and version) and records, each behind its length (4 bytes, little endian); a record ends
+//! with its own checksum, which the node looks at (`docs/protocol.md`, section 8). A new journal is written beside the
+//! old one and takes its place when it is complete. A last record that was not written out whole was never answered
+//! for, and is dropped.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -63,7 +65,8 @@ impl Journal {
         })
     }
 
-    /// Writes a record where it belongs. It is durable when this returns, or, in a journal that is not complete yet, when that is.
+    /// Writes a record where it belongs. It is durable when this returns, or, in a journal that is not complete yet,
+    /// when that is.
     ///
     /// # Errors
     /// What the system says; then nothing may be done that follows from the record.

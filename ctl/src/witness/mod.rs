@@ -1,7 +1,7 @@
 //! `hearth witness`: a voter on any machine, so that two boards know which of them is left.
 //!
-//! It is the boards' own protocol ([`cluster_proto::agent`]) with hands that only send and remember ([`host`]), and a memory on disk ([`journal`]) that survives
-//! the machine's reboot: so its vote counts again at once.
+//! It is the boards' own protocol ([`cluster_proto::agent`]) with hands that only send and remember ([`host`]), and a
+//! memory on disk ([`journal`]) that survives the machine's reboot: so its vote counts again at once.
 
 mod host;
 mod journal;
@@ -69,7 +69,8 @@ pub struct Arguments {
     /// This machine's address on the boards' network, if it is on several.
     #[arg(long, value_name = "ADDRESS", default_value_t = Ipv4Addr::UNSPECIFIED)]
     interface: Ipv4Addr,
-    /// A board's address, where the description has another; may be given several times, and replaces the group and the description then.
+    /// A board's address, where the description has another; may be given several times, and replaces the group and the
+    /// description then.
     #[arg(long = "peer", value_name = "ADDRESS:PORT")]
     peers: Vec<SocketAddrV4>,
     #[command(flatten)]

@@ -1,4 +1,5 @@
-//! Boards for the tool to speak with: the agents of real boards over UDP on this machine's loopback, with guests that only pretend.
+//! Boards for the tool to speak with: the agents of real boards over UDP on this machine's loopback, with guests that
+//! only pretend.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
@@ -472,7 +473,8 @@ pub fn hearth(folder: &Path, arguments: &[&str]) -> Output {
 }
 
 impl Boards {
-    /// Packs and boots the boards of `text`, a cluster's description; its first guest's kernel is `kernel`. `peers` are witnesses that run elsewhere.
+    /// Packs and boots the boards of `text`, a cluster's description; its first guest's kernel is `kernel`. `peers` are
+    /// witnesses that run elsewhere.
     pub fn start(text: &str, boards: &[&str], peers: &[SocketAddrV4]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("kernel"), vec![1; 5_000]).unwrap();

@@ -10,13 +10,15 @@ const PTW: u64 = 1 << 2;
 const FMO: u64 = 1 << 3;
 const IMO: u64 = 1 << 4;
 const AMO: u64 = 1 << 5;
-/// HCR_EL2.FB, BSU = inner shareable: the guest's local TLB and cache maintenance and its barriers reach every core, since its
-/// vCPUs change cores.
+/// HCR_EL2.FB, BSU = inner shareable: the guest's local TLB and cache maintenance and its barriers reach every core,
+/// since its vCPUs change cores.
 const FB: u64 = 1 << 9;
 const BSU_IS: u64 = 1 << 10;
-/// HCR_EL2.TWI: a vCPU waits for interrupts at EL2, which counts for how long, and may give its core to another meanwhile.
+/// HCR_EL2.TWI: a vCPU waits for interrupts at EL2, which counts for how long, and may give its core to another
+/// meanwhile.
 const TWI: u64 = 1 << 13;
-/// HCR_EL2.TWE: one that waits for an event gives its core to another. Only when vCPUs outnumber cores: such waits are short.
+/// HCR_EL2.TWE: one that waits for an event gives its core to another. Only when vCPUs outnumber cores: such waits are
+/// short.
 const TWE: u64 = 1 << 14;
 /// HCR_EL2.TID3: the ID registers are answered by us.
 const TID3: u64 = 1 << 18;
@@ -27,7 +29,8 @@ const TIDCP: u64 = 1 << 20;
 const TACR: u64 = 1 << 21;
 /// HCR_EL2.TSW: cache maintenance by set and way is answered for the guest's memory alone.
 const TSW: u64 = 1 << 22;
-/// HCR_EL2.TVM: writes to EL1's translation controls, watched after a set/way operation until the caches are on or off for good.
+/// HCR_EL2.TVM: writes to EL1's translation controls, watched after a set/way operation until the caches are on or off
+/// for good.
 const TVM: u64 = 1 << 26;
 /// HCR_EL2.RW: EL1 is AArch64.
 const RW: u64 = 1 << 31;
@@ -35,11 +38,11 @@ const RW: u64 = 1 << 31;
 const TLOR: u64 = 1 << 35;
 const TERR: u64 = 1 << 36;
 
-/// HCR_EL2 for a guest. `share`: the vCPU shares its core, so that every wait must come to EL2. `watch_caches`: the guest has
-/// used cache maintenance by set and way.
+/// HCR_EL2 for a guest. `share`: the vCPU shares its core, so that every wait must come to EL2. `watch_caches`: the
+/// guest has used cache maintenance by set and way.
 ///
-/// Left at zero on purpose: APK and API (pointer authentication, whose keys are not switched, traps), E2H and TGE (nVHE is the
-/// baseline), ATA, EnSCXT, FIEN, NV (features that the ID registers do not show trap or are undefined).
+/// Left at zero on purpose: APK and API (pointer authentication, whose keys are not switched, traps), E2H and TGE (nVHE
+/// is the baseline), ATA, EnSCXT, FIEN, NV (features that the ID registers do not show trap or are undefined).
 pub const fn hcr(share: bool, watch_caches: bool) -> u64 {
     let always = VM
         | SWIO
@@ -98,8 +101,8 @@ pub unsafe fn set_mpidr(index: u8) {
     unsafe { msr!("vmpidr_el2", 1 << 31 | u64::from(index)) };
 }
 
-/// Clears VDISR_EL2, where there is one (FEAT_RAS): with HCR_EL2.AMO it is EL1's DISR_EL1. Guests do not see the feature and have no use for the register, but the next one on this core
-/// would read what was written there.
+/// Clears VDISR_EL2, where there is one (FEAT_RAS): with HCR_EL2.AMO it is EL1's DISR_EL1. Guests do not see the
+/// feature and have no use for the register, but the next one on this core would read what was written there.
 pub fn clear_deferred_error() {
     // SAFETY: reading an ID register has no effect.
     let pfr0 = unsafe { mrs!("id_aa64pfr0_el1") };

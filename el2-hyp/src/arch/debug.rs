@@ -6,7 +6,8 @@ macro_rules! set_points {
     ($points:expr, $count:expr, $value:literal, $control:literal: $($n:literal)*) => {
         $(if $count > $n {
             let point = &$points[$n];
-            // SAFETY: the core has the registers, which concern EL1 and EL0 alone: MDCR_EL2.TDE is clear, so debug exceptions go to EL1, and EL2 takes none.
+            // SAFETY: the core has the registers, which concern EL1 and EL0 alone: MDCR_EL2.TDE is clear, so debug
+            // exceptions go to EL1, and EL2 takes none.
             unsafe {
                 msr!(concat!($value, $n, "_el1"), point.value);
                 msr!(concat!($control, $n, "_el1"), point.control);

@@ -83,8 +83,9 @@ leave:
     b leave
 .endm
 
-// The same on a core that has firmware forget what the guest's branches taught it: before any branch of EL2 whose target is
-// predicted, since EL2 has every guest's memory in its reach. The call may change x0 to x3 (Arm DEN 0028, section 2.6).
+// The same on a core that has firmware forget what the guest's branches taught it: before any branch of EL2 whose
+// target is predicted, since EL2 has every guest's memory in its reach. The call may change x0 to x3 (Arm DEN 0028,
+// section 2.6).
 .macro from_guest_forgetting number
 .balign 128
     stp x0, x1, [sp, #-16]!
@@ -98,7 +99,8 @@ leave:
 .endm
 
 // An exception of EL2 itself is a bug of ours. The stack may be the cause, so the rest runs on SP_EL0 and an emergency
-// stack, which hearth_fault (the kernel's) sets up; the guest's thread registers serve as scratch, for it will not run again.
+// stack, which hearth_fault (the kernel's) sets up; the guest's thread registers serve as scratch, for it will not run
+// again.
 .macro from_el2 number
 .balign 128
     msr tpidr_el0, x0
@@ -106,7 +108,8 @@ leave:
     b hearth_fault
 .endm
 
-// A physical SError at EL2. One that waited when the core came up is firmware's, and is dropped: see hearth_drop_errors.
+// A physical SError at EL2. One that waited when the core came up is firmware's, and is dropped: see
+// hearth_drop_errors.
 .macro error_from_el2
 .balign 128
     msr tpidr_el0, x0

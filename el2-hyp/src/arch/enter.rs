@@ -20,8 +20,8 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Goes past the instruction at which the guest stands, and for which it came. A guest may stand at the very end of its address space. One that steps
-    /// has done its step.
+    /// Goes past the instruction at which the guest stands, and for which it came. A guest may stand at the very end of
+    /// its address space. One that steps has done its step.
     #[inline(always)]
     pub fn skip(&mut self) {
         // Bit by bit: each is one instruction.
@@ -68,11 +68,11 @@ unsafe extern "C" {
 /// Runs the loaded vCPU until its next exit.
 ///
 /// # Safety
-/// This core's EL1 and stage 2 registers hold the state of the vCPU whose frame this is, and `frame.pstate` names EL1 or
-/// EL0, never EL2.
+/// This core's EL1 and stage 2 registers hold the state of the vCPU whose frame this is, and `frame.pstate` names EL1
+/// or EL0, never EL2.
 pub unsafe fn enter(frame: &mut Frame) -> Vector {
-    // SAFETY: hearth_enter keeps to the procedure call standard and touches nothing but the frame and its own stack; that
-    // the guest's state is loaded is the caller's promise.
+    // SAFETY: hearth_enter keeps to the procedure call standard and touches nothing but the frame and its own stack;
+    // that the guest's state is loaded is the caller's promise.
     match unsafe { hearth_enter(frame) } {
         0 => Vector::Synchronous,
         3 => Vector::SystemError,

@@ -1,6 +1,7 @@
 //! The floating-point and SIMD registers, which stay in the machine like all of EL1's state.
 
-/// The floating-point and SIMD registers. EL2 is built without them, so they are the guest's for as long as its vCPU is loaded.
+/// The floating-point and SIMD registers. EL2 is built without them, so they are the guest's for as long as its vCPU is
+/// loaded.
 #[derive(Clone, Debug)]
 #[repr(C, align(16))]
 pub struct FpRegisters {

@@ -1,6 +1,8 @@
-//! What everything in [`arch`](super) is made of, one instruction at a time. Tests run the same lines on any machine, against a [core that is made up](super::model).
+//! What everything in [`arch`](super) is made of, one instruction at a time. Tests run the same lines on any machine,
+//! against a [core that is made up](super::model).
 //!
-//! Each expands to an expression that is `unsafe`: who uses it says why the register or the instruction may be touched there.
+//! Each expands to an expression that is `unsafe`: who uses it says why the register or the instruction may be touched
+//! there.
 
 /// Reads a system register.
 #[cfg(target_os = "none")]

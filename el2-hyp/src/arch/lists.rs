@@ -1,5 +1,5 @@
-//! The virtual CPU interface: list registers, active priorities and VMCR, over GICH's memory (IHI 0048B, chapter 5) or the ICH system
-//! registers (IHI 0069, chapter 12).
+//! The virtual CPU interface: list registers, active priorities and VMCR, over GICH's memory (IHI 0048B, chapter 5) or
+//! the ICH system registers (IHI 0069, chapter 12).
 
 use crate::errata::rules::traps_deactivation_alone;
 use crate::vgic::common::{self, Common};
@@ -118,7 +118,8 @@ impl Interface {
         }
     }
 
-    /// The loaded vCPU reads a register that traps with ICH_HCR_EL2.TC, or has written `written` to it. A GICv2 has none.
+    /// The loaded vCPU reads a register that traps with ICH_HCR_EL2.TC, or has written `written` to it. A GICv2 has
+    /// none.
     #[cold]
     pub fn common(self, register: Common, written: Option<u64>) -> Option<u64> {
         if matches!(self, Self::V2 { .. }) {

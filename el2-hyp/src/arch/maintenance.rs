@@ -15,8 +15,8 @@ pub fn publish_tables() {
 
 /// With `vttbr` as the current VMID for the time of `body`.
 fn with_vmid(vttbr: u64, body: impl Fn()) {
-    // SAFETY: EL2's own translation does not use VTTBR_EL2; no guest runs on this core meanwhile, and walks under the wrong
-    // VMID are held, as `regs::hold_walks` does it, whose page says why.
+    // SAFETY: EL2's own translation does not use VTTBR_EL2; no guest runs on this core meanwhile, and walks under the
+    // wrong VMID are held, as `regs::hold_walks` does it, whose page says why.
     unsafe {
         instruction!("dsb nsh");
         let (former, tcr) = (mrs!("vttbr_el2"), mrs!("tcr_el1"));
@@ -99,8 +99,9 @@ pub fn invalidate_each(vttbr: u64, ipas: &[Ipa]) {
     });
 }
 
-/// Invalidates what this core's TLB holds of the page of the loaded guest that it has just met a fault at, whose permission is wider now. With the virtual address only what
-/// leads from there is forgotten; the same page under another address meets the fault once more.
+/// Invalidates what this core's TLB holds of the page of the loaded guest that it has just met a fault at, whose
+/// permission is wider now. With the virtual address only what leads from there is forgotten; the same page under
+/// another address meets the fault once more.
 pub fn invalidate_widened(fault: Fault) {
     /// VA\[55:12\], in bits 43:0 of the operand.
     const PAGE_OF_VA: u64 = (1 << 44) - 1;
@@ -121,7 +122,8 @@ pub fn invalidate_widened(fault: Fault) {
     });
 }
 
-/// Every core's TLB, for the stage 2 of the guest with this VTTBR_EL2. A fault is told of on the core where the guest's vCPU is loaded.
+/// Every core's TLB, for the stage 2 of the guest with this VTTBR_EL2. A fault is told of on the core where the guest's
+/// vCPU is loaded.
 pub struct GuestTlb(pub u64);
 
 impl Invalidate for GuestTlb {
@@ -180,8 +182,8 @@ fn line() -> usize {
     4 << (super::config::ctr() >> 16 & 15)
 }
 
-/// Writes a range back to the point of coherency, so that an observer with its caches off reads it. Lines are also invalidated,
-/// so that what such an observer writes is read.
+/// Writes a range back to the point of coherency, so that an observer with its caches off reads it. Lines are also
+/// invalidated, so that what such an observer writes is read.
 pub fn clean_to_coherency(start: *const u8, length: usize) {
     let line = line();
     let end = start.addr() + length;
@@ -205,7 +207,8 @@ pub fn clean_to_coherency(start: *const u8, length: usize) {
     unsafe { instruction!("dsb sy") };
 }
 
-/// Zeroes whole pages, with the core's own block-zero instruction where it has one, and writes them back to the point of coherency.
+/// Zeroes whole pages, with the core's own block-zero instruction where it has one, and writes them back to the point
+/// of coherency.
 ///
 /// # Safety
 /// The range is EL2's to write, page aligned, mapped as normal memory.

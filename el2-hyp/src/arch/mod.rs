@@ -9,7 +9,8 @@
 //! - [`maintenance`]: TLB invalidation and cache maintenance.
 //! - `monitor`: EL2's count of its own instructions.
 //!
-//! Everything here runs at EL2 on the core it is about, with interrupts masked. It is made of single instructions (`instruction`), which tests give to a core that is made up (`model`).
+//! Everything here runs at EL2 on the core it is about, with interrupts masked. It is made of single instructions
+//! (`instruction`), which tests give to a core that is made up (`model`).
 
 #[macro_use]
 mod instruction;

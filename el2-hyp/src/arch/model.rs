@@ -1,7 +1,8 @@
-//! Cores that are made up, for tests on any machine: as the architecture describes them, as far as this crate drives one. Their interrupt controller is a GICv3.
+//! Cores that are made up, for tests on any machine: as the architecture describes them, as far as this crate drives
+//! one. Their interrupt controller is a GICv3.
 //!
-//! Each thread has a board of its own, on which one core at a time [does](on) what EL2 does. Where a guest is entered, the test is [asked](set_guest) what the guest does. What a
-//! real core punishes late or never, these punish at once.
+//! Each thread has a board of its own, on which one core at a time [does](on) what EL2 does. Where a guest is entered,
+//! the test is [asked](set_guest) what the guest does. What a real core punishes late or never, these punish at once.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -147,7 +148,8 @@ impl Core {
     }
 
     /// # Panics
-    /// If the stage 2 changes while EL1's tables may be walked: translations of one guest would be remembered as another's.
+    /// If the stage 2 changes while EL1's tables may be walked: translations of one guest would be remembered as
+    /// another's.
     fn write(&mut self, name: &'static str, value: u64) {
         if name == "vttbr_el2" {
             let held = self.get("tcr_el1") & TCR_EL1_NO_WALKS == TCR_EL1_NO_WALKS
@@ -202,7 +204,8 @@ pub fn current() -> usize {
     CURRENT.get()
 }
 
-/// EL2 does this on that core. A guest's [doings](set_guest) may hold some of it: cores run at once, and that is how one test has them meet.
+/// EL2 does this on that core. A guest's [doings](set_guest) may hold some of it: cores run at once, and that is how
+/// one test has them meet.
 pub fn on<R>(core: usize, body: impl FnOnce() -> R) -> R {
     let before = CURRENT.replace(core);
     let result = body();

@@ -25,7 +25,8 @@ fn counts_instructions() -> bool {
     events & 1 << INSTRUCTIONS != 0
 }
 
-/// Has the last event counter, if there is one, count the instructions that this core retires at EL2. MDCR_EL2.HPMN leaves it to EL2.
+/// Has the last event counter, if there is one, count the instructions that this core retires at EL2. MDCR_EL2.HPMN
+/// leaves it to EL2.
 pub(super) fn count_instructions() {
     let Some(counter) = counters().checked_sub(1) else {
         return;

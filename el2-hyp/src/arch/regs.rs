@@ -27,8 +27,8 @@ macro_rules! registers {
             /// Copies these values to the machine's registers.
             ///
             /// # Safety
-            /// No other vCPU's state is in the machine unsaved, and stage 2 is that of this vCPU's guest (or EL1's translation
-            /// is held off).
+            /// No other vCPU's state is in the machine unsaved, and stage 2 is that of this vCPU's guest (or EL1's
+            /// translation is held off).
             pub unsafe fn restore(&self) {
                 // SAFETY: EL2 does not run under these registers; the rest is the caller's promise.
                 unsafe { $(msr!($name, self.$field);)* }
@@ -98,13 +98,15 @@ pub(super) const SCTLR_EL1_M: u64 = 1 << 0;
 /// TCR_EL1.EPD0 and EPD1: no table walk through either base.
 pub(super) const TCR_EL1_NO_WALKS: u64 = 1 << 7 | 1 << 23;
 
-/// Keeps this core from walking EL1's tables, until [`switch_in`]: to be called whenever a vCPU has left the core, and when the core comes up.
+/// Keeps this core from walking EL1's tables, until [`switch_in`]: to be called whenever a vCPU has left the core, and
+/// when the core comes up.
 ///
-/// - Walks that the guest has begun may go on at EL2, and must be over before a register changes that they read (Arm ARM DDI 0487, D8, rule
-///   R_LFHQG). The barrier waits for them.
-/// - Cortex-A72 erratum 1319367 (A57: 1319537, A55: 1530923, A76: 1165522): an address translation that is executed speculatively at EL2 could cache a walk of
-///   what stands in the registers under the identity of another guest, or of tables that are gone. TCR_EL1.EPDx ends that while EL1's translation is on. With
-///   translation off each address would be taken for its own translation, and remembered; so it is turned on first.
+/// - Walks that the guest has begun may go on at EL2, and must be over before a register changes that they read (Arm
+///   ARM DDI 0487, D8, rule R_LFHQG). The barrier waits for them.
+/// - Cortex-A72 erratum 1319367 (A57: 1319537, A55: 1530923, A76: 1165522): an address translation that is executed
+///   speculatively at EL2 could cache a walk of what stands in the registers under the identity of another guest, or of
+///   tables that are gone. TCR_EL1.EPDx ends that while EL1's translation is on. With translation off each address
+///   would be taken for its own translation, and remembered; so it is turned on first.
 pub fn hold_walks() {
     // SAFETY: EL2 does not run under these registers, and no vCPU is loaded or it has saved them.
     unsafe {
@@ -235,7 +237,8 @@ pub fn fault_ipa() -> u64 {
     unsafe { mrs!("hpfar_el2") }
 }
 
-/// Where the loaded guest's stage 1 leads from a virtual address, as for a read at EL1; none if it leads nowhere. The guest's PAR_EL1 stays as it was.
+/// Where the loaded guest's stage 1 leads from a virtual address, as for a read at EL1; none if it leads nowhere. The
+/// guest's PAR_EL1 stays as it was.
 pub fn translate(va: u64) -> Option<Ipa> {
     /// PAR_EL1.F: the translation failed.
     const FAILED: u64 = 1;

@@ -5,13 +5,13 @@ use aarch64_cpu::registers::{ID_AA64MMFR0_EL1, Readable};
 use super::{config, maintenance, monitor, regs, vectors};
 use crate::errata::rules::owns_memory_partitions;
 
-/// CPTR_EL2 without VHE: RES1 bits 13, 9 and 7:0; TZ (8), TSM (12), TTA (20), TAM (30): SVE, SME, trace and activity monitors trap.
-/// TFP and TCPAC stay clear: FP belongs to the loaded vCPU.
+/// CPTR_EL2 without VHE: RES1 bits 13, 9 and 7:0; TZ (8), TSM (12), TTA (20), TAM (30): SVE, SME, trace and activity
+/// monitors trap. TFP and TCPAC stay clear: FP belongs to the loaded vCPU.
 const CPTR: u64 = 0x22ff | 1 << 8 | 1 << 12 | 1 << 20 | 1 << 30;
 
-/// MDCR_EL2: TPMCR (5), TPM (6): no performance monitor; TDA (9), TDOSA (10), TDRA (11): debug registers are answered by us;
-/// TPMS (14): no statistical profiling, whose buffer (E2PB = 0) is EL2's; TTRF (19): no trace filter. TDE stays clear: a guest's own
-/// breakpoint instructions are its own exceptions.
+/// MDCR_EL2: TPMCR (5), TPM (6): no performance monitor; TDA (9), TDOSA (10), TDRA (11): debug registers are answered
+/// by us; TPMS (14): no statistical profiling, whose buffer (E2PB = 0) is EL2's; TTRF (19): no trace filter. TDE stays
+/// clear: a guest's own breakpoint instructions are its own exceptions.
 const MDCR: u64 = 1 << 5 | 1 << 6 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 14 | 1 << 19;
 
 /// Size of the intermediate physical address space, in bits.
@@ -56,7 +56,8 @@ pub unsafe fn initialise_core() {
     close_newer_features();
 }
 
-/// Registers of newer architectures that confine EL1 further and are unknown at reset: zero hides or traps what the ID registers do not show.
+/// Registers of newer architectures that confine EL1 further and are unknown at reset: zero hides or traps what the ID
+/// registers do not show.
 fn close_newer_features() {
     let mmfr0 = ID_AA64MMFR0_EL1.get();
     // SAFETY: reading ID registers has no effect; ACTLR_EL2 = 0 gives EL1 no implementation defined register.

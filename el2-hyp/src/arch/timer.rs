@@ -78,7 +78,8 @@ impl VirtualTimer {
         }
     }
 
-    /// Whether the timer in the machine asserts its interrupt: it is on, not masked, and its condition is met (ISTATUS).
+    /// Whether the timer in the machine asserts its interrupt: it is on, not masked, and its condition is met
+    /// (ISTATUS).
     #[inline(always)]
     pub fn line() -> bool {
         // SAFETY: reading the virtual timer has no effect.
@@ -97,8 +98,8 @@ impl VirtualTimer {
         }
     }
 
-    /// Whether this machine's timer misses its time while the virtual counter is ahead of the physical one. QEMU's does since 8.1.4: it takes the sum of that time and
-    /// the offset for an overflow. No guest's timer is in the machine.
+    /// Whether this machine's timer misses its time while the virtual counter is ahead of the physical one. QEMU's does
+    /// since 8.1.4: it takes the sum of that time and the offset for an overflow. No guest's timer is in the machine.
     pub fn misses_when_ahead() -> bool {
         const AHEAD: u64 = 1 << 40;
         let mut span = ticks(10).max(1);
@@ -122,7 +123,8 @@ impl VirtualTimer {
         !is_met
     }
 
-    /// Has such a machine look whether the timer in it is due. When it will interrupt, by the physical counter, if that is yet to come.
+    /// Has such a machine look whether the timer in it is due. When it will interrupt, by the physical counter, if that
+    /// is yet to come.
     pub fn prod() -> Option<u64> {
         let current = Self::current();
         // SAFETY: the timer gets the value that it has, and reading the offset has no effect.

@@ -11,7 +11,8 @@ unsafe extern "C" {
     static hearth_forgetting_vectors: u8;
 }
 
-/// The firmware's call by which a core forgets what a guest's branches taught it; zero if there is none. `enter.S` makes it.
+/// The firmware's call by which a core forgets what a guest's branches taught it; zero if there is none. `enter.S`
+/// makes it.
 #[unsafe(no_mangle)]
 static hearth_forget_call: AtomicU32 = AtomicU32::new(0);
 
@@ -37,8 +38,9 @@ pub unsafe fn set() {
     };
 }
 
-/// Has this core, and those that come up later, make a call of firmware at each exit of a guest: [`Mitigations::call`](crate::errata::spectre::Mitigations::call).
-/// Cores that need no call have vectors without one, so it costs them nothing.
+/// Has this core, and those that come up later, make a call of firmware at each exit of a guest:
+/// [`Mitigations::call`](crate::errata::spectre::Mitigations::call). Cores that need no call have vectors without one,
+/// so it costs them nothing.
 ///
 /// # Safety
 /// SMC leads to firmware that has the call, and no other core is up.
@@ -48,15 +50,16 @@ pub unsafe fn forget_at_exits(call: u32) {
     unsafe { set() };
 }
 
-/// Takes a physical SError that waits at this core and drops it: what firmware or a loader did is no guest's fault, and would end the first one that runs here.
-/// Whether there was one.
+/// Takes a physical SError that waits at this core and drops it: what firmware or a loader did is no guest's fault, and
+/// would end the first one that runs here. Whether there was one.
 ///
 /// # Safety
 /// Nothing is loaded on this core, and the vectors are set.
 pub unsafe fn drop_errors() -> bool {
     let waits = regs::error_waits();
     if waits {
-        // SAFETY: the function changes nothing but EL1's thread registers, which are nobody's now, and ELR and SPSR_EL2, which EL2 reads at an exit alone.
+        // SAFETY: the function changes nothing but EL1's thread registers, which are nobody's now, and ELR and
+        // SPSR_EL2, which EL2 reads at an exit alone.
         unsafe { hearth_drop_errors() };
     }
     waits

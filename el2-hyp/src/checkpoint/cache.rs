@@ -1,7 +1,8 @@
 //! The pages that a guest wrote lately, as its standby has them or is about to.
 //!
-//! They serve twice. A stop copies pages aside into them, so that the guest goes on before anything is sent. And of a page that was here before, only the words that differ are sent.
-//! A page that was not written for long makes room, by the clock algorithm.
+//! They serve twice. A stop copies pages aside into them, so that the guest goes on before anything is sent. And of a
+//! page that was here before, only the words that differ are sent. A page that was not written for long makes room, by
+//! the clock algorithm.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

@@ -1,7 +1,8 @@
 //! The end at which the guest runs.
 //!
-//! The first record begins as a move's does, with all of the guest while it runs. From there on each is what the guest has written since the last stop, and its state.
-//! The caller stops the guest, lets it go on, and takes the bytes from the [spool](Primary::spool).
+//! The first record begins as a move's does, with all of the guest while it runs. From there on each is what the guest
+//! has written since the last stop, and its state. The caller stops the guest, lets it go on, and takes the bytes from
+//! the [spool](Primary::spool).
 
 use super::Buffer;
 use super::cache::{Cache, MAX_PAGES};
@@ -94,7 +95,8 @@ impl<P: Migratable, B: Buffer> Primary<P, B> {
         (self.phase == Phase::InitialCopy).then(|| self.initial_copy.current_round().left)
     }
 
-    /// Whether the guest has written so much since its last stop that it is to stop: the standby must have room for a whole checkpoint.
+    /// Whether the guest has written so much since its last stop that it is to stop: the standby must have room for a
+    /// whole checkpoint.
     pub fn is_overdue(&self, slot: &P) -> bool {
         let sectors = slot.guest().disk_counters().sectors_written - self.sectors;
         dirty_pages(slot) >= self.cache.capacity() as u64
@@ -224,7 +226,8 @@ impl<P: Migratable, B: Buffer> Primary<P, B> {
     }
 }
 
-/// A round of the first copy is over: whether it was the last. A guest that stays far ahead has half its speed for each further one.
+/// A round of the first copy is over: whether it was the last. A guest that stays far ahead has half its speed for each
+/// further one.
 fn ends_initial_copy<P: Migratable>(first: &mut Sender<P>, slot: &P) -> Result<bool, SendError> {
     let left = dirty_pages(slot);
     let rounds = first.another_round(left);

@@ -37,7 +37,8 @@ impl<B: Buffer> Spool<B> {
         self.waiting
     }
 
-    /// Room for the next section, whatever its length; none if there is no memory. It is the same room, with the same bytes, until it is [filled](Self::commit).
+    /// Room for the next section, whatever its length; none if there is no memory. It is the same room, with the same
+    /// bytes, until it is [filled](Self::commit).
     pub fn reserve(&mut self) -> Option<&mut [u8; MAX_SECTION]> {
         let is_full = |segment: &Segment<B>| B::BYTES - segment.end < MAX_SECTION;
         if self.segments.back().is_none_or(is_full) {

@@ -1,6 +1,7 @@
 //! The end at which the copy is.
 //!
-//! What comes is staged, and changes the copy only when its record is whole: half a checkpoint never touches the last good one. The first record has none to spoil, and goes in as it comes.
+//! What comes is staged, and changes the copy only when its record is whole: half a checkpoint never touches the last
+//! good one. The first record has none to spoil, and goes in as it comes.
 
 use alloc::boxed::Box;
 

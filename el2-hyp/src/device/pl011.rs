@@ -1,10 +1,12 @@
 //! The guest's console: an Arm PL011 (DDI 0183, revision r1p5), as far as its drivers use one.
 //!
-//! The FIFOs are always on. What is sent leaves at once to a [`Sink`], which may be slow: the last bytes that it has taken and that wait there stand for those in the
-//! transmit FIFO. So the device holds no output of its own that would have to move with a guest. Modem lines, DMA and the line's speed are registers without effect.
+//! The FIFOs are always on. What is sent leaves at once to a [`Sink`], which may be slow: the last bytes that it has
+//! taken and that wait there stand for those in the transmit FIFO. So the device holds no output of its own that would
+//! have to move with a guest. Modem lines, DMA and the line's speed are registers without effect.
 //!
-//! **The transmit interrupt** comes when the FIFO has drained to its trigger level, and goes when it is filled above that or the interrupt is cleared. Linux' driver relies on
-//! it: each time it writes half a FIFO without looking at the flags.
+//! **The transmit interrupt** comes when the FIFO has drained to its trigger level, and goes when it is filled above
+//! that or the interrupt is cleared. Linux' driver relies on it: each time it writes half a FIFO without looking at the
+//! flags.
 
 mod record;
 
@@ -20,7 +22,8 @@ pub const TRANSMIT_FIFO: usize = 32;
 
 /// Where the guest's output goes.
 pub trait Sink {
-    /// Takes a byte. Called also when it [is full](Self::is_full), by a guest that does not look: it may be dropped then.
+    /// Takes a byte. Called also when it [is full](Self::is_full), by a guest that does not look: it may be dropped
+    /// then.
     fn put(&mut self, byte: u8);
     /// How many bytes wait beyond what the guest may be ahead of the line: those that fill its transmit FIFO.
     fn waiting(&self) -> usize;
@@ -229,7 +232,8 @@ impl Pl011 {
         if self.received.is_empty() {
             self.raw &= !INT_RT;
         } else {
-            // The timeout begins anew. A driver that cleared its interrupt, and read no more than a real FIFO holds, hears of the rest.
+            // The timeout begins anew. A driver that cleared its interrupt, and read no more than a real FIFO holds,
+            // hears of the rest.
             self.raw |= INT_RT;
         }
         u32::from(byte)
@@ -369,7 +373,8 @@ mod tests {
     }
 
     proptest! {
-        /// As Linux does it: it fills the FIFO by looking at its flags, and writes half of one without looking each time the interrupt asks for it, however late it comes.
+        /// As Linux does it: it fills the FIFO by looking at its flags, and writes half of one without looking each
+        /// time the interrupt asks for it, however late it comes.
         #[test]
         fn a_driver_that_trusts_the_interrupt_loses_nothing(steps in prop::collection::vec((any::<bool>(), 0..40_usize), 1..200)) {
             let (mut uart, mut line, mut sent) = (Pl011::new(), Slow::default(), 0);

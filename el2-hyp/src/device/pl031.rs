@@ -1,7 +1,7 @@
 //! The clock that a guest finds: Arm's PL031 (DDI 0224), which counts seconds since 1970 (UTC).
 //!
-//! It follows the time of day of the board, which is the cluster's. A guest may set it: then it is as much ahead or behind from there on, wherever the guest goes.
-//! It has no alarm, and no interrupt.
+//! It follows the time of day of the board, which is the cluster's. A guest may set it: then it is as much ahead or
+//! behind from there on, wherever the guest goes. It has no alarm, and no interrupt.
 
 use crate::record::codec::{Decoder, Encoder, Malformed};
 

@@ -1,9 +1,11 @@
 //! A guest's watchdog: the generic watchdog of Arm's Base System Architecture (DEN0094, "Generic Watchdog"), version 1.
 //!
-//! The guest sets an offset and turns it on; from then on it has to refresh it within that time, again and again. When it does not, the interrupt WS0 comes up; when it does not
-//! for as long again, so does WS1, and that ends the guest. Its count is the guest's own counter.
+//! The guest sets an offset and turns it on; from then on it has to refresh it within that time, again and again. When
+//! it does not, the interrupt WS0 comes up; when it does not for as long again, so does WS1, and that ends the guest.
+//! Its count is the guest's own counter.
 //!
-//! A guest that was kept from running, because it was frozen or stopped for its move, could not refresh: its time [begins anew](Watchdog::begin_again) when it goes on.
+//! A guest that was kept from running, because it was frozen or stopped for its move, could not refresh: its time
+//! [begins anew](Watchdog::begin_again) when it goes on.
 
 mod record;
 #[cfg(test)]

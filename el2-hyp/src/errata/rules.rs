@@ -1,4 +1,5 @@
-//! What a core's registers say that EL2 has to do, or leave, on that core. Each rule has its source, and says whom it concerns.
+//! What a core's registers say that EL2 has to do, or leave, on that core. Each rule has its source, and says whom it
+//! concerns.
 //!
 //! | rule | concerns |
 //! |---|---|
@@ -7,18 +8,20 @@
 //! | [`has_left_error`] | every core that comes up |
 //! | [`is_same_kind`] | boards with cores of two kinds |
 //!
-//! Those that a board's device tree decides stand where it is read, in `platform::tree`: counters that err, a GICv2 whose tree names one page, a maintenance
-//! interrupt that it does not name.
+//! Those that a board's device tree decides stand where it is read, in `platform::tree`: counters that err, a GICv2
+//! whose tree names one page, a maintenance interrupt that it does not name.
 
-/// Whether a guest's writes of ICC_DIR_EL1 can trap alone (ICH_HCR_EL2.TDIR), by ICH_VTR_EL2.TDS; else they trap with the other registers of both groups (TC).
+/// Whether a guest's writes of ICC_DIR_EL1 can trap alone (ICH_HCR_EL2.TDIR), by ICH_VTR_EL2.TDS; else they trap with
+/// the other registers of both groups (TC).
 ///
 /// Source: IHI 0069, 12.4.
 pub const fn traps_deactivation_alone(vtr: u64) -> bool {
     vtr & 1 << 19 != 0
 }
 
-/// Whether MPAM2_EL2 is EL2's to write, by ID_AA64PFR0_EL1. Firmware that does not know the feature leaves MPAM3_EL3.TRAPLOWER as the reset has it: then an access
-/// would end in EL3, where nobody expects it. So it is left alone where there is an EL3; a guest could then mislabel its own memory traffic.
+/// Whether MPAM2_EL2 is EL2's to write, by ID_AA64PFR0_EL1. Firmware that does not know the feature leaves
+/// MPAM3_EL3.TRAPLOWER as the reset has it: then an access would end in EL3, where nobody expects it. So it is left
+/// alone where there is an EL3; a guest could then mislabel its own memory traffic.
 ///
 /// Source: DDI 0598, MPAM3_EL3.
 pub const fn owns_memory_partitions(pfr0: u64) -> bool {
@@ -26,15 +29,16 @@ pub const fn owns_memory_partitions(pfr0: u64) -> bool {
     mpam != 0 && el3 == 0
 }
 
-/// Whether a physical SError waits that nobody here has caused, by ISR_EL1.A of a core that has just come up: it would end the first guest there.
+/// Whether a physical SError waits that nobody here has caused, by ISR_EL1.A of a core that has just come up: it would
+/// end the first guest there.
 ///
 /// Source: DDI 0487, ISR_EL1.
 pub const fn has_left_error(isr: u64) -> bool {
     isr & 1 << 8 != 0
 }
 
-/// Whether a core is of the boot core's kind, by MIDR_EL1 of both. Guests have been told of that one's features, cache lines and faults, and would stumble on a core
-/// that differs.
+/// Whether a core is of the boot core's kind, by MIDR_EL1 of both. Guests have been told of that one's features, cache
+/// lines and faults, and would stumble on a core that differs.
 pub const fn is_same_kind(boot: u64, other: u64) -> bool {
     boot == other
 }

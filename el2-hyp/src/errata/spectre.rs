@@ -1,8 +1,9 @@
-//! What one program learns of another's memory because a core speculates, and what firmware does against it: the calls SMCCC_ARCH_WORKAROUND_1 to 3 (Arm DEN 0028,
-//! section 7, and DEN 0070A).
+//! What one program learns of another's memory because a core speculates, and what firmware does against it: the calls
+//! SMCCC_ARCH_WORKAROUND_1 to 3 (Arm DEN 0028, section 7, and DEN 0070A).
 //!
-//! A board [judges](Leak::judge) each [`Leak`] once, at boot: its cores are [`Free`](Mitigation::Free) of it, its firmware has a call that
-//! [holds](Mitigation::Held) it off, or it is [`Open`](Mitigation::Open). Guests are [told](Mitigations::answer) the same.
+//! A board [judges](Leak::judge) each [`Leak`] once, at boot: its cores are [`Free`](Mitigation::Free) of it, its
+//! firmware has a call that [holds](Mitigation::Held) it off, or it is [`Open`](Mitigation::Open). Guests are
+//! [told](Mitigations::answer) the same.
 
 use super::part_of_arm;
 
@@ -15,7 +16,8 @@ pub struct Leak {
     pub call: u32,
     /// MIDR_EL1.PartNum of those of Arm's cores that are free of it, though their ID registers do not say so.
     free: &'static [u16],
-    /// The field of an ID register that says how a core stands to it: ID_AA64PFR0_EL1 or ID_AA64PFR1_EL1, the lowest bit, the least value that says something, and what.
+    /// The field of an ID register that says how a core stands to it: ID_AA64PFR0_EL1 or ID_AA64PFR1_EL1, the lowest
+    /// bit, the least value that says something, and what.
     field: (usize, u32, u64, Mitigation),
 }
 
@@ -60,8 +62,9 @@ pub enum Mitigation {
 }
 
 impl Leak {
-    /// How cores with this MIDR_EL1 stand to it, whose ID_AA64PFR0_EL1 and ID_AA64PFR1_EL1 are `features`. `firmware` is asked only where that matters: what
-    /// SMCCC_ARCH_FEATURES has for the call, if there is firmware that can be asked.
+    /// How cores with this MIDR_EL1 stand to it, whose ID_AA64PFR0_EL1 and ID_AA64PFR1_EL1 are `features`. `firmware`
+    /// is asked only where that matters: what SMCCC_ARCH_FEATURES has for the call, if there is firmware that can be
+    /// asked.
     pub fn judge(
         &self,
         midr: u64,
@@ -117,7 +120,8 @@ impl Mitigations {
         }
     }
 
-    /// The call that forgets what a guest's branches have taught a core, if one helps. The younger one does what the older does, and more.
+    /// The call that forgets what a guest's branches have taught a core, if one helps. The younger one does what the
+    /// older does, and more.
     pub fn call(&self) -> Option<u32> {
         let held = |standing, leak: Leak| (standing == Mitigation::Held).then_some(leak.call);
         held(self.branch_history, BRANCH_HISTORY).or(held(self.branch_target, BRANCH_TARGET))

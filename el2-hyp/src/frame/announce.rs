@@ -7,10 +7,12 @@ pub const ANNOUNCEMENT: usize = 60;
 
 /// EtherType of reverse ARP (RFC 903).
 const REVERSE_ARP: [u8; 2] = [0x80, 0x35];
-/// What goes before the addresses: hardware Ethernet, protocol IPv4, the lengths of their addresses, and the operation: request reverse.
+/// What goes before the addresses: hardware Ethernet, protocol IPv4, the lengths of their addresses, and the operation:
+/// request reverse.
 const REQUEST: [u8; 8] = [0, 1, 0x08, 0x00, 6, 4, 0, 3];
 
-/// A frame from `station` to all: it asks for its own IPv4 address, which nobody answers nowadays. Whoever forwards it learns where the station is.
+/// A frame from `station` to all: it asks for its own IPv4 address, which nobody answers nowadays. Whoever forwards it
+/// learns where the station is.
 pub fn announcement(station: Mac) -> [u8; ANNOUNCEMENT] {
     let nowhere = [0; 4];
     let parts: [&[u8]; 8] = [

@@ -1,8 +1,9 @@
 //! The Internet checksum (RFC 1071), fast where the compiler must not use unaligned loads and there is no SIMD.
 //!
-//! The sum of 16-bit words is the same modulo 2^16 - 1 when it is made of 64-bit words with the carry put back in, and in either byte order
-//! when the result is read in that order. So [`Sum::add`] adds aligned 64-bit words, two instructions for each and one for each two
-//! loads, and puts the bytes of the result right if the data began at an odd address.
+//! The sum of 16-bit words is the same modulo 2^16 - 1 when it is made of 64-bit words with the carry put back in, and
+//! in either byte order when the result is read in that order. So [`Sum::add`] adds aligned 64-bit words, two
+//! instructions for each and one for each two loads, and puts the bytes of the result right if the data began at an odd
+//! address.
 
 /// Words of 64 bits in an unrolled step: of most of the data, and of what then is left.
 const LARGE: usize = 16;
@@ -48,8 +49,8 @@ impl Sum {
         self.total += u64::from(u16::from_ne_bytes(value.to_be_bytes()));
     }
 
-    /// The sum's complement, as it stands in a header. Zero is sent as its other form, all ones, which every protocol takes for the same and
-    /// UDP does not take for "no checksum" (RFC 768).
+    /// The sum's complement, as it stands in a header. Zero is sent as its other form, all ones, which every protocol
+    /// takes for the same and UDP does not take for "no checksum" (RFC 768).
     pub fn complement(self) -> [u8; 2] {
         match !fold(self.total) {
             0 => [0xff; 2],

@@ -1,7 +1,7 @@
 //! What a frame's first bytes say: Ethernet, up to two VLAN tags, IPv4 or IPv6, TCP or UDP.
 //!
-//! Read from the one copy that was made of them, never again from a guest's memory. Whatever does not fit is not an error here but a value: the
-//! switch decides what may pass that it does not understand.
+//! Read from the one copy that was made of them, never again from a guest's memory. Whatever does not fit is not an
+//! error here but a value: the switch decides what may pass that it does not understand.
 
 /// Bytes of an Ethernet header without tags.
 pub const ETHERNET: usize = 14;

@@ -1,14 +1,16 @@
 //! A frame on its way through the switch: a view, not a copy.
 //!
-//! Whoever receives a frame copies it once, from the sender's memory to where it goes. So a [`Frame`] says where its bytes lie (an array of
-//! EL2's, or pieces of a guest's memory) and holds a copy of the first [`HEAD`] bytes, which alone are looked at: a guest that changes a header after it was
-//! checked changes nothing.
+//! Whoever receives a frame copies it once, from the sender's memory to where it goes. So a [`Frame`] says where its
+//! bytes lie (an array of EL2's, or pieces of a guest's memory) and holds a copy of the first [`HEAD`] bytes, which
+//! alone are looked at: a guest that changes a header after it was checked changes nothing.
 //!
-//! Guests may leave work to the device (VIRTIO 1.2, section 5.1.6): a checksum that is to be filled in, or a TCP packet of up to
-//! 64 KiB that is to be cut. That is [`Offload`], checked here against the headers. A receiver that takes it gets the frame as it is; for any
-//! other, [`Frame::finish`] makes finished frames of at most [`MAX_WIRE`] bytes, one at a time.
+//! Guests may leave work to the device (VIRTIO 1.2, section 5.1.6): a checksum that is to be filled in, or a TCP packet
+//! of up to 64 KiB that is to be cut. That is [`Offload`], checked here against the headers. A receiver that takes it
+//! gets the frame as it is; for any other, [`Frame::finish`] makes finished frames of at most [`MAX_WIRE`] bytes, one
+//! at a time.
 //!
-//! Read on in [`layers`] (headers), [`offload`] (what guests may leave to the device), [`segment`] (the cutting), [`vlan`] (tags), [`checksum`], [`wake`] (what wakes a guest), [`waiting`] (frames whose turn has not come).
+//! Read on in [`layers`] (headers), [`offload`] (what guests may leave to the device), [`segment`] (the cutting),
+//! [`vlan`] (tags), [`checksum`], [`wake`] (what wakes a guest), [`waiting`] (frames whose turn has not come).
 
 pub mod announce;
 pub(crate) mod build;
@@ -225,8 +227,8 @@ pub struct Checked {
 }
 
 impl Checked {
-    /// Looks at a guest's frame of `length` bytes, by `head`, a copy of the first [`HEAD`] of them, or of all. `header` says what the
-    /// guest leaves to the device, which has offered `taken`.
+    /// Looks at a guest's frame of `length` bytes, by `head`, a copy of the first [`HEAD`] of them, or of all. `header`
+    /// says what the guest leaves to the device, which has offered `taken`.
     ///
     /// # Errors
     /// If its length cannot be, or if what it leaves to the device makes no sense for what it is.

@@ -1,7 +1,8 @@
 //! What a guest may leave to the device, and the header in which it says so (VIRTIO 1.2, sections 5.1.6.2 and 5.1.6.4).
 //!
-//! The header is hostile. It is believed only where the frame's own headers, as the switch has read them, say the same: otherwise a guest could let the
-//! device write a "checksum" over an address or port after that was looked at. `hdr_len` is a hint, and never used.
+//! The header is hostile. It is believed only where the frame's own headers, as the switch has read them, say the same:
+//! otherwise a guest could let the device write a "checksum" over an address or port after that was looked at.
+//! `hdr_len` is a hint, and never used.
 
 use super::{HEAD, Layers, MAX_PARTS, MAX_WIRE, MTU, Network, Transport};
 

@@ -1,7 +1,7 @@
 //! Finished frames out of what a guest left unfinished: checksums filled in, large TCP packets cut to size.
 //!
-//! A frame is written in place, into the buffer that it leaves in: first copied there, once, and then summed where it lies, so that what is
-//! summed is what is sent.
+//! A frame is written in place, into the buffer that it leaves in: first copied there, once, and then summed where it
+//! lies, so that what is summed is what is sent.
 
 use super::checksum::Sum;
 use super::offload::TCP_CHECKSUM;
@@ -153,7 +153,8 @@ impl<'f, 'a> Finished<'f, 'a> {
 }
 
 impl Frame<'_> {
-    /// Writes a frame that is not to be cut to the start of `to`, with its checksum filled in if need be, and says how long it is.
+    /// Writes a frame that is not to be cut to the start of `to`, with its checksum filled in if need be, and says how
+    /// long it is.
     ///
     /// # Panics
     /// If `to` is shorter than the frame.

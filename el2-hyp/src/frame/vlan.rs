@@ -1,6 +1,7 @@
 //! The tags by which frames say to which VLAN they belong (IEEE 802.1Q, clause 9): read, put in and taken out.
 //!
-//! Nothing is changed where a frame lies: a frame with another tag is another view, whose first bytes are a copy in a [`HeaderBuffer`].
+//! Nothing is changed where a frame lies: a frame with another tag is another view, whose first bytes are a copy in a
+//! [`HeaderBuffer`].
 
 use heapless::Vec;
 
@@ -80,7 +81,8 @@ impl<'a> Frame<'a> {
         vlans.take(MAX_TAGS).collect()
     }
 
-    /// The same frame with a tag of `vlan` in place of its first one, whose priority that keeps; or with none. Its first bytes are put into `room`.
+    /// The same frame with a tag of `vlan` in place of its first one, whose priority that keeps; or with none. Its
+    /// first bytes are put into `room`.
     pub fn retagged<'r>(&self, vlan: Option<Vlan>, room: &'r mut HeaderBuffer) -> Frame<'r>
     where
         'a: 'r,

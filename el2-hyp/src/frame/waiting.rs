@@ -60,7 +60,8 @@ impl<M: AsRef<[u8]> + AsMut<[u8]>> FrameQueue<M> {
         }
     }
 
-    /// Puts a frame behind the others, in as many parts as it has when it is finished; whether there was room for all of them.
+    /// Puts a frame behind the others, in as many parts as it has when it is finished; whether there was room for all
+    /// of them.
     pub fn put(&mut self, port: PortId, number: u64, frame: &Frame) -> bool {
         let most = match frame.parts() {
             1 => HEAD + frame.length().max(1),

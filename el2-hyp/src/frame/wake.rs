@@ -1,4 +1,5 @@
-//! Which frames wake a guest that sleeps, and which IP addresses are its own: as far as its ARP (RFC 826) and neighbour discovery (RFC 4861) have told.
+//! Which frames wake a guest that sleeps, and which IP addresses are its own: as far as its ARP (RFC 826) and neighbour
+//! discovery (RFC 4861) have told.
 
 use core::net::{Ipv4Addr, Ipv6Addr};
 
@@ -163,7 +164,8 @@ pub fn claimed_address(frame: &Frame<'_>) -> Option<Ipv6Addr> {
     NeighbourMessage::read(frame.head(), frame.layers())?.has
 }
 
-/// Whether a frame that has come for the card `own` wakes its guest, which has these addresses: it is for a station there, or asks for one, or is a Wake-on-LAN packet.
+/// Whether a frame that has come for the card `own` wakes its guest, which has these addresses: it is for a station
+/// there, or asks for one, or is a Wake-on-LAN packet.
 pub fn wakes(frame: &Frame<'_>, own: Mac, addresses: &Addresses) -> bool {
     if !frame.destination().is_group() {
         return true;

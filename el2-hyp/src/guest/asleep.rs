@@ -1,7 +1,9 @@
 //! A guest that sleeps (PSCI's SYSTEM_SUSPEND), and what wakes it.
 //!
-//! The vCPU that called is parked as one that waits for an interrupt; the others are off. Whoever has something for the guest tells its vCPU as ever, which comes to a core, looks
-//! whether that wakes it ([`Guest::sleep`]), and parks again if not. Its cards deliver nothing, so that each frame for one comes by [`Guest::receive_while_asleep`]: a guest that is awake pays nothing for it.
+//! The vCPU that called is parked as one that waits for an interrupt; the others are off. Whoever has something for the
+//! guest tells its vCPU as ever, which comes to a core, looks whether that wakes it ([`Guest::sleep`]), and parks again
+//! if not. Its cards deliver nothing, so that each frame for one comes by [`Guest::receive_while_asleep`]: a guest that
+//! is awake pays nothing for it.
 
 use crate::frame::{Frame, wake};
 use crate::guest::devices::{Device, Nic};
@@ -89,7 +91,8 @@ impl Guest {
         true
     }
 
-    /// If the guest has left a card on, it is to look at its queues: what happened in them last it may not have been told, should it have come to this board asleep.
+    /// If the guest has left a card on, it is to look at its queues: what happened in them last it may not have been
+    /// told, should it have come to this board asleep.
     fn wake_nic<H: Host>(&self, host: &H, slot: usize, nic: &Nic) {
         let (_, _, receive) = nic.halves();
         let mut receive = receive.lock();

@@ -1,7 +1,8 @@
-//! Locks of a guest whose vCPUs share a core: which vCPU may hold one, and which spins for one. [`sched::contention`](crate::sched) has what follows.
+//! Locks of a guest whose vCPUs share a core: which vCPU may hold one, and which spins for one.
+//! [`sched::contention`](crate::sched) has what follows.
 //!
-//! Linux waits for a lock by WFE, which traps while vCPUs outnumber cores, and in other places by YIELD, which never does. An emulator may trap neither. So a core that shares
-//! looks from time to time where its guest is, too.
+//! Linux waits for a lock by WFE, which traps while vCPUs outnumber cores, and in other places by YIELD, which never
+//! does. An emulator may trap neither. So a core that shares looks from time to time where its guest is, too.
 
 use crate::addr::Ipa;
 use crate::arch::regs;

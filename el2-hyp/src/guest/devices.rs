@@ -1,11 +1,12 @@
 //! A guest's virtio devices: what stands in each slot, and what an access, a frame or a completion leads to.
 //!
-//! **Who works.** A notification is served by the vCPU that made it, on its way out of the guest, in steps of [`STEP`]: between two of them
-//! the core looks whether it is wanted elsewhere, and what is left is noted in `pending` and done before the next entry. So whoever
-//! floods a device pays with its own time.
+//! **Who works.** A notification is served by the vCPU that made it, on its way out of the guest, in steps of [`STEP`]:
+//! between two of them the core looks whether it is wanted elsewhere, and what is left is noted in `pending` and done
+//! before the next entry. So whoever floods a device pays with its own time.
 //!
-//! **Locks**, each after those before it: a disk, or a card's transmit half; another guest's receive half; the board's own (disk, card);
-//! this guest's `vgic`. The registers of a card have a lock of their own, under which no other is taken.
+//! **Locks**, each after those before it: a disk, or a card's transmit half; another guest's receive half; the board's
+//! own (disk, card); this guest's `vgic`. The registers of a card have a lock of their own, under which no other is
+//! taken.
 
 use alloc::boxed::Box;
 use core::sync::atomic::Ordering;
@@ -51,7 +52,8 @@ impl Device {
         Self::Block(Signals::new(), Box::new(Mutex::new(block)))
     }
 
-    /// A network card with the address `mac`, behind a port of the switch, that offers these of the features that are [known](net::feature::KNOWN).
+    /// A network card with the address `mac`, behind a port of the switch, that offers these of the features that are
+    /// [known](net::feature::KNOWN).
     pub fn network(mac: Mac, port: PortId, features: u64) -> Self {
         Self::Network(Box::new(Nic {
             mac,
@@ -208,7 +210,8 @@ impl Guest {
         self.update_line(host, slot, signals);
     }
 
-    /// The board's line has got further, or has turned to another guest: consoles that waited for it go on, and others wait.
+    /// The board's line has got further, or has turned to another guest: consoles that waited for it go on, and others
+    /// wait.
     pub fn resume_consoles<H: Host>(&self, host: &H) {
         self.follow_uart(host);
         let mut left = self.console_blocked.swap(0, Ordering::AcqRel);
@@ -304,9 +307,11 @@ impl Guest {
         }
     }
 
-    /// Whether the guest is to do nothing now. Then what the device in a slot would go on with is left to its vCPUs, for when they run again.
+    /// Whether the guest is to do nothing now. Then what the device in a slot would go on with is left to its vCPUs,
+    /// for when they run again.
     ///
-    /// The device's lock is held, so that a device does nothing any more when the guest is frozen and its lock was free once ([`set_still`](Self::set_still)).
+    /// The device's lock is held, so that a device does nothing any more when the guest is frozen and its lock was free
+    /// once ([`set_still`](Self::set_still)).
     pub(super) fn defer_if_frozen<H: Host>(&self, host: &H, slot: usize) -> bool {
         if !self.is_frozen() && !self.is_stopping() {
             return false;
@@ -316,7 +321,8 @@ impl Guest {
         true
     }
 
-    /// Gives a card a frame, which may wake the guest. Its driver hears of it by [`finish_receive`](Self::finish_receive).
+    /// Gives a card a frame, which may wake the guest. Its driver hears of it by
+    /// [`finish_receive`](Self::finish_receive).
     #[inline]
     pub fn receive_frame<H: Host>(&self, host: &H, slot: usize, frame: &Frame<'_>) -> Delivery {
         let Some(Device::Network(nic)) = self.devices.get(slot) else {
@@ -352,7 +358,8 @@ impl Guest {
         self.update_line(host, slot, &nic.signals);
     }
 
-    /// Goes on with what was left over, one step of each device; whether more is left. Before an entry, when the vCPU was asked to look.
+    /// Goes on with what was left over, one step of each device; whether more is left. Before an entry, when the vCPU
+    /// was asked to look.
     #[inline]
     pub(super) fn serve_pending<H: Host>(&self, host: &H) -> bool {
         if self.pending.load(Ordering::Relaxed) == 0 {

@@ -31,7 +31,8 @@ impl Guest {
             Served::More => self.defer(host, slot),
             Served::Full => {
                 self.stalled.fetch_or(1 << slot, Ordering::AcqRel);
-                // The last completion of another device may have come before that was to be seen. This one's own cannot: they wait for its lock.
+                // The last completion of another device may have come before that was to be seen. This one's own
+                // cannot: they wait for its lock.
                 if block.has_room(&mut host.disk(self.id, slot)) {
                     self.defer(host, slot);
                 }

@@ -11,7 +11,8 @@ use crate::vgic::{Intid, VcpuId};
 /// The interrupt of the watchdog's first signal.
 const WATCHDOG_INTID: Intid = Intid::shared(machine::WATCHDOG_SPI);
 
-/// The events of QEMU's pvpanic that are taken: the kernel panics. (That it loads another kernel instead is its own affair.)
+/// The events of QEMU's pvpanic that are taken: the kernel panics. (That it loads another kernel instead is its own
+/// affair.)
 const PANICKED: u64 = 1 << 0;
 
 /// What a look at a guest's watchdog came to.

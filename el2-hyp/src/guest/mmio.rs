@@ -13,8 +13,8 @@ use crate::lock::Mutex;
 use crate::machine;
 use crate::vgic::{Frame, Intid, ListRegisters, VcpuId, VcpuMask, Vgic};
 
-/// GICv2: the first page of the CPU interface is the hardware's virtual interface, by stage 2; the second, with the deactivate register,
-/// traps.
+/// GICv2: the first page of the CPU interface is the hardware's virtual interface, by stage 2; the second, with the
+/// deactivate register, traps.
 const GICC_DIR: u64 = machine::GICC_BASE + 0x1000;
 /// The console's interrupt.
 const UART_INTID: Intid = Intid::shared(machine::UART_SPI);
@@ -76,7 +76,8 @@ fn decode_region(ipa: Ipa, v3: bool) -> Option<Region> {
 /// Nothing answers at that address.
 pub(super) struct NoDevice;
 
-/// The guest may have turned its timer off, or on to a later time, since the interrupt was listed; the hardware does not say so.
+/// The guest may have turned its timer off, or on to a later time, since the interrupt was listed; the hardware does
+/// not say so.
 #[inline(always)]
 pub(super) fn sample_timer(
     vgic: &mut Vgic,
@@ -229,7 +230,8 @@ impl Guest {
         self.set_uart_line(host, line);
     }
 
-    /// A byte for the guest's console: the virtio one if its driver is ready, else the PL011. Handed back when there is no room. It wakes a guest that sleeps.
+    /// A byte for the guest's console: the virtio one if its driver is ready, else the PL011. Handed back when there is
+    /// no room. It wakes a guest that sleeps.
     pub fn receive<H: Host>(&self, host: &H, byte: u8) -> Result<(), u8> {
         self.wake(host);
         if let Some(result) = self.receive_virtio(host, byte) {

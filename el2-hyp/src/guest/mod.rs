@@ -2,11 +2,16 @@
 //!
 //! - here: what it is made of, and how it begins and ends.
 //! - [`run`]: a vCPU on a core: load, the loop of entries and exits, unload.
-//! - [`asleep`]: one that sleeps. - [`record`]: a guest as bytes. - [`traps`]: what each exit means. - [`mmio`]: where its devices are. - [`devices`], [`disks`], [`nic`]: the virtio ones. - [`liveness`]: its watchdog
-//!   and its notice of a panic.
+//! - [`asleep`]: one that sleeps.
+//! - [`record`]: a guest as bytes.
+//! - [`traps`]: what each exit means.
+//! - [`mmio`]: where its devices are.
+//! - [`devices`], [`disks`], [`nic`]: the virtio ones.
+//! - [`liveness`]: its watchdog and its notice of a panic.
 //!
-//! Lock order, first to last: a vCPU's context (held while it is loaded), `power`, `uart`, `watchdog` or a virtio device's, `vgic`. Calls of the
-//! [`Host`](crate::host::Host) that kick or wake take locks that are the last of all; none of `power`, `uart` and `vgic` is held over them.
+//! Lock order, first to last: a vCPU's context (held while it is loaded), `power`, `uart`, `watchdog` or a virtio
+//! device's, `vgic`. Calls of the [`Host`](crate::host::Host) that kick or wake take locks that are the last of all;
+//! none of `power`, `uart` and `vgic` is held over them.
 
 mod asleep;
 mod contention;
@@ -186,8 +191,8 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// A guest of `vcpus` vCPUs, all off. `vmid` is its own among the board's guests, and `root` the root of its stage 2 translation.
-    /// `devices` fill the virtio slots from the first on.
+    /// A guest of `vcpus` vCPUs, all off. `vmid` is its own among the board's guests, and `root` the root of its stage
+    /// 2 translation. `devices` fill the virtio slots from the first on.
     ///
     /// # Errors
     /// Where no interrupt controller can be made for so many vCPUs.
@@ -243,8 +248,9 @@ impl Guest {
         })
     }
 
-    /// Returns everything but the virtio devices ([`reset_devices`](Self::reset_devices)) to its reset state and lets vCPU 0 begin at `entry` with x0 = `argument`, at virtual time zero. No vCPU is
-    /// loaded, and the memory holds what the guest is to find.
+    /// Returns everything but the virtio devices ([`reset_devices`](Self::reset_devices)) to its reset state and lets
+    /// vCPU 0 begin at `entry` with x0 = `argument`, at virtual time zero. No vCPU is loaded, and the memory holds what
+    /// the guest is to find.
     pub fn reset(&self, entry: Ipa, argument: u64) {
         *self.power.lock() = Power::new(
             self.vcpus.len(),
@@ -314,14 +320,15 @@ impl Guest {
         &self.vcpus
     }
 
-    /// Ends the guest: each vCPU leaves its core as soon as it looks, and none is entered again. The first reason stands. The caller asks
-    /// the vCPUs to look.
+    /// Ends the guest: each vCPU leaves its core as soon as it looks, and none is entered again. The first reason
+    /// stands. The caller asks the vCPUs to look.
     pub fn request_stop(&self, reason: Stop) {
         self.stop.lock().get_or_insert(reason);
         self.stopping.store(true, Ordering::Release);
     }
 
-    /// Says whether its devices are to put off what the board's events would have them do. The caller sees to the vCPUs.
+    /// Says whether its devices are to put off what the board's events would have them do. The caller sees to the
+    /// vCPUs.
     pub fn set_frozen(&self, frozen: bool) {
         self.frozen.store(frozen, Ordering::SeqCst);
     }

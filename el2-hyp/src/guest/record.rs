@@ -1,10 +1,12 @@
 //! A guest as bytes, and a guest made of them.
 //!
-//! **To bytes.** Pages and blocks go while the guest runs (`record::content`). Then it stops: no vCPU is loaded, none will be, and nothing is in flight at the board's
-//! disk (or that is [paused](Guest::pause)), and its cards take no frames ([`Guest::set_quiesced`]). [`Guest::write_state`] writes the rest, a section a call.
+//! **To bytes.** Pages and blocks go while the guest runs (`record::content`). Then it stops: no vCPU is loaded, none
+//! will be, and nothing is in flight at the board's disk (or that is [paused](Guest::pause)), and its cards take no
+//! frames ([`Guest::set_quiesced`]). [`Guest::write_state`] writes the rest, a section a call.
 //!
-//! **From bytes.** A guest with the same vCPUs and devices was made, and never ran. Its memory and disks have been filled. [`Guest::can_adopt`] compares what has come with
-//! what was made, and changes nothing; [`Guest::adopt`] then cannot fail. After that each vCPU that is on is to be put on a core, as after PSCI's CPU_ON.
+//! **From bytes.** A guest with the same vCPUs and devices was made, and never ran. Its memory and disks have been
+//! filled. [`Guest::can_adopt`] compares what has come with what was made, and changes nothing; [`Guest::adopt`] then
+//! cannot fail. After that each vCPU that is on is to be put on a core, as after PSCI's CPU_ON.
 
 use core::ops::Range;
 use core::sync::atomic::Ordering;
@@ -152,13 +154,15 @@ impl Guest {
         self.devices.iter().map(Device::kind).collect()
     }
 
-    /// How many sections [`write_state`](Self::write_state) writes: the counter, the PL011, the interrupt controller, the watchdog, then vCPUs and devices.
+    /// How many sections [`write_state`](Self::write_state) writes: the counter, the PL011, the interrupt controller,
+    /// the watchdog, then vCPUs and devices.
     pub fn state_sections(&self) -> usize {
         4 + self.vcpus.len() + self.devices.len()
     }
 
-    /// Writes section `step` of what the guest is besides its memory and disks; the bytes of it. The steps are taken from zero up to
-    /// [`state_sections`](Self::state_sections), with the guest stopped all the while. `behind` says which stations the switch knows behind a port.
+    /// Writes section `step` of what the guest is besides its memory and disks; the bytes of it. The steps are taken
+    /// from zero up to [`state_sections`](Self::state_sections), with the guest stopped all the while. `behind` says
+    /// which stations the switch knows behind a port.
     ///
     /// # Errors
     /// If a disk is the board's, or there is no room.
@@ -269,8 +273,8 @@ impl Guest {
         Ok(())
     }
 
-    /// Becomes what has come. Its counter goes on from where it stood. Each device looks once for work; a card's guest is still to be asked to announce itself.
-    /// Its memory has been made coherent for a guest whose caches may be off.
+    /// Becomes what has come. Its counter goes on from where it stood. Each device looks once for work; a card's guest
+    /// is still to be asked to announce itself. Its memory has been made coherent for a guest whose caches may be off.
     ///
     /// # Panics
     /// If it [cannot](Self::can_adopt).
@@ -312,8 +316,9 @@ impl Guest {
         crate::arch::maintenance::invalidate_guest(self.vttbr);
     }
 
-    /// Says whether its devices do nothing for now, not even take frames: what they did between the last of its pages and their queues would be in the one and not
-    /// in the other. The guest is frozen, or goes on: a core that is still serving a device has its lock, and one that comes later finds the guest frozen.
+    /// Says whether its devices do nothing for now, not even take frames: what they did between the last of its pages
+    /// and their queues would be in the one and not in the other. The guest is frozen, or goes on: a core that is still
+    /// serving a device has its lock, and one that comes later finds the guest frozen.
     pub fn set_quiesced(&self, is_quiesced: bool) {
         for device in &self.devices {
             match device {
@@ -329,7 +334,8 @@ impl Guest {
         }
     }
 
-    /// As [`set_still`](Self::set_still), for a stop that does not wait for the board's disk: what that completes is kept from the guest until it [goes on](Self::unpause).
+    /// As [`set_still`](Self::set_still), for a stop that does not wait for the board's disk: what that completes is
+    /// kept from the guest until it [goes on](Self::unpause).
     pub fn pause(&self) {
         self.set_quiesced(true);
         for device in &self.devices {
@@ -351,8 +357,9 @@ impl Guest {
         self.resume_disks(host);
     }
 
-    /// Asks the guest to announce itself to its networks, by each card whose driver can, and has it look at both queues of each: what happened in them last, before it came to this
-    /// board, it may not have been told. One that sleeps is left alone.
+    /// Asks the guest to announce itself to its networks, by each card whose driver can, and has it look at both queues
+    /// of each: what happened in them last, before it came to this board, it may not have been told. One that sleeps is
+    /// left alone.
     pub fn announce<H: Host>(&self, host: &H) {
         if self.is_asleep() {
             return;

@@ -76,13 +76,14 @@ impl Guest {
                 }
                 let more = self.serve_pending(host);
                 self.flush(host, vcpu);
-                // A guest that is entered may stay for ever, so what is left over is done first; the board's interrupts go before that.
+                // A guest that is entered may stay for ever, so what is left over is done first; the board's interrupts
+                // go before that.
                 if more && !regs::interrupt_waits() {
                     continue;
                 }
             }
-            // SAFETY: `load` put this vCPU's state into this core, and its PSTATE never names EL2: it comes from reset, from SPSR_EL2
-            // after an exit, or from `inject`.
+            // SAFETY: `load` put this vCPU's state into this core, and its PSTATE never names EL2: it comes from reset,
+            // from SPSR_EL2 after an exit, or from `inject`.
             let mut vector = unsafe { enter::enter(&mut context.frame) };
             loop {
                 let next = match vector {
@@ -106,7 +107,8 @@ impl Guest {
         }
     }
 
-    /// The core was asked to look: whether the loaded vCPU leaves it. Apart from the loop, which has no instruction more for it.
+    /// The core was asked to look: whether the loaded vCPU leaves it. Apart from the loop, which has no instruction
+    /// more for it.
     #[cold]
     #[inline(never)]
     fn check_preemption<H: Host>(&self, host: &H, context: &Context) -> Option<Leave> {
@@ -125,7 +127,8 @@ impl Guest {
 
     fn interrupt<H: Host>(&self, host: &H, vcpu: VcpuId, context: &mut Context) -> Next {
         match host.interrupt() {
-            // A level that fell while its interrupt was on the way: it was another vCPU's, or this one's timer has been set anew.
+            // A level that fell while its interrupt was on the way: it was another vCPU's, or this one's timer has been
+            // set anew.
             HostInterrupt::VirtualTimer if !timer::VirtualTimer::line() => {
                 host.deactivate(self.hardware.virtual_timer);
             }
@@ -202,7 +205,8 @@ impl Guest {
             host.activate(self.hardware.virtual_timer);
         }
         self.hardware.interface.load(&context.cpu_interface);
-        // SAFETY: nothing else is loaded on this core, so walks are held; the registers are this guest's, and so is `vttbr`.
+        // SAFETY: nothing else is loaded on this core, so walks are held; the registers are this guest's, and so is
+        // `vttbr`.
         unsafe {
             config::set_hcr(config::hcr(host.is_shared(), context.caches.watching));
             config::set_mpidr(vcpu.index() as u8);
@@ -245,8 +249,9 @@ impl Guest {
         self.notify_vcpus(host, unloaded.told);
     }
 
-    /// WFI of a vCPU that has its core for itself: the core waits here, so that it is known how long, and the vCPU stays loaded. Its registers are saved by the time that
-    /// the interrupt comes, which is served as early as if it had ended the guest's own wait.
+    /// WFI of a vCPU that has its core for itself: the core waits here, so that it is known how long, and the vCPU
+    /// stays loaded. Its registers are saved by the time that the interrupt comes, which is served as early as if it
+    /// had ended the guest's own wait.
     #[inline(never)]
     pub(super) fn wait_on_core<H: Host>(
         &self,
@@ -254,8 +259,8 @@ impl Guest {
         vcpu: VcpuId,
         context: &mut Context,
     ) -> Next {
-        // A wait that something listed ends at once is not trapped, by the architecture (HCR_EL2.TWI). Should a core trap it all the same, the
-        // interrupt controller's model is asked.
+        // A wait that something listed ends at once is not trapped, by the architecture (HCR_EL2.TWI). Should a core
+        // trap it all the same, the interrupt controller's model is asked.
         let lists = self.lists(host);
         let all = (1u32 << lists.count()) - 1;
         if lists.empty() & all != all {

@@ -17,7 +17,8 @@ use crate::sysreg::{self, Action, TimerRegister, TranslationControl};
 use crate::vcpu::Context;
 use crate::vgic::{SgiKind, VcpuId};
 
-/// Bytes that are flushed before the vCPU must show itself again: the board's own business waits as long. A part of a block.
+/// Bytes that are flushed before the vCPU must show itself again: the board's own business waits as long. A part of a
+/// block.
 const FLUSH_STEP: u64 = 256 << 10;
 const _: () = assert!(BLOCK_2M.is_multiple_of(FLUSH_STEP));
 
@@ -167,11 +168,12 @@ impl Guest {
         )
     }
 
-    /// Whether a fault was one of the guest's RAM, whose pages are closed while what it writes is logged: then that is seen to, and the access is to be made
-    /// again.
+    /// Whether a fault was one of the guest's RAM, whose pages are closed while what it writes is logged: then that is
+    /// seen to, and the access is to be made again.
     ///
-    /// Of a permission fault that the access itself met HPFAR_EL2 says nothing (Arm ARM DDI 0487, HPFAR_EL2), so the address is looked up anew, and left in `fault`. If that fails, the guest
-    /// has changed its own translation since, and the access may end otherwise.
+    /// Of a permission fault that the access itself met HPFAR_EL2 says nothing (Arm ARM DDI 0487, HPFAR_EL2), so the
+    /// address is looked up anew, and left in `fault`. If that fails, the guest has changed its own translation since,
+    /// and the access may end otherwise.
     #[inline]
     fn handle_ram_fault<H: Host>(&self, host: &H, fault: &mut exit::Fault) -> bool {
         let ipa = match fault.kind {
@@ -243,7 +245,8 @@ impl Guest {
         Next::Enter
     }
 
-    /// A read of a debug register, or a write of what was `written`; none if the guest has no such register. In version 2 of the machine there is nothing behind them.
+    /// A read of a debug register, or a write of what was `written`; none if the guest has no such register. In version
+    /// 2 of the machine there is nothing behind them.
     #[cold]
     fn debug_register(
         &self,
@@ -296,7 +299,8 @@ impl Guest {
         0
     }
 
-    /// Cache maintenance by set and way: see [`crate::vcpu::SetWay`]. The instruction is repeated until the flush is complete.
+    /// Cache maintenance by set and way: see [`crate::vcpu::SetWay`]. The instruction is repeated until the flush is
+    /// complete.
     fn set_way<H: Host>(&self, context: &mut Context, host: &H) -> Next {
         if context.caches.watching {
             context.frame.skip();
@@ -308,7 +312,8 @@ impl Guest {
         Next::Enter
     }
 
-    /// A write to EL1's translation controls while they are watched. When it turns the caches on or off, memory is flushed first.
+    /// A write to EL1's translation controls while they are watched. When it turns the caches on or off, memory is
+    /// flushed first.
     fn translation<H: Host>(
         &self,
         context: &mut Context,

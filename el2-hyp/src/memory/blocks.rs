@@ -1,8 +1,9 @@
 //! Where a guest's memory lies, and what of it is clear.
 //!
-//! EL2 clears the pages that it touches itself, one by one, so that a guest that spreads its buffers gains nothing by that. Before the guest may touch a block, all
-//! of it is cleared, part by part. A block's address leaves its low bits free: they say how many parts are left, and whether a core clears something there.
-//! Who finds zero there may touch all of the block, and sees it clear: what is clear is told with Release, and every look is an Acquire.
+//! EL2 clears the pages that it touches itself, one by one, so that a guest that spreads its buffers gains nothing by
+//! that. Before the guest may touch a block, all of it is cleared, part by part. A block's address leaves its low bits
+//! free: they say how many parts are left, and whether a core clears something there. Who finds zero there may touch
+//! all of the block, and sees it clear: what is clear is told with Release, and every look is an Acquire.
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -83,7 +84,8 @@ impl Blocks {
         &self.pages[block * PARTS as usize + part as usize]
     }
 
-    /// Where the byte at offset `at` lies, if there is such a block; it and `length` bytes from there, in the same block, are touched now.
+    /// Where the byte at offset `at` lies, if there is such a block; it and `length` bytes from there, in the same
+    /// block, are touched now.
     #[inline(always)]
     pub(super) fn touch(&self, at: u64, length: u64) -> Option<Pa> {
         let entry = self
@@ -156,8 +158,9 @@ impl Blocks {
     }
 }
 
-/// The way to [`Blocks::touch_pages`], which is rare, and stands in the middle of all that EL2 does for guests. A call there would have each of those functions
-/// keep its values from it, at every exit. So this one keeps all registers itself.
+/// The way to [`Blocks::touch_pages`], which is rare, and stands in the middle of all that EL2 does for guests. A call
+/// there would have each of those functions keep its values from it, at every exit. So this one keeps all registers
+/// itself.
 #[cfg(all(target_arch = "aarch64", target_os = "none"))]
 mod aside {
     use core::arch::{asm, naked_asm};

@@ -1,10 +1,11 @@
 //! Copying bytes, fast where the compiler's own routine is not.
 //!
-//! EL2 is built without vector registers and with strict alignment, where the compiler's `memcpy` moves a word or a byte a turn. Memory at EL2 is Normal and
-//! SCTLR_EL2.A is clear, so pairs of registers move 16 bytes at any alignment (Arm ARM DDI 0487, section B2.5). The board's image has its `memcpy` from here.
+//! EL2 is built without vector registers and with strict alignment, where the compiler's `memcpy` moves a word or a
+//! byte a turn. Memory at EL2 is Normal and SCTLR_EL2.A is clear, so pairs of registers move 16 bytes at any alignment
+//! (Arm ARM DDI 0487, section B2.5). The board's image has its `memcpy` from here.
 
-/// Copies `length` bytes. If the ranges overlap, or a guest writes to one of them meanwhile, what arrives is unspecified, and nothing
-/// else is touched.
+/// Copies `length` bytes. If the ranges overlap, or a guest writes to one of them meanwhile, what arrives is
+/// unspecified, and nothing else is touched.
 ///
 /// # Safety
 /// `from` can be read and `to` written for `length` bytes, and no reference covers any of what a guest can reach.
@@ -15,16 +16,16 @@ pub unsafe fn copy(to: *mut u8, from: *const u8, length: usize) {
     unsafe { core::ptr::copy(from, to, length) }
 }
 
-/// Copies `length` bytes. If the ranges overlap, or a guest writes to one of them meanwhile, what arrives is unspecified, and nothing
-/// else is touched.
+/// Copies `length` bytes. If the ranges overlap, or a guest writes to one of them meanwhile, what arrives is
+/// unspecified, and nothing else is touched.
 ///
 /// # Safety
 /// `from` can be read and `to` written for `length` bytes, and no reference covers any of what a guest can reach.
 #[cfg(all(target_arch = "aarch64", target_os = "none"))]
 #[inline]
 pub unsafe fn copy(to: *mut u8, from: *const u8, length: usize) {
-    // SAFETY: the loop moves 128 bytes while that many are left. What then is left is moved by the bits of its length, in steps of 64, 32, 16,
-    // 8, 4, 2 and 1 bytes: together exactly `length`.
+    // SAFETY: the loop moves 128 bytes while that many are left. What then is left is moved by the bits of its length,
+    // in steps of 64, 32, 16, 8, 4, 2 and 1 bytes: together exactly `length`.
     unsafe {
         core::arch::asm!(
             "subs {left}, {left}, #128",

@@ -29,8 +29,8 @@ impl DirtyLog {
 
     /// Starts or ends logging. What was logged stays.
     ///
-    /// A write that another core has begun before may still be missed. Whoever starts logging lets every core of the board come round
-    /// once before the first page is read in reliance on it.
+    /// A write that another core has begun before may still be missed. Whoever starts logging lets every core of the
+    /// board come round once before the first page is read in reliance on it.
     pub fn set_on(&self, on: bool) {
         self.on.store(on, Ordering::SeqCst);
     }
@@ -46,8 +46,8 @@ impl DirtyLog {
         self.words.len()
     }
 
-    /// Takes and clears what is set in a range of words, as (word, bits), leaving out words without any. Each is cleared when it is
-    /// yielded: a page that is written later is set again.
+    /// Takes and clears what is set in a range of words, as (word, bits), leaving out words without any. Each is
+    /// cleared when it is yielded: a page that is written later is set again.
     ///
     /// # Panics
     /// If the range goes beyond [`words`](Self::words).
@@ -137,8 +137,8 @@ impl DirtyLog {
         }
     }
 
-    /// Notes that `length` bytes from offset `at` of RAM were written, which lies within RAM. Called after the write: a reader that takes
-    /// the bit sees the bytes.
+    /// Notes that `length` bytes from offset `at` of RAM were written, which lies within RAM. Called after the write: a
+    /// reader that takes the bit sees the bytes.
     #[cold]
     #[inline(never)]
     pub(super) fn note(&self, at: u64, length: u64) {

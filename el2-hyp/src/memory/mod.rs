@@ -1,14 +1,19 @@
 //! A guest's memory, and the one way into it for everything that EL2 does on a guest's behalf.
 //!
-//! An IPA from a guest is hostile. Here it is checked, against the guest's own RAM, and turned into bytes; nothing else in this crate
-//! touches guest memory. Guests run while EL2 reads and writes, so no reference to their memory is ever formed: bytes are copied
-//! through raw pointers, and what must be whole (a ring's index, a descriptor) is loaded and stored by single accesses.
+//! An IPA from a guest is hostile. Here it is checked, against the guest's own RAM, and turned into bytes; nothing else
+//! in this crate touches guest memory. Guests run while EL2 reads and writes, so no reference to their memory is ever
+//! formed: bytes are copied through raw pointers, and what must be whole (a ring's index, a descriptor) is loaded and
+//! stored by single accesses.
 //!
-//! Memory that was somebody else's before is cleared when it is first touched: here, or at stage 2, which maps a block only when it is clear. What a guest
-//! never touches costs nothing.
+//! Memory that was somebody else's before is cleared when it is first touched: here, or at stage 2, which maps a block
+//! only when it is clear. What a guest never touches costs nothing.
 //!
-//! - here: ranges and words. - [`blocks`]: where they lie, and what of them is clear. - [`window`]: several words near one another.
-//! - [`copy`]: how bytes move. - [`words`]: which of a page have changed. - [`dirty`]: a log of the pages that were written through here.
+//! - here: ranges and words.
+//! - [`blocks`]: where they lie, and what of them is clear.
+//! - [`window`]: several words near one another.
+//! - [`copy`]: how bytes move.
+//! - [`words`]: which of a page have changed.
+//! - [`dirty`]: a log of the pages that were written through here.
 
 pub mod blocks;
 pub mod copy;
@@ -66,8 +71,8 @@ impl GuestMemory {
     /// RAM at `base`, a multiple of 2 MiB, made of `blocks`.
     ///
     /// # Safety
-    /// Each block is 2 MiB of memory, aligned to that size, that this guest alone owns for the life of this value, and whose
-    /// physical address is also EL2's virtual one.
+    /// Each block is 2 MiB of memory, aligned to that size, that this guest alone owns for the life of this value, and
+    /// whose physical address is also EL2's virtual one.
     pub unsafe fn new(base: Ipa, blocks: Box<[Pa]>) -> Self {
         Self::of(base, Blocks::clear(&blocks))
     }
@@ -111,7 +116,8 @@ impl GuestMemory {
         &self.blocks
     }
 
-    /// Whether `length` bytes from `ipa` can be touched without clearing anything; what is not RAM can be. If not, a part of what is to be cleared is then.
+    /// Whether `length` bytes from `ipa` can be touched without clearing anything; what is not RAM can be. If not, a
+    /// part of what is to be cleared is then.
     pub fn prepare(&self, ipa: Ipa, length: u64) -> bool {
         let Ok(at) = self.offset(ipa, length) else {
             return true;
@@ -129,7 +135,8 @@ impl GuestMemory {
         })
     }
 
-    /// Counts all that was ever touched as written, in the dirty log. When that is on for every core: what is touched later counts by itself.
+    /// Counts all that was ever touched as written, in the dirty log. When that is on for every core: what is touched
+    /// later counts by itself.
     pub fn mark_touched(&self) {
         const PARTS: u64 = BLOCK_2M / CLEAR_STEP;
         const _: () = assert!(PAGES_PER_WORD * PAGE_SIZE == CLEAR_STEP);
@@ -169,7 +176,8 @@ impl GuestMemory {
         .map(|_| ())
     }
 
-    /// Copies a page to `to`, which has what it once was. `mask` names all words that were others, and perhaps some between those.
+    /// Copies a page to `to`, which has what it once was. `mask` names all words that were others, and perhaps some
+    /// between those.
     pub fn read_changes(
         &self,
         page: u32,
@@ -216,8 +224,8 @@ impl GuestMemory {
         Ok(Pa(to as u64))
     }
 
-    /// Copies `length` bytes from this guest at `from` to `target`, which may be the same guest, at `to`. Both ranges are checked
-    /// before anything is copied; where they overlap, what arrives is unspecified.
+    /// Copies `length` bytes from this guest at `from` to `target`, which may be the same guest, at `to`. Both ranges
+    /// are checked before anything is copied; where they overlap, what arrives is unspecified.
     #[inline]
     pub fn copy_to(
         &self,
@@ -239,8 +247,8 @@ impl GuestMemory {
         })
     }
 
-    /// Calls `body(pointer, bytes before, length)` for each contiguous piece of a range of the guest's RAM, which it may read and write.
-    /// The range is checked before the first call, and counts as written after the last.
+    /// Calls `body(pointer, bytes before, length)` for each contiguous piece of a range of the guest's RAM, which it
+    /// may read and write. The range is checked before the first call, and counts as written after the last.
     #[inline]
     pub fn pieces(
         &self,
@@ -253,16 +261,17 @@ impl GuestMemory {
         Ok(())
     }
 
-    /// Notes in the dirty log, if that is on, that `length` bytes from `ipa` were written otherwise: by a device of the board to
-    /// which the guest's memory was handed. After the write.
+    /// Notes in the dirty log, if that is on, that `length` bytes from `ipa` were written otherwise: by a device of the
+    /// board to which the guest's memory was handed. After the write.
     pub fn mark_written(&self, ipa: Ipa, length: u64) -> Result<(), OutOfRange> {
         let at = self.offset(ipa, length)?;
         self.note(at, length);
         Ok(())
     }
 
-    /// Where the byte at `ipa` lies, and how many of the `length` bytes from there, at least 1, lie behind one another: for a device of the board to which
-    /// the memory is handed. What that writes is to be told to [`mark_written`](Self::mark_written).
+    /// Where the byte at `ipa` lies, and how many of the `length` bytes from there, at least 1, lie behind one another:
+    /// for a device of the board to which the memory is handed. What that writes is to be told to
+    /// [`mark_written`](Self::mark_written).
     #[inline]
     pub fn physical(&self, ipa: Ipa, length: u32) -> Result<(Pa, u32), OutOfRange> {
         let length = u64::from(length.max(1));

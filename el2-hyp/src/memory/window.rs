@@ -15,7 +15,8 @@ pub struct Window<'a, const ALIGNMENT: u64> {
 }
 
 impl GuestMemory {
-    /// The range of `length` bytes from `ipa`; `None` if that is not aligned, lies outside RAM, or across the border of two blocks of 2 MiB.
+    /// The range of `length` bytes from `ipa`; `None` if that is not aligned, lies outside RAM, or across the border of
+    /// two blocks of 2 MiB.
     #[inline(always)]
     pub fn window<const ALIGNMENT: u64>(
         &self,

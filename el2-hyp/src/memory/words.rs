@@ -1,7 +1,9 @@
-//! Which words of a page have changed. Of most pages that a guest writes between two checkpoints a few dozen have, here and there.
+//! Which words of a page have changed. Of most pages that a guest writes between two checkpoints a few dozen have, here
+//! and there.
 //!
-//! [`copy_changes`] finds them, [`Packed::write`] puts them one behind another, and [`Packed::scatter`] back in their places. These run for every page that a protected guest
-//! writes. They stay functions of their own: their callers are built to be small.
+//! [`copy_changes`] finds them, [`Packed::write`] puts them one behind another, and [`Packed::scatter`] back in their
+//! places. These run for every page that a protected guest writes. They stay functions of their own: their callers are
+//! built to be small.
 
 use core::ops::Range;
 
@@ -22,8 +24,8 @@ pub type Mask = [[u8; WORD]; GROUPS];
 /// Every word has changed.
 pub const ALL: Mask = [[u8::MAX; WORD]; GROUPS];
 
-/// The changed words of a page as they are sent: which groups have any (1 byte, a bit each), and for each of those which of its words (8 bytes, a bit each), and these.
-/// If no group is named, the whole page follows.
+/// The changed words of a page as they are sent: which groups have any (1 byte, a bit each), and for each of those
+/// which of its words (8 bytes, a bit each), and these. If no group is named, the whole page follows.
 #[derive(Clone, Copy, Debug)]
 pub struct Packed<'a> {
     groups: u8,
@@ -161,15 +163,17 @@ fn store(to: &mut [u8; WORD], word: u64) {
     }
 }
 
-/// Makes `to` the page at `from`, and sets the bits of the words that were others. All eight of a line of 64 bytes count as that if its first and last one do: who
-/// copies or clears memory changes them all. Each byte of `from` is read once.
+/// Makes `to` the page at `from`, and sets the bits of the words that were others. All eight of a line of 64 bytes
+/// count as that if its first and last one do: who copies or clears memory changes them all. Each byte of `from` is
+/// read once.
 ///
 /// # Safety
 /// `from` can be read for a page, and no reference covers any of what a guest can reach.
 #[cfg(target_os = "none")]
 pub(super) unsafe fn copy_changes(to: &mut Page, mask: &mut Mask, from: *const u8) {
     let mask = mask.as_mut_ptr_range();
-    // SAFETY: `from` and `to` begin a line early and go on by one before they are used, once for each of the mask's 64 bytes. A turn of the loop has four of these.
+    // SAFETY: `from` and `to` begin a line early and go on by one before they are used, once for each of the mask's 64
+    // bytes. A turn of the loop has four of these.
     unsafe {
         core::arch::asm!(
             "2:",

@@ -1,6 +1,7 @@
 //! One pass over what a guest has changed of its ephemeral disks, a section at a time.
 //!
-//! Of each disk the blocks go first that have become zeros. They give memory back, which the others may need where the disk is nearly full.
+//! Of each disk the blocks go first that have become zeros. They give memory back, which the others may need where the
+//! disk is nearly full.
 
 use crate::guest::Guest;
 use crate::record::content::BlockFilter;

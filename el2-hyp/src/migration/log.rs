@@ -16,7 +16,8 @@ enum Phase<L> {
     Off,
     /// Blocks are taken apart.
     Starting,
-    /// Every core is to have seen that the log is on, so that none still has a write of EL2's own in hand that it does not log.
+    /// Every core is to have seen that the log is on, so that none still has a write of EL2's own in hand that it does
+    /// not log.
     Lap(L),
     /// It is on.
     On,

@@ -1,6 +1,9 @@
-//! A guest becomes a record while it runs, and a record becomes a guest. How the bytes get from one to the other is not known here, nor who decides which of the two copies is the guest.
+//! A guest becomes a record while it runs, and a record becomes a guest. How the bytes get from one to the other is not
+//! known here, nor who decides which of the two copies is the guest.
 //!
-//! - [`sender`]: pages and blocks in rounds, then the guest is stopped for the rest. - [`receiver`]: the other end. - [`log`]: the log of what the guest writes.
+//! - [`sender`]: pages and blocks in rounds, then the guest is stopped for the rest.
+//! - [`receiver`]: the other end.
+//! - [`log`]: the log of what the guest writes.
 //! - here: what both need of the board.
 
 pub(crate) mod devices;
@@ -61,7 +64,8 @@ pub trait Migratable {
     fn balancer(&self) -> Option<&Balancer> {
         None
     }
-    /// What it has said on its console from `from` on, counted in bytes, as far as that is kept: where it begins, and how much was read.
+    /// What it has said on its console from `from` on, counted in bytes, as far as that is kept: where it begins, and
+    /// how much was read.
     fn said(&self, from: u64, to: &mut [u8]) -> Option<(u64, usize)>;
     /// It had said this elsewhere, from byte `from` on.
     fn has_said(&self, from: u64, said: &[u8]);
@@ -71,7 +75,8 @@ pub(crate) fn tlb(guest: &Guest) -> GuestTlb {
     GuestTlb(guest.vttbr())
 }
 
-/// Writes a page of a guest's RAM back from the caches and drops it there. The guest's own may be off: then it finds what EL2 wrote, and EL2 what it wrote.
+/// Writes a page of a guest's RAM back from the caches and drops it there. The guest's own may be off: then it finds
+/// what EL2 wrote, and EL2 what it wrote.
 pub(crate) fn clean_page(memory: &GuestMemory, page: u32) {
     let page = memory.page(page);
     if !memory.is_untouched(page)

@@ -1,4 +1,5 @@
-//! A guest becomes a record: pages and blocks while it runs, in rounds, and then, when little is left, the rest while it is still.
+//! A guest becomes a record: pages and blocks while it runs, in rounds, and then, when little is left, the rest while
+//! it is still.
 
 use core::fmt;
 
@@ -141,7 +142,8 @@ pub struct Sender<P: Migratable> {
     taken: (usize, [u64; HARVEST_WORDS]),
     /// Bytes that went in this round, and those of them that were disks'.
     round: (u64, u64),
-    /// Bytes that the round has to send, as was known when it began, and those of its pages that were not looked at yet.
+    /// Bytes that the round has to send, as was known when it began, and those of its pages that were not looked at
+    /// yet.
     due: (u64, u64),
     round_began: u64,
     /// The last that is over.
@@ -222,12 +224,14 @@ impl<P: Migratable> Sender<P> {
         self.round_began = timer::now();
     }
 
-    /// Whether the next step decides what follows a round. It goes by how long that took, and may stop the guest: the receiver is to have taken all of it before.
+    /// Whether the next step decides what follows a round. It goes by how long that took, and may stop the guest: the
+    /// receiver is to have taken all of it before.
     pub fn is_round_over(&self) -> bool {
         matches!(self.phase, Phase::RoundOver)
     }
 
-    /// When a round [is over](Self::is_round_over), the caller decides instead: another follows, of so many pages. How many rounds there were.
+    /// When a round [is over](Self::is_round_over), the caller decides instead: another follows, of so many pages. How
+    /// many rounds there were.
     pub(crate) fn another_round(&mut self, pages: u64) -> u32 {
         self.due = (pages * PAGE_BYTES, pages * PAGE_BYTES);
         self.phase = Phase::Pages(0);

@@ -1,4 +1,5 @@
-//! The words of pages that have changed since the last checkpoint. Each page is its number (4 bytes), and those words as they are [`Packed`].
+//! The words of pages that have changed since the last checkpoint. Each page is its number (4 bytes), and those words
+//! as they are [`Packed`].
 
 use super::codec::{Encoder, Malformed, require};
 use crate::memory::words::{Mask, Packed, Page};

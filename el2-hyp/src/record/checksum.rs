@@ -1,7 +1,8 @@
 //! CRC-32C (Castagnoli), the checksum of every section.
 //!
-//! A page is checksummed when it leaves and when it arrives, and a stop waits for the last of them. So the core's own instruction is used where it has
-//! one: 64 bytes in fourteen instructions, where the table of the portable way costs several instructions for each byte.
+//! A page is checksummed when it leaves and when it arrives, and a stop waits for the last of them. So the core's own
+//! instruction is used where it has one: 64 bytes in fourteen instructions, where the table of the portable way costs
+//! several instructions for each byte.
 
 use crc::{CRC_32_ISCSI, Crc, Table};
 
@@ -62,7 +63,8 @@ fn by_instruction(crc: u32, bytes: &[u8]) -> u32 {
     let mut crc = crc;
     let (steps, rest) = bytes.split_at(bytes.len() / STEP * STEP);
     if !steps.is_empty() {
-        // SAFETY: the core has the instruction; 64 bytes at a time are read below the end. At EL2 pairs of registers are loaded at any alignment.
+        // SAFETY: the core has the instruction; 64 bytes at a time are read below the end. At EL2 pairs of registers
+        // are loaded at any alignment.
         unsafe {
             core::arch::asm!(
                 ".arch_extension crc",

@@ -1,7 +1,7 @@
 //! Numbers as bytes, little-endian, one after another, with nothing between.
 //!
-//! Both sides are total. An [`Encoder`] that has no room writes nothing more and says so at the end; a [`Decoder`] says what is wrong with the
-//! bytes at the first thing that is.
+//! Both sides are total. An [`Encoder`] that has no room writes nothing more and says so at the end; a [`Decoder`] says
+//! what is wrong with the bytes at the first thing that is.
 
 use core::fmt;
 

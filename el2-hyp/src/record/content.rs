@@ -19,8 +19,9 @@ pub struct Written {
     pub tally: Stats,
 }
 
-/// Writes one section of pages of `memory`, counted from its start: those that `next` names, in ascending order, until there are no more or no room for
-/// another. Pages are packed if there is a packer. `next` is not called for a page that would not fit.
+/// Writes one section of pages of `memory`, counted from its start: those that `next` names, in ascending order, until
+/// there are no more or no room for another. Pages are packed if there is a packer. `next` is not called for a page
+/// that would not fit.
 ///
 /// # Errors
 /// If there is no room for a section of one page.
@@ -56,8 +57,8 @@ pub enum BlockFilter {
     Changed,
 }
 
-/// Writes one section of blocks of the disk in `slot`: those in `blocks` that were changed and not taken since, until there are no more or no room; and from which block on it is
-/// to go on, or nothing if all are done.
+/// Writes one section of blocks of the disk in `slot`: those in `blocks` that were changed and not taken since, until
+/// there are no more or no room; and from which block on it is to go on, or nothing if all are done.
 ///
 /// # Errors
 /// If there is no room for a section of one block.

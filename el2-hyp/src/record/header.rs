@@ -18,8 +18,8 @@ use crate::vgic::Version;
 pub const MAGIC: [u8; 8] = *b"HEARTHGR";
 /// The version of this format.
 pub const FORMAT: u16 = 4;
-/// The version of this format, and the oldest of the guest machine, in one number: boards of which that is the same can send one another guests.
-/// (One of a newer machine may have to stay: [`Header::from_record`] refuses it.)
+/// The version of this format, and the oldest of the guest machine, in one number: boards of which that is the same can
+/// send one another guests. (One of a newer machine may have to stay: [`Header::from_record`] refuses it.)
 pub const VERSIONS: u32 = (FORMAT as u32) << 16 | machine::Version::V2 as u32;
 /// Most RAM of a guest: what an IPA of 39 bits reaches.
 const MAX_RAM: u64 = (1 << 39) - machine::RAM_BASE;

@@ -1,7 +1,7 @@
 //! The images that a guest was started from, by their digests.
 //!
-//! A block of a disk that is as its image has it is not in a record, and a guest that starts anew does so from its kernel: so who goes on from a record must have the same
-//! images, and these say which.
+//! A block of a disk that is as its image has it is not in a record, and a guest that starts anew does so from its
+//! kernel: so who goes on from a record must have the same images, and these say which.
 
 use super::codec::{Encoder, Malformed, require};
 

@@ -1,8 +1,9 @@
 //! Taking a record in, section by section, as its bytes come.
 //!
-//! Nothing of a guest is touched here. Pages and blocks are handed on, for whoever has memory for them; everything else is decoded to the parts of a guest
-//! and kept. Only when the end has come, and all that belongs to the guest was there once, [`RecordReader::finish`] gives the parts out: with them a guest can be put
-//! together without a further question. What is not known, out of order, doubled or missing ends the intake.
+//! Nothing of a guest is touched here. Pages and blocks are handed on, for whoever has memory for them; everything else
+//! is decoded to the parts of a guest and kept. Only when the end has come, and all that belongs to the guest was there
+//! once, [`RecordReader::finish`] gives the parts out: with them a guest can be put together without a further
+//! question. What is not known, out of order, doubled or missing ends the intake.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -36,7 +37,8 @@ pub enum Error {
     Broken(SectionError),
     /// What a section holds is none of its kind.
     Malformed(Kind, Malformed),
-    /// A section came where none of its kind belongs: before the header, twice, for something that the guest does not have, or after the end.
+    /// A section came where none of its kind belongs: before the header, twice, for something that the guest does not
+    /// have, or after the end.
     Misplaced(Kind),
     /// The end came before this.
     Missing(Kind),
@@ -58,7 +60,8 @@ impl fmt::Display for Error {
 pub enum Event<'a> {
     /// The header: whether the board can host the guest is to be asked now.
     Header,
-    /// The images that the guest was started from: whether they are those of the guest that was made for it is to be asked now.
+    /// The images that the guest was started from: whether they are those of the guest that was made for it is to be
+    /// asked now.
     Images(Images<'a>),
     /// Pages of RAM, counted from its start.
     Pages(Units<'a>),
@@ -151,7 +154,8 @@ impl RecordReader {
         self.header.as_ref()
     }
 
-    /// Takes the section at the beginning of `bytes`, if all of it is there: at most [`MAX_SECTION`](super::MAX_SECTION) bytes.
+    /// Takes the section at the beginning of `bytes`, if all of it is there: at most
+    /// [`MAX_SECTION`](super::MAX_SECTION) bytes.
     ///
     /// # Errors
     /// [`Error`]: the record is not to be taken. The intake is of no use any more.
@@ -336,7 +340,8 @@ impl RecordReader {
 }
 
 impl GuestState {
-    /// The guest may have gone on from this state before. If its machine has a VM generation ID, that becomes `id`, and its interrupt comes.
+    /// The guest may have gone on from this state before. If its machine has a VM generation ID, that becomes `id`, and
+    /// its interrupt comes.
     pub fn begin_generation(&mut self, id: Generation) {
         if self.header.machine >= machine::Version::V3 {
             self.generation = id;
@@ -346,8 +351,9 @@ impl GuestState {
         }
     }
 
-    /// Has the interrupt controller see each device's line as the device has it. They were written one after another, and a guest that is stopped still hears of the world: a line that
-    /// moved meanwhile is in the one and not in the other, and nobody is left who would tell.
+    /// Has the interrupt controller see each device's line as the device has it. They were written one after another,
+    /// and a guest that is stopped still hears of the world: a line that moved meanwhile is in the one and not in the
+    /// other, and nobody is left who would tell.
     pub fn settle_lines(&mut self) {
         let uart = self.uart.take_line_change();
         let uart = uart.unwrap_or_else(|| self.uart.line());

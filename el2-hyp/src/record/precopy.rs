@@ -1,16 +1,20 @@
-//! When a guest's memory has been copied far enough for it to stop: the decisions of a live migration, without any of its doing.
+//! When a guest's memory has been copied far enough for it to stop: the decisions of a live migration, without any of
+//! its doing.
 //!
-//! The guest runs while its pages go. A round sends what was written since the round before: the first all of it, each next less, if the line is
-//! faster than the guest. After each round [`Precopy::round`] is told what the round was and says what is next:
-//! - **Stop**: what is left, the guest's devices among it, goes in less time than the guest is to be still ([`Limits::downtime`]), or further rounds would not change that
-//!   and it is bearable ([`Limits::at_worst`]).
-//! - **Again**: another round, with the guest running as fast as this says. A guest that writes so fast that a round leaves not clearly less than the one
-//!   before is slowed down, more with each such round: by [`FIRST_BRAKE`], then by [`NEXT_BRAKE`] more each time, to [`Limits::slowest`] of its speed at the least. It is not for
-//!   a line that stood still meanwhile: a round that leaves much because it took long is only done again.
+//! The guest runs while its pages go. A round sends what was written since the round before: the first all of it, each
+//! next less, if the line is faster than the guest. After each round [`Precopy::round`] is told what the round was and
+//! says what is next:
+//! - **Stop**: what is left, the guest's devices among it, goes in less time than the guest is to be still
+//!   ([`Limits::downtime`]), or further rounds would not change that and it is bearable ([`Limits::at_worst`]).
+//! - **Again**: another round, with the guest running as fast as this says. A guest that writes so fast that a round
+//!   leaves not clearly less than the one before is slowed down, more with each such round: by [`FIRST_BRAKE`], then by
+//!   [`NEXT_BRAKE`] more each time, to [`Limits::slowest`] of its speed at the least. It is not for a line that stood
+//!   still meanwhile: a round that leaves much because it took long is only done again.
 //! - **Never**: it does not converge within the limits. The guest goes on where it is, at full speed.
 //!
-//! Rates are measured, not assumed: bytes that went in the time that they took, and of the rounds the slowest of the last two, so that one lucky round does not
-//! promise a stop that cannot be kept. The devices' bytes and what the stop costs besides are the caller's to measure, too.
+//! Rates are measured, not assumed: bytes that went in the time that they took, and of the rounds the slowest of the
+//! last two, so that one lucky round does not promise a stop that cannot be kept. The devices' bytes and what the stop
+//! costs besides are the caller's to measure, too.
 //!
 //! Time and speed are plain numbers: microseconds, bytes, percent. Nothing here looks at a clock.
 
@@ -18,7 +22,8 @@
 pub const FIRST_BRAKE: u8 = 20;
 /// See [`FIRST_BRAKE`].
 pub const NEXT_BRAKE: u8 = 10;
-/// A round converges if it leaves at most this many percent of what the one before left, or the guest wrote at most this many percent of what the line carries.
+/// A round converges if it leaves at most this many percent of what the one before left, or the guest wrote at most
+/// this many percent of what the line carries.
 const CONVERGES: u64 = 70;
 /// Rounds after which it ends, whatever they were.
 pub const MAX_ROUNDS: u32 = 50;

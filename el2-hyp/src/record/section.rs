@@ -6,8 +6,9 @@
 //!  │kind│index│ number  │ length │ CRC-32C │  payload  │
 //!  └────┴─────┴─────────┴────────┴─────────┴──── … ────┘
 //! ```
-//! `index` says of which vCPU or slot the section speaks, and is zero otherwise. Sections are numbered from zero on, so that one that is lost,
-//! repeated or out of place is found. The checksum is over all that is before it and the payload.
+//! `index` says of which vCPU or slot the section speaks, and is zero otherwise. Sections are numbered from zero on, so
+//! that one that is lost, repeated or out of place is found. The checksum is over all that is before it and the
+//! payload.
 
 use core::fmt;
 
@@ -150,7 +151,8 @@ impl<'a> Section<'a> {
     }
 }
 
-/// What the section at the beginning of `bytes` claims to be, unchecked: its kind, and its length with its head. None if the head is not all there.
+/// What the section at the beginning of `bytes` claims to be, unchecked: its kind, and its length with its head. None
+/// if the head is not all there.
 pub fn peek_head(bytes: &[u8]) -> Option<(Option<Kind>, usize)> {
     let [k0, k1, _, _, _, _, _, _, a, b, c, d, ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
     let length = HEAD_BYTES.saturating_add(u32::from_le_bytes([a, b, c, d]) as usize);
@@ -169,7 +171,8 @@ impl Writer {
         Self { number: 0 }
     }
 
-    /// Writes the next section to the beginning of `buffer`, of which up to [`MAX_SECTION`] are used; its length. `payload` fills it.
+    /// Writes the next section to the beginning of `buffer`, of which up to [`MAX_SECTION`] are used; its length.
+    /// `payload` fills it.
     ///
     /// # Errors
     /// If it does not fit. Nothing was written then, as far as the record goes.

@@ -242,8 +242,8 @@ fn comes_back(machine: machine::Version, golden: &str) {
     assert_eq!(hex(&record), golden, "the format has changed");
 }
 
-/// The record above, a section a paragraph. A change of it is a change of the format, and of its version; records of the old one are then to be
-/// refused, or read by a reader that is kept for them.
+/// The record above, a section a paragraph. A change of it is a change of the format, and of its version; records of
+/// the old one are then to be refused, or read by a reader that is kept for them.
 const GOLDEN: &str = include_str!("golden.txt");
 /// The same of a guest machine of version 3.
 const GOLDEN_V3: &str = include_str!("golden-3.txt");

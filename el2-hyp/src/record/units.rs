@@ -1,8 +1,8 @@
 //! Pages of RAM and blocks of a disk: units of 4 KiB, as few bytes as pays.
 //!
-//! A unit of zeros costs nothing but its number, and a run of them no more than one. Another may be compressed (LZ4, each unit by itself, so that a lost or
-//! refused one is no other's loss); it is where that saves an eighth or more, else the receiver would unpack for nothing. docs/record.md has what was
-//! measured.
+//! A unit of zeros costs nothing but its number, and a run of them no more than one. Another may be compressed (LZ4,
+//! each unit by itself, so that a lost or refused one is no other's loss); it is where that saves an eighth or more,
+//! else the receiver would unpack for nothing. docs/record.md has what was measured.
 //!
 //! ```text
 //! entry:  number (4)  form (1)   0: zeros    count (2)
@@ -108,7 +108,8 @@ impl<'a, 'b> Batch<'a, 'b> {
 
     /// Adds unit `number`, higher than all before it, which `read` copies. [`has_room`](Self::has_room) was asked.
     pub fn put(&mut self, number: u32, read: impl FnOnce(&mut Unit)) {
-        // Read where it would lie if it stays as it is: behind a run that is to be written, and its own number and form.
+        // Read where it would lie if it stays as it is: behind a run that is to be written, and its own number and
+        // form.
         let before = if self.run.is_some() { ZEROS_ENTRY } else { 0 } + 5;
         let place = self.to.tail().get_mut(before..before + UNIT_BYTES);
         let Some(unit) = place.and_then(|place| place.as_mut_array::<UNIT_BYTES>()) else {

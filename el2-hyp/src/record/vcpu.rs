@@ -66,8 +66,8 @@ pub enum Aarch32 {
     No,
 }
 
-/// PSTATE in the form of SPSR_EL2, of a guest: it never names EL2 or EL3, nor a state that the processor does not have. A return to such a one would
-/// leave EL2 where the guest's program counter points.
+/// PSTATE in the form of SPSR_EL2, of a guest: it never names EL2 or EL3, nor a state that the processor does not have.
+/// A return to such a one would leave EL2 where the guest's program counter points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pstate(u64);
 
@@ -369,7 +369,8 @@ pub(crate) mod tests {
     #[test]
     fn it_looks_like_this() {
         let bytes = encode(&a_debugging_vcpu(7));
-        // Power, general registers, PC and PSTATE, system registers, FP, timers, CPU interface, caches, debug registers.
+        // Power, general registers, PC and PSTATE, system registers, FP, timers, CPU interface, caches, debug
+        // registers.
         let debug = 1 + 8 + 32 * 16;
         let lengths = [
             1,

@@ -1,19 +1,23 @@
 //! vCPUs of one guest that share a core, and a lock.
 //!
-//! A vCPU that waits for a lock spins, and does nothing else until the lock's owner has run. If both share a core, that takes a whole turn; and since locks are fair, the owner
-//! finds the other one before it when it wants the lock again. So a loop that takes a lock each time goes on by one step a turn. Two things keep guests from that:
+//! A vCPU that waits for a lock spins, and does nothing else until the lock's owner has run. If both share a core, that
+//! takes a whole turn; and since locks are fair, the owner finds the other one before it when it wants the lock again.
+//! So a loop that takes a lock each time goes on by one step a turn. Two things keep guests from that:
 //!
-//! - A vCPU that may hold a lock [stays](Scheduler::should_leave) for a moment when its turn is over: most locks are held for microseconds.
-//! - One that spins [gives way](Scheduler::give_way) to the next of its guest that waits for a core. The two change places in the queue, so that their guest has neither
-//!   more nor less of the board. The core looks for it after [`FIRST_LOOK_MICROSECONDS`], and then each time when the vCPU has been there twice as long: so one spins in
-//!   vain for hardly longer than it has worked, and one that works is seldom disturbed.
+//! - A vCPU that may hold a lock [stays](Scheduler::should_leave) for a moment when its turn is over: most locks are
+//!   held for microseconds.
+//! - One that spins [gives way](Scheduler::give_way) to the next of its guest that waits for a core. The two change
+//!   places in the queue, so that their guest has neither more nor less of the board. The core looks for it after
+//!   [`FIRST_LOOK_MICROSECONDS`], and then each time when the vCPU has been there twice as long: so one spins in vain
+//!   for hardly longer than it has worked, and one that works is seldom disturbed.
 
 use super::{CoreId, EntityId, LEAD_MICROSECONDS, Scheduler};
 
 /// How much longer than its turn a vCPU may stay that may hold a lock.
 pub const GRACE_MICROSECONDS: u64 = 1000;
 
-/// How long after a vCPU has come to a core that looks whether it spins, if another of its guest waits. As often it looks whether one that stays may go.
+/// How long after a vCPU has come to a core that looks whether it spins, if another of its guest waits. As often it
+/// looks whether one that stays may go.
 pub const FIRST_LOOK_MICROSECONDS: u64 = 50;
 
 /// How a vCPU has stayed on its core.
@@ -39,7 +43,8 @@ impl Residency {
 impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
     Scheduler<CORES, ENTITIES, GUESTS>
 {
-    /// Whether what runs on this core should leave it, as [`should_yield`](Self::should_yield) says; one that may hold a lock may stay for a moment.
+    /// Whether what runs on this core should leave it, as [`should_yield`](Self::should_yield) says; one that may hold
+    /// a lock may stay for a moment.
     pub fn should_leave(&mut self, core: CoreId, now: u64, may_hold_lock: bool) -> bool {
         let is_over = self.should_yield(core, now);
         let first_spin_check = self.first_spin_check();
@@ -80,7 +85,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         Some(now + had.max(self.first_spin_check()))
     }
 
-    /// The next vCPU of the same guest that waits for a core. It is another one each time, so that whoever has the lock has its turn.
+    /// The next vCPU of the same guest that waits for a core. It is another one each time, so that whoever has the lock
+    /// has its turn.
     fn next_sibling(&self, id: EntityId) -> Option<EntityId> {
         if self.waiting.is_empty() {
             return None;

@@ -1,8 +1,9 @@
 //! Guests' weights and caps in the queue: giving them, and keeping the caps.
 //!
-//! A guest is `ENTITIES / GUESTS` places of the table that follow one another. One that has used its budget is *out*: its vCPUs are off the cores, as if held, until the core that
-//! found that finds the budget refilled. A core that runs a vCPU with a cap looks when the budget would end, were nobody to come or go; whoever finds it at an end sends
-//! for the cores that run the guest's other vCPUs. What they have too much until then is taken off the next period.
+//! A guest is `ENTITIES / GUESTS` places of the table that follow one another. One that has used its budget is *out*:
+//! its vCPUs are off the cores, as if held, until the core that found that finds the budget refilled. A core that runs
+//! a vCPU with a cap looks when the budget would end, were nobody to come or go; whoever finds it at an end sends for
+//! the cores that run the guest's other vCPUs. What they have too much until then is taken off the next period.
 
 use core::ops::Range;
 
@@ -57,7 +58,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         kicks
     }
 
-    /// A guest is gone: what was ordered for it, its weight, its caps and that it is held, is not the next one's at its place.
+    /// A guest is gone: what was ordered for it, its weight, its caps and that it is held, is not the next one's at its
+    /// place.
     ///
     /// # Panics
     /// If one of its vCPUs is not off.
@@ -70,7 +72,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         self.capped -= usize::from(budget.is_capped());
     }
 
-    /// What a guest has had of the cores until now, and what it has waited for them. The rest of a wait that an order to hold it ended is not counted.
+    /// What a guest has had of the cores until now, and what it has waited for them. The rest of a wait that an order
+    /// to hold it ended is not counted.
     pub fn usage(&self, guest: usize, now: u64) -> Usage {
         let mut usage = Usage::default();
         for entity in &self.entities[Self::entities_of(guest)] {
@@ -160,7 +163,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
         }
     }
 
-    /// Lets guests in again whose budget is refilled, of those that wait for this core. Gives the time when the next will be.
+    /// Lets guests in again whose budget is refilled, of those that wait for this core. Gives the time when the next
+    /// will be.
     pub(super) fn refill(&mut self, core: CoreId, now: u64, kicks: &mut Kicks<CORES>) -> u64 {
         let mut next = super::NEVER;
         if self.capped == 0 {
@@ -188,7 +192,8 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
             assert!(entity.throttled, "all of a guest's vCPUs are out, or none");
             entity.throttled = false;
             if entity.is_waiting()
-                // It is no sleeper that has come back: with a lead in each period it would have its budget before anybody else has a turn.
+                // It is no sleeper that has come back: with a lead in each period it would have its budget before
+                // anybody else has a turn.
                 && let Some(core) = self.enter_queue(EntityId(index as u16), now, 0)
             {
                 kicks.add(core);

@@ -1,4 +1,5 @@
-//! What a vCPU and a guest may have of the board: weights, and caps with the budgets that keep them. Numbers alone, without the queue.
+//! What a vCPU and a guest may have of the board: weights, and caps with the budgets that keep them. Numbers alone,
+//! without the queue.
 //!
 //! All of it is zeros when nobody has said anything, so that the queue takes no room of the image.
 
@@ -43,8 +44,9 @@ impl Weight {
         (service.saturating_mul(self.get())).div_ceil(Self::NORMAL.into())
     }
 
-    /// How much more service than the least served that waits a running vCPU may have, where one of the default weight may have `lead`. A heavy one may have no more time on a
-    /// core for it, so that heavy ones take turns as others do; a light one has less, within reason.
+    /// How much more service than the least served that waits a running vCPU may have, where one of the default weight
+    /// may have `lead`. A heavy one may have no more time on a core for it, so that heavy ones take turns as others do;
+    /// a light one has less, within reason.
     pub(super) fn lead(self, lead: u64) -> u64 {
         let ticks = lead * self.get() / u64::from(Self::NORMAL);
         self.service(ticks.clamp(lead / Self::SHORTEST, lead), 0).0
@@ -125,7 +127,8 @@ impl Budget {
         self.ticks > 0
     }
 
-    /// Takes account of so many ticks that a vCPU has had until now. More than a period too many are forgiven: a board that stood still for a minute has not given a guest a minute.
+    /// Takes account of so many ticks that a vCPU has had until now. More than a period too many are forgiven: a board
+    /// that stood still for a minute has not given a guest a minute.
     pub(super) fn charge(&mut self, ticks: u64, now: u64, period: u64) {
         debug_assert!(self.is_capped());
         self.left = self.left.saturating_sub_unsigned(ticks);
@@ -133,8 +136,8 @@ impl Budget {
         self.left = self.left.max(-(period as i64));
     }
 
-    /// Begins a new period if one is over. What was used too much is taken off it, and so much that was not used is added as [`KEPT`] says: a vCPU that waits longer
-    /// than a period for its turn has not lost its guest's share.
+    /// Begins a new period if one is over. What was used too much is taken off it, and so much that was not used is
+    /// added as [`KEPT`] says: a vCPU that waits longer than a period for its turn has not lost its guest's share.
     pub(super) fn refill(&mut self, now: u64, period: u64) {
         if now >= self.refill_at {
             let periods = (now - self.refill_at) / period + 1;

@@ -1,4 +1,5 @@
-//! A board of vCPUs that spin or sleep, scheduled as the kernel does it: a core looks when its timer comes, when it is kicked, and when its vCPU leaves.
+//! A board of vCPUs that spin or sleep, scheduled as the kernel does it: a core looks when its timer comes, when it is
+//! kicked, and when its vCPU leaves.
 
 use proptest::prelude::*;
 

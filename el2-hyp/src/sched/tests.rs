@@ -178,8 +178,8 @@ proptest! {
         prop_assert!(vcpus <= u16::from(cores) || most - least <= 3 * LEAD, "{served:?}");
     }
 
-    /// Whatever happens, a core runs at most one vCPU, a vCPU runs on at most one core, and nobody who wants to run is forgotten
-    /// while a core is idle; and who is held or out gets no core.
+    /// Whatever happens, a core runs at most one vCPU, a vCPU runs on at most one core, and nobody who wants to run is
+    /// forgotten while a core is idle; and who is held or out gets no core.
     #[test]
     fn nobody_is_lost(ops in prop::collection::vec(any::<(u8, u8, u16)>(), 0..400)) {
         let mut s = small(3);

@@ -1,38 +1,47 @@
 //! Which pages a guest writes: a log that stage 2 keeps while somebody copies the guest's memory.
 //!
-//! A page that counts as clean may not be written: its descriptor says so, and the first write to it faults. [`Logged::fault`] sets the page's bit in the
-//! guest's [`DirtyLog`] and lets the page be written. [`Logged::harvest`] takes bits and makes their pages clean again. What EL2 writes for the guest sets
-//! bits of the same log (`memory::dirty`).
+//! A page that counts as clean may not be written: its descriptor says so, and the first write to it faults.
+//! [`Logged::fault`] sets the page's bit in the guest's [`DirtyLog`] and lets the page be written. [`Logged::harvest`]
+//! takes bits and makes their pages clean again. What EL2 writes for the guest sets bits of the same log
+//! (`memory::dirty`).
 //!
-//! **All of it happens under one lock of the guest's**, which the owner of a [`Logged`] keeps: walks, faults, harvests, and changes of the tree. A fault holds
-//! it for some hundred instructions; the other calls do a bounded step. Guests' accesses and EL2's own writes do not take it.
+//! **All of it happens under one lock of the guest's**, which the owner of a [`Logged`] keeps: walks, faults, harvests,
+//! and changes of the tree. A fault holds it for some hundred instructions; the other calls do a bounded step. Guests'
+//! accesses and EL2's own writes do not take it.
 //!
 //! # Why nothing is lost
-//! Call a page *open* if its descriptor allows writes, or some TLB may still have one that does. Two things always hold outside of the lock, from the
-//! end of the start on:
-//! 1. *An open page has its bit set.* A fault sets the bit first, then opens the page. A harvest takes the bit, closes the page, and waits until no TLB has the old
-//!    descriptor, all before it lets go of the lock; a fault on the page in between waits for the lock, and then opens it anew, with its bit.
-//! 2. *A page's bytes are read after the harvest that took its bit is over.* A store that went through an old descriptor in a TLB is complete by
-//!    then (DSB after TLBI waits for it, Arm ARM D8.17), so what is read has it. A later store needs the page open, and finds its bit set for the next harvest.
+//! Call a page *open* if its descriptor allows writes, or some TLB may still have one that does. Two things always hold
+//! outside of the lock, from the end of the start on:
+//! 1. *An open page has its bit set.* A fault sets the bit first, then opens the page. A harvest takes the bit, closes
+//!    the page, and waits until no TLB has the old descriptor, all before it lets go of the lock; a fault on the page
+//!    in between waits for the lock, and then opens it anew, with its bit.
+//! 2. *A page's bytes are read after the harvest that took its bit is over.* A store that went through an old
+//!    descriptor in a TLB is complete by then (DSB after TLBI waits for it, Arm ARM D8.17), so what is read has it. A
+//!    later store needs the page open, and finds its bit set for the next harvest.
 //!
-//! EL2's own writes come without opening anything: the bytes first, then the bit (Release). Whoever takes the bit (Acquire) reads the bytes; a bit
-//! set after it was taken is for the next harvest.
+//! EL2's own writes come without opening anything: the bytes first, then the bit (Release). Whoever takes the bit
+//! (Acquire) reads the bytes; a bit set after it was taken is for the next harvest.
 //!
-//! Two vCPUs that fault on one page: the second finds it open. Its own TLB may still have it closed, so that is forgotten there, and it tries again.
-//! The permission is only ever widened by a fault and narrowed by a harvest, the output stays: neither needs the descriptor to be invalid in between
-//! (D8.17.1). A narrowing needs the invalidation everywhere; a widening only where somebody faults.
+//! Two vCPUs that fault on one page: the second finds it open. Its own TLB may still have it closed, so that is
+//! forgotten there, and it tries again. The permission is only ever widened by a fault and narrowed by a harvest, the
+//! output stays: neither needs the descriptor to be invalid in between (D8.17.1). A narrowing needs the invalidation
+//! everywhere; a widening only where somebody faults.
 //!
 //! # Start and end
-//! [`Logged::begin`], then [`Logged::step`] until it says so. Each step takes a few blocks of 2 MiB apart into tables whose pages are closed from the beginning: one
-//! break-before-make a block, no second pass, and nothing left to allocate for a fault. When every core logs what it writes, all that was ever touched counts
-//! as written ([`GuestMemory::mark_touched`](crate::memory::GuestMemory::mark_touched)), so that the first harvest yields the whole guest. [`Logged::end`] and steps again put the blocks together, and give the tables back. In the moment between break and make vCPUs
-//! may meet a translation fault in their own RAM: they call [`Logged::fault`], which waits for the lock, and try again.
+//! [`Logged::begin`], then [`Logged::step`] until it says so. Each step takes a few blocks of 2 MiB apart into tables
+//! whose pages are closed from the beginning: one break-before-make a block, no second pass, and nothing left to
+//! allocate for a fault. When every core logs what it writes, all that was ever touched counts as written
+//! ([`GuestMemory::mark_touched`](crate::memory::GuestMemory::mark_touched)), so that the first harvest yields the
+//! whole guest. [`Logged::end`] and steps again put the blocks together, and give the tables back. In the moment
+//! between break and make vCPUs may meet a translation fault in their own RAM: they call [`Logged::fault`], which waits
+//! for the lock, and try again.
 
 //!
 //! # What the guest has not touched
-//! A block that is [reserved](Stage2::reserve) is not mapped: its descriptor lacks only the valid bit. The first access faults. The caller has the memory cleared,
-//! then [`Logged::fault`] maps it. While the log is on such a block is a table of 512 reserved pages: all are mapped then, closed but for the one that is wanted.
-//! An invalid descriptor is in no TLB, so nothing has to be broken first.
+//! A block that is [reserved](Stage2::reserve) is not mapped: its descriptor lacks only the valid bit. The first access
+//! faults. The caller has the memory cleared, then [`Logged::fault`] maps it. While the log is on such a block is a
+//! table of 512 reserved pages: all are mapped then, closed but for the one that is wanted. An invalid descriptor is in
+//! no TLB, so nothing has to be broken first.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
@@ -137,8 +146,9 @@ impl<T: Tables> Logged<T> {
         self.phase == Phase::On
     }
 
-    /// Begins to start. `log` is the guest's, and logs EL2's writes from now on; the first harvest waits until [`step`](Self::step) says that all is
-    /// done and every core of the board has come round once (see [`DirtyLog::set_on`]).
+    /// Begins to start. `log` is the guest's, and logs EL2's writes from now on; the first harvest waits until
+    /// [`step`](Self::step) says that all is done and every core of the board has come round once (see
+    /// [`DirtyLog::set_on`]).
     ///
     /// # Errors
     /// If the log has not ended.
@@ -196,8 +206,8 @@ impl<T: Tables> Logged<T> {
         if done { Progress::Done } else { Progress::More }
     }
 
-    /// A vCPU met a fault at `fault.ipa`: a permission fault of whatever access, or a translation fault of its RAM, which is clear there. The core on which it is
-    /// loaded calls.
+    /// A vCPU met a fault at `fault.ipa`: a permission fault of whatever access, or a translation fault of its RAM,
+    /// which is clear there. The core on which it is loaded calls.
     #[inline]
     pub fn fault(
         &mut self,
@@ -251,8 +261,9 @@ impl<T: Tables> Logged<T> {
         }
     }
 
-    /// Takes the bits of the log from word `first` on, as many words as `taken` has, up to [`HARVEST_WORDS`], and makes their pages clean. How many pages. What they
-    /// hold is to be read when this has returned, not before. Where the log is not on, nothing is taken.
+    /// Takes the bits of the log from word `first` on, as many words as `taken` has, up to [`HARVEST_WORDS`], and makes
+    /// their pages clean. How many pages. What they hold is to be read when this has returned, not before. Where the
+    /// log is not on, nothing is taken.
     ///
     /// # Panics
     /// If the log has no such words.
@@ -338,7 +349,8 @@ impl<T: Tables> Logged<T> {
         result
     }
 
-    /// A table of closed pages for the block at `ipa`, to be put in its place; nothing if there is one, whose pages are closed then.
+    /// A table of closed pages for the block at `ipa`, to be put in its place; nothing if there is one, whose pages are
+    /// closed then.
     fn prepare(&mut self, ipa: Ipa, tlb: &mut impl Invalidate) -> Result<Option<Pa>, MapError> {
         if self.stage2.find(ipa).0.size() == BLOCK_1G {
             self.stage2.split(ipa, tlb)?;
@@ -425,7 +437,8 @@ impl<T: Tables> Logged<T> {
         }
     }
 
-    /// Opens the pages of a table; whether they lie behind one another. Who has one closed in its TLB meets a fault that passes.
+    /// Opens the pages of a table; whether they lie behind one another. Who has one closed in its TLB meets a fault
+    /// that passes.
     fn make_writable(&mut self, table: Pa) -> bool {
         let entries = &self.stage2.tables.table(table).0;
         let first = entries[0].load(RELAXED);

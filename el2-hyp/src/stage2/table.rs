@@ -60,8 +60,8 @@ impl Table {
 /// Where tables live.
 ///
 /// # Safety
-/// `table` returns a live [`Table`] for every address that `allocate` returned and that was not given to `free` since, and
-/// nobody else writes to it.
+/// `table` returns a live [`Table`] for every address that `allocate` returned and that was not given to `free` since,
+/// and nobody else writes to it.
 pub unsafe trait Tables {
     /// An empty table; `None` when no frame is left.
     fn allocate(&mut self) -> Option<Pa>;
@@ -88,8 +88,8 @@ pub trait Invalidate {
     fn each(&mut self, ipas: &[Ipa]) {
         ipas.iter().for_each(|ipa| self.ipa(*ipa));
     }
-    /// On this core alone, on which the guest's vCPU has just met `fault`: what is cached of that page, which may be written now. Another core
-    /// that still has it as it was meets the same fault, and then does the same.
+    /// On this core alone, on which the guest's vCPU has just met `fault`: what is cached of that page, which may be
+    /// written now. Another core that still has it as it was meets the same fault, and then does the same.
     fn widened(&mut self, fault: Fault) {
         self.ipa(fault.ipa);
     }
@@ -157,8 +157,8 @@ impl<T: Tables> Stage2<T> {
         self.root
     }
 
-    /// Maps `size` bytes at `ipa` to `pa`, with the largest blocks that both alignments allow. A range that cannot be mapped
-    /// whole may be left mapped in part; [`unmap`](Self::unmap) cleans up.
+    /// Maps `size` bytes at `ipa` to `pa`, with the largest blocks that both alignments allow. A range that cannot be
+    /// mapped whole may be left mapped in part; [`unmap`](Self::unmap) cleans up.
     pub fn map(
         &mut self,
         ipa: Ipa,
@@ -186,8 +186,8 @@ impl<T: Tables> Stage2<T> {
         Ok(())
     }
 
-    /// Writes down where a block of 2 MiB of RAM is to be, and maps nothing: its descriptor is whole but for the bit that makes it valid. What faults there is
-    /// [`Logged::fault`](super::Logged::fault)'s.
+    /// Writes down where a block of 2 MiB of RAM is to be, and maps nothing: its descriptor is whole but for the bit
+    /// that makes it valid. What faults there is [`Logged::fault`](super::Logged::fault)'s.
     pub fn reserve(&mut self, ipa: Ipa, pa: Pa) -> Result<(), MapError> {
         check_range(ipa, BLOCK_2M)?;
         if !ipa.is_aligned(BLOCK_2M) || !pa.is_aligned(BLOCK_2M) {
@@ -196,7 +196,8 @@ impl<T: Tables> Stage2<T> {
         self.map_one(ipa, pa, BLOCK_2M, Attributes::Memory.bits())
     }
 
-    /// As [`reserve`](Self::reserve), of a read-only page outside of RAM. Its tables are made now, so that [`reveal`](Self::reveal) cannot fail.
+    /// As [`reserve`](Self::reserve), of a read-only page outside of RAM. Its tables are made now, so that
+    /// [`reveal`](Self::reveal) cannot fail.
     pub fn reserve_read_only(&mut self, ipa: Ipa, pa: Pa) -> Result<(), MapError> {
         check_range(ipa, PAGE_SIZE)?;
         if !pa.is_aligned(PAGE_SIZE) {
@@ -269,7 +270,8 @@ impl<T: Tables> Stage2<T> {
         Ok(())
     }
 
-    /// Splits the block that maps `ipa` into 512 of the next smaller size. Nothing to do where it is a page or unmapped.
+    /// Splits the block that maps `ipa` into 512 of the next smaller size. Nothing to do where it is a page or
+    /// unmapped.
     ///
     /// Between break and make another vCPU may fault on the block; the fault finds the new entries when it looks.
     pub fn split(&mut self, ipa: Ipa, tlb: &mut impl Invalidate) -> Result<(), MapError> {

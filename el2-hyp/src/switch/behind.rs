@@ -1,8 +1,9 @@
 //! Stations behind a guest's card: containers, a bridge, an address that moves between machines.
 //!
-//! A card has [`NicPolicy`] from its guest's description. Where they let it send from more addresses than its own, each is learned from what it sends and is a station
-//! of this board until it is heard elsewhere. A card has at most [`MAX_BEHIND`] of them, so that no guest fills the tables of the switches outside; one that has
-//! been silent for [`AGE_SECONDS`] makes room for another.
+//! A card has [`NicPolicy`] from its guest's description. Where they let it send from more addresses than its own, each
+//! is learned from what it sends and is a station of this board until it is heard elsewhere. A card has at most
+//! [`MAX_BEHIND`] of them, so that no guest fills the tables of the switches outside; one that has been silent for
+//! [`AGE_SECONDS`] makes room for another.
 
 use core::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 
@@ -55,7 +56,8 @@ pub type Stations = Vec<Station, MAX_BEHIND>;
 pub(super) struct NestedStations {
     /// As [`Station::key`] has them; zero is none, and there is none behind the first zero.
     stations: [AtomicU64; MAX_BEHIND],
-    /// The low bits of the second in which each was last heard. A core that is late may say so of the one that has the place now: it stays a little longer.
+    /// The low bits of the second in which each was last heard. A core that is late may say so of the one that has the
+    /// place now: it stays a little longer.
     heard: [AtomicU16; MAX_BEHIND],
 }
 

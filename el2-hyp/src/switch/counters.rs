@@ -5,8 +5,8 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 use crate::frame::{Mac, Malformed};
 
-/// Why a frame was lost. Those before [`NoBuffers`](Loss::NoBuffers) are counted at the port that it came from, the others at the one
-/// that it was for. Their numbers are told to tools, and stay.
+/// Why a frame was lost. Those before [`NoBuffers`](Loss::NoBuffers) are counted at the port that it came from, the
+/// others at the one that it was for. Their numbers are told to tools, and stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Loss {
@@ -18,7 +18,8 @@ pub enum Loss {
     Checksum,
     /// It asks for a segmentation that it cannot have.
     Segmentation,
-    /// Its source is not the sender's own address, nor one that the card may have besides; or, from the wire, no station's.
+    /// Its source is not the sender's own address, nor one that the card may have besides; or, from the wire, no
+    /// station's.
     Source,
     /// The card may send from other addresses than its own, but this one is another card's or a board's.
     Taken,

@@ -24,7 +24,8 @@ impl Switch {
         None
     }
 
-    /// Whether a guest's frame may be from `source`: its card's own address, or a station known behind it, or learned now.
+    /// Whether a guest's frame may be from `source`: its card's own address, or a station known behind it, or learned
+    /// now.
     pub(super) fn check_guest(
         &self,
         from: PortId,
@@ -97,7 +98,8 @@ impl Switch {
         ports.for_each(|port| port.behind.remove_all(|station| station.mac == mac));
     }
 
-    /// Says which addresses and VLANs are somebody's in the cluster. Whoever has such an address here that is not his loses it.
+    /// Says which addresses and VLANs are somebody's in the cluster. Whoever has such an address here that is not his
+    /// loses it.
     pub fn reserve_addresses(&self, mut reserved: Reserved) {
         reserved.sort();
         let mut changing = self.changing.lock();
@@ -131,7 +133,8 @@ impl Switch {
         stations
     }
 
-    /// Takes on the stations that a guest which has just come brings with it. What its card may not have here is left out.
+    /// Takes on the stations that a guest which has just come brings with it. What its card may not have here is left
+    /// out.
     pub fn bring(&self, port: PortId, stations: &[Station], now: Ticks) {
         for &Station { mac, vlan } in stations {
             let vlan = match self.vlans(port) {

@@ -1,9 +1,11 @@
 //! One Ethernet switch for each board. Its ports are the uplink, the board itself, and each guest's network cards.
 //!
-//! **How it is put together.** The board makes one [`Switch`], and [`attach`](Switch::attach)es a port for each network card of a guest. Frames enter by
-//! [`forward`](Switch::forward) if they are guests', by [`receive`](Switch::receive) from the wire, or [`send_own`](Switch::send_own) for the board's, and are handed out, within that call, through [`Ports`]: a guest's
-//! receive half, the board's stack, the [`Uplink`]. The switch itself holds no lock and no frame. All its state is atomics, so that cores forward at
-//! once; `Ports` takes the locks that it needs, in the order: a transmit half, then one receive half or the uplink at a time.
+//! **How it is put together.** The board makes one [`Switch`], and [`attach`](Switch::attach)es a port for each network
+//! card of a guest. Frames enter by [`forward`](Switch::forward) if they are guests', by [`receive`](Switch::receive)
+//! from the wire, or [`send_own`](Switch::send_own) for the board's, and are handed out, within that call, through
+//! [`Ports`]: a guest's receive half, the board's stack, the [`Uplink`]. The switch itself holds no lock and no frame.
+//! All its state is atomics, so that cores forward at once; `Ports` takes the locks that it needs, in the order: a
+//! transmit half, then one receive half or the uplink at a time.
 //!
 //! ```text
 //! transmit.serve(memory, budget, |frame| match frame {
@@ -12,19 +14,23 @@
 //! })
 //! ```
 //!
-//! **Where a frame goes.** The board knows its own stations: a guest's card has one address for life, told by `attach`, and nothing that is sent changes
-//! that. Where a card's rules let it have more stations [`behind`] it, these are learned from what it sends. So a frame to one of them goes there alone. Any other station must be beyond the uplink: a frame for it goes there alone, and if it came from
-//! there it is not for us. A frame to a group goes to all ports but its own. What the board sends to itself comes back to it,
-//! by a way of its own ([`Ports::board_own`]) on which nobody else's can come. The uplink *learns* stations from what comes in, for the sake of the
-//! storm limit: what goes to a station that was never heard is delivered everywhere by the switches outside, as a broadcast is.
+//! **Where a frame goes.** The board knows its own stations: a guest's card has one address for life, told by `attach`,
+//! and nothing that is sent changes that. Where a card's rules let it have more stations [`behind`] it, these are
+//! learned from what it sends. So a frame to one of them goes there alone. Any other station must be beyond the uplink:
+//! a frame for it goes there alone, and if it came from there it is not for us. A frame to a group goes to all ports
+//! but its own. What the board sends to itself comes back to it, by a way of its own ([`Ports::board_own`]) on which
+//! nobody else's can come. The uplink *learns* stations from what comes in, for the sake of the storm limit: what goes
+//! to a station that was never heard is delivered everywhere by the switches outside, as a broadcast is.
 //!
-//! **What is refused**, each with a counter ([`Loss`]). From a guest: a source that is neither its own address nor one that its card may have, what could be the cluster's frame
-//! ([`Rules`]), IP whose headers cannot be followed (behind them such a frame could hide), bridge control, and more floods than [`storm`] allows. From the wire: a
-//! source that lives here, or that is a group.
+//! **What is refused**, each with a counter ([`Loss`]). From a guest: a source that is neither its own address nor one
+//! that its card may have, what could be the cluster's frame ([`Rules`]), IP whose headers cannot be followed (behind
+//! them such a frame could hide), bridge control, and more floods than [`storm`] allows. From the wire: a source that
+//! lives here, or that is a group.
 //!
-//! **When there is no room.** A guest's frame for a full uplink stays where it is ([`Forwarded::Wait`]), so that the guest waits and not its frame is
-//! lost. It is asked first, before any other port has got a copy, so that trying again repeats nothing. A receiver without buffers loses the frame,
-//! counted at its port: it must not be able to hold up the sender.
+//! **When there is no room.** A guest's frame for a full uplink stays where it is ([`Forwarded::Wait`]), so that the
+//! guest waits and not its frame is lost. It is asked first, before any other port has got a copy, so that trying again
+//! repeats nothing. A receiver without buffers loses the frame, counted at its port: it must not be able to hold up the
+//! sender.
 //!
 //! **Services and DHCP** take frames aside (`services`). These paths alone take locks of their own.
 //!
@@ -101,7 +107,8 @@ impl Rules {
 pub enum Forwarded {
     /// It was dealt with: delivered, or lost and counted.
     Done,
-    /// The uplink has no room for it now. Nothing has happened; it is to be forwarded again when [`Uplink::next_waiting`] names its port.
+    /// The uplink has no room for it now. Nothing has happened; it is to be forwarded again when
+    /// [`Uplink::next_waiting`] names its port.
     Wait,
 }
 
@@ -127,7 +134,8 @@ pub struct Switch {
     closed: vlan::Closed,
     /// The guests' ports that exist, a bit each.
     attached: AtomicU64,
-    /// Ports that somebody has and that are not attached: reserved ones, and detached ones that some core may still have in hand.
+    /// Ports that somebody has and that are not attached: reserved ones, and detached ones that some core may still
+    /// have in hand.
     unattached: AtomicU64,
     /// Of the attached, the ones that may have stations behind them.
     wide: AtomicU64,
@@ -175,7 +183,8 @@ impl Switch {
         Ok(port)
     }
 
-    /// A port for the card of a guest that is yet to come, with what its description lets it do: nothing comes or goes by it before it has [`join`](Self::join)ed.
+    /// A port for the card of a guest that is yet to come, with what its description lets it do: nothing comes or goes
+    /// by it before it has [`join`](Self::join)ed.
     ///
     /// # Errors
     /// [`AttachError::Full`].
@@ -226,8 +235,8 @@ impl Switch {
         Ok(())
     }
 
-    /// Ends a guest's port. A core that is forwarding may still hand it a frame that it has in hand, so nobody else gets the port before it is
-    /// [`release`](Self::release)d; [`Uplink::forget`] is the caller's.
+    /// Ends a guest's port. A core that is forwarding may still hand it a frame that it has in hand, so nobody else
+    /// gets the port before it is [`release`](Self::release)d; [`Uplink::forget`] is the caller's.
     pub fn detach(&self, port: PortId) {
         let _changing = self.changing.lock();
         let attached = self.attached.load(Ordering::Relaxed);
@@ -246,7 +255,8 @@ impl Switch {
         self.unattached.fetch_or(port.bit(), Ordering::Relaxed);
     }
 
-    /// A port that is reserved is not needed, or no core has one that was detached in hand any more: another card may get it.
+    /// A port that is reserved is not needed, or no core has one that was detached in hand any more: another card may
+    /// get it.
     pub fn release(&self, port: PortId) {
         self.balancer.release(port);
         self.ports[port.index()].lease.lock().take();
@@ -423,7 +433,8 @@ impl Switch {
         Ok(())
     }
 
-    /// A frame to all ports of this board but the one that it came from. What boards say to one another is none of the guests' business.
+    /// A frame to all ports of this board but the one that it came from. What boards say to one another is none of the
+    /// guests' business.
     fn to_all(&self, reach: &impl Reach, from: PortId, frame: &Frame, ports: &impl Ports) {
         let mut left = reach.ports(self) & !from.bit();
         if self.rules.cluster_udp.is_some() && self.rules.is_cluster(frame.transport()) {

@@ -70,7 +70,8 @@ impl PortId {
 /// The address of a port that does not exist: none has so high a number.
 pub(super) const NOBODY: u64 = u64::MAX;
 
-/// Stands above the address of a card that is in one VLAN, so that no frame of its guest passes for one of the untagged network.
+/// Stands above the address of a card that is in one VLAN, so that no frame of its guest passes for one of the untagged
+/// network.
 pub(super) const IN_VLAN: u64 = 1 << 48;
 
 /// A port as the switch knows it.

@@ -1,14 +1,15 @@
 //! A limit for what goes to everyone.
 //!
-//! A frame to a group, or to a station that nobody has heard of, is copied to many and delivered by every switch of the network behind ours. So
-//! each guest's port may send only so many of them a second, and a burst at once. It is a token bucket, kept as the time at
-//! which it will be full again.
+//! A frame to a group, or to a station that nobody has heard of, is copied to many and delivered by every switch of the
+//! network behind ours. So each guest's port may send only so many of them a second, and a burst at once. It is a token
+//! bucket, kept as the time at which it will be full again.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
 use crate::gate::Ticks;
 
-/// Frames a second, in the long run, where a card's rules say nothing else. Hosts send some ten; each frame costs every guest of the network an interrupt, or as much.
+/// Frames a second, in the long run, where a card's rules say nothing else. Hosts send some ten; each frame costs every
+/// guest of the network an interrupt, or as much.
 pub const FLOODS_PER_SECOND: u32 = 500;
 /// Frames at once, at least.
 pub const FLOOD_BURST: u64 = 64;

@@ -1,8 +1,9 @@
 //! Which station is where.
 //!
-//! Two tables, both of fixed size and read without a lock. [`LocalStations`] has the stations of this board, whose places are given: nothing that any frame
-//! says changes them. [`RemoteStations`] has those that were heard beyond the uplink, learned from the source of each frame that comes from there, and forgotten when
-//! they have been silent for [`AGE_SECONDS`], or when others need the place.
+//! Two tables, both of fixed size and read without a lock. [`LocalStations`] has the stations of this board, whose
+//! places are given: nothing that any frame says changes them. [`RemoteStations`] has those that were heard beyond the
+//! uplink, learned from the source of each frame that comes from there, and forgotten when they have been silent for
+//! [`AGE_SECONDS`], or when others need the place.
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -63,7 +64,8 @@ impl LocalStations {
         None
     }
 
-    /// Adds an address that is not there. The caller is the only one who changes the table, and never adds more than [`MAX_PORTS`].
+    /// Adds an address that is not there. The caller is the only one who changes the table, and never adds more than
+    /// [`MAX_PORTS`].
     #[inline(never)]
     pub(super) fn insert(&self, mac: Mac, port: PortId) {
         let start = hash(mac.number(), HOMES.ilog2());
@@ -99,8 +101,9 @@ impl LocalStations {
 
 /// The stations that were heard beyond the uplink.
 ///
-/// An entry is an address and, above it, the low 16 bits of the second in which it was last heard. Cores race without harm: a station may be
-/// forgotten too early, or stand twice. The seconds come round after 18 hours; an entry that old may count as fresh once more.
+/// An entry is an address and, above it, the low 16 bits of the second in which it was last heard. Cores race without
+/// harm: a station may be forgotten too early, or stand twice. The seconds come round after 18 hours; an entry that old
+/// may count as fresh once more.
 pub(super) struct RemoteStations(Box<[[AtomicU64; WAYS]]>);
 
 impl RemoteStations {

@@ -1,8 +1,9 @@
 //! The way out of the board, behind the gate.
 //!
 //! The network card has few slots, and a frame in one of them is beyond recall, so they are shared out:
-//! - A guest's port may take slots as long as it holds fewer than are free at that moment: alone it gets half of them, two a third each, and
-//!   a newcomer always finds some. Who gets none waits, and is called when there is room again ([`Uplink::next_waiting`]); nothing is lost.
+//! - A guest's port may take slots as long as it holds fewer than are free at that moment: alone it gets half of them,
+//!   two a third each, and a newcomer always finds some. Who gets none waits, and is called when there is room again
+//!   ([`Uplink::next_waiting`]); nothing is lost.
 //! - [`BOARD_SLOTS`] are the board's own: heartbeats leave, whatever guests do.
 //!
 //! A frame that is to be cut goes whole or not at all, so that what waits is never half sent.
@@ -18,7 +19,8 @@ use crate::gate::{Permit, Ticks};
 pub const MAX_SLOTS: usize = 256;
 /// Slots that no guest's frame gets.
 pub const BOARD_SLOTS: usize = 8;
-/// The shortest frame on a wire, without its check sequence (IEEE 802.3, section 3.2.8): shorter ones are filled up with zeros.
+/// The shortest frame on a wire, without its check sequence (IEEE 802.3, section 3.2.8): shorter ones are filled up
+/// with zeros.
 pub const MIN_WIRE: usize = 60;
 
 const _: () = assert!(MAX_PARTS <= MAX_SLOTS && MAX_PORTS <= u64::BITS as usize);
@@ -31,7 +33,8 @@ pub trait Wire {
     /// How many frames there is room for now; `None` if the card is broken.
     fn room(&mut self) -> Option<usize>;
 
-    /// Takes a frame, which `write` puts at the start of at least [`MAX_WIRE`](crate::frame::MAX_WIRE) bytes, and whose length it returns; whether there was room.
+    /// Takes a frame, which `write` puts at the start of at least [`MAX_WIRE`](crate::frame::MAX_WIRE) bytes, and whose
+    /// length it returns; whether there was room.
     fn put(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> bool;
 
     /// The doorbell.
@@ -46,7 +49,8 @@ pub trait Wire {
 pub enum Sending {
     /// It is in the card's ring.
     Sent,
-    /// There is no room for it now. Its port is noted as waiting, the card will interrupt when there is, and nothing else has happened.
+    /// There is no room for it now. Its port is noted as waiting, the card will interrupt when there is, and nothing
+    /// else has happened.
     Wait,
     /// The permit has ended.
     Shut,
@@ -97,8 +101,8 @@ impl<W: Wire> Uplink<W> {
         }
     }
 
-    /// Hands a guest's frame to the card, cut and summed if need be, if `permit` covers `now`. It leaves with the next [`flush`](Self::flush) at the
-    /// latest, which belongs to the same stretch with interrupts masked.
+    /// Hands a guest's frame to the card, cut and summed if need be, if `permit` covers `now`. It leaves with the next
+    /// [`flush`](Self::flush) at the latest, which belongs to the same stretch with interrupts masked.
     #[inline(always)]
     pub fn send(&mut self, permit: &Permit, now: Ticks, from: PortId, frame: &Frame) -> Sending {
         if !permit.covers(now) {
@@ -134,8 +138,9 @@ impl<W: Wire> Uplink<W> {
         true
     }
 
-    /// Hands a frame of the board itself to the card, which `write` writes (at most [`MAX_WIRE`](crate::frame::MAX_WIRE) bytes) and measures; whether there was room.
-    /// The gate is for guests: a board without a lease still has to ask for one.
+    /// Hands a frame of the board itself to the card, which `write` writes (at most
+    /// [`MAX_WIRE`](crate::frame::MAX_WIRE) bytes) and measures; whether there was room. The gate is for guests: a
+    /// board without a lease still has to ask for one.
     pub fn send_own(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> bool {
         if self.free == 0 {
             self.reap_sent();
@@ -143,7 +148,8 @@ impl<W: Wire> Uplink<W> {
         self.free > 0 && self.put(PortId::BOARD, write)
     }
 
-    /// How many frames of its streams the board may hand to the card now: heartbeats keep their slots, and guests as many again.
+    /// How many frames of its streams the board may hand to the card now: heartbeats keep their slots, and guests as
+    /// many again.
     pub fn stream_capacity(&mut self) -> usize {
         let kept = (2 * BOARD_SLOTS).min(self.slots - 1);
         self.reap_sent()
@@ -159,16 +165,16 @@ impl<W: Wire> Uplink<W> {
         }
     }
 
-    /// Looks for room for a frame that found none; whether there is some. Otherwise its port is noted, and the card will interrupt. `None` if
-    /// the card is broken.
+    /// Looks for room for a frame that found none; whether there is some. Otherwise its port is noted, and the card
+    /// will interrupt. `None` if the card is broken.
     #[cold]
     fn wait_for_space(&mut self, from: PortId, parts: usize) -> Option<bool> {
         self.reap_sent()?;
         if self.may_take(from, parts) {
             return Some(true);
         }
-        // A sender alone holds half of the slots. Called when half of those are free again, it sends a batch, and does not come back
-        // for every frame.
+        // A sender alone holds half of the slots. Called when half of those are free again, it sends a batch, and does
+        // not come back for every frame.
         let enough = (self.slots / 4 * 3).max(parts + BOARD_SLOTS);
         self.enough = self.enough.max(enough);
         if self.wire.listen(self.enough) {
@@ -181,9 +187,9 @@ impl<W: Wire> Uplink<W> {
         Some(false)
     }
 
-    /// The next port that waits and now finds room: its transmit queue is to be served again. `None` if nobody waits, or there is too little
-    /// room yet for one of them; then the card interrupts when there is more, which is when to ask again. So who asks until there is `None`
-    /// serves each that is called, and comes to an end.
+    /// The next port that waits and now finds room: its transmit queue is to be served again. `None` if nobody waits,
+    /// or there is too little room yet for one of them; then the card interrupts when there is more, which is when to
+    /// ask again. So who asks until there is `None` serves each that is called, and comes to an end.
     pub fn next_waiting(&mut self) -> Option<PortId> {
         if self.waiting == 0 {
             self.enough = 0;

@@ -1,10 +1,12 @@
 //! Frames that are not plain: with a tag, of a card that is in a VLAN, or from a station behind a card.
 //!
-//! Between the ports a frame is as it is on the wire: what a card in one VLAN sends gets the tag at its port, and loses it where another such card gets it. A VLAN
-//! that a card of the cluster is in by its rules is *closed*: only such cards and trunks have to do with it. A frame is in the VLAN that its first tag names, but
-//! a second tag closes it, too, since switches outside may take the first one off.
+//! Between the ports a frame is as it is on the wire: what a card in one VLAN sends gets the tag at its port, and loses
+//! it where another such card gets it. A VLAN that a card of the cluster is in by its rules is *closed*: only such
+//! cards and trunks have to do with it. A frame is in the VLAN that its first tag names, but a second tag closes it,
+//! too, since switches outside may take the first one off.
 //!
-//! An untagged frame of an ordinary card never comes here, nor does it find cards that are in a VLAN: [`Switch::homes`] and [`Switch::open`] are without them.
+//! An untagged frame of an ordinary card never comes here, nor does it find cards that are in a VLAN: [`Switch::homes`]
+//! and [`Switch::open`] are without them.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,5 +1,6 @@
-//! Registers of GICv3's CPU interface that both groups of interrupts share. A core without ICH_HCR_EL2.TDIR can trap writes of ICC_DIR_EL1 only together with these
-//! (ICH_HCR_EL2.TC; IHI 0069, 12.4), so they are then answered from what the hardware's virtual interface holds.
+//! Registers of GICv3's CPU interface that both groups of interrupts share. A core without ICH_HCR_EL2.TDIR can trap
+//! writes of ICC_DIR_EL1 only together with these (ICH_HCR_EL2.TC; IHI 0069, 12.4), so they are then answered from what
+//! the hardware's virtual interface holds.
 
 /// One of them, besides those that always trap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

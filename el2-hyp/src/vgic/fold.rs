@@ -59,7 +59,8 @@ impl Vgic {
         told | self.gather::<false, L>(vcpu, lists)
     }
 
-    /// Folds the used list registers. With `AGAIN` one whose interrupt the guest has ended and that is signalled again keeps it.
+    /// Folds the used list registers. With `AGAIN` one whose interrupt the guest has ended and that is signalled again
+    /// keeps it.
     #[inline(always)]
     pub(super) fn gather<const AGAIN: bool, L: ListRegisters>(
         &mut self,

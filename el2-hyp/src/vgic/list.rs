@@ -227,8 +227,9 @@ pub trait ListRegisters {
     /// How many there are, 1 to [`MAX_LIST_REGISTERS`].
     fn count(&self) -> usize;
     /// The slots that are free to use: state invalid and no end of interrupt to report (GICH_ELRSR, ICH_ELRSR_EL2).
-    /// It must be right for slots written since the last entry too, else what they hold is taken for ended and is lost: on
-    /// GICv3 that takes an ISB before the register is read (Arm ARM, "Synchronization requirements for AArch64 System registers").
+    /// It must be right for slots written since the last entry too, else what they hold is taken for ended and is lost:
+    /// on GICv3 that takes an ISB before the register is read (Arm ARM, "Synchronization requirements for AArch64
+    /// System registers").
     fn empty(&self) -> u32;
     /// The state in a slot ([`state_v2`], [`state_v3`]).
     fn state(&self, slot: usize) -> State;

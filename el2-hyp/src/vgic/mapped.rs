@@ -1,8 +1,8 @@
 //! The mapped interrupt: a PPI whose physical interrupt is active while the virtual one is in flight.
 //!
-//! The physical interrupt was acknowledged by the hypervisor and stays active until the guest deactivates the virtual one
-//! in a list register with the hardware bit, or until the model lets go of it: when the guest withdraws the interrupt
-//! through the distributor, or ends it where no list register carried the hardware bit.
+//! The physical interrupt was acknowledged by the hypervisor and stays active until the guest deactivates the virtual
+//! one in a list register with the hardware bit, or until the model lets go of it: when the guest withdraws the
+//! interrupt through the distributor, or ends it where no list register carried the hardware bit.
 
 use super::ids::{VcpuId, VcpuMask};
 use super::list::{ListRegisters, MAX_LIST_REGISTERS, Origin, State};
@@ -10,8 +10,8 @@ use super::model::Vgic;
 use super::state::{Mapped, READY};
 
 impl Vgic {
-    /// [`Self::raise_mapped`] and [`Self::flush`] in one, for the core on which `vcpu` is loaded. Returns who else has to
-    /// flush.
+    /// [`Self::raise_mapped`] and [`Self::flush`] in one, for the core on which `vcpu` is loaded. Returns who else has
+    /// to flush.
     #[inline]
     pub fn deliver_mapped<L: ListRegisters>(&mut self, vcpu: VcpuId, lists: &mut L) -> VcpuMask {
         let intid = self.mapped.virtual_intid;
@@ -22,7 +22,8 @@ impl Vgic {
         let slot = cpu.mapped.slot as usize % MAX_LIST_REGISTERS;
         // What a timer that ticks finds: its last interrupt still has its list register, and the guest has ended it.
         // Then the same list register takes the next one, and nothing else changes. Had anything been written about it
-        // since, there would be something to attend to; and while others wait in the model one of them may be more urgent.
+        // since, there would be something to attend to; and while others wait in the model one of them may be more
+        // urgent.
         let untouched = cpu.attention == 0 && !cpu.armed && cpu.mapped.listed;
         if untouched && lists.empty() >> slot & 1 != 0 {
             bank.latch |= bit;
@@ -41,9 +42,9 @@ impl Vgic {
         self.flush(vcpu, lists)
     }
 
-    /// The line behind `vcpu`'s mapped interrupt is low: what of it was not acknowledged is withdrawn, as a level-sensitive
-    /// interrupt's is. To be called where the guest may look, on the core where `vcpu` is loaded. Returns who has to flush,
-    /// `vcpu` perhaps among them.
+    /// The line behind `vcpu`'s mapped interrupt is low: what of it was not acknowledged is withdrawn, as a
+    /// level-sensitive interrupt's is. To be called where the guest may look, on the core where `vcpu` is loaded.
+    /// Returns who has to flush, `vcpu` perhaps among them.
     pub fn lower_mapped<L: ListRegisters>(&mut self, vcpu: VcpuId, lists: &mut L) -> VcpuMask {
         let mapped = &self.cpus[vcpu.index()].mapped;
         let listed = mapped.listed && {
@@ -88,7 +89,8 @@ impl Vgic {
 }
 
 impl Mapped {
-    /// It comes back from a list register in `state`; it `returns` to the model as pending, is `active` there, or neither.
+    /// It comes back from a list register in `state`; it `returns` to the model as pending, is `active` there, or
+    /// neither.
     pub(super) fn absorb(&mut self, state: State, returns: bool, active: bool) {
         let before = self.in_flight();
         let active = active && state.is_active();

@@ -128,8 +128,8 @@ impl Vgic {
     }
 
     /// Returns to the reset state, as when the guest reboots, with every input low: the devices are reset with it.
-    /// No virtual processor should be loaded. Of one that is, what is listed is withdrawn at its next flush, and the mapped
-    /// interrupt's physical one deactivated there, even if the guest has just done that itself.
+    /// No virtual processor should be loaded. Of one that is, what is listed is withdrawn at its next flush, and the
+    /// mapped interrupt's physical one deactivated there, even if the guest has just done that itself.
     pub fn reset(&mut self) {
         let fresh = Self::in_reset(self.version, self.count, self.mapped);
         self.banks = fresh.banks;
@@ -150,7 +150,8 @@ impl Vgic {
         self.route = fresh.route;
     }
 
-    /// Whether a lone processor has a GICv2: then it gets every interrupt, and GICD_ITARGETSR has nothing to choose (IHI 0048B, section 4.3.12).
+    /// Whether a lone processor has a GICv2: then it gets every interrupt, and GICD_ITARGETSR has nothing to choose
+    /// (IHI 0048B, section 4.3.12).
     pub(super) const fn is_lone_v2(&self) -> bool {
         self.count == 1 && matches!(self.version, Version::V2)
     }

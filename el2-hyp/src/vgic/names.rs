@@ -1,4 +1,5 @@
-//! The registers that a guest can name. Where each stands is [`v2`](super::v2)'s and [`v3`](super::v3)'s to say, and what it does [`register`](super::register)'s.
+//! The registers that a guest can name. Where each stands is [`v2`](super::v2)'s and [`v3`](super::v3)'s to say, and
+//! what it does [`register`](super::register)'s.
 
 use super::ids::{Intid, WORDS, Width};
 

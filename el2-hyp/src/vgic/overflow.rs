@@ -87,7 +87,8 @@ impl Vgic {
         told
     }
 
-    /// An interrupt is no longer active. Of one that another virtual processor has listed it is not known whether it was.
+    /// An interrupt is no longer active. Of one that another virtual processor has listed it is not known whether it
+    /// was.
     pub(super) fn end(&mut self, vcpu: VcpuId, intid: Intid) -> VcpuMask {
         let bit = intid.bit();
         let bank = self.bank_of(vcpu, intid);

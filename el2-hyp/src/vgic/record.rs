@@ -1,8 +1,8 @@
 //! The interrupt controller as bytes.
 //!
-//! What a guest can see of it, and no more: each interrupt's configuration and state, the senders of a GICv2's SGIs, routes, and whose an SPI is that
-//! was acknowledged. What is listed has been folded before: no virtual processor is loaded. What follows from that (which interrupts belong into list
-//! registers) is worked out anew by the reader.
+//! What a guest can see of it, and no more: each interrupt's configuration and state, the senders of a GICv2's SGIs,
+//! routes, and whose an SPI is that was acknowledged. What is listed has been folded before: no virtual processor is
+//! loaded. What follows from that (which interrupts belong into list registers) is worked out anew by the reader.
 
 use super::ids::{
     FIRST_SPI, INTIDS, Intid, MappedInterrupt, Priority, VcpuId, VcpuMask, Version, WORDS,
@@ -58,7 +58,8 @@ impl Vgic {
         }
     }
 
-    /// The controller of `vcpus` virtual processors that [`to_record`](Self::to_record) wrote, on a board with this mapped interrupt.
+    /// The controller of `vcpus` virtual processors that [`to_record`](Self::to_record) wrote, on a board with this
+    /// mapped interrupt.
     ///
     /// # Errors
     /// If no controller can be as the bytes say.
@@ -206,7 +207,8 @@ mod tests {
     use super::*;
 
     impl Vgic {
-        /// A controller each of whose fields has a value of its own, as far as they may differ: in a record of it no two can be exchanged unseen.
+        /// A controller each of whose fields has a value of its own, as far as they may differ: in a record of it no
+        /// two can be exchanged unseen.
         pub(crate) fn with_distinct_fields(
             version: Version,
             vcpus: usize,

@@ -9,10 +9,11 @@
 //!   interrupt, so that the level is sampled again.
 //! - One sender of a GICv2 guest's SGI at a time; while more wait, its deactivation raises the maintenance interrupt.
 //! - When not everything fits: the most urgent pending interrupt, then the active ones by priority, then
-//!   the other pending ones by priority. The first keeps an urgent one from starving behind active ones; the second lets the guest's
-//!   deactivations hit a list register. An active interrupt that has no list register is found by
-//!   counting the ends of interrupts that are in none: the most urgent one ends first, since priority drops nest. A guest that
-//!   separates priority drop from deactivation may end them in any order: `Control::trap_deactivate` asks to see that.
+//!   the other pending ones by priority. The first keeps an urgent one from starving behind active ones; the second
+//!   lets the guest's deactivations hit a list register. An active interrupt that has no list register is found by
+//!   counting the ends of interrupts that are in none: the most urgent one ends first, since priority drops nest. A
+//!   guest that separates priority drop from deactivation may end them in any order: `Control::trap_deactivate` asks to
+//!   see that.
 
 use super::ids::{Intid, VcpuId, VcpuMask, Version};
 use super::list::{Control, ListRegister, ListRegisters, MAX_LIST_REGISTERS, Origin, State};
@@ -37,8 +38,8 @@ pub struct Unloaded {
 }
 
 impl Vgic {
-    /// `vcpu` comes to a core whose list registers are empty. Returns whether the mapped interrupt is in flight: then its
-    /// physical interrupt must be set active on this core before the guest runs.
+    /// `vcpu` comes to a core whose list registers are empty. Returns whether the mapped interrupt is in flight: then
+    /// its physical interrupt must be set active on this core before the guest runs.
     pub fn load(&mut self, vcpu: VcpuId) -> bool {
         let cpu = &mut self.cpus[vcpu.index()];
         cpu.mapped.release = false;
@@ -61,8 +62,8 @@ impl Vgic {
     }
 
     /// Takes everything listed back into the model. The list registers keep their contents until
-    /// the flush or unload that must follow before the guest runs again. Returns who else has to flush: those to whom an
-    /// SPI returns whose route has changed.
+    /// the flush or unload that must follow before the guest runs again. Returns who else has to flush: those to whom
+    /// an SPI returns whose route has changed.
     #[inline]
     pub fn fold<L: ListRegisters>(&mut self, vcpu: VcpuId, lists: &mut L) -> VcpuMask {
         let told = self.collect(vcpu, lists);
@@ -82,8 +83,9 @@ impl Vgic {
         self.refill(vcpu, lists)
     }
 
-    /// The guest's write of a deactivate register, trapped because [`Control::trap_deactivate`] asked for it: `intid` of
-    /// `vcpu`'s view is no longer active, wherever it is. `vcpu` needs a flush afterwards. Returns who else has to flush.
+    /// The guest's write of a deactivate register, trapped because [`Control::trap_deactivate`] asked for it: `intid`
+    /// of `vcpu`'s view is no longer active, wherever it is. `vcpu` needs a flush afterwards. Returns who else has to
+    /// flush.
     pub fn deactivate<L: ListRegisters>(
         &mut self,
         vcpu: VcpuId,
@@ -252,7 +254,8 @@ impl Vgic {
     }
 
     /// Lists an interrupt that is active, and perhaps to be signalled again: together with it if it is an edge, or else
-    /// after it. When others wait in the model it must not become pending behind the model's back, before a more urgent one.
+    /// after it. When others wait in the model it must not become pending behind the model's back, before a more urgent
+    /// one.
     #[cold]
     #[inline(never)]
     fn list_active<L: ListRegisters>(

@@ -85,8 +85,8 @@ fn trigger(offset: u32) -> Register {
 
 impl Vgic {
     /// The guest's write to one of the registers that send an SGI (IHI 0069, ICC_SGI1R_EL1):
-    /// TargetList 15:0, Aff1 23:16, INTID 27:24, Aff2 39:32, IRM 40, RS 47:44, Aff3 55:48. A virtual processor's affinity
-    /// is its number at level 0. Returns who has to flush.
+    /// TargetList 15:0, Aff1 23:16, INTID 27:24, Aff2 39:32, IRM 40, RS 47:44, Aff3 55:48. A virtual processor's
+    /// affinity is its number at level 0. Returns who has to flush.
     #[inline]
     pub fn sgi1r(&mut self, sender: VcpuId, value: u64, kind: SgiKind) -> VcpuMask {
         let sgi = (value >> 24) as u32 & 0xf;
@@ -98,7 +98,8 @@ impl Vgic {
             return VcpuMask::EMPTY;
         };
         if kind != SgiKind::Group1 {
-            // These reach group 0 interrupts only; ICC_SGI1R_EL1 reaches both (IHI 0069, "Generating SGIs", for one security state).
+            // These reach group 0 interrupts only; ICC_SGI1R_EL1 reaches both (IHI 0069, "Generating SGIs", for one
+            // security state).
             let bit = Intid::wrap(sgi).bit();
             for vcpu in targets {
                 if self.banks[bank(vcpu, 0)].group1 & bit != 0 {

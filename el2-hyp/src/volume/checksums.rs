@@ -96,7 +96,8 @@ struct Saves {
     has_failed: bool,
 }
 
-/// The checksums of a disk. A page has one slot of the memory that it can be in, and the disk gets one request at a time.
+/// The checksums of a disk. A page has one slot of the memory that it can be in, and the disk gets one request at a
+/// time.
 pub struct Checksums<'a> {
     area: Extent,
     memory: &'a mut [Block],
@@ -137,7 +138,8 @@ impl<'a> Checksums<'a> {
         self.pending.len() + MAX_NOTED / BLOCK_BYTES < MAX_PENDING
     }
 
-    /// The disk has these bytes from a sector on, or is about to. Of a block that they do not fill nothing is known any more.
+    /// The disk has these bytes from a sector on, or is about to. Of a block that they do not fill nothing is known any
+    /// more.
     pub fn note(&mut self, first: Sector, mut bytes: &[u8]) {
         let mut block = first.0 / BLOCK_SECTORS;
         let mut room = BLOCK_BYTES - (first.0 % BLOCK_SECTORS * SECTOR_BYTES) as usize;
@@ -161,7 +163,8 @@ impl<'a> Checksums<'a> {
         self.enqueue(at.0 / BLOCK_SECTORS, Access::Set(None));
     }
 
-    /// The checksum of the block with that sector, if it has one. Who has to wait asks again when the disk has answered.
+    /// The checksum of the block with that sector, if it has one. Who has to wait asks again when the disk has
+    /// answered.
     pub fn find(&mut self, at: Sector) -> Poll<Option<Sum>> {
         let block = at.0 / BLOCK_SECTORS;
         let newest = self
@@ -234,7 +237,8 @@ impl<'a> Checksums<'a> {
         self.in_flight.is_some()
     }
 
-    /// What the disk is to do next with the bytes of `buffer`, and at which sector. They are left alone until it is [done](Self::complete).
+    /// What the disk is to do next with the bytes of `buffer`, and at which sector. They are left alone until it is
+    /// [done](Self::complete).
     ///
     /// # Panics
     /// If it [has a request](Self::is_underway).
@@ -271,7 +275,8 @@ impl<'a> Checksums<'a> {
         ))
     }
 
-    /// The disk is done with the request. A page that it cannot read holds no checksums; of one that it cannot write it may keep the old ones.
+    /// The disk is done with the request. A page that it cannot read holds no checksums; of one that it cannot write it
+    /// may keep the old ones.
     pub fn complete(&mut self, succeeded: bool, buffer: &Block) {
         let Some((Operation::Read, page)) = self.in_flight.take() else {
             self.saves.has_failed |= !succeeded;
@@ -310,7 +315,8 @@ impl<'a> Checksums<'a> {
         }
     }
 
-    /// Carries wishes out, up to the first whose page is not in memory. So nothing changes in a slot to which another page is being read.
+    /// Carries wishes out, up to the first whose page is not in memory. So nothing changes in a slot to which another
+    /// page is being read.
     fn apply_pending(&mut self) {
         while let Some(&(block, access)) = self.pending.front()
             && let Some((slot, entry)) = self.entry(block)

@@ -1,7 +1,8 @@
-//! What a disk says of its volumes that are replicated: a few bytes for each, which their replication alone understands.
+//! What a disk says of its volumes that are replicated: a few bytes for each, which their replication alone
+//! understands.
 //!
-//! They lie in the first MiB, behind the journal's two areas. A mark has a sector in each place; a change writes the older one, with the next number, so a write that is torn
-//! leaves the one before. All numbers are little-endian:
+//! They lie in the first MiB, behind the journal's two areas. A mark has a sector in each place; a change writes the
+//! older one, with the next number, so a write that is torn leaves the one before. All numbers are little-endian:
 //!
 //! | offset | bytes | |
 //! |---|---|---|
@@ -104,7 +105,8 @@ impl MetadataTable {
             .map(|mark| &mark.payload)
     }
 
-    /// Gives a volume another mark: the sector that is to be written for that. None if the disk has as many marks as it can, all of volumes that it `has`.
+    /// Gives a volume another mark: the sector that is to be written for that. None if the disk has as many marks as it
+    /// can, all of volumes that it `has`.
     pub fn write(
         &mut self,
         name: &Label,

@@ -1,18 +1,21 @@
 //! Where a guest's disk has its bytes.
 //!
 //! Two kinds, and each is a value that a block device ([`crate::device::virtio::block`]) is made with:
-//! - *local*: an [`Extent`] of the board's own disk, found by name in the [`table`] at the disk's start. It outlives the guest and the board.
-//! - *ephemeral*: an [`overlay`] over a read-only image, which lies in memory in [`pieces`]. What the guest writes lies in memory, and is forgotten when
-//!   the guest starts anew.
+//! - *local*: an [`Extent`] of the board's own disk, found by name in the [`table`] at the disk's start. It outlives
+//!   the guest and the board.
+//! - *ephemeral*: an [`overlay`] over a read-only image, which lies in memory in [`pieces`]. What the guest writes lies
+//!   in memory, and is forgotten when the guest starts anew.
 //!
 //! What a disk says of volumes that are replicated, it says by [`metadata`]. Their blocks have [`checksums`].
 //!
 //! A volume is copied as it is at one moment by [`snapshot`]. Whoever copies one checks it with [`verify`].
 //!
-//! A disk with partitions has volumes in one of them; [`partition`] finds it. [`slots`] are those that a board boots from.
+//! A disk with partitions has volumes in one of them; [`partition`] finds it. [`slots`] are those that a board boots
+//! from.
 //!
-//! Nothing here does input or output. Whoever has the disk (the board's kernel, or `hearth volume` with a file) reads the table's two
-//! copies and hands them to [`table::Table::read`]; both use this same code. docs/volumes.md has the format.
+//! Nothing here does input or output. Whoever has the disk (the board's kernel, or `hearth volume` with a file) reads
+//! the table's two copies and hands them to [`table::Table::read`]; both use this same code. docs/volumes.md has the
+//! format.
 //!
 //! On a board:
 //! ```
@@ -89,7 +92,8 @@ impl Extent {
         self.first.0 < other.end().0 && other.first.0 < self.end().0
     }
 
-    /// The `sectors` from this extent's sector number `from` on, as an extent of the disk; `None` unless all of them lie in this one.
+    /// The `sectors` from this extent's sector number `from` on, as an extent of the disk; `None` unless all of them
+    /// lie in this one.
     #[inline]
     pub const fn part(&self, from: u64, sectors: u64) -> Option<Self> {
         match from.checked_add(sectors) {

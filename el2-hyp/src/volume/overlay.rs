@@ -2,18 +2,19 @@
 //!
 //! ```text
 //! disk block:   0     1     2     3     4     5     6
-//! image      [ ### | ### | ### | ##  ]  zeros  zeros  zeros      the image may end within a block; the disk may go on behind it
+//! image      [ ### | ### | ### | ##  ]  zeros  zeros  zeros      may end within a block, and before the disk does
 //! map        [  .  |  2  |  .  |  .  |  0  |  z  |  .  ]         . as in the image   n in that frame   z zeros
-//! frames     [ blk 4 |  free | blk 1 ]                           page frames that were reserved when the guest was made
+//! frames     [ blk 4 |  free | blk 1 ]                           reserved when the guest was created
 //! ```
 //!
-//! The first write to a block takes a frame, and copies from the image what the write leaves of the block; a write of a whole block copies
-//! nothing of it. Map and frames lie in memory that is handed over when the guest is made ([`OverlayMemory`]), so nothing is
-//! allocated later. With [`Overlay::memory_for`] the whole disk a write cannot fail; with less, a write that finds no frame
-//! says [`Full`], and a discard gives frames back. [`Overlay::reset`] makes the disk fresh, as at each start of its guest.
+//! The first write to a block takes a frame, and copies from the image what the write leaves of the block; a write of a
+//! whole block copies nothing of it. Map and frames lie in memory that is handed over when the guest is made
+//! ([`OverlayMemory`]), so nothing is allocated later. With [`Overlay::memory_for`] the whole disk a write cannot fail;
+//! with less, a write that finds no frame says [`Full`], and a discard gives frames back. [`Overlay::reset`] makes the
+//! disk fresh, as at each start of its guest.
 //!
-//! Bytes are lent, not copied: [`Overlay::read`] and [`Overlay::write`] call back with each stretch of image or frame, and the caller copies
-//! it straight to or from where it belongs.
+//! Bytes are lent, not copied: [`Overlay::read`] and [`Overlay::write`] call back with each stretch of image or frame,
+//! and the caller copies it straight to or from where it belongs.
 
 mod frames;
 mod record;
@@ -168,8 +169,8 @@ fn in_image<'a>(image: &'a ImageBytes<'_>, block: u32) -> &'a [u8] {
 }
 
 impl<'a> Overlay<'a> {
-    /// The bytes of memory with which no write to a disk of `sectors` is ever refused, a multiple of 4 KiB; `None` if there can be no such
-    /// disk.
+    /// The bytes of memory with which no write to a disk of `sectors` is ever refused, a multiple of 4 KiB; `None` if
+    /// there can be no such disk.
     pub fn memory_for(sectors: u64) -> Option<u64> {
         let blocks = blocks(sectors)?;
         let frames = blocks + blocks.div_ceil(ENTRIES_PER_FRAME);
@@ -233,7 +234,8 @@ impl<'a> Overlay<'a> {
         !whole && used >= all - all / 8
     }
 
-    /// Makes the disk as it was in the beginning. The work is that of clearing the map, 4 bytes for each block of the disk.
+    /// Makes the disk as it was in the beginning. The work is that of clearing the map, 4 bytes for each block of the
+    /// disk.
     pub fn reset(&mut self) {
         for frame in 0..self.map_frames {
             self.memory.frame_mut(frame).fill(0);
@@ -244,7 +246,8 @@ impl<'a> Overlay<'a> {
         self.changed.clear();
     }
 
-    /// Calls `take` with the bytes from `offset` on, `length` in all, in order, in stretches of at most a block, until it fails.
+    /// Calls `take` with the bytes from `offset` on, `length` in all, in order, in stretches of at most a block, until
+    /// it fails.
     ///
     /// # Errors
     /// What `take` said.
@@ -278,8 +281,8 @@ impl<'a> Overlay<'a> {
         Ok(())
     }
 
-    /// Calls `fill` for the bytes from `offset` on, `length` in all, in order, in stretches of at most a block, to be overwritten
-    /// with what the disk is to have there, until it fails. What was filled before a failure stays written.
+    /// Calls `fill` for the bytes from `offset` on, `length` in all, in order, in stretches of at most a block, to be
+    /// overwritten with what the disk is to have there, until it fails. What was filled before a failure stays written.
     ///
     /// # Errors
     /// [`WriteError`].
@@ -343,8 +346,8 @@ impl<'a> Overlay<'a> {
         Ok(())
     }
 
-    /// Gives back the frames of the blocks that lie whole in the range; they read as zeros. Parts of blocks stay as they are, as a discard may
-    /// leave them.
+    /// Gives back the frames of the blocks that lie whole in the range; they read as zeros. Parts of blocks stay as
+    /// they are, as a discard may leave them.
     ///
     /// # Panics
     /// If the range ends past the disk's last block.

@@ -1,8 +1,8 @@
 //! Where on a disk the volumes are: all of it, or one partition.
 //!
-//! The card that a board boots from has partitions, and the table of volumes would destroy them. There the volumes are in the first
-//! partition of the type [`PARTITION_TYPE`], and their table counts its sectors from the partition's start. A disk without partitions is
-//! the volumes' as a whole.
+//! The card that a board boots from has partitions, and the table of volumes would destroy them. There the volumes are
+//! in the first partition of the type [`PARTITION_TYPE`], and their table counts its sectors from the partition's
+//! start. A disk without partitions is the volumes' as a whole.
 //!
 //! Source: the UEFI Specification 2.10, section 5.2.1 (the legacy MBR).
 
@@ -11,8 +11,8 @@ use core::fmt;
 use super::table::MIN_DISK_SECTORS;
 use super::{Extent, SECTOR_BYTES, Sector};
 
-/// "Non-FS data": what partitioning tools call bytes that are no file system. None of them makes such a partition unasked, and no
-/// system mounts it.
+/// "Non-FS data": what partitioning tools call bytes that are no file system. None of them makes such a partition
+/// unasked, and no system mounts it.
 pub const PARTITION_TYPE: u8 = 0xda;
 
 /// Where the master boot record has its table, bytes of an entry, and entries.

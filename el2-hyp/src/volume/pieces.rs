@@ -1,5 +1,6 @@
-//! An image's bytes in memory. A package has them in one piece; one that came later lies in blocks of 2 MiB, as a guest's memory does, wherever some were
-//! free. Whoever reads sees no difference: pieces of 2 MiB each, of which the last may be shorter.
+//! An image's bytes in memory. A package has them in one piece; one that came later lies in blocks of 2 MiB, as a
+//! guest's memory does, wherever some were free. Whoever reads sees no difference: pieces of 2 MiB each, of which the
+//! last may be shorter.
 //!
 //! ```
 //! use el2_hyp::volume::pieces::{PIECE_BYTES, Pieces, Room};

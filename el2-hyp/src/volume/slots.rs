@@ -1,10 +1,12 @@
-//! The partitions that a board boots from: one that it uses, one that is free for the next image, and the sector by which its loader chooses.
+//! The partitions that a board boots from: one that it uses, one that is free for the next image, and the sector by
+//! which its loader chooses.
 //!
-//! `hearth flash` makes such a card for a Raspberry Pi. Its first partition has a file for the loader alone, `autoboot.txt`, whose text is
-//! one of those that a [`BootChoice`] has. A board that is upgraded over the network writes to the partition that it did not boot from, and to
-//! that one sector, and nowhere else.
+//! `hearth flash` makes such a card for a Raspberry Pi. Its first partition has a file for the loader alone,
+//! `autoboot.txt`, whose text is one of those that a [`BootChoice`] has. A board that is upgraded over the network
+//! writes to the partition that it did not boot from, and to that one sector, and nowhere else.
 //!
-//! Source: the Raspberry Pi's documentation, `autoboot.txt`; the FAT specification (Microsoft, 2000) for where a file system's first file lies.
+//! Source: the Raspberry Pi's documentation, `autoboot.txt`; the FAT specification (Microsoft, 2000) for where a file
+//! system's first file lies.
 
 use super::partition::{self, FirstSector, entries, extent, kind};
 use super::{Extent, Sector};
@@ -21,8 +23,9 @@ pub const CHOICE_BYTES: usize = 128;
 pub enum BootChoice {
     /// This partition of [`SLOTS`], by its place there. Every loader understands it.
     Usual(usize),
-    /// That one, and the other after a restart with the wish to try it. Loaders before October 2022 do not know the section in which the other stands, and would
-    /// take it for the usual one: so this is written for those alone that say that they do, and only while something is tried.
+    /// That one, and the other after a restart with the wish to try it. Loaders before October 2022 do not know the
+    /// section in which the other stands, and would take it for the usual one: so this is written for those alone that
+    /// say that they do, and only while something is tried.
     Trial(usize),
 }
 
@@ -101,7 +104,8 @@ impl BootSlots {
         })
     }
 
-    /// The sector of the choice, in a partition that begins like this: the first file's in its file system. It is the one if [`BootChoice::read`] says so.
+    /// The sector of the choice, in a partition that begins like this: the first file's in its file system. It is the
+    /// one if [`BootChoice::read`] says so.
     #[must_use]
     pub fn choice(&self, begins: &FirstSector) -> Option<Sector> {
         let short = |at: usize| u64::from(u16::from_le_bytes([begins[at], begins[at + 1]]));

@@ -1,6 +1,7 @@
 //! A copy of a volume as it was at one moment, while its guest writes.
 //!
-//! It is copied piece by piece. Whoever wants to write to a piece that was not copied yet waits until it was, and that one is the next.
+//! It is copied piece by piece. Whoever wants to write to a piece that was not copied yet waits until it was, and that
+//! one is the next.
 
 use alloc::vec::Vec;
 
@@ -87,7 +88,8 @@ impl Snapshot {
         self.source.part(from, left.min(self.piece))
     }
 
-    /// What [`next_part`](Self::next_part) said was read: it may change. Who waits asks again, the first one first. A part of another volume changes nothing.
+    /// What [`next_part`](Self::next_part) said was read: it may change. Who waits asks again, the first one first. A
+    /// part of another volume changes nothing.
     pub fn read(&mut self, part: Extent) {
         let Some((unit, done)) = self.current.filter(|_| part.overlaps(&self.source)) else {
             return;

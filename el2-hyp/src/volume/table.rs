@@ -4,9 +4,9 @@
 //! number counts. A change writes one copy and then the other ([`Table::commit_pair`]). So a write that is torn
 //! anywhere leaves the old table or the new one, and afterwards either copy is enough ([`Table::inspect`]).
 //!
-//! A disk is somebody else's bytes: [`Table::read`] trusts nothing. A copy whose checksum is wrong is as if it were not there; a copy
-//! that is whole and still breaks a rule (volumes that overlap, that leave the disk, that have one name) is an error of the whole
-//! table, since falling back to an older one could give a guest the sectors of another.
+//! A disk is somebody else's bytes: [`Table::read`] trusts nothing. A copy whose checksum is wrong is as if it were not
+//! there; a copy that is whole and still breaks a rule (volumes that overlap, that leave the disk, that have one name)
+//! is an error of the whole table, since falling back to an older one could give a guest the sectors of another.
 
 mod codec;
 mod pair;
@@ -30,14 +30,16 @@ pub const COPY_START: [Sector; 2] = [Sector(0), Sector(1024)];
 pub const DATA_START: Sector = Sector(2048);
 /// Volumes that are made start on a multiple of this and have a multiple of it: 1 MiB, which suits flash memory.
 pub const UNIT_SECTORS: u64 = 2048;
-/// Every extent starts on a multiple of this and has a multiple of it, so that a guest's blocks of 4 KiB are the disk's, too.
+/// Every extent starts on a multiple of this and has a multiple of it, so that a guest's blocks of 4 KiB are the
+/// disk's, too.
 pub const BLOCK_SECTORS: u64 = 8;
 /// Most volumes of a disk.
 pub const MAX_VOLUMES: usize = 63;
 /// The smallest disk that can hold a volume.
 pub const MIN_DISK_SECTORS: u64 = DATA_START.0 + UNIT_SECTORS;
 
-/// Where the board's cluster keeps its journal: two areas of the first MiB that neither a copy of the table nor a volume has.
+/// Where the board's cluster keeps its journal: two areas of the first MiB that neither a copy of the table nor a
+/// volume has.
 pub const JOURNAL_START: [Sector; 2] = [Sector(16), Sector(1040)];
 /// Sectors of one of them. The release that made the first journals had 16 more, which it never filled.
 pub const JOURNAL_SECTORS: u64 = 992;
@@ -229,8 +231,8 @@ impl Table {
         self.volumes.iter().find(|volume| volume.name == *name)
     }
 
-    /// Adds a volume of at least `sectors`, rounded up to [`UNIT_SECTORS`], in the first free run that holds it. The disk knows of it after
-    /// the next [`commit`](Self::commit); what the extent held before is still there.
+    /// Adds a volume of at least `sectors`, rounded up to [`UNIT_SECTORS`], in the first free run that holds it. The
+    /// disk knows of it after the next [`commit`](Self::commit); what the extent held before is still there.
     ///
     /// # Errors
     /// [`CreateError`]; the table is as before then.
@@ -262,7 +264,8 @@ impl Table {
         Ok(&self.volumes[self.volumes.len() - 1])
     }
 
-    /// Takes the volume called `name` out. The disk knows of it after the next [`commit`](Self::commit); the bytes stay.
+    /// Takes the volume called `name` out. The disk knows of it after the next [`commit`](Self::commit); the bytes
+    /// stay.
     pub fn remove(&mut self, name: &Label) -> Option<Volume> {
         let at = self
             .volumes
@@ -271,7 +274,8 @@ impl Table {
         Some(self.volumes.swap_remove(at))
     }
 
-    /// Makes the volume called `name` at least `sectors` long: where it is, if there is room behind it, else in the first free run that holds all of it. Its extent from now on; none if there is no such volume. Whoever
+    /// Makes the volume called `name` at least `sectors` long: where it is, if there is room behind it, else in the
+    /// first free run that holds all of it. Its extent from now on; none if there is no such volume. Whoever
     /// [commits](Self::commit) that has copied its bytes there.
     ///
     /// # Errors
@@ -295,7 +299,8 @@ impl Table {
         Ok(Some(volume.extent))
     }
 
-    /// Gives the volume called `name` the extent of `other`, and that one its extent and the name `kept`. None, and nothing is changed, unless the first two are there and the third is not.
+    /// Gives the volume called `name` the extent of `other`, and that one its extent and the name `kept`. None, and
+    /// nothing is changed, unless the first two are there and the third is not.
     pub fn exchange(&mut self, name: &Label, other: &Label, kept: Label) -> Option<()> {
         let at = |name: &Label| self.volumes.iter().position(|it| it.name == *name);
         let places = [at(name)?, at(other).filter(|_| at(&kept).is_none())?];

@@ -1,4 +1,5 @@
-//! Which Ethernet addresses and VLANs are somebody's in the cluster, so that no guest here takes them; and what came of guests that tried.
+//! Which Ethernet addresses and VLANs are somebody's in the cluster, so that no guest here takes them; and what came of
+//! guests that tried.
 
 use cluster_proto::manifest::Nic;
 use cluster_proto::service::nics::NicCounters;
@@ -62,8 +63,8 @@ pub fn nic_counts((nic, seen): (&Nic, Snapshot)) -> NicCounters {
 }
 
 impl<H: Host> AgentHost<'_, H> {
-    /// Tells the switch the VLANs and addresses of the cluster state's guests, of the package's, which the cluster state of an older release does not have all, and of the boards
-    /// that were heard, if any of that is new.
+    /// Tells the switch the VLANs and addresses of the cluster state's guests, of the package's, which the cluster
+    /// state of an older release does not have all, and of the boards that were heard, if any of that is new.
     pub fn sync_reserved_addresses(&mut self, agent: &BoardAgent) {
         let state = agent.node().cluster_state();
         let boards = || agent.stations().map(Mac).filter(|mac| mac.number() != 0);

@@ -190,7 +190,8 @@ fn is_standby(state: &BoardClusterState, name: StreamId) -> bool {
     standby.is_some_and(|it| it.id == name.id)
 }
 
-/// Whether a place is about to be free: its guest is being taken apart, or it has a standby that the cluster state has given up.
+/// Whether a place is about to be free: its guest is being taken apart, or it has a standby that the cluster state has
+/// given up.
 pub(super) fn is_freeing_slot(state: &BoardClusterState) -> bool {
     let is_given_up = |(place, name)| inbox::is_standby(place) && !is_standby(state, name);
     guests::has_teardown() || inbox::arrivals().any(is_given_up)

@@ -1,4 +1,5 @@
-//! What the board has counted of its own load and its guests', for the cluster's agent. All of it is counted where it happens; it is only put together here, when somebody asks.
+//! What the board has counted of its own load and its guests', for the cluster's agent. All of it is counted where it
+//! happens; it is only put together here, when somebody asks.
 
 use cluster_proto::ids::{GuestId, Span};
 use cluster_proto::service::load::{Counts, Dropped, GuestTotals, REASONS, Totals};

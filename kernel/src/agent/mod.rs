@@ -1,11 +1,20 @@
 //! The board's part in its cluster: the protocol's agent, with the board's hands.
 //!
-//! - here: its life on core 0, which alone runs it. - [`host`]: what it does to the board. - [`state`]: what it keeps of it, with its [`copy`] of each guest. - [`addresses`]: which are whose. - [`view`]: a guest of the cluster state as a board starts it.
-//! - [`load`]: how busy the board is. - [`arrivals`], [`departures`]: guests that come and go. - [`saves`]: guests that are saved to files. - [`standbys`]: guests that are protected. - [`volumes`]: those that another board has, too.
+//! - here: its life on core 0, which alone runs it.
+//! - [`host`]: what it does to the board.
+//! - [`state`]: what it keeps of it, with its [`copy`] of each guest.
+//! - [`addresses`]: which are whose.
+//! - [`view`]: a guest of the cluster state as a board starts it.
+//! - [`load`]: how busy the board is.
+//! - [`arrivals`], [`departures`]: guests that come and go.
+//! - [`saves`]: guests that are saved to files.
+//! - [`standbys`]: guests that are protected.
+//! - [`volumes`]: those that another board has, too.
 //! - [`services`]: the balancer's configuration and reports.
 //!
-//! **Time.** Core 0 serves it whenever a datagram has come or its deadline has passed: EL2's timer is armed for that, also while a guest runs there. Nothing else
-//! that the core does at EL2 takes longer than [`crate::host`] says, so that a heartbeat is never late by more.
+//! **Time.** Core 0 serves it whenever a datagram has come or its deadline has passed: EL2's timer is armed for that,
+//! also while a guest runs there. Nothing else that the core does at EL2 takes longer than [`crate::host`] says, so
+//! that a heartbeat is never late by more.
 //!
 //! **Locks.** The agent's is the first of all; only core 0 takes it, and never waits for it.
 
@@ -60,7 +69,8 @@ type BoardAgent =
 
 /// Datagrams that are taken at once, before the core looks at its guests again.
 const BATCH: usize = 32;
-/// Of so many parts of the memory that is free at boot, one is kept for tables and devices, and for images that are about to go.
+/// Of so many parts of the memory that is free at boot, one is kept for tables and devices, and for images that are
+/// about to go.
 const RESERVE: usize = 8;
 
 struct Member {
@@ -106,7 +116,8 @@ static DUE: AtomicU64 = AtomicU64::new(u64::MAX);
 /// What core 0 has spent here, in instructions, where they are counted.
 static SPENT: AtomicU64 = AtomicU64::new(0);
 
-/// The latest that core 0 came to a deadline of the agent's since the operator was told last, microseconds: a heartbeat is late by as much.
+/// The latest that core 0 came to a deadline of the agent's since the operator was told last, microseconds: a heartbeat
+/// is late by as much.
 static LATEST: AtomicU64 = AtomicU64::new(0);
 
 /// Whether this board belongs to a cluster of several boards, which decides where guests run.
@@ -343,7 +354,8 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     log_changes(agent, &mut member.logged, network.mac());
 }
 
-/// The guest machine that guests are started as while all boards know that version of the protocol: one that each board can take on.
+/// The guest machine that guests are started as while all boards know that version of the protocol: one that each board
+/// can take on.
 fn machine_for(level: u8) -> Version {
     /// Since then boards know version 3 of the guest machine.
     const KNOWS_V3: u8 = 6;

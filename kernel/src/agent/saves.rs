@@ -1,4 +1,5 @@
-//! Guests that are saved to a tool's file while they run. The cluster state has nothing to do with it: a file is no copy that could have effects.
+//! Guests that are saved to a tool's file while they run. The cluster state has nothing to do with it: a file is no
+//! copy that could have effects.
 
 use core::net::Ipv4Addr;
 

@@ -1,4 +1,5 @@
-//! What a guest of the cluster state is on this board: the package's guest of that name where the cluster state still describes the same, else what the cluster state says alone.
+//! What a guest of the cluster state is on this board: the package's guest of that name where the cluster state still
+//! describes the same, else what the cluster state says alone.
 
 use cluster_proto::guest_from_state::{guest_definition, is_packed, strip_uncommitted_rules};
 use cluster_proto::ids::GuestId;

@@ -93,7 +93,8 @@ impl State {
         }
     }
 
-    /// Begins with what the package brings, in the cluster with that key. Guests move under the former one, if it counts still.
+    /// Begins with what the package brings, in the cluster with that key. Guests move under the former one, if it
+    /// counts still.
     pub fn begin(&mut self, package: &Package<'static>, key: FrameKey, former: Option<FrameKey>) {
         self.set_stream_key(former.unwrap_or(key));
         self.next_key = former.map(|_| key);
@@ -122,7 +123,8 @@ impl State {
         Some(Box::new(found))
     }
 
-    /// The same, after images have made room that this board keeps only as copies for guests of others. Those that nobody names yet may be on their way to a new guest.
+    /// The same, after images have made room that this board keeps only as copies for guests of others. Those that
+    /// nobody names yet may be on their way to a new guest.
     pub(super) fn source_without_spares(
         &mut self,
         state: &BoardClusterState,

@@ -1,15 +1,15 @@
 //! The first translation tables: the image with the permissions that it keeps, page by page, and the device tree.
 //!
-//! This runs with translation and caches off. It must not use an atomic, and it does not: plain aligned stores into tables that the
-//! walker will read from memory.
+//! This runs with translation and caches off. It must not use an atomic, and it does not: plain aligned stores into
+//! tables that the walker will read from memory.
 
 use core::cell::UnsafeCell;
 use core::ptr;
 
 use super::{PAGE_SIZE, image};
 
-/// Tables for the first map: a root, one path each for image and device tree (three tables, one more where they cross a boundary), and
-/// some to spare for an image of several times 2 MiB.
+/// Tables for the first map: a root, one path each for image and device tree (three tables, one more where they cross a
+/// boundary), and some to spare for an image of several times 2 MiB.
 const TABLES: usize = 16;
 const ENTRIES: usize = 512;
 
@@ -117,8 +117,8 @@ pub fn tree_size(tree: usize) -> usize {
     if tree == 0 || !tree.is_multiple_of(8) {
         return 0;
     }
-    // SAFETY: the boot protocol puts a device tree there; a wrong address can only make this core fault, which without a tree is all that
-    // could be done.
+    // SAFETY: the boot protocol puts a device tree there; a wrong address can only make this core fault, which without
+    // a tree is all that could be done.
     let (magic, size) = unsafe {
         let header = tree as *const u32;
         (

@@ -1,7 +1,7 @@
 //! From the loader's jump to the first line of [`crate::kernel_main`].
 //!
-//! `start.S` finds the image wherever it was put, relocates it, turns on translation with the tables that [`early`] builds, and
-//! calls `kernel_main`. The other cores come in by `secondary_start` later and find the final tables.
+//! `start.S` finds the image wherever it was put, relocates it, turns on translation with the tables that [`early`]
+//! builds, and calls `kernel_main`. The other cores come in by `secondary_start` later and find the final tables.
 
 mod early;
 

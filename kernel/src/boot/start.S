@@ -1,7 +1,7 @@
 // The first instructions of the image, on the boot core and on the others.
 //
-// The boot protocol is Linux's for arm64 (Documentation/arch/arm64/booting.rst): translation and data cache off, the device
-// tree's address in x0, the image on a 4 KiB boundary at least. Nothing else is assumed.
+// The boot protocol is Linux's for arm64 (Documentation/arch/arm64/booting.rst): translation and data cache off, the
+// device tree's address in x0, the image on a 4 KiB boundary at least. Nothing else is assumed.
 
 .section .head, "ax"
 .global _head
@@ -26,7 +26,8 @@ _image_id:
 .equ SCTLR_ON, SCTLR_OFF | 1 << 0 | 1 << 2 | 1 << 3 | 1 << 12 | 1 << 19
 // Attribute 0: Device-nGnRE. Attribute 1: normal memory, write-back.
 .equ MAIR, 0xff04
-// 48 bits of address in 4 KiB granules, walks inner shareable and write-back; PS (18:16) comes from the core. RES1: 23, 31.
+// 48 bits of address in 4 KiB granules, walks inner shareable and write-back; PS (18:16) comes from the core. RES1:
+// 23, 31.
 .equ TCR, 16 | 1 << 8 | 1 << 10 | 3 << 12 | 1 << 23 | 1 << 31
 
 .macro address register, symbol
@@ -87,8 +88,8 @@ start:
     cmp x0, x1
     b.lo 1b
 
-    // The bytes of .data that are not zero, each behind its distance from the one before. A distance before a zero counts 256 times, and two
-    // zeros are the end.
+    // The bytes of .data that are not zero, each behind its distance from the one before. A distance before a zero
+    // counts 256 times, and two zeros are the end.
     address x0, _data_start
     address x1, _packed_data
 0:  ldrb w2, [x1], #1
@@ -100,8 +101,8 @@ start:
 1:  add x0, x0, x2, lsl #8
     cbnz w2, 0b
 
-    // Relocate. An even entry is the offset of a word to which the image's address is added; an odd one has, above its lowest bit, a bit for
-    // each of the 63 words behind those before (generic ELF ABI, SHT_RELR).
+    // Relocate. An even entry is the offset of a word to which the image's address is added; an odd one has, above its
+    // lowest bit, a bit for each of the 63 words behind those before (generic ELF ABI, SHT_RELR).
     address x0, _head
     address x1, _relr_start
     address x2, _relr_end
@@ -201,8 +202,8 @@ invalidate:
     dsb sy
     ret
 
-// replace_translation(table): the final tables for the early ones, on the boot core. With translation off in between, no
-// address is ever translated by two tables at once; nothing but registers is touched meanwhile.
+// replace_translation(table): the final tables for the early ones, on the boot core. With translation off in between,
+// no address is ever translated by two tables at once; nothing but registers is touched meanwhile.
 .global replace_translation
 replace_translation:
     mov x9, x0

@@ -1,4 +1,5 @@
-//! The last of what a guest said, by its position since the guest's first byte, so that whoever reads it twice knows what is new.
+//! The last of what a guest said, by its position since the guest's first byte, so that whoever reads it twice knows
+//! what is new.
 
 use alloc::boxed::Box;
 use core::ops::Range;
@@ -64,7 +65,8 @@ impl Backlog {
         self.released
     }
 
-    /// Reads what is kept from position `from` on, perhaps `with_withheld`: the position of the first byte, and how many there are.
+    /// Reads what is kept from position `from` on, perhaps `with_withheld`: the position of the first byte, and how
+    /// many there are.
     pub fn read(&self, from: u64, with_withheld: bool, to: &mut [u8]) -> (u64, usize) {
         let all = self.released + self.withheld;
         let end = if with_withheld { all } else { self.released };

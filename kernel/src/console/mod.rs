@@ -1,8 +1,9 @@
 //! The board's one line, shared by its own messages and the consoles of its guests.
 //!
-//! [`mux`] decides what is shown and where input goes; it is plain logic over queues. Here it meets the UART: bytes leave while
-//! the line takes them. Once it has no room, all that is said waits for its interrupt, which core 0 sees to: it sends what there is room for, and then has each guest's
-//! consoles look how far they have got. Nobody else sends meanwhile, since a guest that waits would not hear of it.
+//! [`mux`] decides what is shown and where input goes; it is plain logic over queues. Here it meets the UART: bytes
+//! leave while the line takes them. Once it has no room, all that is said waits for its interrupt, which core 0 sees
+//! to: it sends what there is room for, and then has each guest's consoles look how far they have got. Nobody else
+//! sends meanwhile, since a guest that waits would not hear of it.
 //!
 //! [`remote`] keeps the board's own messages for tools on the network.
 //!
@@ -189,7 +190,8 @@ fn reveal(guest: usize, end: u64) {
     line.publish(guest);
 }
 
-/// What a guest said from byte `from` of its life's on, into `to`: the position of the first byte, and how many there are. None if it has no place.
+/// What a guest said from byte `from` of its life's on, into `to`: the position of the first byte, and how many there
+/// are. None if it has no place.
 pub fn read(guest: usize, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
     Some(LINE.lock().mux.backlog(guest)?.read(from, false, to))
 }
@@ -218,8 +220,8 @@ pub fn waiting(guest: usize) -> usize {
     WAITING[guest].load(Ordering::Relaxed).into()
 }
 
-/// The line's interrupt: sends what waits, and gives each byte that came in, or the command that it completes, to `act`. The lock is not
-/// held meanwhile. After it every guest is to look how much of it [waits](waiting).
+/// The line's interrupt: sends what waits, and gives each byte that came in, or the command that it completes, to
+/// `act`. The lock is not held meanwhile. After it every guest is to look how much of it [waits](waiting).
 pub fn interrupt(mut act: impl FnMut(Command)) {
     {
         let mut line = LINE.lock();

@@ -1,10 +1,12 @@
 //! What the line shows, and where its input goes.
 //!
-//! With [`Mode::All`] every guest's output is shown in whole lines behind its name. With [`Mode::Focus`] one guest has the line for itself, byte by
-//! byte, and what the others say is kept for when they are looked at. The escape key is Ctrl-], unless the board's description has another.
+//! With [`Mode::All`] every guest's output is shown in whole lines behind its name. With [`Mode::Focus`] one guest has
+//! the line for itself, byte by byte, and what the others say is kept for when they are looked at. The escape key is
+//! Ctrl-], unless the board's description has another.
 //!
-//! What a guest says stays in its [`Backlog`] until the line has room for it. So a guest that is shown can be [ahead](MAX_AHEAD_BYTES) of the line, and when the line
-//! turns away from it, nothing of what waits is lost. The queue holds what is about to leave, and the board's own words.
+//! What a guest says stays in its [`Backlog`] until the line has room for it. So a guest that is shown can be
+//! [ahead](MAX_AHEAD_BYTES) of the line, and when the line turns away from it, nothing of what waits is lost. The queue
+//! holds what is about to leave, and the board's own words.
 
 use core::fmt;
 
@@ -21,7 +23,8 @@ pub const MAX_GUESTS: usize = 64;
 const QUEUE_BYTES: usize = BACKLOG_BYTES + (8 << 10);
 /// So far may a guest that is shown be ahead of the line before its transmit FIFO fills, bytes.
 const MAX_AHEAD_BYTES: u64 = 4 << 10;
-/// Bytes of a guest's record that stay free when it is looked at: a driver that was just told that there is room writes without looking.
+/// Bytes of a guest's record that stay free when it is looked at: a driver that was just told that there is room writes
+/// without looking.
 const MARGIN_BYTES: u64 = 256;
 /// Bytes of the guest in focus that are put into the queue at once: the board's own words come behind them.
 const REFILL_BYTES: u64 = 64;
@@ -205,7 +208,8 @@ impl Mux {
         }
     }
 
-    /// The board's own voice. It begins a line of its own, behind the one that the guest in focus is saying, as far as that has come.
+    /// The board's own voice. It begins a line of its own, behind the one that the guest in focus is saying, as far as
+    /// that has come.
     pub fn board_writer(&mut self) -> BoardWriter<'_> {
         let mut left = MAX_LINE_BYTES;
         while self.is_mid_line

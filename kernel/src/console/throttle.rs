@@ -1,7 +1,7 @@
 //! A line that is slower than its UART, for tests: an emulated UART takes everything at once.
 //!
-//! `hearth.line=BAUD` on the board's command line has what is said leave as a PL011 of that speed would send it: 32 bytes fit in, one leaves every ten bits, and core 0
-//! hears of it when half of them have left. Time is the board's.
+//! `hearth.line=BAUD` on the board's command line has what is said leave as a PL011 of that speed would send it: 32
+//! bytes fit in, one leaves every ten bits, and core 0 hears of it when half of them have left. Time is the board's.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 

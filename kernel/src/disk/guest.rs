@@ -68,8 +68,8 @@ impl requests::BoardDisk for GuestDisk {
         }
         let first = platform::disk::Sector(disk.absolute(first).0);
         let mut device = disk.device.lock();
-        // SAFETY: the pieces are a guest's memory, to which EL2 has no references, and which is not used otherwise until the request has
-        // completed: `guests` waits for that before it starts a guest anew.
+        // SAFETY: the pieces are a guest's memory, to which EL2 has no references, and which is not used otherwise
+        // until the request has completed: `guests` waits for that before it starts a guest anew.
         let taken = unsafe { device.submit(self.tag(tag), operation, first, &data) };
         drop(device);
         self.submitted = true;

@@ -1,7 +1,8 @@
 //! A guest that has come is made known to the network.
 //!
-//! The switches outside deliver to where a station was heard last. So a frame goes out from each of the guest's addresses, through its own
-//! port and gate: a reverse ARP request for itself (RFC 903), to all, as QEMU announces guests that have moved. More follow in case some are lost.
+//! The switches outside deliver to where a station was heard last. So a frame goes out from each of the guest's
+//! addresses, through its own port and gate: a reverse ARP request for itself (RFC 903), to all, as QEMU announces
+//! guests that have moved. More follow in case some are lost.
 
 use core::iter;
 
@@ -49,7 +50,8 @@ impl Announcements {
     }
 }
 
-/// Sends a frame from each of a guest's addresses, and from each station behind its cards. What finds no room is lost, as frames are.
+/// Sends a frame from each of a guest's addresses, and from each station behind its cards. What finds no room is lost,
+/// as frames are.
 pub fn announce(host: &impl Host, slot: &GuestSlot) {
     let network = host.network();
     for (nic, &port) in slot.source.guest.nics.iter().zip(&slot.resources.ports) {

@@ -1,7 +1,8 @@
 //! What becomes of the places between which a guest moves.
 //!
-//! A guest is copied while it runs; who copies it marks both places ([`begin_copy`], [`super::create_for_arrival`]), so that neither is taken apart under its hands, whatever is
-//! ordered meanwhile, and looks by [`is_copied`] whether it is still to go on. Then the one copy [departs](depart) and the other [arrives](arrive).
+//! A guest is copied while it runs; who copies it marks both places ([`begin_copy`], [`super::create_for_arrival`]), so
+//! that neither is taken apart under its hands, whatever is ordered meanwhile, and looks by [`is_copied`] whether it is
+//! still to go on. Then the one copy [departs](depart) and the other [arrives](arrive).
 
 use core::fmt;
 use core::sync::atomic::Ordering;
@@ -89,7 +90,8 @@ pub fn end_copy(id: usize) {
     }
 }
 
-/// A guest goes on elsewhere: this copy has no effects from here on, and once it is not copied any more its place is free. It is stopped.
+/// A guest goes on elsewhere: this copy has no effects from here on, and once it is not copied any more its place is
+/// free. It is stopped.
 pub fn depart(host: &impl Host, id: usize) {
     if let Some(slot) = find(id) {
         slot.resources.detach();

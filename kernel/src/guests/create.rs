@@ -86,8 +86,8 @@ pub fn create(source: Box<GuestSource>) -> Result<usize, CreateError> {
     create_as(source, Ports::Attached)
 }
 
-/// Makes a place for a guest that comes from elsewhere: as [`create`], but what it becomes is not its images' to say, and its cards are not on the network before it has
-/// [arrived](super::arrive).
+/// Makes a place for a guest that comes from elsewhere: as [`create`], but what it becomes is not its images' to say,
+/// and its cards are not on the network before it has [arrived](super::arrive).
 ///
 /// # Errors
 /// [`CreateError`]: then nothing is left of it.
@@ -153,7 +153,8 @@ fn make_guest(
     holdings.memory.extend(&blocks);
     let devices = assemble::devices(id, source, ports, holdings).map_err(CreateError::Devices)?;
     let stage2 = translation(&blocks, generation, board.gicv).ok_or(CreateError::Translation)?;
-    // SAFETY: the blocks were just taken for this guest, and are given back when it is gone; the identity map covers them.
+    // SAFETY: the blocks were just taken for this guest, and are given back when it is gone; the identity map covers
+    // them.
     let ram =
         unsafe { GuestMemory::untouched(Ipa(machine::RAM_BASE), blocks.into_boxed_slice(), clear) };
     // VMID 0 is nobody's.
@@ -185,7 +186,8 @@ unsafe fn clear(at: *mut u8, length: usize) {
     unsafe { maintenance::zero_to_coherency(at, length) };
 }
 
-/// Reserves a guest's RAM, of which nothing is mapped before it is touched, and the page of its generation ID. Maps on a GICv2 the hardware's virtual CPU interface.
+/// Reserves a guest's RAM, of which nothing is mapped before it is touched, and the page of its generation ID. Maps on
+/// a GICv2 the hardware's virtual CPU interface.
 fn translation(blocks: &[Pa], generation: Pa, gicv: Option<Pa>) -> Option<Stage2<TableFrames>> {
     let mut stage2 = Stage2::new(TableFrames)?;
     let mut reserve =

@@ -1,7 +1,9 @@
-//! What core 0 does for guests over time: one that is destroyed is taken apart, one that has come is made known to the network, one that has a watchdog is watched, and one that starts is listened to.
+//! What core 0 does for guests over time: one that is destroyed is taken apart, one that has come is made known to the
+//! network, one that has a watchdog is watched, and one that starts is listened to.
 //!
-//! **Taking apart.** First the board's disk has to be done with the guest's memory. Then its ports and its place on the console are taken away and it is withdrawn, so that no
-//! core finds it; the cores are asked to pass. When each has, nobody has it in hand: its translations leave the TLBs, and its memory goes back in parts.
+//! **Taking apart.** First the board's disk has to be done with the guest's memory. Then its ports and its place on the
+//! console are taken away and it is withdrawn, so that no core finds it; the cores are asked to pass. When each has,
+//! nobody has it in hand: its translations leave the TLBs, and its memory goes back in parts.
 
 use alloc::boxed::Box;
 use el2_hyp::arch::timer;

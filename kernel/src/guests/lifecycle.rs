@@ -8,14 +8,17 @@
 //!   │       │          └────────────────── start ──┤
 //!   └── Leaving ◄────────────── destroy ───────────┘
 //! ```
-//! A guest that comes from elsewhere is Arriving instead of Made to Placing, and Running once all of it has come ([`super::copies`]).
+//! A guest that comes from elsewhere is Arriving instead of Made to Placing, and Running once all of it has come
+//! ([`super::copies`]).
 //!
-//! A stage changes under the place's lock alone, and each order looks at it there, so two of them are one after the other: a guest that is ended while it waits for a
-//! core is stopped at once, one that is being placed when the core that places it looks next, one that runs when its last vCPU has left. That one is found once, though
-//! several cores may come out of the guest at the same time: it needs a guest that runs, is to stop, and has no vCPU on.
+//! A stage changes under the place's lock alone, and each order looks at it there, so two of them are one after the
+//! other: a guest that is ended while it waits for a core is stopped at once, one that is being placed when the core
+//! that places it looks next, one that runs when its last vCPU has left. That one is found once, though several cores
+//! may come out of the guest at the same time: it needs a guest that runs, is to stop, and has no vCPU on.
 //!
-//! Freezing is beside the stages: the queue holds the vCPUs of a place, whether they are on yet or not. So a guest that is frozen while it is placed is turned on and
-//! stays off the cores, and one that is ended is let go so that its vCPUs can leave.
+//! Freezing is beside the stages: the queue holds the vCPUs of a place, whether they are on yet or not. So a guest that
+//! is frozen while it is placed is turned on and stays off the cores, and one that is ended is let go so that its vCPUs
+//! can leave.
 
 use core::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
@@ -199,7 +202,8 @@ pub fn has_event() -> bool {
     UNTOLD.load(Ordering::Acquire)
 }
 
-/// The next of what became of guests: the place, and what it was. What became of one guest comes in its order. Core 0 is asked to look when there is something.
+/// The next of what became of guests: the place, and what it was. What became of one guest comes in its order. Core 0
+/// is asked to look when there is something.
 pub fn take_event() -> Option<(usize, GuestEvent)> {
     if !UNTOLD.swap(false, Ordering::AcqRel) {
         return None;
@@ -249,7 +253,8 @@ pub(super) fn next_waiting() -> Option<&'static GuestSlot> {
     }
 }
 
-/// Starts a guest that has never run or has stopped: the next core that is free puts it into memory. If it is anything else, nothing happens.
+/// Starts a guest that has never run or has stopped: the next core that is free puts it into memory. If it is anything
+/// else, nothing happens.
 pub fn start(id: usize) {
     let mut life = LIFECYCLES[id].lock();
     if matches!(life.stage, Stage::Created | Stage::Stopped) && !life.doomed {
@@ -320,7 +325,8 @@ pub(super) fn begin_announcing(id: usize, life: &mut Lifecycle) {
     call(id);
 }
 
-/// Takes a guest's vCPUs off the cores within moments, and keeps them off until it is resumed. Its devices send nothing meanwhile.
+/// Takes a guest's vCPUs off the cores within moments, and keeps them off until it is resumed. Its devices send nothing
+/// meanwhile.
 pub fn freeze(id: usize) {
     hold(id, |life| life.frozen = true);
 }

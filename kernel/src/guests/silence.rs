@@ -1,4 +1,5 @@
-//! A guest that runs and gives no sign of life is named: its kernel may have died before it could speak, or speak to a console that it does not have.
+//! A guest that runs and gives no sign of life is named: its kernel may have died before it could speak, or speak to a
+//! console that it does not have.
 //!
 //! A sign is a byte on its console, or a virtio driver that is up, without which no frame and no block passes.
 

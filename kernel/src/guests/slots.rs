@@ -1,7 +1,8 @@
 //! The places that guests have, and how all cores find them.
 //!
-//! **Finding one** costs a load. A guest is taken from under the cores by [`el2_hyp::published`]: withdrawn, so that nobody finds it, and taken apart when each core has
-//! passed a point at which it has none in hand but one that it runs or puts into memory, which is not withdrawn.
+//! **Finding one** costs a load. A guest is taken from under the cores by [`el2_hyp::published`]: withdrawn, so that
+//! nobody finds it, and taken apart when each core has passed a point at which it has none in hand but one that it runs
+//! or puts into memory, which is not withdrawn.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -37,7 +38,8 @@ pub struct Resources {
     pub volumes: Option<usize>,
 }
 
-/// The frame in which a guest reads its VM generation ID. It is memory and no device, since Linux reads it by a pair of registers, for which a trap has no syndrome.
+/// The frame in which a guest reads its VM generation ID. It is memory and no device, since Linux reads it by a pair of
+/// registers, for which a trap has no syndrome.
 pub(super) struct GenerationPage(Pa);
 
 impl GenerationPage {

@@ -38,7 +38,8 @@ impl LoadJob {
         if let Some(plan) = &mut self.plan {
             return plan.step(guest, &self.slot.source);
         }
-        // The board's disk may still write to the memory of a guest that has stopped: nothing else is done with it until that is over.
+        // The board's disk may still write to the memory of a guest that has stopped: nothing else is done with it
+        // until that is over.
         if guest.in_flight() > 0 {
             crate::smp::relax();
         } else {

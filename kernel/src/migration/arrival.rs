@@ -1,6 +1,8 @@
-//! The end of a guest that comes from another board, from another place of this one, or from a tool that has it in a file.
+//! The end of a guest that comes from another board, from another place of this one, or from a tool that has it in a
+//! file.
 //!
-//! What comes is taken in, in a place that was made for it. When all of it is here, it waits for the cluster's word: the agent, or [`standalone`](crate::standalone), takes it and lets it go on, or closes its lane.
+//! What comes is taken in, in a place that was made for it. When all of it is here, it waits for the cluster's word:
+//! the agent, or [`standalone`](crate::standalone), takes it and lets it go on, or closes its lane.
 
 use alloc::boxed::Box;
 

@@ -1,7 +1,9 @@
-//! A debugging order: the board's next move that comes to a named step waits there, so that whoever tests can do to boards and cables what they like at that very moment.
+//! A debugging order: the board's next move that comes to a named step waits there, so that whoever tests can do to
+//! boards and cables what they like at that very moment.
 //!
-//! The move waits as it would for a slow line: what comes for it is heard, nothing else of the board waits, and it can be called off. It goes on when it is let go, after
-//! [`MOST`] at the latest, or when another step is named. An order holds one move.
+//! The move waits as it would for a slow line: what comes for it is heard, nothing else of the board waits, and it can
+//! be called off. It goes on when it is let go, after [`MOST`] at the latest, or when another step is named. An order
+//! holds one move.
 
 use core::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
@@ -72,7 +74,8 @@ pub fn set(key: u8) {
     }
 }
 
-/// Whether the move of the guest of a place, which is about to take a step, is to wait; then until when it does, by the counter, before it looks again.
+/// Whether the move of the guest of a place, which is about to take a step, is to wait; then until when it does, by the
+/// counter, before it looks again.
 pub fn waits(step: Step, place: usize) -> Option<u64> {
     if HELD.load(Ordering::Relaxed) != step as u8 {
         return None;

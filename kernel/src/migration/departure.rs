@@ -1,9 +1,12 @@
 //! The end of a guest that goes to another board, to another place of its own, or to a file of a tool.
 //!
-//! It is sent while it runs, and stopped for the rest. When the other end says that it has all of it, the cluster is told, or [`standalone`](crate::standalone), and decides which of the two copies is the guest: from then on this one
-//! waits for that, still. Before, on any error, on silence, and when the move is called off, it goes on here as if nothing had been.
+//! It is sent while it runs, and stopped for the rest. When the other end says that it has all of it, the cluster is
+//! told, or [`standalone`](crate::standalone), and decides which of the two copies is the guest: from then on this one
+//! waits for that, still. Before, on any error, on silence, and when the move is called off, it goes on here as if
+//! nothing had been.
 //!
-//! One that is saved goes on as soon as the last of it was read. It leaves only while the board may let the guest's own output leave.
+//! One that is saved goes on as soon as the last of it was read. It leaves only while the board may let the guest's own
+//! output leave.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -232,7 +235,8 @@ impl Departure {
         Ok(self.send_section(host))
     }
 
-    /// Sends a batch. If there is none it waits until something comes, a chunk is taken for lost, or the other board is to be asked.
+    /// Sends a batch. If there is none it waits until something comes, a chunk is taken for lost, or the other board is
+    /// to be asked.
     fn send_section(&mut self, host: &impl Host) -> Poll {
         let (chunks, bytes) = self.outlet.send(host, &self.buffer[self.section.clone()]);
         self.section.start += bytes;

@@ -1,6 +1,7 @@
 //! How much a guest writes, measured on request: whether it could move, and how fast, is told by that.
 //!
-//! The log is on for a while, and all pages are taken from it and closed at regular intervals. Between two of them a watch is parked here.
+//! The log is on for a while, and all pages are taken from it and closed at regular intervals. Between two of them a
+//! watch is parked here.
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,8 @@
 //! What comes for the ends of moves, and what they have to say.
 //!
-//! A guest that moves has a place on either board, or two on one, and by each a lane: its stream's secret, and what has come and was not looked at. Frames are left here by whatever core
-//! forwards them, and looked at by the core that takes the [end](super::ends) up. What asks for a lane that is not there [knocks](super::pending).
+//! A guest that moves has a place on either board, or two on one, and by each a lane: its stream's secret, and what has
+//! come and was not looked at. Frames are left here by whatever core forwards them, and looked at by the core that
+//! takes the [end](super::ends) up. What asks for a lane that is not there [knocks](super::pending).
 //!
 //! **Locks.** A lane's is the last of all.
 
@@ -56,7 +57,8 @@ impl FrameQueue {
         }
     }
 
-    /// One that finds no room takes that of the last: a chunk is sent again, and the newest of a receiver's words says all that those before it said.
+    /// One that finds no room takes that of the last: a chunk is sent again, and the newest of a receiver's words says
+    /// all that those before it said.
     fn put(&mut self, frame: &[u8]) {
         if frame.len() > MAX_FRAME {
             return;
@@ -122,7 +124,8 @@ pub fn receive_loopback(frame: &[u8]) {
     }
 }
 
-/// Leaves a frame in its lane, and says whether there is one. What is sent within the board has no tag, and is taken from nobody else.
+/// Leaves a frame in its lane, and says whether there is one. What is sent within the board has no tag, and is taken
+/// from nobody else.
 fn put(name: StreamId, chunk: Option<u32>, frame: &[u8], is_own: bool) -> bool {
     let put = |inbox: &mut StreamInbox| {
         let is_taken = inbox.key.is_local() == is_own;
@@ -222,7 +225,8 @@ pub fn close(place: usize, name: StreamId) {
     }
 }
 
-/// The end of this move is about to be parked: whether it has something to do at once. None if its lane is not there any more.
+/// The end of this move is about to be parked: whether it has something to do at once. None if its lane is not there
+/// any more.
 pub(super) fn park(place: usize, name: StreamId) -> Option<bool> {
     let mut inbox = INBOXES[place].lock();
     let inbox = inbox.as_mut().filter(|inbox| inbox.key.name() == name)?;

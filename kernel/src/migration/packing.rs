@@ -1,8 +1,10 @@
-//! What it would cost and save to pack a guest's pages for a move, measured on request, beside what it costs to send their bytes.
+//! What it would cost and save to pack a guest's pages for a move, measured on request, beside what it costs to send
+//! their bytes.
 //!
-//! All pages are written as sections of a record twice, as they are and packed, while the guest runs; both sections' bytes go in chunks, each with its tag, through the board's card to a
-//! station that nobody has. What EL2 uses for each is told for a page that is not zeros. A step is a whole section, both ways, some 2,600,000 instructions: heartbeats wait for it,
-//! unlike for anything else.
+//! All pages are written as sections of a record twice, as they are and packed, while the guest runs; both sections'
+//! bytes go in chunks, each with its tag, through the board's card to a station that nobody has. What EL2 uses for each
+//! is told for a page that is not zeros. A step is a whole section, both ways, some 2,600,000 instructions: heartbeats
+//! wait for it, unlike for anything else.
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicBool, Ordering};

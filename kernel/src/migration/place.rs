@@ -37,7 +37,8 @@ impl Migratable for GuestSlot {
     }
 
     fn begin_lap(&self) -> Round<MAX_CORES> {
-        // First it is noted where each core is, then they are woken: one that passed before and sleeps would not pass again.
+        // First it is noted where each core is, then they are woken: one that passed before and sleeps would not pass
+        // again.
         let lap = LAPS.begin_round(smp::running());
         percore::reschedule_all();
         lap

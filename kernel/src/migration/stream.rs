@@ -1,4 +1,5 @@
-//! Both ends of a [bulk stream](cluster_proto::bulk) on this board: frames come from a place's [lane](super::inbox), and leave by the network.
+//! Both ends of a [bulk stream](cluster_proto::bulk) on this board: frames come from a place's [lane](super::inbox),
+//! and leave by the network.
 
 use alloc::boxed::Box;
 
@@ -92,7 +93,8 @@ impl StreamSender {
         now().since(self.out.last_heard()) >= timeout
     }
 
-    /// Sends a batch: chunks that were lost, then what there is room for of `bytes`. How many chunks went, and how many of the bytes.
+    /// Sends a batch: chunks that were lost, then what there is room for of `bytes`. How many chunks went, and how many
+    /// of the bytes.
     pub fn send(&mut self, host: &impl Host, bytes: &[u8]) -> (usize, usize) {
         let Some(network) = net::network() else {
             return (0, 0);

@@ -1,7 +1,7 @@
 //! The ends of moves, while no core has them in hand, and when they have something to do.
 //!
-//! **Locks.** A place's comes before its [lane](super::inbox)'s. So what comes for an end that is just being parked is seen by the core that parks it, or calls for it, and who
-//! answers that finds it here.
+//! **Locks.** A place's comes before its [lane](super::inbox)'s. So what comes for an end that is just being parked is
+//! seen by the core that parks it, or calls for it, and who answers that finds it here.
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};

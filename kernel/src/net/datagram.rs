@@ -1,7 +1,8 @@
 //! The cluster's datagrams in Ethernet frames, both ways.
 //!
-//! They do not go through the board's IP station: whom to answer is known with the Ethernet address from which he was heard, so a frame waits for no address resolution, and
-//! one to a board that has died keeps none back that go to others.
+//! They do not go through the board's IP station: whom to answer is known with the Ethernet address from which he was
+//! heard, so a frame waits for no address resolution, and one to a board that has died keeps none back that go to
+//! others.
 
 use core::ops::RangeInclusive;
 
@@ -19,7 +20,8 @@ pub const FRAME_BYTES: usize = 1514;
 pub const PORT: u16 = 7_266;
 /// The port on which boards send one another guests.
 pub const BULK_PORT: u16 = PORT + 1;
-/// The same two on the cluster's own link. They are others, so that a board whose two cards are the wrong way round hears nobody, and no guest comes to be on the link.
+/// The same two on the cluster's own link. They are others, so that a board whose two cards are the wrong way round
+/// hears nobody, and no guest comes to be on the link.
 pub const LINK_PORT: u16 = PORT + 2;
 /// See [`LINK_PORT`].
 pub const LINK_BULK_PORT: u16 = BULK_PORT + 2;
@@ -141,7 +143,8 @@ pub fn read(frame: &[u8], local: LocalAddress, port: u16) -> Option<(Endpoint, &
     Some((from, frame.get(start..start.checked_add(length)?)?))
 }
 
-/// Writes a datagram's frame from this board's `port` to `to`, and gives it. `fill` puts the datagram's bytes at the beginning of its room, and says how many they are.
+/// Writes a datagram's frame from this board's `port` to `to`, and gives it. `fill` puts the datagram's bytes at the
+/// beginning of its room, and says how many they are.
 pub fn write(
     to: Destination,
     port: u16,

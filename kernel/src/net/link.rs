@@ -1,10 +1,13 @@
 //! The cluster's own link: a second network card, by which boards speak with each other beside the guests' network.
 //!
-//! It is no port of the switch. What comes in is a datagram for the cluster's ports or nothing, and only the board's own datagrams go out. So no guest sends by it, and nobody on it reaches one.
-//! Its datagrams have ports of their own ([`datagram::LINK_PORT`]).
+//! It is no port of the switch. What comes in is a datagram for the cluster's ports or nothing, and only the board's
+//! own datagrams go out. So no guest sends by it, and nobody on it reaches one. Its datagrams have ports of their own
+//! ([`datagram::LINK_PORT`]).
 //!
-//! **Which datagram goes where.** The protocol's frames go by both networks, in broadcasts here, so that no address has to be known first. Guests that move, volumes and images go by one: this one, while the other board says
-//! that it hears this board here, and else the network. When a heartbeat of it is missing here, they go by both until it is known why. Heartbeats do not tell everything: they are broadcasts, and short. So streams also go by both for
+//! **Which datagram goes where.** The protocol's frames go by both networks, in broadcasts here, so that no address has
+//! to be known first. Guests that move, volumes and images go by one: this one, while the other board says that it
+//! hears this board here, and else the network. When a heartbeat of it is missing here, they go by both until it is
+//! known why. Heartbeats do not tell everything: they are broadcasts, and short. So streams also go by both for
 //! [a while](DOUBTED_US) after something of them was lost, and what a receiver says of a stream always does.
 
 use alloc::boxed::Box;
@@ -23,7 +26,8 @@ use platform::nic::{self, Control as _};
 use super::ports::Batch;
 use super::{Nic, datagram};
 
-/// For so long streams to a board go by both networks after something was lost, microseconds. If the link carries heartbeats and no streams, they stand still as often, for two round trips and 10 ms.
+/// For so long streams to a board go by both networks after something was lost, microseconds. If the link carries
+/// heartbeats and no streams, they stand still as often, for two round trips and 10 ms.
 const DOUBTED_US: u64 = 250_000;
 /// Everybody's Ethernet address.
 const BROADCAST: [u8; 6] = [0xff; 6];
@@ -86,7 +90,8 @@ impl ClusterLink {
         *known = boards.take(BOARDS).map(board).collect();
     }
 
-    /// Something that went to the board with that address, or came from it, seems to have been lost: streams to it go by both networks for a while.
+    /// Something that went to the board with that address, or came from it, seems to have been lost: streams to it go
+    /// by both networks for a while.
     pub fn report_loss(&self, address: [u8; 4]) {
         let mut boards = self.boards.lock();
         if let Some(board) = boards.iter_mut().find(|it| it.linked.address == address) {
@@ -94,8 +99,8 @@ impl ClusterLink {
         }
     }
 
-    /// How a stream goes by the link to the board with that address; not at all, if the link does not carry, or it is somebody who is not there. What `is_short` goes by both networks: whole streams wait
-    /// for it.
+    /// How a stream goes by the link to the board with that address; not at all, if the link does not carry, or it is
+    /// somebody who is not there. What `is_short` goes by both networks: whole streams wait for it.
     pub fn stream_route(&self, address: [u8; 4], is_short: bool) -> Option<LinkRoute> {
         let Peer {
             linked,
@@ -113,8 +118,9 @@ impl ClusterLink {
         }
     }
 
-    /// How a frame of the protocol goes by the link; not at all, if it is for somebody who is not there. Who has another package may know of more boards on the link than this one, and sends them all its heartbeats:
-    /// so what answers those goes there, too, whoever is [kept](Self::set_peers).
+    /// How a frame of the protocol goes by the link; not at all, if it is for somebody who is not there. Who has
+    /// another package may know of more boards on the link than this one, and sends them all its heartbeats: so what
+    /// answers those goes there, too, whoever is [kept](Self::set_peers).
     pub fn route(&self, to: Destination, frame: &[u8]) -> Option<LinkRoute> {
         match to {
             Destination::One(one) if is_service_message(frame) => {
@@ -125,7 +131,8 @@ impl ClusterLink {
         }
     }
 
-    /// Sends a datagram that way, as [`datagram::write`] makes it for `to` on the network; `view` is finished by the caller. Whether that was all.
+    /// Sends a datagram that way, as [`datagram::write`] makes it for `to` on the network; `view` is finished by the
+    /// caller. Whether that was all.
     pub fn send(
         &self,
         route: LinkRoute,

@@ -1,12 +1,18 @@
-//! The board's Ethernet: one switch, with the network card behind the output gate, the guests' cards, and the board's own station.
+//! The board's Ethernet: one switch, with the network card behind the output gate, the guests' cards, and the board's
+//! own station.
 //!
-//! - here: the parts and who serves them. - [`ports`]: the switch's ports. - [`card`]: the board's card as the uplink drives it.
+//! - here: the parts and who serves them.
+//! - [`ports`]: the switch's ports.
+//! - [`card`]: the board's card as the uplink drives it.
 //! - [`link`]: its second card, on the cluster's own link.
-//! - [`station`]: the board's own address; [`ntp`] asks for the time by it. - [`datagram`]: what it says to other boards of its cluster, and [`send`] by which way. - [`neighbours`]: where those are of whom it has heard nothing yet.
+//! - [`station`]: the board's own address; [`ntp`] asks for the time by it.
+//! - [`datagram`]: what it says to other boards of its cluster, and [`send`] by which way.
+//! - [`neighbours`]: where those are of whom it has heard nothing yet.
 //!
-//! **Who does the work.** A guest's frames are forwarded by the core on which its vCPU said that there are some. What comes in from the wire
-//! is looked at by core 0, which has the card's interrupt: it takes a batch, and if there is more, it lets its guest run on for a
-//! moment before the next ([`POLL_EVERY_US`]), so that a flood from outside leaves the guests on that core their time.
+//! **Who does the work.** A guest's frames are forwarded by the core on which its vCPU said that there are some. What
+//! comes in from the wire is looked at by core 0, which has the card's interrupt: it takes a batch, and if there is
+//! more, it lets its guest run on for a moment before the next ([`POLL_EVERY_US`]), so that a flood from outside leaves
+//! the guests on that core their time.
 //!
 //! **Locks.** A guest card's transmit half, or a board card's receive side, or the station; then the balancer; then one
 //! of: a guest card's receive half, an
@@ -112,7 +118,8 @@ pub struct Addresses {
     pub member: bool,
 }
 
-/// Puts the network together: with the board's card, and its second one, if that is on the cluster's own link. Without a card guests still reach one another.
+/// Puts the network together: with the board's card, and its second one, if that is on the cluster's own link. Without
+/// a card guests still reach one another.
 pub fn initialise(card: Option<OpenedNic>, second: Option<OpenedNic>, addresses: Addresses) {
     let own = card.as_ref().map(|card| Mac(card.device.control.mac().0));
     let link = card.as_ref().map(|card| card.device.control.link());
@@ -229,7 +236,8 @@ impl Network {
         Ok(port)
     }
 
-    /// A port for the card in a slot of a guest that is yet to come: it is on the network once it has [`join`](Self::join)ed.
+    /// A port for the card in a slot of a guest that is yet to come: it is on the network once it has
+    /// [`join`](Self::join)ed.
     pub fn reserve(
         &self,
         (guest, slot): (usize, usize),
@@ -294,8 +302,8 @@ impl Network {
         self.is_member.load(Ordering::Relaxed)
     }
 
-    /// Puts the next datagram that came by `path` for the board's part in its cluster into `room`: from where, and how many bytes. None if there is none; frames that are none are
-    /// dropped.
+    /// Puts the next datagram that came by `path` for the board's part in its cluster into `room`: from where, and how
+    /// many bytes. None if there is none; frames that are none are dropped.
     pub fn next_datagram(
         &self,
         path: Path,
@@ -319,7 +327,8 @@ impl Network {
         }
     }
 
-    /// Something that went to the board with that address by the cluster's own link, or came from it, seems to have been lost.
+    /// Something that went to the board with that address by the cluster's own link, or came from it, seems to have
+    /// been lost.
     pub fn report_link_loss(&self, board: [u8; 4]) {
         if let Some(link) = &self.link {
             link.report_loss(board);
@@ -388,7 +397,8 @@ impl Network {
         }
     }
 
-    /// A datagram for one of the board's networks has come by the card on `path`, which is the other one. It is not taken, and the operator is told once.
+    /// A datagram for one of the board's networks has come by the card on `path`, which is the other one. It is not
+    /// taken, and the operator is told once.
     #[cold]
     fn note_crossed(&self, path: Path) {
         if self.has_link() && !self.is_crossed.swap(true, Ordering::Relaxed) {

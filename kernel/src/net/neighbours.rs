@@ -1,7 +1,8 @@
-//! Whose station has an address to which the board speaks before it has heard anybody from there: asked for by ARP (RFC 826).
+//! Whose station has an address to which the board speaks before it has heard anybody from there: asked for by ARP (RFC
+//! 826).
 //!
-//! A datagram whose station is not known is lost, as any may be; what goes to somebody unheard is sent again and again. So nothing waits here, and a board that is
-//! off keeps nothing back that is for others.
+//! A datagram whose station is not known is lost, as any may be; what goes to somebody unheard is sent again and again.
+//! So nothing waits here, and a board that is off keeps nothing back that is for others.
 
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::limits::BOARDS;
@@ -17,7 +18,8 @@ use super::datagram::LocalAddress;
 const ENTRIES: usize = BOARDS;
 /// Between two questions for an address that nobody has answered for, microseconds.
 const RETRY_US: u64 = 100_000;
-/// An answer is asked for again after so long, microseconds. Nothing guards it against damage, so a wrong one must not last.
+/// An answer is asked for again after so long, microseconds. Nothing guards it against damage, so a wrong one must not
+/// last.
 const REFRESH_US: u64 = 5_000_000;
 /// Bytes of a question: an Ethernet header and ARP's packet.
 pub const REQUEST_BYTES: usize = 14 + 28;
@@ -39,7 +41,8 @@ pub struct ArpCache {
     all: [Option<Neighbour>; ENTRIES],
 }
 
-/// Which address's station frames for `to` go to, if that has to be found: its own, or that of the way out of this board's network `place`.
+/// Which address's station frames for `to` go to, if that has to be found: its own, or that of the way out of this
+/// board's network `place`.
 pub fn next_hop(place: Ipv4Cidr, to: Endpoint) -> Option<[u8; 4]> {
     let differs = place.address().to_bits() ^ u32::from_be_bytes(to.address);
     let is_near = differs.leading_zeros() >= u32::from(place.prefix());

@@ -1,6 +1,7 @@
 //! The board asks an NTP server for the time of day, by its own station.
 //!
-//! When to ask and what to believe is [`cluster_proto::ntp`]'s; here is the socket. What is heard waits for the board's part in its cluster ([`take`]).
+//! When to ask and what to believe is [`cluster_proto::ntp`]'s; here is the socket. What is heard waits for the board's
+//! part in its cluster ([`take`]).
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +33,8 @@ pub fn is_awaited() -> bool {
     IS_AWAITED.load(Ordering::Relaxed)
 }
 
-/// What the server has said since this was asked last: when, by the board's clock, it was how many milliseconds after 1970 (UTC).
+/// What the server has said since this was asked last: when, by the board's clock, it was how many milliseconds after
+/// 1970 (UTC).
 pub fn take() -> Option<(Micros, u64)> {
     HEARD.lock().take()
 }

@@ -79,7 +79,8 @@ impl<'a, H: Host> Batch<'a, H> {
 
     /// A frame for the board.
     fn take(&self, frame: &[u8]) -> Delivery {
-        // The core that takes frames from the wire looks after the cluster's right away; for the others the station is called.
+        // The core that takes frames from the wire looks after the cluster's right away; for the others the station is
+        // called.
         let member = self.network.is_member();
         let inbox = match datagram::port_of(frame) {
             Some(datagram::PORT) if member => station::inbox(Path::Network),

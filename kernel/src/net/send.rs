@@ -11,7 +11,8 @@ use super::ports::Batch;
 use super::{Network, Nic, datagram, neighbours};
 
 impl Network {
-    /// Sends a datagram to the cluster. One that finds no room is lost, as frames are. `view` is finished by the caller.
+    /// Sends a datagram to the cluster. One that finds no room is lost, as frames are. `view` is finished by the
+    /// caller.
     pub fn send_datagram(&self, to: Destination, bytes: &[u8], view: &Batch<'_, impl Host>) {
         let Some(own) = self.own else { return };
         let mut room = datagram::FrameBuffer::EMPTY;
@@ -45,7 +46,8 @@ impl Network {
         }
     }
 
-    /// Sends a frame of the bulk stream with that key to its other end, as [`send_datagram`](Self::send_datagram) does. It is made in `room`.
+    /// Sends a frame of the bulk stream with that key to its other end, as [`send_datagram`](Self::send_datagram) does.
+    /// It is made in `room`.
     pub fn send_bulk(
         &self,
         to: Endpoint,

@@ -1,7 +1,7 @@
 //! The board's own station on its Ethernet: an IP address that answers.
 //!
-//! Frames for the board are left in an inbox by whatever core forwards them; core 0 lets `smoltcp` look at them, and what that wants
-//! to say is left in an outbox, to be forwarded with no lock of the station's held.
+//! Frames for the board are left in an inbox by whatever core forwards them; core 0 lets `smoltcp` look at them, and
+//! what that wants to say is left in an outbox, to be forwarded with no lock of the station's held.
 
 use super::datagram::{self, FRAME_BYTES};
 use super::ntp::NtpSocket;
@@ -17,8 +17,9 @@ use smoltcp::wire::{EthernetAddress, HardwareAddress};
 
 /// Frames that wait for the station, and from it.
 const WAITING: usize = 32;
-/// The station is looked after at least as often. `Interface::poll_at` (smoltcp 0.14) passes over an answer to a switch that asks who listens to
-/// a group; the switch waits ten seconds for it (RFC 3376, section 8.3), and then keeps the cluster's frames to itself.
+/// The station is looked after at least as often. `Interface::poll_at` (smoltcp 0.14) passes over an answer to a switch
+/// that asks who listens to a group; the switch waits ten seconds for it (RFC 3376, section 8.3), and then keeps the
+/// cluster's frames to itself.
 const LOOK_EVERY_US: u64 = 1_000_000;
 
 /// A ring of frames.
@@ -158,8 +159,8 @@ impl Station {
         }
     }
 
-    /// Looks at what has come, and hands `send` each frame that is to leave. When it has to look again, if nothing comes: microseconds
-    /// of the board's time.
+    /// Looks at what has come, and hands `send` each frame that is to leave. When it has to look again, if nothing
+    /// comes: microseconds of the board's time.
     pub fn poll(&mut self, now_us: u64, mut send: impl FnMut(&[u8])) -> u64 {
         let now = Instant::from_micros(i64::try_from(now_us).unwrap_or(i64::MAX));
         let mut none = SocketSet::new(&mut [][..]);

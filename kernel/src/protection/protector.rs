@@ -1,7 +1,9 @@
-//! The end at which a protected guest runs: it stops the guest for checkpoints, sends them, and lets output go when they are safe.
+//! The end at which a protected guest runs: it stops the guest for checkpoints, sends them, and lets output go when
+//! they are safe.
 //!
-//! One checkpoint is under way at a time. If the standby fails, output goes on waiting: the cluster could still give it the guest. Only when the lane is [abandoned](inbox::abandon),
-//! which is when the cluster state shows no standby, all of it leaves.
+//! One checkpoint is under way at a time. If the standby fails, output goes on waiting: the cluster could still give it
+//! the guest. Only when the lane is [abandoned](inbox::abandon), which is when the cluster state shows no standby, all
+//! of it leaves.
 
 use alloc::boxed::Box;
 use core::fmt::Display;
@@ -32,17 +34,21 @@ const LOOK_EVERY: Span = Span::millis(20);
 const IDLE_US: u64 = 1_000;
 /// A guest that wants cores for less than one of so many parts of the time is idle.
 const IDLE_SHARE: u64 = 4;
-/// A stop that comes too early wastes about one of so many parts of its time. The other pages would have been copied all the same, and are not written again.
+/// A stop that comes too early wastes about one of so many parts of its time. The other pages would have been copied
+/// all the same, and are not written again.
 const WASTED_SHARE: u64 = 4;
-/// A standby may be silent for so many leases at least. If it is this board that is cut off, it is fenced before it gives the standby up.
+/// A standby may be silent for so many leases at least. If it is this board that is cut off, it is fenced before it
+/// gives the standby up.
 const SILENT_LEASES: u64 = 4;
-/// A guest's cache is at most one of so many parts of the board's memory. So all take half of what the cluster does not give to guests.
+/// A guest's cache is at most one of so many parts of the board's memory. So all take half of what the cluster does not
+/// give to guests.
 const BOARD_SHARE: usize = 16 * cluster_proto::limits::BOARD_STANDBYS;
 /// A stop that is longer does not count for the guest's watchdog, microseconds.
 const LONG_STOP_US: u64 = 100_000;
 /// Chunks after which a stream is replaced, well before their numbers end: some 6 TB.
 const WORN: u32 = u32::MAX - (1 << 16);
-/// A stream within the board takes as long as on a gigabit line: nanoseconds for a byte, and the bytes that a chunk takes there beside its own.
+/// A stream within the board takes as long as on a gigabit line: nanoseconds for a byte, and the bytes that a chunk
+/// takes there beside its own.
 const GIGABIT: (u64, u64) = (8, 114);
 
 /// A checkpoint from its stop until it is safe. Times are by the counter.
@@ -69,7 +75,8 @@ pub struct Protector {
     last: Option<(u64, u64)>,
     /// When it is looked next how much the guest has written, by the counter.
     look_at: u64,
-    /// When it was looked last whether the guest is idle, by the counter, and for how many microseconds it had wanted cores by then.
+    /// When it was looked last whether the guest is idle, by the counter, and for how many microseconds it had wanted
+    /// cores by then.
     load: (u64, u64),
     /// When what was sent within the board would have passed a line, by the counter.
     passed_at: u64,

@@ -1,6 +1,7 @@
 //! The end that keeps the copy of a guest of another board.
 //!
-//! It acknowledges what it has staged. When the guest is [wanted](inbox::want) it takes nothing more, applies what is whole, and leaves the guest in its lane: with all that was ever acknowledged.
+//! It acknowledges what it has staged. When the guest is [wanted](inbox::want) it takes nothing more, applies what is
+//! whole, and leaves the guest in its lane: with all that was ever acknowledged.
 
 use alloc::boxed::Box;
 

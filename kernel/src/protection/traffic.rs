@@ -1,8 +1,10 @@
-//! What a protected guest sends waits until its [gate](el2_hyp::gate) clears it, and frames for it wait while it stands still for a checkpoint.
+//! What a protected guest sends waits until its [gate](el2_hyp::gate) clears it, and frames for it wait while it stands
+//! still for a checkpoint.
 //!
 //! Frames wait here. Bytes for the console wait in its record, and writes to volumes among their requests.
 //!
-//! **Locks.** A guest's device or UART, then its outbound frames, then one guest's inbound frames or the console, then what the switch's ports take.
+//! **Locks.** A guest's device or UART, then its outbound frames, then one guest's inbound frames or the console, then
+//! what the switch's ports take.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -25,7 +27,8 @@ use crate::{console, net, replication};
 const BATCH: usize = 64;
 /// When a frame is tried again that found no room, microseconds.
 pub(super) const RETRY_US: u64 = 200;
-/// How long a burst of frames waits for the buffers of a guest's card, and how much longer for each frame that has gone, microseconds. Then it is lost as any frame would be.
+/// How long a burst of frames waits for the buffers of a guest's card, and how much longer for each frame that has
+/// gone, microseconds. Then it is lost as any frame would be.
 const BUFFERS_US: (u64, u64) = (10_000, 50);
 
 /// What frames of one direction wait in: 1 MiB.
@@ -180,7 +183,8 @@ pub(super) fn clear(host: &impl Host, slot: &GuestSlot, checkpoint: u64, said: u
 }
 
 impl Queue {
-    /// Gives a batch of frames to `pass`, with their ports and numbers, and whether to wait for buffers. It says none of a frame whose turn has not come. When there is more to do, by the counter.
+    /// Gives a batch of frames to `pass`, with their ports and numbers, and whether to wait for buffers. It says none
+    /// of a frame whose turn has not come. When there is more to do, by the counter.
     fn flow(
         &mut self,
         pass: &mut dyn FnMut(PortId, u64, &Frame, bool) -> Option<Forwarded>,

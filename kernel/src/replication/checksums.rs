@@ -1,4 +1,5 @@
-//! The board's part of its disk's [`Checksums`]: their memory, and their way to the disk. Only core 0 has to do with them.
+//! The board's part of its disk's [`Checksums`]: their memory, and their way to the disk. Only core 0 has to do with
+//! them.
 //!
 //! **Locks.** A set's, this one, the disk's.
 
@@ -33,7 +34,8 @@ struct Cache {
 
 struct State {
     cache: Option<Cache>,
-    /// The disk has no room for them, or is about to have none. That lasts until the board restarts: it may not know which table the disk has.
+    /// The disk has no room for them, or is about to have none. That lasts until the board restarts: it may not know
+    /// which table the disk has.
     is_disabled: bool,
 }
 
@@ -73,7 +75,8 @@ pub fn enable(disk: &BoardDisk) {
     }
 }
 
-/// The disk is to have this table. Whether its volumes may be written already: the last checksums may be on their way to one.
+/// The disk is to have this table. Whether its volumes may be written already: the last checksums may be on their way
+/// to one.
 pub fn yield_area_to(table: &Table) -> bool {
     if area(table).is_some() {
         return true;

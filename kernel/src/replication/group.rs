@@ -1,4 +1,5 @@
-//! One guest's replicated volumes on this board, as the cluster state has them: it owns them, or follows the board that does.
+//! One guest's replicated volumes on this board, as the cluster state has them: it owns them, or follows the board that
+//! does.
 
 pub mod conversion;
 mod report;
@@ -34,10 +35,12 @@ const RING_CHUNKS: usize = 64;
 /// How often a set is looked at that nobody calls.
 const POLL_INTERVAL: Span = Span::millis(100);
 
-/// How long the writes that a guest leaves behind have to reach all copies. If they do, nothing has to be compared at its next start.
+/// How long the writes that a guest leaves behind have to reach all copies. If they do, nothing has to be compared at
+/// its next start.
 const FINAL_WRITES_TIMEOUT: Span = Span::millis(1_000);
 
-/// The number of the board's last stream. A guest may have several sets in one epoch, one after another, and no two of their streams have the same key.
+/// The number of the board's last stream. A guest may have several sets in one epoch, one after another, and no two of
+/// their streams have the same key.
 static LAST_STREAM_NUMBER: AtomicU32 = AtomicU32::new(0);
 
 type Ring = Box<[Chunk]>;
@@ -185,7 +188,8 @@ impl ReplicaGroup {
         names.eq(self.store.volumes.iter().map(|it| it.name.as_str()))
     }
 
-    /// Takes in what the cluster state says. In another history epochs may begin anew, and nothing is known of where replicas stand.
+    /// Takes in what the cluster state says. In another history epochs may begin anew, and nothing is known of where
+    /// replicas stand.
     pub fn set_view(&mut self, view: ClusterView) {
         self.has_era_changed |= self.view.as_ref().is_some_and(|it| it.era != view.era);
         self.view = Some(view);
@@ -196,7 +200,8 @@ impl ReplicaGroup {
         self.is_retired = true;
     }
 
-    /// Retires it if no guest has it; whether that is so. One whose disk has failed stays, since no other would know of that.
+    /// Retires it if no guest has it; whether that is so. One whose disk has failed stays, since no other would know of
+    /// that.
     pub fn release(&mut self) -> bool {
         let has_failed = matches!(&self.role, Role::Follower(it) if it.has_failed());
         self.is_retired |= self.guest_slot.is_none() && !self.has_disk_failed && !has_failed;

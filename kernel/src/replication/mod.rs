@@ -1,11 +1,13 @@
 //! Guests' volumes that are kept in step with other boards' (`docs/replication.md`).
 //!
-//! How that goes is [`cluster_proto::replication`]'s. Here are the board's parts of it: the [`group`] of a guest's volumes, of which this board is the owner or which it follows; the [`requests`] of the
-//! guest's devices; the [`store`], which is memory, disk and marks; the [`checksums`] of the disk.
+//! How that goes is [`cluster_proto::replication`]'s. Here are the board's parts of it: the [`group`] of a guest's
+//! volumes, of which this board is the owner or which it follows; the [`requests`] of the guest's devices; the
+//! [`store`], which is memory, disk and marks; the [`checksums`] of the disk.
 //!
 //! **Who works.** A guest's request is noted by the core that serves its device. All else is done by core 0.
 //!
-//! **Locks.** A guest's device, then a set, then the disk or the network. Answers are taken to devices with no set locked.
+//! **Locks.** A guest's device, then a set, then the disk or the network. Answers are taken to devices with no set
+//! locked.
 
 pub mod checksums;
 mod group;
@@ -40,7 +42,8 @@ use group::{ClusterView, ReplicaGroup};
 
 /// Sets of a board, at most.
 const MAX_GROUPS: usize = BOARD_REPLICAS;
-/// What a set takes of the heap at most: three maps and two streams of 128 KiB each, the requests of four disks, and an owner.
+/// What a set takes of the heap at most: three maps and two streams of 128 KiB each, the requests of four disks, and an
+/// owner.
 const GROUP_HEAP_BYTES: usize = 1 << 20;
 /// How often it is looked whether a guest's requests can take another way.
 const CONVERSION_POLL_INTERVAL: Span = Span::millis(1);
@@ -320,7 +323,8 @@ fn local_volumes(
     its.map(|volume| volume.name.as_str())
 }
 
-/// Sees to it that there is a set of a guest's volumes. If they were local until now, and it runs with them in that `entry`, it goes on by the set.
+/// Sees to it that there is a set of a guest's volumes. If they were local until now, and it runs with them in that
+/// `entry`, it goes on by the set.
 ///
 /// # Errors
 /// [`VolumeError`], `Taken` also while the set of its former volumes still has something under way.
@@ -364,7 +368,8 @@ pub fn prepare(
     Ok(())
 }
 
-/// Whether a guest could ever get the volumes that were [prepared](prepare) for it on this board. Else it would boot for nothing.
+/// Whether a guest could ever get the volumes that were [prepared](prepare) for it on this board. Else it would boot
+/// for nothing.
 pub fn may_be_current(state: &BoardClusterState, id: GuestId) -> bool {
     let mark = |entry: &Mutex<Option<Box<ReplicaGroup>>>| {
         Some(
@@ -448,7 +453,8 @@ pub fn resyncs() -> Resyncs {
     groups().iter().filter_map(resync).collect()
 }
 
-/// Has the copies of the volumes of a guest that runs here compared, for that number, and what differs mended if that is wanted; how far that is. None if they are not in step.
+/// Has the copies of the volumes of a guest that runs here compared, for that number, and what differs mended if that
+/// is wanted; how far that is. None if they are not in step.
 pub fn compare(guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {
     let find = |entry: &Mutex<Option<Box<ReplicaGroup>>>| {
         let mut entry = entry.lock();

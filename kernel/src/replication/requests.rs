@@ -51,7 +51,8 @@ struct Request {
     /// Parts that have not been answered. Of a read that is one, while the disk has it.
     parts_in_flight: u32,
     has_failed: bool,
-    /// The checkpoint for which a write waits. That has it as in flight, so the volumes are never ahead of the memory from which the guest may go on.
+    /// The checkpoint for which a write waits. That has it as in flight, so the volumes are never ahead of the memory
+    /// from which the guest may go on.
     checkpoint: u64,
     reading: ReadState,
 }
@@ -147,8 +148,9 @@ impl Requests {
         )
     }
 
-    /// Gives the owner what it takes now. Writes and flushes keep their order, but that a flush, which is for writes that were answered, waits for no checkpoint. Reads go to the disk when nobody writes there, and writes wait for reads: what the guest finds is what
-    /// other replicas have, too.
+    /// Gives the owner what it takes now. Writes and flushes keep their order, but that a flush, which is for writes
+    /// that were answered, waits for no checkpoint. Reads go to the disk when nobody writes there, and writes wait for
+    /// reads: what the guest finds is what other replicas have, too.
     pub fn poll<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
         &mut self,
         (group, owner): (usize, &mut Owner<R>),
@@ -341,7 +343,8 @@ impl Request {
     }
 }
 
-/// Calls `body` with the address of each part of the pieces that lies within so many bytes from byte `from` on, and with which of these bytes it is.
+/// Calls `body` with the address of each part of the pieces that lies within so many bytes from byte `from` on, and
+/// with which of these bytes it is.
 fn for_each_fragment(
     segments: &[DmaSegment],
     mut from: usize,
@@ -368,8 +371,8 @@ fn for_each_fragment(
 fn copy_out(segments: &[DmaSegment], from: usize, to: &mut [u8]) {
     for_each_fragment(segments, from, to.len(), |source, part| {
         let part = &mut to[part];
-        // SAFETY: the pieces are memory of a guest whose request is in flight, so it stays the guest's, and no reference to it exists. What the guest writes there meanwhile garbles
-        // its own data.
+        // SAFETY: the pieces are memory of a guest whose request is in flight, so it stays the guest's, and no
+        // reference to it exists. What the guest writes there meanwhile garbles its own data.
         unsafe { core::ptr::copy_nonoverlapping(source, part.as_mut_ptr(), part.len()) };
     });
 }

@@ -135,7 +135,8 @@ impl Store {
         self.sectors.free();
     }
 
-    /// What the disk says of the replica: the newest that its volumes say, or nothing if they are of several. One that was added says nothing yet.
+    /// What the disk says of the replica: the newest that its volumes say, or nothing if they are of several. One that
+    /// was added says nothing yet.
     pub fn metadata(&self) -> ReplicaMetadata {
         let Some(disk) = disk::disk() else {
             return ReplicaMetadata::NONE;

@@ -1,8 +1,9 @@
 //! What is done for one order, step by step.
 //!
-//! A new volume is cleared first, so that nobody finds there what another guest has left. What it is to hold comes from the tool, while the chunk before is written; or it is a copy of others. Then the
-//! table is written that has the volume, which counts from the moment when its last byte is on the disk. Until then the disk is as it was. A volume that is read stays as it is.
-//! One that grows where it has no room behind it is copied to another place first.
+//! A new volume is cleared first, so that nobody finds there what another guest has left. What it is to hold comes from
+//! the tool, while the chunk before is written; or it is a copy of others. Then the table is written that has the
+//! volume, which counts from the moment when its last byte is on the disk. Until then the disk is as it was. A volume
+//! that is read stays as it is. One that grows where it has no room behind it is copied to another place first.
 //!
 //! What is read is verified, and damage ends a snapshot or an export. What is written gets the checksums of its source,
 //! or none.
@@ -46,7 +47,8 @@ enum Step {
     Copy,
     /// and written: it is that one.
     Store(Extent),
-    /// The next chunk is looked for that the tool wants and that holds anything: this one, if it is within the volume; or none.
+    /// The next chunk is looked for that the tool wants and that holds anything: this one, if it is within the volume;
+    /// or none.
     Seek(Option<u32>),
     /// The checksums go to the disk before the table does, by the save of this number.
     SaveSums(u64),

@@ -1,7 +1,8 @@
 //! Volumes that are made, grown and removed while guests run: by an operator's order, or to [`provide`] a replica.
 //!
-//! Core 0 does all of it, one request of the disk at a time, and nobody waits. [`plan`] works an order out, [`job`] has its steps, and [`snapshot`] what keeps a copy of one moment.
-//! [`verifier`] checks what a job reads, and [`sums`] keeps the checksums of volumes that are not replicated.
+//! Core 0 does all of it, one request of the disk at a time, and nobody waits. [`plan`] works an order out, [`job`] has
+//! its steps, and [`snapshot`] what keeps a copy of one moment. [`verifier`] checks what a job reads, and [`sums`]
+//! keeps the checksums of volumes that are not replicated.
 //!
 //! **Locks.** The agent's, this one, the disk's.
 

@@ -88,7 +88,8 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Keeps its volumes from everybody else. A set of replicas without a guest gives them up for a while, unless they are to be removed.
+    /// Keeps its volumes from everybody else. A set of replicas without a guest gives them up for a while, unless they
+    /// are to be removed.
     ///
     /// # Errors
     /// Somebody has one. One that is only read may be a guest's that is stopped.

@@ -92,7 +92,8 @@ pub fn provide(
     Ok(())
 }
 
-/// Whether a volume that is there, and no other guest's, may be overwritten. Making a volume or importing into it clears its mark.
+/// Whether a volume that is there, and no other guest's, may be overwritten. Making a volume or importing into it
+/// clears its mark.
 fn may_use(disk: &BoardDisk, name: &Label, provision: Provision) -> bool {
     let holder = disk.holders().of(name);
     let mark = disk

@@ -44,7 +44,8 @@ static ACTIVE: Mutex<Option<ActiveSnapshot>> = Mutex::new(None);
 /// Whether there is one. Most writes look no further.
 static IS_ACTIVE: AtomicBool = AtomicBool::new(false);
 
-/// Keeps what these volumes hold now, or when a guest is saved under the name `awaited`, until it is [copied](read), so many sectors at once; none while that is done for others, or without memory.
+/// Keeps what these volumes hold now, or when a guest is saved under the name `awaited`, until it is [copied](read), so
+/// many sectors at once; none while that is done for others, or without memory.
 pub fn prepare(sources: &[Extent], piece: u64, awaited: Option<MigrationId>) -> Option<()> {
     let mut active = ACTIVE.lock();
     if active.is_some() {
@@ -151,7 +152,8 @@ pub fn end() {
     }
 }
 
-/// Has the disk take what need not wait any more, as far as it has room. If it is broken, devices are told of that, and not of each request.
+/// Has the disk take what need not wait any more, as far as it has room. If it is broken, devices are told of that, and
+/// not of each request.
 pub fn poll(disk: &BoardDisk) {
     if IS_ACTIVE.load(Ordering::Relaxed) {
         release(&mut ACTIVE.lock(), disk);

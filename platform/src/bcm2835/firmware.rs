@@ -64,8 +64,8 @@ pub struct Firmware<H> {
 pub struct Health {
     /// The chip's temperature, thousandths of a degree Celsius.
     pub temperature: u32,
-    /// What holds the cores back now, a bit each: low voltage, a capped clock, throttling, a temperature near the limit. And what did since the board was
-    /// switched on.
+    /// What holds the cores back now, a bit each: low voltage, a capped clock, throttling, a temperature near the
+    /// limit. And what did since the board was switched on.
     pub throttled: [u8; 2],
 }
 
@@ -155,7 +155,8 @@ impl<H: Host> Firmware<H> {
         agreed
     }
 
-    /// Gives the cores their fastest clock, and says what it is, Hz. The firmware takes it back while the chip is too hot.
+    /// Gives the cores their fastest clock, and says what it is, Hz. The firmware takes it back while the chip is too
+    /// hot.
     pub fn speed_up(&mut self) -> Option<u32> {
         let [_, most] = self.ask(MOST_CLOCK, &[CORES], TIMEOUT_US)?;
         self.ask(SET_CLOCK, &[CORES, most, 0], TIMEOUT_US)?;

@@ -1,6 +1,7 @@
 //! The mini UART, which a Raspberry Pi has on its pins.
 //!
-//! Sources: "BCM2835 ARM Peripherals", section 2.2, and what is known to be wrong there (the interrupt's bits, eight data bits); Linux' driver `8250_bcm2835aux`.
+//! Sources: "BCM2835 ARM Peripherals", section 2.2, and what is known to be wrong there (the interrupt's bits, eight
+//! data bits); Linux' driver `8250_bcm2835aux`.
 
 use tock_registers::{LocalRegisterCopy, register_bitfields};
 
@@ -58,7 +59,8 @@ impl<H: Host> MiniUart<H> {
         Self { host }
     }
 
-    /// The line with these registers, 8N1. Its speed stays as the loader left it unless `clock` (Hz) is known, which this chip's loaders change.
+    /// The line with these registers, 8N1. Its speed stays as the loader left it unless `clock` (Hz) is known, which
+    /// this chip's loaders change.
     pub fn new(host: H, clock: Option<u32>, baud: u32) -> Self {
         let line = Self { host };
         line.set_transmit_interrupt(false);
@@ -97,7 +99,8 @@ impl<H: Host> MiniUart<H> {
         !self.state().is_set(STATE::IDLE)
     }
 
-    /// Whether the line's interrupt is to come also when it takes bytes again. It lasts for as long as there is a reason.
+    /// Whether the line's interrupt is to come also when it takes bytes again. It lasts for as long as there is a
+    /// reason.
     pub fn set_transmit_interrupt(&self, notify: bool) {
         let causes = INTERRUPTS::RECEIVED::SET + INTERRUPTS::ALWAYS::Set;
         let room = INTERRUPTS::ROOM.val(notify.into());

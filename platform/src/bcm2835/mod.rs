@@ -1,7 +1,9 @@
-//! What the Raspberry Pi's chips have besides devices of a standard's kind: [`power`], the manager that resets the board, by itself if
-//! nobody tells it not to; [`firmware`], which runs on a processor of its own and answers questions; [`mini_uart`], the line on its pins; and [`gpio`], the others, of which one has an LED.
+//! What the Raspberry Pi's chips have besides devices of a standard's kind: [`power`], the manager that resets the
+//! board, by itself if nobody tells it not to; [`firmware`], which runs on a processor of its own and answers
+//! questions; [`mini_uart`], the line on its pins; and [`gpio`], the others, of which one has an LED.
 //!
-//! Sources: the drivers of Linux (`bcm2835_wdt`, `bcm2835-mailbox`, `raspberrypi-firmware`), which for these are what there is of a manual.
+//! Sources: the drivers of Linux (`bcm2835_wdt`, `bcm2835-mailbox`, `raspberrypi-firmware`), which for these are what
+//! there is of a manual.
 
 pub mod firmware;
 pub mod gpio;

@@ -38,8 +38,8 @@ const LOOK_AGAIN_US: u64 = 100_000;
 const RESTART_US: u64 = 10_000_000;
 
 const _: () = assert!(HANG_US + LOOK_US <= RESTART_US && HANG_US <= LONGEST_US);
-/// The partition that the next boot starts from stands in every second bit. There is no partition 63: the loader takes it for the wish to
-/// stay off.
+/// The partition that the next boot starts from stands in every second bit. There is no partition 63: the loader takes
+/// it for the wish to stay off.
 const PARTITION: u32 = 0x555;
 /// A reset that is wished for comes after this, microseconds: the console's line empties meanwhile.
 const SOON_US: u64 = 100_000;
@@ -78,7 +78,8 @@ impl<H: Host> PowerManager<H> {
         self.write(offset::CONTROL, control.get());
     }
 
-    /// Somebody has looked at the cores: the watchdog is put off if all have done their part since the last look. After how many microseconds to look again.
+    /// Somebody has looked at the cores: the watchdog is put off if all have done their part since the last look. After
+    /// how many microseconds to look again.
     pub fn feed_watchdog(&self, all_well: bool, is_watching: bool) -> u64 {
         if all_well && is_watching {
             self.watch(HANG_US);
@@ -86,7 +87,8 @@ impl<H: Host> PowerManager<H> {
         if all_well { LOOK_US } else { LOOK_AGAIN_US }
     }
 
-    /// Resets the board, in a moment. Its loader boots from the usual partition, whichever it was told to the last time.
+    /// Resets the board, in a moment. Its loader boots from the usual partition, whichever it was told to the last
+    /// time.
     pub fn restart(&self) {
         let status = self.host.read(offset::STATUS);
         self.write(offset::STATUS, status & !PARTITION);

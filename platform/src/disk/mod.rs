@@ -1,13 +1,13 @@
 //! Disks.
 //!
-//! Requests are submitted with a tag of the caller's and complete in any order, by tag. Their data is named by physical address, so that a
-//! guest's memory is read and written where it is. Requests are collected until [`Disk::kick`].
+//! Requests are submitted with a tag of the caller's and complete in any order, by tag. Their data is named by physical
+//! address, so that a guest's memory is read and written where it is. Requests are collected until [`Disk::kick`].
 //!
-//! **Completions.** [`Disk::acknowledge_interrupt`], [`Disk::suppress`], then [`Disk::completions`] until it finds none, then
-//! [`Disk::listen`], which says when some have come meanwhile.
+//! **Completions.** [`Disk::acknowledge_interrupt`], [`Disk::suppress`], then [`Disk::completions`] until it finds
+//! none, then [`Disk::listen`], which says when some have come meanwhile.
 //!
-//! A driver whose device goes past the caches cleans and invalidates a request's memory before the device begins, and invalidates what was
-//! read before it reports the completion.
+//! A driver whose device goes past the caches cleans and invalidates a request's memory before the device begins, and
+//! invalidates what was read before it reports the completion.
 //!
 //! Two kinds are driven: [`virtio`] and [`sd`]; [`any`] is one or the other.
 
@@ -139,8 +139,8 @@ pub trait Disk {
     /// [`SubmitError`].
     ///
     /// # Safety
-    /// Until the request completes, or the disk is found broken, the disk may write to `data` ([`Operation::Read`]) or read it: it is
-    /// memory that nobody else refers to by reference then, such as a guest's.
+    /// Until the request completes, or the disk is found broken, the disk may write to `data` ([`Operation::Read`]) or
+    /// read it: it is memory that nobody else refers to by reference then, such as a guest's.
     unsafe fn submit(
         &mut self,
         tag: Tag,
@@ -168,7 +168,8 @@ pub trait Disk {
         done: impl FnMut(Tag, Result<(), Failure>),
     ) -> Result<usize, Fault>;
 
-    /// Asks for an interrupt for the next completion, as it is at first. Says whether one is there already: then the interrupt may not come.
+    /// Asks for an interrupt for the next completion, as it is at first. Says whether one is there already: then the
+    /// interrupt may not come.
     ///
     /// # Errors
     /// [`Fault`]: the disk is not used any more.

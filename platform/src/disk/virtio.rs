@@ -1,7 +1,7 @@
 //! A virtio disk (VIRTIO 1.2, section 5.2).
 //!
-//! Each request has one descriptor in the queue and a [`Slot`] behind it: the header, the status, and the table of descriptors that leads
-//! through header, data and status.
+//! Each request has one descriptor in the queue and a [`Slot`] behind it: the header, the status, and the table of
+//! descriptors that leads through header, data and status.
 
 use core::array;
 use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};

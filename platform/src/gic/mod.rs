@@ -1,7 +1,7 @@
 //! The board's own interrupt controller: the few things that EL2 asks of it, for either architecture.
 //!
-//! Priority drop and deactivation are split (EOImode 1): EL2 drops the priority of what it acknowledges at once; what belongs to
-//! a guest stays active until the guest deactivates it through a list register.
+//! Priority drop and deactivation are split (EOImode 1): EL2 drops the priority of what it acknowledges at once; what
+//! belongs to a guest stays active until the guest deactivates it through a list register.
 //!
 //! Sources: GICv2 (IHI 0048B), GICv3 and GICv4 (IHI 0069).
 
@@ -55,7 +55,8 @@ impl Acknowledged {
     }
 }
 
-/// The controller. There is one of a board, so that its size does not matter, and boxing would only cost a load on every interrupt.
+/// The controller. There is one of a board, so that its size does not matter, and boxing would only cost a load on
+/// every interrupt.
 #[allow(clippy::large_enum_variant)]
 pub enum Gic {
     /// GICv2.

@@ -16,7 +16,8 @@ const GICC_EOIR: usize = 0x0010;
 const GICC_IIDR: usize = 0x00fc;
 const GICC_DIR: usize = 0x1000;
 
-/// Boards with pages of 64 KiB give the CPU interface two of these. Each is filled with copies of 4 KiB, so the last copy of the first stands before the second.
+/// Boards with pages of 64 KiB give the CPU interface two of these. Each is filled with copies of 4 KiB, so the last
+/// copy of the first stands before the second.
 const WIDE_BYTES: u64 = 0x2_0000;
 const LAST_COPY: usize = 0xf000;
 /// GICC_IIDR: a GICv2 of Arm, whatever its revision.
@@ -55,8 +56,8 @@ impl GicV2 {
     pub(super) fn initialise_core(&self, core: usize) -> Result<(), GicError> {
         // The banked target registers read as this core's own bit.
         self.targets[core].store(self.gicd.read(ITARGETSR) as u8, Ordering::Relaxed);
-        // The groups stay what they are: beside a secure side interrupts of ours are in group 1 and we cannot change it, without one
-        // they are in group 0, and bit 0 of each control register turns on whichever is ours.
+        // The groups stay what they are: beside a secure side interrupts of ours are in group 1 and we cannot change
+        // it, without one they are in group 0, and bit 0 of each control register turns on whichever is ours.
         self.gicd.write(ICENABLER, 0xffff_0000);
         self.gicd.write(ISENABLER, 0x0000_ffff);
         self.gicd.write(ICACTIVER, !0);

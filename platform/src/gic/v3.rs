@@ -8,8 +8,8 @@ use super::{GicError, KICK, MAX_CORES, PRIORITY, configure, quiet_shared};
 use crate::mmio::Mmio;
 use crate::tree::{self, Affinity, Interrupt, Region};
 
-/// GICD_CTLR: affinity routing for the non-secure side (in the view of non-secure software and of a GIC with one security state alike),
-/// both groups on.
+/// GICD_CTLR: affinity routing for the non-secure side (in the view of non-secure software and of a GIC with one
+/// security state alike), both groups on.
 const CTLR_ON: u32 = 1 << 4 | 1 << 1 | 1 << 0;
 /// GICD_CTLR.RWP: a write is under way.
 const CTLR_PENDING: u32 = 1 << 31;
@@ -112,7 +112,8 @@ impl GicV3 {
     #[inline(always)]
     pub(super) fn acknowledge(&self) -> u32 {
         let interrupt: u64;
-        // SAFETY: this core takes interrupts only here. The barrier orders the acknowledge before what is done about it.
+        // SAFETY: this core takes interrupts only here. The barrier orders the acknowledge before what is done about
+        // it.
         unsafe {
             asm!("mrs {}, S3_0_C12_C12_0", "dsb sy", out(reg) interrupt, options(nostack, preserves_flags))
         };
@@ -173,7 +174,8 @@ impl GicV3 {
     }
 }
 
-/// ICC_SGI1R_EL1 for [`KICK`] to one core: Aff3 55:48, RS 47:44, Aff2 39:32, INTID 27:24, Aff1 23:16, one bit of 16 for Aff0.
+/// ICC_SGI1R_EL1 for [`KICK`] to one core: Aff3 55:48, RS 47:44, Aff2 39:32, INTID 27:24, Aff1 23:16, one bit of 16 for
+/// Aff0.
 fn sgi_to(affinity: u64) -> u64 {
     let aff = |level: u32| affinity >> (8 * level) & 0xff;
     let aff3 = affinity >> 32 & 0xff;
@@ -199,8 +201,9 @@ fn wait(gicd: Mmio) {
 
 fn enable_cpu_interface() -> Result<(), GicError> {
     let sre: u64;
-    // SAFETY: ICC_SRE_EL2: SRE, no bypass; Enable stays clear, so that EL1's ICC_SRE_EL1 traps; then PMR lets every priority through, BPR1 is the finest,
-    // EOImode is split and group 1 is on. Nothing else uses this core's CPU interface.
+    // SAFETY: ICC_SRE_EL2: SRE, no bypass; Enable stays clear, so that EL1's ICC_SRE_EL1 traps; then PMR lets every
+    // priority through, BPR1 is the finest, EOImode is split and group 1 is on. Nothing else uses this core's CPU
+    // interface.
     unsafe {
         asm!(
             "msr S3_4_C12_C9_5, {own}", "isb",

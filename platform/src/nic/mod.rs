@@ -4,13 +4,13 @@
 //! [`Transmit`] and [`Receive`]. The halves know nothing of each other, so that each can have a lock of its own.
 //!
 //! Frames are Ethernet frames without their check sequence, written and read in place, in memory that is the card's:
-//! [`Transmit::put`] has the caller write one, [`Receive::receive`] shows the caller one. Before and after those closures is where a
-//! driver whose device goes past the caches cleans and invalidates; callers need not know.
+//! [`Transmit::put`] has the caller write one, [`Receive::receive`] shows the caller one. Before and after those
+//! closures is where a driver whose device goes past the caches cleans and invalidates; callers need not know.
 //!
-//! **Polling under load.** An interrupt is answered with [`Control::acknowledge_interrupt`] and [`Receive::suppress`]; then
-//! [`Receive::receive`] is called, batch by batch, until it gives less than its budget; then [`Receive::listen`], which says when frames
-//! have come meanwhile, so that none is forgotten. What was sent is collected by [`Transmit::put`] itself when it runs out of room, so
-//! sending needs no interrupts but for one who waits for room.
+//! **Polling under load.** An interrupt is answered with [`Control::acknowledge_interrupt`] and [`Receive::suppress`];
+//! then [`Receive::receive`] is called, batch by batch, until it gives less than its budget; then [`Receive::listen`],
+//! which says when frames have come meanwhile, so that none is forgotten. What was sent is collected by
+//! [`Transmit::put`] itself when it runs out of room, so sending needs no interrupts but for one who waits for room.
 
 pub mod any;
 pub mod genet;
@@ -91,8 +91,8 @@ pub trait Control {
         u64::MAX
     }
 
-    /// Ends the card's interrupt and says why it came; neither is set when it was another's, on a shared line. To be called before
-    /// the halves look at their queues.
+    /// Ends the card's interrupt and says why it came; neither is set when it was another's, on a shared line. To be
+    /// called before the halves look at their queues.
     fn acknowledge_interrupt(&self) -> Interrupts;
 }
 
@@ -104,8 +104,8 @@ pub trait Transmit {
     /// [`Fault`]: the card is not used any more.
     fn room(&mut self) -> Result<usize, Fault>;
 
-    /// Takes one frame, which `write` puts at the beginning of the bytes it is given ([`FRAME_BYTES`]) and whose length it returns.
-    /// With a length of zero nothing is sent. The card need not see the frame before [`kick`](Self::kick).
+    /// Takes one frame, which `write` puts at the beginning of the bytes it is given ([`FRAME_BYTES`]) and whose length
+    /// it returns. With a length of zero nothing is sent. The card need not see the frame before [`kick`](Self::kick).
     ///
     /// # Errors
     /// [`TransmitError`]; `write` was not called.
@@ -114,8 +114,8 @@ pub trait Transmit {
     /// Sends what was put. Once for a batch.
     fn kick(&mut self);
 
-    /// Asks for an interrupt when there is room for `frames` frames, or for as many as there can be. Says whether there is already: then
-    /// the interrupt may not come.
+    /// Asks for an interrupt when there is room for `frames` frames, or for as many as there can be. Says whether there
+    /// is already: then the interrupt may not come.
     ///
     /// # Errors
     /// [`Fault`]: the card is not used any more.
@@ -127,14 +127,15 @@ pub trait Transmit {
 
 /// The way in.
 pub trait Receive {
-    /// Shows `take` up to `budget` frames and gives their memory back to the card. Returns how many entries of the budget were used up; fewer
-    /// than the budget means that there are no more.
+    /// Shows `take` up to `budget` frames and gives their memory back to the card. Returns how many entries of the
+    /// budget were used up; fewer than the budget means that there are no more.
     ///
     /// # Errors
     /// [`Fault`]: the card is not used any more.
     fn receive(&mut self, budget: usize, take: impl FnMut(&[u8])) -> Result<usize, Fault>;
 
-    /// Asks for an interrupt for the next frame, as it is at first. Says whether one is there already: then the interrupt may not come.
+    /// Asks for an interrupt for the next frame, as it is at first. Says whether one is there already: then the
+    /// interrupt may not come.
     ///
     /// # Errors
     /// [`Fault`]: the card is not used any more.

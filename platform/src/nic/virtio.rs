@@ -1,7 +1,7 @@
 //! A virtio network card (VIRTIO 1.2, section 5.1).
 //!
-//! One descriptor and one buffer for each frame, with the card's header before the frame. No offloads: a frame is sent as it is, and comes as
-//! it was on the cable.
+//! One descriptor and one buffer for each frame, with the card's header before the frame. No offloads: a frame is sent
+//! as it is, and comes as it was on the cable.
 
 use heapless::Vec;
 

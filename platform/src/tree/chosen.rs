@@ -1,7 +1,8 @@
 //! The loader's words: command line, initrd, and which device it wants as the console.
 //!
 //! Source: Devicetree Specification 0.4, sections 3.3 (`/aliases`) and 3.6 (`/chosen`); Linux' binding
-//! chosen.yaml for `linux,initrd-start` and `-end`, and `rng-seed`; the Raspberry Pi's documentation for `/chosen/bootloader`.
+//! chosen.yaml for `linux,initrd-start` and `-end`, and `rng-seed`; the Raspberry Pi's documentation for
+//! `/chosen/bootloader`.
 
 use super::blob::Blob;
 use super::error::cut;

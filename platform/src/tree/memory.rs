@@ -1,6 +1,7 @@
 //! Memory and what of it is taken.
 //!
-//! Source: Devicetree Specification 0.4, sections 3.4 (`/memory`), 3.5 (`/reserved-memory`), 5.3 (the reservation block).
+//! Source: Devicetree Specification 0.4, sections 3.4 (`/memory`), 3.5 (`/reserved-memory`), 5.3 (the reservation
+//! block).
 
 use super::blob::Blob;
 use super::node::Node;

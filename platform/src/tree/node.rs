@@ -178,8 +178,8 @@ impl<'a> Node<'a> {
         false
     }
 
-    /// The memory that the device reaches (section 2.3.9): the first window of the nearest bus that names any, or all of memory. `None`
-    /// where another bus above that one translates again.
+    /// The memory that the device reaches (section 2.3.9): the first window of the nearest bus that names any, or all
+    /// of memory. `None` where another bus above that one translates again.
     pub(super) fn dma_window(&self) -> Option<DmaWindow> {
         let mut found = None;
         let mut node = self.parent();

@@ -1,7 +1,8 @@
 //! Cores, firmware, the interrupt controller, the timer, and the devices that the image drives.
 //!
 //! Sources: Linux' bindings arm/cpus.yaml, arm/psci.yaml, interrupt-controller/arm,gic.yaml and arm,gic-v3.yaml,
-//! timer/arm,arch_timer.yaml, serial/pl011.yaml, serial/brcm,bcm2835-aux-uart.yaml, rtc/arm,pl031.yaml, virtio/mmio.yaml, mmc/brcm,iproc-sdhci.yaml, mailbox/brcm,bcm2835-mbox.yaml, watchdog/brcm,bcm2835-pm-wdog.yaml.
+//! timer/arm,arch_timer.yaml, serial/pl011.yaml, serial/brcm,bcm2835-aux-uart.yaml, rtc/arm,pl031.yaml,
+//! virtio/mmio.yaml, mmc/brcm,iproc-sdhci.yaml, mailbox/brcm,bcm2835-mbox.yaml, watchdog/brcm,bcm2835-pm-wdog.yaml.
 
 use heapless::Vec;
 
@@ -185,7 +186,8 @@ fn read_psci(node: &Node<'_>) -> Option<Psci> {
     Some(Psci { conduit, version })
 }
 
-/// The maintenance interrupt where the tree names none: PPI 9, as Arm's Server Base System Architecture has it, and all boards that are known.
+/// The maintenance interrupt where the tree names none: PPI 9, as Arm's Server Base System Architecture has it, and all
+/// boards that are known.
 const MAINTENANCE: IntId = IntId::new(25).expect("a private interrupt");
 
 /// A GICv2's CPU interface has two pages (IHI 0048B, table 4-2). Some trees name the first alone.

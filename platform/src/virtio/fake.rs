@@ -1,4 +1,5 @@
-//! A device in memory, for tests: it follows the standard from the device's side, and breaks it where a test wants that.
+//! A device in memory, for tests: it follows the standard from the device's side, and breaks it where a test wants
+//! that.
 
 use std::cell::RefCell;
 use std::vec::Vec;

@@ -1,11 +1,12 @@
 //! Virtio devices over memory-mapped registers, from the driver's side.
 //!
-//! [`Device::probe`] looks what stands in a slot that the device tree names; [`crate::nic::virtio`] and [`crate::disk::virtio`] drive
-//! what it finds. They share [`Device`], the way from a reset to a running device, and [`queue`], the split queue.
+//! [`Device::probe`] looks what stands in a slot that the device tree names; [`crate::nic::virtio`] and
+//! [`crate::disk::virtio`] drive what it finds. They share [`Device`], the way from a reset to a running device, and
+//! [`queue`], the split queue.
 //!
-//! Only the modern interface is driven (version 2 of the registers), and only devices that see memory as the cores do. A device is
-//! believed no more than needed: what it writes is checked against what it was given, and one that breaks the rules is reset and not
-//! used any more ([`queue::Fault`]).
+//! Only the modern interface is driven (version 2 of the registers), and only devices that see memory as the cores do.
+//! A device is believed no more than needed: what it writes is checked against what it was given, and one that breaks
+//! the rules is reset and not used any more ([`queue::Fault`]).
 //!
 //! Source: Virtual I/O Device (VIRTIO) Version 1.2, sections 2.7 (split queues), 3.1 (initialisation), 4.2 (registers).
 
@@ -70,13 +71,15 @@ const VERSION: u32 = 2;
 /// Looks at a register that has to change before the device is given up.
 const TIMEOUT: usize = 100_000;
 
-/// How a device's registers are reached: memory-mapped on a board, a model of them in a test. Copies are of the same device.
+/// How a device's registers are reached: memory-mapped on a board, a model of them in a test. Copies are of the same
+/// device.
 pub trait Registers: Copy {
     /// Reads a 32-bit register.
     fn read(&self, offset: usize) -> u32;
     /// Writes a 32-bit register.
     fn write(&self, offset: usize, value: u32);
-    /// Reads a byte of the configuration, which the standard wants to be accessed in each field's own width (section 4.2.2.2).
+    /// Reads a byte of the configuration, which the standard wants to be accessed in each field's own width (section
+    /// 4.2.2.2).
     fn read8(&self, offset: usize) -> u8;
     /// Reads 16 bits of the configuration.
     fn read16(&self, offset: usize) -> u16;
@@ -193,7 +196,8 @@ pub struct Device<R = Mmio> {
 }
 
 impl Device<Mmio> {
-    /// What stands in the slot, if anything does. Also a device that cannot be used is found, so that it is counted; opening it says why.
+    /// What stands in the slot, if anything does. Also a device that cannot be used is found, so that it is counted;
+    /// opening it says why.
     ///
     /// # Errors
     /// [`OpenError`] where no device can be.
@@ -204,7 +208,8 @@ impl Device<Mmio> {
         if slot.region.size() <= register::CONFIG as u64 {
             return Err(OpenError::NoRegisters);
         }
-        // SAFETY: the caller's promise; the device's own accesses to memory go where its queues say, and these are made here.
+        // SAFETY: the caller's promise; the device's own accesses to memory go where its queues say, and these are made
+        // here.
         let registers = unsafe { Mmio::new(slot.region) };
         let mut found = Self::find(registers)?;
         if let Some(device) = found.as_mut().filter(|_| !slot.coherent) {
@@ -242,7 +247,8 @@ impl<R: Registers> Device<R> {
         self.kind
     }
 
-    /// Resets the device and agrees on features: all of `required`, and what it offers of `wished` (section 3.1.1, steps 1 to 6).
+    /// Resets the device and agrees on features: all of `required`, and what it offers of `wished` (section 3.1.1,
+    /// steps 1 to 6).
     pub(crate) fn begin(
         self,
         kind: Kind,
@@ -366,7 +372,8 @@ fn write_address<R: Registers, T: Shared>(registers: &R, offset: usize, part: &T
     registers.write(offset + 4, (address >> 32) as u32);
 }
 
-/// Reads why the device interrupts and ends its interrupt. Called before the queues are looked at: what comes later interrupts anew.
+/// Reads why the device interrupts and ends its interrupt. Called before the queues are looked at: what comes later
+/// interrupts anew.
 pub(crate) fn acknowledge<R: Registers>(registers: &R) -> Interrupts {
     let reasons = registers.read(register::INTERRUPT_STATUS) & 3;
     if reasons != 0 {

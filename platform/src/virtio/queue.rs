@@ -1,8 +1,9 @@
 //! A split queue from the driver's side (section 2.7).
 //!
-//! A [`Head`] is the right to a descriptor and to what it describes: whoever has it may write there, and [`Queue::offer`] gives it to
-//! the device. [`Queue::take`] gives it back, after it has checked that the device had it. A batch is offered piece by piece,
-//! and [`Queue::publish`] shows the whole to the device with one write and at most one notification.
+//! A [`Head`] is the right to a descriptor and to what it describes: whoever has it may write there, and
+//! [`Queue::offer`] gives it to the device. [`Queue::take`] gives it back, after it has checked that the device had it.
+//! A batch is offered piece by piece, and [`Queue::publish`] shows the whole to the device with one write and at most
+//! one notification.
 //!
 //! With the event index (section 2.7.10) both sides name the point from which on they want to hear of the other.
 
@@ -260,7 +261,8 @@ impl<const N: usize> Queue<N> {
         Ok(claimed)
     }
 
-    /// Takes back an entry that [`ready`](Self::ready) has counted, with the number of bytes that the device says it wrote there.
+    /// Takes back an entry that [`ready`](Self::ready) has counted, with the number of bytes that the device says it
+    /// wrote there.
     ///
     /// # Errors
     /// [`Fault::NotGiven`].
@@ -291,8 +293,9 @@ impl<const N: usize> Queue<N> {
         }
     }
 
-    /// Asks for an interrupt when the device is done with `entries` entries more than were taken back (at least one; less than one
-    /// counts as one, and without the event index every count does). Says whether it is already: then that interrupt may not come.
+    /// Asks for an interrupt when the device is done with `entries` entries more than were taken back (at least one;
+    /// less than one counts as one, and without the event index every count does). Says whether it is already: then
+    /// that interrupt may not come.
     ///
     /// # Errors
     /// [`Fault::TooMany`].

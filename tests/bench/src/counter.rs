@@ -1,7 +1,7 @@
 //! All instructions that a board has retired, at whichever exception level, as QEMU counts them under `-icount`.
 //!
-//! QEMU tells the count to `query-replay`, also when it neither records nor replays (QEMU QMP Reference Manual, "Record/replay"). The board
-//! does nothing for the answer. A core that waits for an interrupt retires nothing.
+//! QEMU tells the count to `query-replay`, also when it neither records nor replays (QEMU QMP Reference Manual,
+//! "Record/replay"). The board does nothing for the answer. A core that waits for an interrupt retires nothing.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;

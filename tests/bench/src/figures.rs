@@ -81,8 +81,9 @@ const fn kvm(mut figure: Figure, kvm: f64) -> Figure {
     figure
 }
 
-/// The figures of `bench boot`, in the order in which they are printed. Traps may take 5 % more than they did when last counted. The peers' `timer` is how late the interrupted code
-/// goes on, which is a little more than how late its handler runs; a trapped UART is KVM's user-space device and Xen's own.
+/// The figures of `bench boot`, in the order in which they are printed. Traps may take 5 % more than they did when last
+/// counted. The peers' `timer` is how late the interrupted code goes on, which is a little more than how late its
+/// handler runs; a trapped UART is KVM's user-space device and Xen's own.
 pub const BOOT: [Figure; 15] = [
     peers(figure("hvc_instructions", 147.0, 1), 1515.0, 482.0),
     peers(figure("vgic_mmio_instructions", 320.0, 1), 2340.0, 597.0),
@@ -104,8 +105,8 @@ pub const BOOT: [Figure; 15] = [
 /// Those of [`BOOT`] that are counted in seconds.
 pub const TRAPS: &[Figure] = BOOT.split_at(9).0;
 
-/// The figures of `bench io`: what EL2 itself spends on a notification, a frame of 1,500 bytes, and a block of 4 KiB; and what Debian's
-/// programs get of network and disks, as a ratio to what they get on the board without Hearth.
+/// The figures of `bench io`: what EL2 itself spends on a notification, a frame of 1,500 bytes, and a block of 4 KiB;
+/// and what Debian's programs get of network and disks, as a ratio to what they get on the board without Hearth.
 pub const IO: [Figure; 16] = [
     figure("virtio_exit_instructions", 500.0, 1),
     figure("frame_tx_instructions", 2000.0, 1),
@@ -126,8 +127,9 @@ pub const IO: [Figure; 16] = [
     at_least("blk_rand_write", 0.7),
 ];
 
-/// The figures of `bench volumes`: what EL2 spends on a write of 4 KiB to a volume on two boards, on the guest's and on the other one; and what is sent to one that was away, by what was written
-/// meanwhile. Then what two boards with DRBD retire for a write or a transaction, by what two with Hearth do.
+/// The figures of `bench volumes`: what EL2 spends on a write of 4 KiB to a volume on two boards, on the guest's and on
+/// the other one; and what is sent to one that was away, by what was written meanwhile. Then what two boards with DRBD
+/// retire for a write or a transaction, by what two with Hearth do.
 pub const VOLUMES: [Figure; 6] = [
     figure("replicated_write_instructions", 11_000.0, 0),
     figure("replica_instructions", 11_000.0, 0),
@@ -143,7 +145,8 @@ pub const REPLICAS: &[Figure] = VOLUMES.split_at(3).0;
 /// Those of [`VOLUMES`] that compare it with DRBD.
 pub const DRBD: &[Figure] = VOLUMES.split_at(3).1;
 
-/// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth, counted on the same emulated board: the busy guest's.
+/// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth,
+/// counted on the same emulated board: the busy guest's.
 pub const MIGRATE: [Figure; 10] = [
     figure("downtime_idle_ms", 0.2, 3),
     kvm(figure("downtime_busy_ms", 0.2, 3), 66.0),

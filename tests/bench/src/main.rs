@@ -1,12 +1,14 @@
 //! Counts what Hearth costs: `bench SUBJECT [--json] [--runs N]`, which `scripts/bench` runs.
 //!
-//! Everything is counted under QEMU's `-icount shift=0,sleep=off`, where a nanosecond of the board's time is one instruction. So
-//! figures are the same on every machine, and say nothing about caches, memory or the host. [`figures`] has what is counted, with
-//! budgets and peers; [`measure`] boots the boards of `boot`, [`io`] those of `io`, [`migrate`] those of `migrate`, [`protect`] those of `protect`, [`volumes`] and [`drbd`] those of `volumes`; [`bare`] boots Debian without a hypervisor, for the ratios.
-//! [`services`] has the figures of service addresses.
+//! Everything is counted under QEMU's `-icount shift=0,sleep=off`, where a nanosecond of the board's time is one
+//! instruction. So figures are the same on every machine, and say nothing about caches, memory or the host. [`figures`]
+//! has what is counted, with budgets and peers; [`measure`] boots the boards of `boot`, [`io`] those of `io`,
+//! [`migrate`] those of `migrate`, [`protect`] those of `protect`, [`volumes`] and [`drbd`] those of `volumes`;
+//! [`bare`] boots Debian without a hypervisor, for the ratios. [`services`] has the figures of service addresses.
 //!
-//! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and only the ratio is a figure:
-//! the network by this machine's clock, which whatever else it does disturbs, and the disks by their board's, which passes with instructions.
+//! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and
+//! only the ratio is a figure: the network by this machine's clock, which whatever else it does disturbs, and the disks
+//! by their board's, which passes with instructions.
 
 mod bare;
 mod counter;

@@ -80,7 +80,8 @@ pub fn number(text: &str, before: &str) -> f64 {
     found.unwrap_or_else(|| panic!("no '{before}' in:\n{text}"))
 }
 
-/// What the bare-metal guest `bench` counts, with two vCPUs on two cores; the size of the image; and how much later a large guest starts.
+/// What the bare-metal guest `bench` counts, with two vCPUs on two cores; the size of the image; and how much later a
+/// large guest starts.
 ///
 /// # Panics
 /// As [`all`].
@@ -123,8 +124,9 @@ fn growth() -> f64 {
     large - small
 }
 
-/// Debian's first vCPU from its first instruction to its init, on Hearth and without it. Both tell by the virtual counter, which is
-/// zero at the guest's first instruction on Hearth and at reset on QEMU, six instructions before the kernel's first.
+/// Debian's first vCPU from its first instruction to its init, on Hearth and without it. Both tell by the virtual
+/// counter, which is zero at the guest's first instruction on Hearth and at reset on QEMU, six instructions before the
+/// kernel's first.
 fn boots() -> Vec<Value> {
     let mut values = Vec::new();
     // Later words win: this is Linux's own level, as if it had not been told to be quiet.
@@ -158,8 +160,8 @@ fn boots() -> Vec<Value> {
     values
 }
 
-/// What the board keeps for itself with four guests: the image as it lies in memory (with heap, stacks and EL2's own tables), and
-/// every page frame that is taken and is no guest's memory (their translation tables).
+/// What the board keeps for itself with four guests: the image as it lies in memory (with heap, stacks and EL2's own
+/// tables), and every page frame that is taken and is no guest's memory (their translation tables).
 fn memory() -> f64 {
     const MIB: u32 = 256;
     let guests = ["a", "b", "c", "d"].map(|name| Guest::debian(name, 2, "idle").memory(MIB));
@@ -182,7 +184,8 @@ fn last_line<'a>(board: &'a Board, start: &str) -> &'a str {
         .expect("the status was answered")
 }
 
-/// EL2's instructions a second with two idle Debian guests of two vCPUs each on one core. The questions are counted with them.
+/// EL2's instructions a second with two idle Debian guests of two vCPUs each on one core. The questions are counted
+/// with them.
 fn idle() -> f64 {
     let guests = ["web", "db"].map(|name| Guest::debian(name, 2, "idle"));
     let mut board = boot("bench-idle", Machine::virt(1), guests);

@@ -1,8 +1,10 @@
 //! What it costs a guest to move while it runs.
 //!
-//! A board of one core moves the bare-metal guest `dirty` from one of its places to another, with 160 MiB of data in 256 MiB, and says itself how long that took and for
-//! how long the guest was still, and how that went over time, which [`plot`](crate::plot) draws. What a logged write costs is what EL2 has used while the log was on and pages were written, less what it used while none were.
-//! What a client outside notices of moves between boards is by the lab's clock, and is told beside the figures.
+//! A board of one core moves the bare-metal guest `dirty` from one of its places to another, with 160 MiB of data in
+//! 256 MiB, and says itself how long that took and for how long the guest was still, and how that went over time, which
+//! [`plot`](crate::plot) draws. What a logged write costs is what EL2 has used while the log was on and pages were
+//! written, less what it used while none were. What a client outside notices of moves between boards is by the lab's
+//! clock, and is told beside the figures.
 
 use std::fs;
 use std::time::Duration;
@@ -142,7 +144,8 @@ fn moved(name: &str, words: &str) -> Moved {
     }
 }
 
-/// EL2's instructions for a write to a page that is logged: the fault, and the page's part in taking the log and closing pages.
+/// EL2's instructions for a write to a page that is logged: the fault, and the page's part in taking the log and
+/// closing pages.
 fn fault() -> f64 {
     let (idle, _) = watched("watch-idle", "busy_kib=0");
     let (busy, pages) = watched("watch-busy", "busy_kib=1024 touch=1");
@@ -162,7 +165,8 @@ fn watched(name: &str, words: &str) -> (f64, f64) {
     ((after - before) as f64, number(&line, " wrote "))
 }
 
-/// What redis-benchmark of a neighbour gets of a guest's Redis while the guest is watched, to what it gets otherwise: the worse of setting and getting.
+/// What redis-benchmark of a neighbour gets of a guest's Redis while the guest is watched, to what it gets otherwise:
+/// the worse of setting and getting.
 fn tracking() -> f64 {
     let without = rates("tracking-off", false);
     let with = rates("tracking-on", true);
@@ -211,7 +215,8 @@ fn start() -> f64 {
     longest
 }
 
-/// What it takes EL2 to pack a page of a Debian guest at its prompt that is not zeros, and to send one with tags through the card, and how many of its bytes packing leaves.
+/// What it takes EL2 to pack a page of a Debian guest at its prompt that is not zeros, and to send one with tags
+/// through the card, and how many of its bytes packing leaves.
 fn packing() -> [Value; 3] {
     let guest = Guest::debian("web", 1, "idle");
     let package = Package::of([guest]).on(&["alpha"]).pack("bench-packing");

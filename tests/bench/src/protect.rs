@@ -1,7 +1,8 @@
 //! What it costs a guest to be protected.
 //!
-//! A board of one core keeps the standby in another of its places, and has the stream take as long as on a gigabit line. So that one core does the work of both ends, and
-//! of the client, which is a neighbour. The board tells what checkpoints took, and what of that was the standby's. Pauses after kills are by the clock of a lab.
+//! A board of one core keeps the standby in another of its places, and has the stream take as long as on a gigabit
+//! line. So that one core does the work of both ends, and of the client, which is a neighbour. The board tells what
+//! checkpoints took, and what of that was the standby's. Pauses after kills are by the clock of a lab.
 
 use std::time::Duration;
 
@@ -127,7 +128,8 @@ fn protect(board: &mut Board) {
     board.expect(" has a backup", LIMIT);
 }
 
-/// Of a guest that changes every word of so many pages between two stops. All of them went before, so they are compared in vain.
+/// Of a guest that changes every word of so many pages between two stops. All of them went before, so they are compared
+/// in vain.
 fn stops(pages: u32) -> Spent {
     let name = format!("protect-{pages}");
     let mut board = boot(&name, 256, &format!("mib=5 every_ms=25 busy_kib={pages}"));

@@ -1,7 +1,8 @@
 //! What a write costs that two boards have.
 //!
-//! Debian writes blocks of 4 KiB to a replicated volume, in any order, as fast as it can. Each board says what EL2 has retired, and its metrics how often the guest wrote. Both are asked
-//! twice, and the differences count; so heartbeats and interrupts are in them.
+//! Debian writes blocks of 4 KiB to a replicated volume, in any order, as fast as it can. Each board says what EL2 has
+//! retired, and its metrics how often the guest wrote. Both are asked twice, and the differences count; so heartbeats
+//! and interrupts are in them.
 
 use std::fs;
 use std::time::Duration;
@@ -65,7 +66,8 @@ pub fn all() -> Measured {
     values.into()
 }
 
-/// What is sent to bring the other board's copy up to date that was away for a minute, by what the guest wrote until it was.
+/// What is sent to bring the other board's copy up to date that was away for a minute, by what the guest wrote until it
+/// was.
 fn resync(cluster: &Cluster) -> f64 {
     let before = bytes(cluster);
     cluster.good(&["lab", "kill", "beta"]);

@@ -1,5 +1,6 @@
-//! A driver that does anything with its disk: registers, rings, requests, resets, while the board's disk completes what it has in any order.
-//! No request reaches beyond the guest's RAM or its extent, none is in flight twice or for ever, and a draining reset ends.
+//! A driver that does anything with its disk: registers, rings, requests, resets, while the board's disk completes what
+//! it has in any order. No request reaches beyond the guest's RAM or its extent, none is in flight twice or for ever,
+//! and a draining reset ends.
 #![no_main]
 
 use std::cell::RefCell;

@@ -1,4 +1,5 @@
-//! The bulk stream of a guest that moves: frames as a stranger sends them, and what a board with the key may say to either end.
+//! The bulk stream of a guest that moves: frames as a stranger sends them, and what a board with the key may say to
+//! either end.
 #![no_main]
 
 use cluster_proto::bulk::frame::{Body, Fragment, MAX_FRAME, StreamId, StreamSecret, peek};

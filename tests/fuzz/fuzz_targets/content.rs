@@ -1,4 +1,5 @@
-//! Kernels and disks that a stranger has made, as `hearth pack` reads them: something to pack or a refusal, never a panic.
+//! Kernels and disks that a stranger has made, as `hearth pack` reads them: something to pack or a refusal, never a
+//! panic.
 #![no_main]
 
 use std::fs;

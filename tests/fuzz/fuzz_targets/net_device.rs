@@ -1,5 +1,6 @@
-//! A hostile driver of a network card, between the wire and a neighbour: any rings and registers, changed at any time. Nothing outside its own RAM is
-//! touched; what leaves carries its own address and fits the wire; and the neighbour, who keeps the rules, gets only such frames, whole.
+//! A hostile driver of a network card, between the wire and a neighbour: any rings and registers, changed at any time.
+//! Nothing outside its own RAM is touched; what leaves carries its own address and fits the wire; and the neighbour,
+//! who keeps the rules, gets only such frames, whole.
 #![no_main]
 
 use std::cell::RefCell;

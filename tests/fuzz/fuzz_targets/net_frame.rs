@@ -1,5 +1,6 @@
-//! Any bytes as a guest's frame, with any header before it: what comes out is finished frames, no longer than the wire takes, that carry what
-//! the switch has looked at when it let them pass. A receiver that takes the offload is told what the device has checked, and no more.
+//! Any bytes as a guest's frame, with any header before it: what comes out is finished frames, no longer than the wire
+//! takes, that carry what the switch has looked at when it let them pass. A receiver that takes the offload is told
+//! what the device has checked, and no more.
 #![no_main]
 
 use el2_hyp::addr::Ipa;

@@ -1,4 +1,5 @@
-//! Bytes from the network into an operator's tool, as they are and with a right tag from a board that it knows; and whatever is a page, into a cluster state.
+//! Bytes from the network into an operator's tool, as they are and with a right tag from a board that it knows; and
+//! whatever is a page, into a cluster state.
 #![no_main]
 
 use cluster_proto::client::{Client, Question, Reply, gather};

@@ -1,5 +1,5 @@
-//! Bytes from the network into a board, by both ways: as they are (headers, tags, sessions), and with a right tag from a known peer
-//! or operator (every message and what it does).
+//! Bytes from the network into a board, by both ways: as they are (headers, tags, sessions), and with a right tag from
+//! a known peer or operator (every message and what it does).
 #![no_main]
 
 use std::sync::Mutex;

@@ -1,8 +1,9 @@
 //! Records with anything in them: an error, or the parts of a guest that are written back to the same bytes.
 //!
-//! An even first byte: the input is the record. An odd one: a golden record, whose sections the input leaves out, doubles and changes, with their numbers and
-//! checksums made right again, so that what is behind those is reached. Its other bits say which: a GICv3 with a console and a source of random bytes, of
-//! either guest machine; a GICv2 with a console, a card and a disk in the middle of requests; or that one as a checkpoint.
+//! An even first byte: the input is the record. An odd one: a golden record, whose sections the input leaves out,
+//! doubles and changes, with their numbers and checksums made right again, so that what is behind those is reached. Its
+//! other bits say which: a GICv3 with a console and a source of random bytes, of either guest machine; a GICv2 with a
+//! console, a card and a disk in the middle of requests; or that one as a checkpoint.
 #![no_main]
 
 use std::cell::RefCell;

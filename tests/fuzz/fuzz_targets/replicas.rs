@@ -1,4 +1,5 @@
-//! What other boards send about a guest's replicated volumes: records to the board that follows, and words to the one that owns them.
+//! What other boards send about a guest's replicated volumes: records to the board that follows, and words to the one
+//! that owns them.
 #![no_main]
 
 use cluster_proto::bulk::Chunk;

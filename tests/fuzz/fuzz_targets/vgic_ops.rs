@@ -1,6 +1,6 @@
 //! A hostile guest and its devices against the virtual interrupt controller: any access to any register, any line,
-//! acknowledgements and ends in any order, processors that come and go. Nothing panics, list registers stay sound, everyone who
-//! is told comes to rest, and the timer's physical interrupt is neither lost nor let go of twice.
+//! acknowledgements and ends in any order, processors that come and go. Nothing panics, list registers stay sound,
+//! everyone who is told comes to rest, and the timer's physical interrupt is neither lost nor let go of twice.
 #![no_main]
 
 use el2_hyp::vgic::list::{decode_v2, decode_v3, encode_v2, encode_v3};

@@ -1,5 +1,6 @@
-//! A hostile driver against the console: any access to its registers, any rings, input at any time, a sink that has room or not. No step is
-//! longer than its bound, what leaves fits the sink, and nothing outside the guest's RAM is touched.
+//! A hostile driver against the console: any access to its registers, any rings, input at any time, a sink that has
+//! room or not. No step is longer than its bound, what leaves fits the sink, and nothing outside the guest's RAM is
+//! touched.
 #![no_main]
 
 use hearth_fuzz::virtio;

@@ -1,5 +1,5 @@
-//! A hostile driver against the source of random bytes: any access to its registers, any rings. No step draws more than its bound, and nothing
-//! outside the guest's RAM is touched.
+//! A hostile driver against the source of random bytes: any access to its registers, any rings. No step draws more than
+//! its bound, and nothing outside the guest's RAM is touched.
 #![no_main]
 
 use hearth_fuzz::virtio;

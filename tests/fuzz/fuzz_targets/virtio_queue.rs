@@ -1,6 +1,6 @@
-//! A hostile driver against the device's side of a queue: any rings, any descriptors, changed at any time. Nothing outside the guest's RAM
-//! is touched, and within it only the used ring and what the driver gave to be written; every chain keeps the bounds; a queue that met a
-//! broken rule stands still.
+//! A hostile driver against the device's side of a queue: any rings, any descriptors, changed at any time. Nothing
+//! outside the guest's RAM is touched, and within it only the used ring and what the driver gave to be written; every
+//! chain keeps the bounds; a queue that met a broken rule stands still.
 #![no_main]
 
 use hearth_fuzz::virtio;

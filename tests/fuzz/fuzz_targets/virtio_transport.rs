@@ -1,5 +1,6 @@
-//! Any access to the registers of a device, with a device behind them that signals. What may be read is what the specification says of the
-//! state that the writes led to; the line follows the causes; no queue runs that was not set up soundly.
+//! Any access to the registers of a device, with a device behind them that signals. What may be read is what the
+//! specification says of the state that the writes led to; the line follows the causes; no queue runs that was not set
+//! up soundly.
 #![no_main]
 
 use el2_hyp::device::virtio::queue::MAX_QUEUE_SIZE;

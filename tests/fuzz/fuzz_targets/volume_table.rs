@@ -1,5 +1,5 @@
-//! The start of a disk with anything on it: an error, or a table that keeps its rules, that is written back the same, and in which volumes can be
-//! made and removed.
+//! The start of a disk with anything on it: an error, or a table that keeps its rules, that is written back the same,
+//! and in which volumes can be made and removed.
 #![no_main]
 
 use cluster_proto::package::crc32c;
@@ -11,8 +11,8 @@ use libfuzzer_sys::fuzz_target;
 const ENTRY: usize = 13;
 const UNITS: u64 = 64;
 
-/// Fills both copies. An even first byte: as the input says, byte for byte, but for the checksum of the first. An odd one: from a description, so that the
-/// fuzzer need not find magic and names.
+/// Fills both copies. An even first byte: as the input says, byte for byte, but for the checksum of the first. An odd
+/// one: from a description, so that the fuzzer need not find magic and names.
 fn fill(copies: &mut Copies, input: &[u8]) {
     let Some((&kind, input)) = input.split_first() else {
         return;

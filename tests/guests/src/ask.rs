@@ -1,6 +1,7 @@
 //! Asks by ARP who has an address, again and again, so that a test sees which hosts reach one another.
 //!
-//! The parameter `ask=` lists IPv4 addresses, with a VLAN where the question goes out with a tag: `10.7.0.12,10.7.0.13@20`. The first answer to each makes a line: `HEARD 10.7.0.13@20`.
+//! The parameter `ask=` lists IPv4 addresses, with a VLAN where the question goes out with a tag:
+//! `10.7.0.12,10.7.0.13@20`. The first answer to each makes a line: `HEARD 10.7.0.13@20`.
 
 use heapless::Vec;
 

@@ -1,4 +1,5 @@
-//! What the board's own code wants of a program that runs it as plain code: memory to allocate from, and a place for faults.
+//! What the board's own code wants of a program that runs it as plain code: memory to allocate from, and a place for
+//! faults.
 
 use core::alloc::{GlobalAlloc, Layout};
 use core::sync::atomic::{AtomicUsize, Ordering};

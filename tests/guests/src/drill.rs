@@ -1,5 +1,6 @@
-//! The service that drills ask, on UDP port 7007. A question is a number; the answer is `BOOT COUNTER NUMBER` and a line's end: an identity
-//! that is drawn when the guest boots, how many questions it has answered since then, and the number.
+//! The service that drills ask, on UDP port 7007. A question is a number; the answer is `BOOT COUNTER NUMBER` and a
+//! line's end: an identity that is drawn when the guest boots, how many questions it has answered since then, and the
+//! number.
 //!
 //! So whoever asks can tell one boot from another, and whether two copies of the guest answer at once.
 

@@ -79,8 +79,8 @@ pub type Probed = Result<[u64; 8], Fault>;
 /// Runs the code at `code` as a call with x0 to x7 loaded, interrupts masked, and comes back whatever happens.
 ///
 /// # Safety
-/// What the code does when it does not fault must not break this program: it may change any register but SCTLR_EL1.{C,EE}, TTBR0, TCR, MAIR,
-/// VBAR and TPIDR_EL1, and only memory that is free to be written.
+/// What the code does when it does not fault must not break this program: it may change any register but
+/// SCTLR_EL1.{C,EE}, TTBR0, TCR, MAIR, VBAR and TPIDR_EL1, and only memory that is free to be written.
 pub unsafe fn probe(code: *const u32, registers: [u64; 8], translation_off: bool) -> Probed {
     let mut block = registers;
     let local = smp::local();
@@ -157,7 +157,8 @@ fn unexpected_interrupt() {
     psci::system_off()
 }
 
-/// What interrupts call, on every vCPU, with interrupts masked; it acknowledges and ends them itself, and must not print.
+/// What interrupts call, on every vCPU, with interrupts masked; it acknowledges and ends them itself, and must not
+/// print.
 pub fn set_irq_handler(handler: extern "Rust" fn()) {
     IRQ_HANDLER.store(handler as usize, Ordering::Release);
 }

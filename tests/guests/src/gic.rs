@@ -1,7 +1,9 @@
-//! The interrupt controller as its registers are: GICv2 (Arm IHI 0048) and GICv3 (IHI 0069), one set of functions over both.
+//! The interrupt controller as its registers are: GICv2 (Arm IHI 0048) and GICv3 (IHI 0069), one set of functions over
+//! both.
 //!
-//! It stays close to the registers on purpose: these programs test somebody's registers, and a driver that corrects or caches would hide
-//! what they do. GICv3 runs all interrupts in group 1, GICv2 in group 0, as Linux does without a secure world.
+//! It stays close to the registers on purpose: these programs test somebody's registers, and a driver that corrects or
+//! caches would hide what they do. GICv3 runs all interrupts in group 1, GICv2 in group 0, as Linux does without a
+//! secure world.
 
 use spin::Once;
 
@@ -136,8 +138,8 @@ fn group() -> u32 {
     if is_v3() { u32::MAX } else { 0 }
 }
 
-/// Brings the distributor and the calling vCPU's interface back to what [`init`] leaves, whatever was done to them: nothing enabled but
-/// the SGIs, nothing pending or active, no priority held.
+/// Brings the distributor and the calling vCPU's interface back to what [`init`] leaves, whatever was done to them:
+/// nothing enabled but the SGIs, nothing pending or active, no priority held.
 pub fn reset() {
     enable_distributor();
     for line in (32..lines()).step_by(32) {

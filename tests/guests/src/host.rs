@@ -1,7 +1,9 @@
-//! A small host on the network, by interrupts: it answers ARP, ping, UDP, and frames of the guests' own kind. The parameter `behind=` gives it so many stations more behind
-//! its card, each with the next IP address and an Ethernet address of its own, as a machine with containers has. With `ask=` it asks others, too ([`Asker`]).
+//! A small host on the network, by interrupts: it answers ARP, ping, UDP, and frames of the guests' own kind. The
+//! parameter `behind=` gives it so many stations more behind its card, each with the next IP address and an Ethernet
+//! address of its own, as a machine with containers has. With `ask=` it asks others, too ([`Asker`]).
 //!
-//! What it sends back is what came, with the addresses turned round; what a datagram is answered with may be up to a [`Service`].
+//! What it sends back is what came, with the addresses turned round; what a datagram is answered with may be up to a
+//! [`Service`].
 
 use crate::ask::Asker;
 use crate::bell::{self, Bell};
@@ -26,7 +28,8 @@ const HEADS: usize = ETHERNET + IP + 8;
 
 /// What answers datagrams.
 pub trait Service {
-    /// Writes the answer to a datagram for this port, which is as long as `question`; gives how long the answer is, or `None` for silence.
+    /// Writes the answer to a datagram for this port, which is as long as `question`; gives how long the answer is, or
+    /// `None` for silence.
     fn answer(&mut self, port: u16, question: &[u8], answer: &mut [u8]) -> Option<usize>;
 }
 
@@ -74,7 +77,8 @@ impl<'s> Host<'s> {
         self.ip
     }
 
-    /// Tells everybody where it is, as a host that comes up does: an ARP request for its own address (RFC 5227, section 3). So do the stations behind its card.
+    /// Tells everybody where it is, as a host that comes up does: an ARP request for its own address (RFC 5227, section
+    /// 3). So do the stations behind its card.
     pub fn announce(&mut self) {
         for number in 0..=self.behind {
             let (mac, ip) = self.station(number);
@@ -225,7 +229,8 @@ fn turn_arp(packet: &mut [u8], (mac, ip): (Mac, [u8; 4])) -> Option<()> {
     Some(())
 }
 
-/// Writes the service's answer into a frame whose addresses and ports are turned already. A damaged datagram is not answered.
+/// Writes the service's answer into a frame whose addresses and ports are turned already. A damaged datagram is not
+/// answered.
 fn serve(service: &mut dyn Service, frame: &mut [u8; FRAME], length: usize) -> Option<usize> {
     let word = |frame: &[u8; FRAME], at: usize| u16::from_be_bytes([frame[at], frame[at + 1]]);
     let udp = usize::from(word(frame, ETHERNET + IP + 4));

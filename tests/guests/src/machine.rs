@@ -133,7 +133,8 @@ impl Machine {
         }
     }
 
-    /// RAM that nothing uses: `bytes` (a multiple of 4 KiB) above the image, from a 64 KiB boundary, `None` when there is no room.
+    /// RAM that nothing uses: `bytes` (a multiple of 4 KiB) above the image, from a 64 KiB boundary, `None` when there
+    /// is no room.
     ///
     /// Every call gives the same memory, so one part of a program owns it.
     pub fn spare(&self, bytes: usize) -> Option<Range> {

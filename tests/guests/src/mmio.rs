@@ -1,6 +1,7 @@
 //! Device accesses by exactly one plain load or store.
 //!
-//! A compiler may turn a volatile access into a form with writeback, for which the hardware gives a hypervisor no syndrome.
+//! A compiler may turn a volatile access into a form with writeback, for which the hardware gives a hypervisor no
+//! syndrome.
 
 /// Reads a 32-bit register.
 pub fn read32(address: usize) -> u32 {

@@ -103,7 +103,8 @@ pub fn physical_bits() -> u32 {
     BITS[(read_sysreg!("id_aa64mmfr0_el1") & 0xf).min(5) as usize]
 }
 
-/// Maps all of the 39-bit space but the window's GiB, what `start.S` left out as devices, so that wild addresses reach stage 2.
+/// Maps all of the 39-bit space but the window's GiB, what `start.S` left out as devices, so that wild addresses reach
+/// stage 2.
 pub fn map_everything() {
     for index in 9..WINDOW_ENTRY {
         ROOT_TABLE.set(
@@ -116,7 +117,8 @@ pub fn map_everything() {
     flush();
 }
 
-/// Points the window at the page of `physical`; gives the address in the window of that byte. [`map_everything`] comes first.
+/// Points the window at the page of `physical`; gives the address in the window of that byte. [`map_everything`] comes
+/// first.
 pub fn map_window(physical: u64, kind: Kind, executable: bool) -> usize {
     WINDOW_LEAF.set(0, 0);
     flush_window();

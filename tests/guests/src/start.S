@@ -1,7 +1,8 @@
 // Entry of a test guest: at EL1, translation and caches off, the device tree in x0.
 //
-// The header is the Linux arm64 Image header, so loaders that know it place the guest and pass the tree. Loaders that do not
-// simply enter at the first byte. Position independent: only PC-relative addresses until the relocations are applied.
+// The header is the Linux arm64 Image header, so loaders that know it place the guest and pass the tree. Loaders that
+// do not simply enter at the first byte. Position independent: only PC-relative addresses until the relocations are
+// applied.
 
     .section .head, "ax"
     .global _head

@@ -1,7 +1,7 @@
 //! From the first instruction to a program's main.
 //!
-//! `start.S` turns translation and caches on (atomics need them), zeroes what must be zero, relocates the image, and calls in here on
-//! vCPU 0's stack. A main that returns ends the guest.
+//! `start.S` turns translation and caches on (atomics need them), zeroes what must be zero, relocates the image, and
+//! calls in here on vCPU 0's stack. A main that returns ends the guest.
 
 use core::arch::global_asm;
 

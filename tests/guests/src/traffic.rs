@@ -1,8 +1,8 @@
-//! Frames of the test guests' own, and a flow of them that loses nothing: the catcher asks for so many, and the sender is never more than
-//! [`WINDOW`] ahead of what the catcher says it has.
+//! Frames of the test guests' own, and a flow of them that loses nothing: the catcher asks for so many, and the sender
+//! is never more than [`WINDOW`] ahead of what the catcher says it has.
 //!
-//! A frame is two addresses, [`TYPE`], the kind, a zero and a number of 32 bits, little endian; the rest is filling. The peer outside
-//! (`tests/bench`) speaks the same.
+//! A frame is two addresses, [`TYPE`], the kind, a zero and a number of 32 bits, little endian; the rest is filling.
+//! The peer outside (`tests/bench`) speaks the same.
 
 use crate::virtio::net::{Card, FRAME, Mac};
 
@@ -78,8 +78,8 @@ pub fn tell(card: &mut Card, to: Mac, kind: Kind, number: u32) {
     card.kick();
 }
 
-/// Asks for `total` frames and takes them; `again` says whether to go on waiting. Returns how many frames came, out of how many that
-/// should have (by the highest number), when it has all or `again` says no.
+/// Asks for `total` frames and takes them; `again` says whether to go on waiting. Returns how many frames came, out of
+/// how many that should have (by the highest number), when it has all or `again` says no.
 pub fn catch(
     card: &mut Card,
     from: Mac,
@@ -108,7 +108,8 @@ pub fn catch(
     (came, highest)
 }
 
-/// Waits until somebody asks for frames, and sends them; `again` says whether to go on waiting. Returns how many were sent.
+/// Waits until somebody asks for frames, and sends them; `again` says whether to go on waiting. Returns how many were
+/// sent.
 pub fn serve(card: &mut Card, mut again: impl FnMut() -> bool) -> u32 {
     let mut asked = None;
     while asked.is_none() && again() {

@@ -21,7 +21,8 @@ impl Turns {
         }
     }
 
-    /// Called now and then by whoever does its worst. When its turn is over this says `CALM n`, computes for a turn, and says `WORST n`.
+    /// Called now and then by whoever does its worst. When its turn is over this says `CALM n`, computes for a turn,
+    /// and says `WORST n`.
     pub fn look(&mut self) {
         if self.ticks == 0 || timer::now() < self.end {
             return;

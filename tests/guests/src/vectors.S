@@ -1,7 +1,7 @@
 // Exception vectors and the probe: run a few instructions, come back whatever they do.
 //
-// A synchronous exception inside a probe returns from `run_probe` with 1, like a longjmp, so that neither the stack pointer
-// nor any register of the probed code needs to be sane. Outside a probe it ends the guest with a FAIL line.
+// A synchronous exception inside a probe returns from `run_probe` with 1, like a longjmp, so that neither the stack
+// pointer nor any register of the probed code needs to be sane. Outside a probe it ends the guest with a FAIL line.
 
     .macro  entry to
     .balign 0x80

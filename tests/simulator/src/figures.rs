@@ -1,4 +1,5 @@
-//! What is measured in the simulated world: how soon a death is decided about, what a cluster costs as it grows, how fast the simulation is.
+//! What is measured in the simulated world: how soon a death is decided about, what a cluster costs as it grows, how
+//! fast the simulation is.
 
 use std::time::Instant;
 
@@ -163,8 +164,8 @@ pub struct Cost {
     pub kbit_s: f64,
     /// The size of a heartbeat frame in bytes.
     pub heartbeat: usize,
-    /// The time for which a received frame keeps this machine's core, in nanoseconds, with the real cipher: the mean without the slowest hundredth, in which
-    /// other programs had the core.
+    /// The time for which a received frame keeps this machine's core, in nanoseconds, with the real cipher: the mean
+    /// without the slowest hundredth, in which other programs had the core.
     pub receive_ns: f64,
 }
 
@@ -194,8 +195,8 @@ pub fn cost<const B: usize>(boards: u8) -> Cost {
 pub type Receive<'a, const B: usize> =
     dyn FnMut(&mut RealNode<B>, Micros, &[u8], &mut dyn Sink) + 'a;
 
-/// Founds a cluster, lets it settle, and then gives every frame of two seconds to its receivers by `receive`. Returns the bytes sent, the
-/// largest frame, and the seconds.
+/// Founds a cluster, lets it settle, and then gives every frame of two seconds to its receivers by `receive`. Returns
+/// the bytes sent, the largest frame, and the seconds.
 pub fn exchange<const B: usize>(boards: u8, receive: &mut Receive<'_, B>) -> (usize, usize, f64) {
     let mut nodes: Vec<Box<RealNode<B>>> = (0..boards).map(|board| booted(board, boards)).collect();
     let mut now = 1_000;

@@ -1,5 +1,5 @@
-//! What must hold of guests that move: who has asked for a hand-over stands still until the cluster state has answered, and a guest goes on as it was when it
-//! was stopped.
+//! What must hold of guests that move: who has asked for a hand-over stands still until the cluster state has answered,
+//! and a guest goes on as it was when it was stopped.
 
 use std::collections::HashMap;
 
@@ -29,7 +29,8 @@ impl HandOvers {
         self.counts[guest.at()]
     }
 
-    /// A copy starts from its images, perhaps on a board that has not heard yet that the guest is elsewhere. Gives its state: no other copy's is ever equal to it.
+    /// A copy starts from its images, perhaps on a board that has not heard yet that the guest is elsewhere. Gives its
+    /// state: no other copy's is ever equal to it.
     pub fn begin(&mut self) -> u64 {
         self.begun += 1;
         self.begun << EFFECTS

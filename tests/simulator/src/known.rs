@@ -28,7 +28,8 @@ impl Known {
         }
     }
 
-    /// Whether this board votes, and knows more than one that begins a new history and knows it for a voter: what was agreed may be lost by that.
+    /// Whether this board votes, and knows more than one that begins a new history and knows it for a voter: what was
+    /// agreed may be lost by that.
     pub fn outdoes(&self, founder: &Self) -> bool {
         let knows = self.log_end.1.0 > 0;
         let votes = self.membership.votes(self.board, self.memory);

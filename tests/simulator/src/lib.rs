@@ -1,8 +1,9 @@
 //! Whole clusters in one process, from one seed, a thousand times faster than life.
 //!
-//! A newcomer reads: [`world`] (boards, network, disks and time), [`machine`] (one board around its node), [`oracle`] (the properties that
-//! must hold after every step), [`handover`] (those of guests that move), [`protection`] (those of guests with a standby), [`plan`] (what goes wrong), [`campaign`] (a run: faults, then healing), [`figures`] (what is measured),
-//! [`steps`] (for tests that strike at each step).
+//! A newcomer reads: [`world`] (boards, network, disks and time), [`machine`] (one board around its node), [`oracle`]
+//! (the properties that must hold after every step), [`handover`] (those of guests that move), [`protection`] (those of
+//! guests with a standby), [`plan`] (what goes wrong), [`campaign`] (a run: faults, then healing), [`figures`] (what is
+//! measured), [`steps`] (for tests that strike at each step).
 //! [`model`] puts the same nodes under a model checker: few boards, every combination of faults up to a depth.
 //! [`volumes`] has the same for guests' volumes on two boards: another world, around another part of the protocol.
 //! [`services`] adds service addresses and groups to the campaign.

@@ -23,8 +23,8 @@ pub const LOG: usize = 32;
 /// The node that campaigns run.
 pub type SimNode = Node<QuickTag, BOARDS, GUESTS, VOLUMES, LOG>;
 
-/// A keyed checksum in the place of the cipher. It binds the same things (key, sender, life, sequence number, every byte), and costs little;
-/// what a campaign tests is not the cipher.
+/// A keyed checksum in the place of the cipher. It binds the same things (key, sender, life, sequence number, every
+/// byte), and costs little; what a campaign tests is not the cipher.
 #[derive(Clone, Debug, Hash)]
 pub struct QuickTag {
     key: u64,

@@ -146,8 +146,9 @@ impl Oracle {
         alive < history.membership.majority()
     }
 
-    /// Whether the boards that remember cannot agree any more: too few are left of the agreed voters, or of those that the newest log
-    /// among them names (a voter slot that was just given counts from the moment that it stands in a log).
+    /// Whether the boards that remember cannot agree any more: too few are left of the agreed voters, or of those that
+    /// the newest log among them names (a voter slot that was just given counts from the moment that it stands in a
+    /// log).
     #[must_use]
     pub fn cannot_agree(&self) -> bool {
         if self.majority_lost() {
@@ -170,7 +171,8 @@ impl Oracle {
         })
     }
 
-    /// Whether a new history may begin: the newest cannot agree to anything any more; or never could, and has too few voters in it for that.
+    /// Whether a new history may begin: the newest cannot agree to anything any more; or never could, and has too few
+    /// voters in it for that.
     fn may_found(&self, machines: &[Machine]) -> bool {
         match self.histories.get(&self.newest_era) {
             None => true,

@@ -28,7 +28,8 @@ pub enum Act {
     Blackout,
     /// Every board gets power.
     BootAll,
-    /// A board is switched off and packed anew from a description of this edition, which asks for a lease of so many milliseconds.
+    /// A board is switched off and packed anew from a description of this edition, which asks for a lease of so many
+    /// milliseconds.
     Pack(usize, u32, u16),
     /// A board stops for so many microseconds.
     Pause(usize, u64),
@@ -219,7 +220,8 @@ pub fn pace(dice: &mut Dice) -> Timing {
     Timing::new(lease_ms).unwrap_or_default()
 }
 
-/// In some runs boards are packed anew, one after another, for a more or a less patient cluster; not always all of them.
+/// In some runs boards are packed anew, one after another, for a more or a less patient cluster; not always all of
+/// them.
 pub fn packages(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     let end = plan.last().map_or(0, |(at, _)| *at);
     if !dice.chance(200_000) {
@@ -283,8 +285,8 @@ pub fn protections(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     plan.sort_by_key(|(at, _)| *at);
 }
 
-/// In some runs boards are removed from the cluster while what the plan has goes wrong. Nobody took them out of their packages, so they come back by themselves, as
-/// any new board does. Before that their guests are sent away.
+/// In some runs boards are removed from the cluster while what the plan has goes wrong. Nobody took them out of their
+/// packages, so they come back by themselves, as any new board does. Before that their guests are sent away.
 pub fn removals(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     let end = plan.last().map_or(0, |(at, _)| *at);
     if cast.boards < 3 || !dice.chance(300_000) {
@@ -312,7 +314,8 @@ pub fn removals(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     plan.sort_by_key(|(at, _)| *at);
 }
 
-/// In some runs the network has no multicast, from the beginning or from some moment on, everywhere or between two boards. It stays so when all else heals.
+/// In some runs the network has no multicast, from the beginning or from some moment on, everywhere or between two
+/// boards. It stays so when all else heals.
 pub fn multicast(dice: &mut Dice, cast: &ClusterSpec, plan: &mut Plan) {
     let end = plan.last().map_or(0, |(at, _)| *at);
     if !dice.chance(300_000) {
@@ -433,8 +436,8 @@ pub fn leader(world: &World) -> Option<usize> {
         .position(|machine| machine.on && machine.node.leads())
 }
 
-/// What an operator does who sees that the cluster cannot agree by itself any more: reforms around the board that remembers most, and takes out of
-/// service for good whoever that board cannot talk to.
+/// What an operator does who sees that the cluster cannot agree by itself any more: reforms around the board that
+/// remembers most, and takes out of service for good whoever that board cannot talk to.
 ///
 /// # Errors
 /// The first property that does not hold.

@@ -1,4 +1,5 @@
-//! What must hold of guests with a standby: no output that left is undone, a checkpoint is whole or not there, and a ready standby is used.
+//! What must hold of guests with a standby: no output that left is undone, a checkpoint is whole or not there, and a
+//! ready standby is used.
 //!
 //! A guest's state is a count ([`crate::handover`]), and its output tells how far that has come.
 
@@ -131,7 +132,8 @@ impl Outputs {
         Ok(())
     }
 
-    /// A node has a newer cluster state than any had. Where the owner's fence is the only news, a ready standby has the guest now.
+    /// A node has a newer cluster state than any had. Where the owner's fence is the only news, a ready standby has the
+    /// guest now.
     fn follow(&mut self, node: &SimNode) -> Result<(), Violation> {
         let state = node.cluster_state();
         let (era, before) = std::mem::replace(&mut self.newest, (node.era(), state.index));

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// Everything that a long run must have seen; one that stays at zero means that the simulator does not test what it says.
+/// Everything that a long run must have seen; one that stays at zero means that the simulator does not test what it
+/// says.
 pub const RARE: &[&str] = &[
     "backup_given_up",
     "backup_ready",

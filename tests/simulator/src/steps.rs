@@ -39,13 +39,15 @@ pub fn three_boards(
     Ok((world, leader))
 }
 
-/// Where to strike in a course that is one step further after so many events each time: right after each step, and in the middle of each.
+/// Where to strike in a course that is one step further after so many events each time: right after each step, and in
+/// the middle of each.
 fn fault_points(steps: &[usize]) -> BTreeSet<usize> {
     let middles = steps.windows(2).map(|pair| pair[0].midpoint(pair[1]));
     steps.iter().copied().chain(middles).collect()
 }
 
-/// Has `run` strike with each trouble at each place of the course of each of the seeds; `steps` says after how many events that course is one step further.
+/// Has `run` strike with each trouble at each place of the course of each of the seeds; `steps` says after how many
+/// events that course is one step further.
 ///
 /// # Panics
 /// If a property does not hold in a run, or there are too few of them.

@@ -1,6 +1,7 @@
 //! All tests in one program: the protocol is compiled and linked once for them.
 
-/// How much of a campaign a run does. As a dependency it would change libraries' features, and `scripts/simulate` would compile all anew.
+/// How much of a campaign a run does. As a dependency it would change libraries' features, and `scripts/simulate` would
+/// compile all anew.
 #[path = "../../system/src/campaign.rs"]
 #[expect(dead_code, reason = "no board is killed here")]
 mod sample;

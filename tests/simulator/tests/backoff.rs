@@ -1,4 +1,5 @@
-//! Guests that fail again and again: a pause before each new try, which is forgotten when they have run for long, and which the loss of a board never brings.
+//! Guests that fail again and again: a pause before each new try, which is forgotten when they have run for long, and
+//! which the loss of a board never brings.
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::limits::{BACKOFF_MAX, STEADY};

@@ -9,7 +9,8 @@ use crate::sample::campaign;
 const LOAD: f64 = 0.3;
 /// The same where boards are to be short of cores often.
 const HEAVY: f64 = 0.5;
-/// The seed of the first week. They are always the same: what is asked is how good the rules are, not whether they hold.
+/// The seed of the first week. They are always the same: what is asked is how good the rules are, not whether they
+/// hold.
 const FIRST: u64 = 2_000;
 const KINDS: [Kind; 3] = [Kind::Steady, Kind::Daily, Kind::Bursts];
 
@@ -80,7 +81,8 @@ fn a_board_that_lies_has_nobody_moved_against_the_rules() {
 /// Weeks after which a fault that was not seen counts as missed.
 const WEEKS: u64 = 20;
 
-/// Breaks a rule, and demands that just this is seen, in these words. It is looked for from the week on in which it was seen last.
+/// Breaks a rule, and demands that just this is seen, in these words. It is looked for from the week on in which it was
+/// seen last.
 fn demand(rule: Rule, first: u64, words: &str) {
     let way = RunOptions {
         troubles: true,

@@ -28,8 +28,9 @@ fn many_steps_hold_every_property() {
     );
 }
 
-/// Runs that met what hundreds of millions of steps had not: a removed board that founds a cluster beside another; a witness whose cluster state does not know yet that it was let
-/// in again; a restored copy on a board that wakes too late; a reform that did not wait for a voter whose voter slot stood in the log alone.
+/// Runs that met what hundreds of millions of steps had not: a removed board that founds a cluster beside another; a
+/// witness whose cluster state does not know yet that it was let in again; a restored copy on a board that wakes too
+/// late; a reform that did not wait for a voter whose voter slot stood in the log alone.
 #[test]
 fn what_was_rare_holds() {
     for seed in [5_200_006_980, 7_000_054_099, 7_000_067_474, 330_364_802] {

@@ -1,4 +1,5 @@
-//! Boards come to a cluster that runs, and leave it for good. Guests run on, and who votes follows when all are packed anew.
+//! Boards come to a cluster that runs, and leave it for good. Guests run on, and who votes follows when all are packed
+//! anew.
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::Operation;

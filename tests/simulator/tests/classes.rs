@@ -1,4 +1,5 @@
-//! How guests leave a drained board where others are of another class, as in an upgrade to an image that does not read what older ones send.
+//! How guests leave a drained board where others are of another class, as in an upgrade to an image that does not read
+//! what older ones send.
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{Guest, Operation, Origin, Phase};

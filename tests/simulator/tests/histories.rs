@@ -1,4 +1,5 @@
-//! Founding a cluster anew and going on with one that somebody remembers exclude each other, also where some do not hear others; and neither waits for who is no more.
+//! Founding a cluster anew and going on with one that somebody remembers exclude each other, also where some do not
+//! hear others; and neither waits for who is no more.
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::Operation;
@@ -16,7 +17,8 @@ use crate::changes::order;
 const WITHIN: u64 = 40_000_000;
 /// A limit for what a test waits for before it goes on.
 const SOON: u64 = 10_000_000;
-/// The description that the cluster follows once a board was removed: who comes back with an older package is not let in.
+/// The description that the cluster follows once a board was removed: who comes back with an older package is not let
+/// in.
 const NEWER: u32 = 9;
 
 /// Boards of which the last one has no voter slot, if that is told; these have a disk.
@@ -86,7 +88,8 @@ fn remove(world: &mut World, board: usize) -> Result<(), Violation> {
     world.run_to(world.now + 3_000_000)
 }
 
-/// All that vote by the packages have forgotten the cluster; board 3, which has the voter slot of the removed board 0, remembers it, and the two do not hear each other.
+/// All that vote by the packages have forgotten the cluster; board 3, which has the voter slot of the removed board 0,
+/// remembers it, and the two do not hear each other.
 #[test]
 fn a_removed_board_founds_nothing_beside_the_one_that_remembers() {
     for seed in 1..=20 {
@@ -105,10 +108,12 @@ fn a_removed_board_founds_nothing_beside_the_one_that_remembers() {
     }
 }
 
-/// The same, while board 3 is heard by nobody at first: the founding is completed just before the others hear that it is about to be reformed around.
+/// The same, while board 3 is heard by nobody at first: the founding is completed just before the others hear that it
+/// is about to be reformed around.
 #[test]
 fn a_founding_is_not_completed_beside_a_return() {
-    /// After so many events, if that is told, board 3 is heard, and board 0 by nobody. Whether there was a founder, and after how many events.
+    /// After so many events, if that is told, board 3 is heard, and board 0 by nobody. Whether there was a founder, and
+    /// after how many events.
     fn scene(seed: u64, heard_after: Option<usize>) -> Result<Option<usize>, Violation> {
         let mut world = world(5, 0, false, seed);
         for (package, boards) in world.packed.iter_mut().zip([3, 3, 3, 5, 5]) {
@@ -157,7 +162,8 @@ fn a_founding_is_not_completed_beside_a_return() {
     assert!(met > 0, "there was never a founder");
 }
 
-/// Board 3 has no voter slot. It is cut off, and the leader that it follows is no more; meanwhile the cluster has gone on in a newer history, and loses its majority again.
+/// Board 3 has no voter slot. It is cut off, and the leader that it follows is no more; meanwhile the cluster has gone
+/// on in a newer history, and loses its majority again.
 #[test]
 fn a_board_that_follows_a_dead_leader_keeps_nobody_waiting() {
     for seed in 1..=10 {
@@ -180,7 +186,8 @@ fn a_board_that_follows_a_dead_leader_keeps_nobody_waiting() {
     }
 }
 
-/// A voter with a journal has taken back its answer to a founding, and restarts: its next life knows nothing of what this one notes after that, so it may not have its memory's name.
+/// A voter with a journal has taken back its answer to a founding, and restarts: its next life knows nothing of what
+/// this one notes after that, so it may not have its memory's name.
 #[test]
 fn a_blank_memory_does_not_outlive_its_notes() {
     let mut taken_back = 0;
@@ -216,8 +223,9 @@ fn a_blank_memory_does_not_outlive_its_notes() {
     assert!(taken_back > 0, "no answer was taken back");
 }
 
-/// Board 1 has joined a history of which it has nothing yet, and notes a founding while nobody leads it there. That comes to nothing, and it is given its history and
-/// a voter slot. Board 5, which remembers as much, is about to be reformed around, and is lost before that is done.
+/// Board 1 has joined a history of which it has nothing yet, and notes a founding while nobody leads it there. That
+/// comes to nothing, and it is given its history and a voter slot. Board 5, which remembers as much, is about to be
+/// reformed around, and is lost before that is done.
 #[test]
 fn who_remembers_forgets_nothing_for_a_founding_that_it_noted_once() {
     let mut met = 0;

@@ -1,4 +1,5 @@
-//! The cluster's key is changed while it runs: boards are packed anew one after another, guests run on, and in the end the former key opens nothing.
+//! The cluster's key is changed while it runs: boards are packed anew one after another, guests run on, and in the end
+//! the former key opens nothing.
 
 use simulator::campaign::{design, until_healthy};
 use simulator::oracle::Violation;

@@ -1,4 +1,5 @@
-//! A cable that loses some of what a board sends, to everybody at once: nobody takes the board for dead, and no guest is started anew.
+//! A cable that loses some of what a board sends, to everybody at once: nobody takes the board for dead, and no guest
+//! is started anew.
 
 use cluster_proto::state::types::Operation;
 use simulator::dice::Dice;
@@ -46,7 +47,8 @@ fn disk_is_slow(world: &World) -> bool {
     writing.any(|record| record.at - record.since > APPEND_RETRY)
 }
 
-/// Of three voters one is off, one word of the leader to the other is lost, and the leader has more to say every 20 ms. Whether that was all that held it up.
+/// Of three voters one is off, one word of the leader to the other is lost, and the leader has more to say every 20 ms.
+/// Whether that was all that held it up.
 fn loses_one_word(seed: u64) -> Result<bool, Violation> {
     let (mut world, leads) = three_boards(seed, None)?;
     let (off, other) = ((leads + 1) % 3, (leads + 2) % 3);

@@ -154,7 +154,8 @@ mod mutations {
 
     #[test]
     fn a_missing_voter_that_is_not_waited_for_is_seen() {
-        // The witness and the second board agree to something without the first, and lose power: the witness alone knows of it.
+        // The witness and the second board agree to something without the first, and lose power: the witness alone
+        // knows of it.
         let faults = [None, Isolate(0), Boot(1), Boot(2)];
         let before = vec![
             Isolate(0),

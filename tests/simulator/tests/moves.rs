@@ -1,4 +1,5 @@
-//! A guest moves, and at each step of its move something goes wrong: a loss, a cut, a pause, another order. At each step, not only by chance.
+//! A guest moves, and at each step of its move something goes wrong: a loss, a cut, a pause, another order. At each
+//! step, not only by chance.
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{EventKind, Operation, Phase, Wanted};
@@ -12,8 +13,8 @@ use simulator::world::World;
 
 /// The guest that moves.
 const GUEST: GuestId = GuestId(0);
-/// The longest that a move takes when nothing goes wrong, in microseconds: the longest rounds, the longest rest and word, the longest start, and six times the
-/// way from a board to a majority and back.
+/// The longest that a move takes when nothing goes wrong, in microseconds: the longest rounds, the longest rest and
+/// word, the longest start, and six times the way from a board to a majority and back.
 const MOVE: u64 = 300_000 + 20_000 + 60_000 + 6 * 10_000;
 /// How long something that goes wrong stays so.
 const TROUBLE: u64 = 2_000_000;
@@ -370,7 +371,8 @@ mod mutations {
     use super::{Scene, Trouble, steps};
     use cluster_proto::node::Mutation;
 
-    /// The first step of a move at which a trouble shows a deliberate fault, other than by a cluster that does not become whole.
+    /// The first step of a move at which a trouble shows a deliberate fault, other than by a cluster that does not
+    /// become whole.
     fn demand(mutation: Mutation, trouble: Trouble) {
         let seen = (1..=20).find_map(|seed| {
             steps(seed).into_iter().find_map(|place| {

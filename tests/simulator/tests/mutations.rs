@@ -9,7 +9,8 @@ use simulator::plan::{Act, Plan};
 /// Seeds after which a fault that was not seen counts as missed.
 const SEEDS: u64 = 6_000;
 
-/// The first violation that a fault leads to, other than a cluster that does not become whole: that alone could be slowness.
+/// The first violation that a fault leads to, other than a cluster that does not become whole: that alone could be
+/// slowness.
 fn caught(mutation: Mutation) -> Option<(u64, Violation)> {
     (1..=SEEDS).find_map(|seed| {
         let (mut cast, plan) = design(seed);
@@ -143,7 +144,8 @@ fn an_older_state_than_the_newest_is_seen() {
     demand(Mutation::OlderState);
 }
 
-/// What a witness has acknowledged last can be read no more. It is agreed, since a board has it, too; the other one has not, and stands when that board is cut off.
+/// What a witness has acknowledged last can be read no more. It is agreed, since a board has it, too; the other one has
+/// not, and stands when that board is cut off.
 #[test]
 fn a_damaged_record_that_is_forgiven_is_seen() {
     directed(Mutation::DamageForgiven, 4, |_| {

@@ -13,7 +13,8 @@ const WHOLE: u64 = 200_000_000;
 /// The leader sees that all are packed alike, and what follows is agreed, within so many microseconds.
 const SETTLED: u64 = 10_000_000;
 
-/// Three boards, which are packed anew one after another for a lease of so many milliseconds each time; what the lease is then.
+/// Three boards, which are packed anew one after another for a lease of so many milliseconds each time; what the lease
+/// is then.
 fn packed_again(seed: u64, leases: &[u16]) -> Result<Vec<u16>, Violation> {
     let (mut cast, _) = design(seed);
     (cast.boards, cast.witness, cast.seatless) = (3, seed.is_multiple_of(3), false);
@@ -68,7 +69,8 @@ fn a_lease_that_nobody_promised_is_seen() {
     assert!(seen.count() > 0, "it was not seen");
 }
 
-/// A patient voter holds a fence back for longer than the cluster's leases last: what stands in the log behind that fence does not end its own.
+/// A patient voter holds a fence back for longer than the cluster's leases last: what stands in the log behind that
+/// fence does not end its own.
 #[test]
 fn a_patient_voter_keeps_its_lease_while_it_holds_a_fence_back() {
     for seed in 1..=120 {

@@ -76,7 +76,8 @@ fn runs_within(
     Ok(false)
 }
 
-/// Three boards of which the one that is returned has no guest, and would get guest 0 if that were started anew: of two that are as good, it is the first.
+/// Three boards of which the one that is returned has no guest, and would get guest 0 if that were started anew: of two
+/// that are as good, it is the first.
 fn three(seed: u64) -> Result<(World, usize), Violation> {
     let mut world = cluster(3, false, seed)?;
     let own = owner(&world, 0);
@@ -179,7 +180,8 @@ fn a_guest_that_crashes_where_the_leader_does_not_hear_of_it_runs_again() -> Res
     Ok(())
 }
 
-/// All boards have fewer cores than a guest has vCPUs: it runs, is carried on when its board is lost, and leaves a drained one while it runs.
+/// All boards have fewer cores than a guest has vCPUs: it runs, is carried on when its board is lost, and leaves a
+/// drained one while it runs.
 #[test]
 fn a_guest_with_more_cpus_than_any_board_has_cores_runs() -> Result<(), Violation> {
     const WIDE: u16 = 2;

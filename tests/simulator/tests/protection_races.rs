@@ -35,7 +35,8 @@ fn replicate(world: &mut World) -> Held {
     world.ask_for_set(1, GUEST, &[1, 2])
 }
 
-/// The owner hears nobody any more, and so is fenced in the end. Before, around or after that it asks to go on alone. Each of the two has to come first in some runs.
+/// The owner hears nobody any more, and so is fenced in the end. Before, around or after that it asks to go on alone.
+/// Each of the two has to come first in some runs.
 fn race(prepare: impl Fn(&mut World), asks: impl Fn(&mut World, usize) -> Held) -> Held {
     let mut outcomes = [0; 2];
     for seed in 0..100 {

@@ -83,7 +83,8 @@ fn a_board_that_sleeps_is_not_passed_over() {
     assert!(seen(&stats, "reform_refused") >= 60);
 }
 
-/// It is cut off when its log has the new voter slot of another, and before it learns that this was agreed. The two others go on without it.
+/// It is cut off when its log has the new voter slot of another, and before it learns that this was agreed. The two
+/// others go on without it.
 #[test]
 fn a_voter_that_only_the_log_names_is_not_passed_over() {
     let stats = all_hold(0, |seed| {

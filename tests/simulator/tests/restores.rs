@@ -1,5 +1,5 @@
-//! A stopped guest goes on from a file, and at each step of that something goes wrong. Whatever it is: in the end it runs as one copy and is wanted, or it is stopped as
-//! it was, and can go on from its file again.
+//! A stopped guest goes on from a file, and at each step of that something goes wrong. Whatever it is: in the end it
+//! runs as one copy and is wanted, or it is stopped as it was, and can go on from its file again.
 
 use cluster_proto::ids::{BoardId, GuestId, MigrationId};
 use cluster_proto::state::types::{
@@ -13,8 +13,8 @@ use simulator::world::World;
 
 /// The guest that goes on from a file.
 const GUEST: GuestId = GuestId(0);
-/// The longest that this takes when nothing goes wrong, in microseconds: the file's way, the longest start, and six times the way from a board to a majority and
-/// back.
+/// The longest that this takes when nothing goes wrong, in microseconds: the file's way, the longest start, and six
+/// times the way from a board to a majority and back.
 const RESTORE: u64 = 400_000 + 60_000 + 6 * 10_000;
 /// How long something that goes wrong stays so.
 const TROUBLE: u64 = 2_000_000;

@@ -1,4 +1,5 @@
-//! Power fails: whoever remembers, forgets or is away, the cluster is whole soon after its last voter is back, and nobody helps it.
+//! Power fails: whoever remembers, forgets or is away, the cluster is whole soon after its last voter is back, and
+//! nobody helps it.
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::Operation;
@@ -117,7 +118,8 @@ fn cut(world: &mut World, from: usize, to: &[usize], on: bool) {
     to.iter().for_each(|to| world.cut[from][*to] = on);
 }
 
-/// A founder whose word has come to one voter alone goes on with a new history; the others had noted the founding, and could make that one lead it.
+/// A founder whose word has come to one voter alone goes on with a new history; the others had noted the founding, and
+/// could make that one lead it.
 #[test]
 fn a_founding_that_was_noted_is_not_entered_beside_a_return() {
     for seed in 1..=40 {
@@ -184,7 +186,8 @@ fn a_board_without_random_numbers_runs_guests_and_does_not_vote() {
     }
 }
 
-/// A leader that is cut off has a configuration in its log that nobody else has. The others have agreed to more since, and then forget it but for one.
+/// A leader that is cut off has a configuration in its log that nobody else has. The others have agreed to more since,
+/// and then forget it but for one.
 #[test]
 fn a_newer_configuration_in_an_older_log_keeps_nobody_waiting() {
     let mut met = 0;
@@ -230,12 +233,14 @@ fn a_newer_configuration_in_an_older_log_keeps_nobody_waiting() {
     assert!(met > 10, "it was met {met} times");
 }
 
-/// A witness was said to be lost, and comes back with a history of a higher generation while the leader of the living one is cut off for a moment.
+/// A witness was said to be lost, and comes back with a history of a higher generation while the leader of the living
+/// one is cut off for a moment.
 #[test]
 fn an_old_history_does_not_end_a_living_one() {
     for seed in 1..=60 {
         let mut world = World::new(cast(3, 0b100), seed);
-        // A disk that fails and works again would bring back an even older one, in which the witness may be all voters that there are.
+        // A disk that fails and works again would bring back an even older one, in which the witness may be all voters
+        // that there are.
         world.disk_fails = 0;
         (0..3).for_each(|board| world.boot(board));
         until_healthy(&mut world, WITHIN).unwrap();
@@ -286,7 +291,8 @@ fn nobody_remembers_and_the_newest_description_counts() {
     }
 }
 
-/// A witness was removed and let in again. When the power fails its journal has the new voter slot, and not yet that it was agreed.
+/// A witness was removed and let in again. When the power fails its journal has the new voter slot, and not yet that it
+/// was agreed.
 #[test]
 fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
     let (witness, board) = (2, BoardId(2));

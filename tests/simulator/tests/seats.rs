@@ -69,7 +69,8 @@ fn the_death_of_a_leader_while_a_seat_changes_hands_freezes_nobody() {
             .iter()
             .any(|&at| world.machines[at].node.config() != proposed)
         {
-            // The new configuration may reach some and not others, who cannot count on it before the next leader sends it to them.
+            // The new configuration may reach some and not others, who cannot count on it before the next leader sends
+            // it to them.
             return Ok(());
         }
         world.crash(leads);

@@ -1,5 +1,5 @@
-//! A voter is cut off while the voter slots go to other boards. When the voters that it knows come back blank, it must not
-//! return by itself beside the living cluster.
+//! A voter is cut off while the voter slots go to other boards. When the voters that it knows come back blank, it must
+//! not return by itself beside the living cluster.
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::node::Mutation;
@@ -50,7 +50,8 @@ fn cluster(seed: u64, are_known: bool, mutation: Option<Mutation>) -> Result<Wor
     Ok(world)
 }
 
-/// Cuts the stale voter off, and gives all three voter slots to the later boards by removing one former voter after another.
+/// Cuts the stale voter off, and gives all three voter slots to the later boards by removing one former voter after
+/// another.
 fn move_voter_slots(world: &mut World) -> Result<(), Violation> {
     perform(world, &Act::Isolate(STALE))?;
     LATER.into_iter().for_each(|board| world.boot(board));

@@ -54,7 +54,8 @@ fn what_was_acknowledged_outlives_whatever_happens() {
     );
 }
 
-/// Something is lost, or differs, with a fault, where the worst happens to so many copies to which `scene` leads. Replicas that never come in step do not count: that alone could be slowness.
+/// Something is lost, or differs, with a fault, where the worst happens to so many copies to which `scene` leads.
+/// Replicas that never come in step do not count: that alone could be slowness.
 fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
     let seen = (1..FAULT_SEEDS).find_map(|seed| {
         let strikes = scene(&mut Dice::new(seed));

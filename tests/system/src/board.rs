@@ -71,7 +71,8 @@ impl Board {
         board
     }
 
-    /// Boots a machine in slots that have been taken, which may be for several boards. They are held for as long as any of them runs.
+    /// Boots a machine in slots that have been taken, which may be for several boards. They are held for as long as any
+    /// of them runs.
     ///
     /// # Panics
     /// As [`boot`](Self::boot).

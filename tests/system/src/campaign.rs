@@ -1,7 +1,9 @@
-//! How much of a campaign a run does, and where its chance comes from: for the system's tests and the simulator's alike.
+//! How much of a campaign a run does, and where its chance comes from: for the system's tests and the simulator's
+//! alike.
 //!
-//! A campaign does one thing very often, or with very many machines. `scripts/test` does a sample of each, from a seed that is another
-//! each time; `scripts/test long` does the whole. A failure names the seed, and `HEARTH_SEED` repeats it.
+//! A campaign does one thing very often, or with very many machines. `scripts/test` does a sample of each, from a seed
+//! that is another each time; `scripts/test long` does the whole. A failure names the seed, and `HEARTH_SEED` repeats
+//! it.
 
 use std::env;
 use std::hash::{BuildHasher, RandomState};
@@ -23,7 +25,8 @@ pub fn campaign<T>(sample: T, whole: T) -> T {
     if is_long() { whole } else { sample }
 }
 
-/// How often a guest's board is killed: `sample` times, five times in a long run, or as often as the environment's `HEARTH_KILLS` says.
+/// How often a guest's board is killed: `sample` times, five times in a long run, or as often as the environment's
+/// `HEARTH_KILLS` says.
 ///
 /// # Panics
 /// If that is no number.
@@ -36,7 +39,8 @@ fn is_long() -> bool {
     env::var_os(LONG).is_some()
 }
 
-/// What the dice of this run begin with: another number each time, unless the environment's `HEARTH_SEED` gives one. A test that fails shows it.
+/// What the dice of this run begin with: another number each time, unless the environment's `HEARTH_SEED` gives one. A
+/// test that fails shows it.
 ///
 /// # Panics
 /// If `HEARTH_SEED` is no number.

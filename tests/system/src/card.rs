@@ -1,5 +1,5 @@
-//! The image of an SD card, read as a Raspberry Pi's firmware reads a card: partitions, files, `config.txt`. The reader of FAT file systems is
-//! another than the one with which `hearth flash` writes them.
+//! The image of an SD card, read as a Raspberry Pi's firmware reads a card: partitions, files, `config.txt`. The reader
+//! of FAT file systems is another than the one with which `hearth flash` writes them.
 
 use std::fs::File;
 use std::io;
@@ -85,7 +85,8 @@ impl SdCard {
         names
     }
 
-    /// The partition that the loader boots from, whether it is to try another or not, as `autoboot.txt` in the first one says.
+    /// The partition that the loader boots from, whether it is to try another or not, as `autoboot.txt` in the first
+    /// one says.
     ///
     /// # Panics
     /// If it says something else.

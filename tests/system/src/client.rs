@@ -1,4 +1,5 @@
-//! Clients on this machine of guests in a lab. They wait by the lab's time, which may go ten times slower than this machine's.
+//! Clients on this machine of guests in a lab. They wait by the lab's time, which may go ten times slower than this
+//! machine's.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -105,7 +106,8 @@ impl LabTime {
     }
 }
 
-/// A TCP connection to a guest. A read fails with [`io::ErrorKind::TimedOut`] if nothing comes for a minute of the lab's time.
+/// A TCP connection to a guest. A read fails with [`io::ErrorKind::TimedOut`] if nothing comes for a minute of the
+/// lab's time.
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
@@ -187,7 +189,8 @@ impl Client {
         std::mem::take(&mut self.longest)
     }
 
-    /// Redis keeps what it is given: so many values of `bytes` bytes, which `seed` makes others, are written and read back, one after the other.
+    /// Redis keeps what it is given: so many values of `bytes` bytes, which `seed` makes others, are written and read
+    /// back, one after the other.
     ///
     /// # Panics
     /// If an answer is another.

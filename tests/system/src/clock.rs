@@ -1,4 +1,5 @@
-//! The time of a board that stands alone: as in a lab, it goes on only as far as this machine gives the board cores, so that limits are in the board's time.
+//! The time of a board that stands alone: as in a lab, it goes on only as far as this machine gives the board cores, so
+//! that limits are in the board's time.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! Boards in a lab that are a cluster, in the hands of an operator: the tool's commands, in a folder with the cluster's description.
+//! Boards in a lab that are a cluster, in the hands of an operator: the tool's commands, in a folder with the cluster's
+//! description.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -171,7 +172,8 @@ impl Cluster {
         self.good(&["lab", "log", board])
     }
 
-    /// The numbers that a board has said behind `before`, one in a line. The last line does not count: half of it may have come yet.
+    /// The numbers that a board has said behind `before`, one in a line. The last line does not count: half of it may
+    /// have come yet.
     ///
     /// # Panics
     /// If there is no board of that name.

@@ -1,8 +1,9 @@
 //! A board's disk that loses what a power cut may take: whatever the board had not flushed when it was killed.
 //!
-//! A killed emulator loses nothing, since this machine still has what it wrote. So QEMU keeps a log of all writes and flushes: its
-//! driver `blklogwrites`, in the format of Linux' `dm-log-writes`. After the board was killed, its disk is made anew from what it
-//! had when it was started and the log up to the last flush. Of what was written later each sector stays or goes, as dice decide.
+//! A killed emulator loses nothing, since this machine still has what it wrote. So QEMU keeps a log of all writes and
+//! flushes: its driver `blklogwrites`, in the format of Linux' `dm-log-writes`. After the board was killed, its disk is
+//! made anew from what it had when it was started and the log up to the last flush. Of what was written later each
+//! sector stays or goes, as dice decide.
 
 use std::fs::{self, File, OpenOptions};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -92,8 +93,8 @@ impl Disk {
         copied.and(File::create(&self.log)).expect("a copy");
     }
 
-    /// Its board was killed, and with it the power went. How many sectors have again what they had before, and how many had
-    /// something that was not flushed.
+    /// Its board was killed, and with it the power went. How many sectors have again what they had before, and how many
+    /// had something that was not flushed.
     ///
     /// # Panics
     /// If its files cannot be read.

@@ -1,6 +1,8 @@
-//! A small client of QEMU's gdbstub, to break a board on purpose: the shipped image has no hook for that, and needs none.
+//! A small client of QEMU's gdbstub, to break a board on purpose: the shipped image has no hook for that, and needs
+//! none.
 //!
-//! Only what the tests use of GDB's remote protocol ("GDB Remote Serial Protocol", Debugging with GDB, appendix E): stop, registers, memory, continue.
+//! Only what the tests use of GDB's remote protocol ("GDB Remote Serial Protocol", Debugging with GDB, appendix E):
+//! stop, registers, memory, continue.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -120,7 +122,8 @@ impl Debugger {
         Registers::parse(&answer).unwrap_or_else(|| panic!("not registers: {answer}"))
     }
 
-    /// Whether a core with these registers has come to a WFI. QEMU may hold it there until an interrupt comes, whatever its program counter says.
+    /// Whether a core with these registers has come to a WFI. QEMU may hold it there until an interrupt comes, whatever
+    /// its program counter says.
     ///
     /// # Panics
     /// If the answer makes no sense.

@@ -1,6 +1,7 @@
 //! Single fields of the tool's JSON, for tests that need no more of it.
 
-/// The values of all fields called `name`, in their order and as they stand: numbers, or texts in their quotes that have no comma or bracket.
+/// The values of all fields called `name`, in their order and as they stand: numbers, or texts in their quotes that
+/// have no comma or bracket.
 pub fn values<'a>(json: &'a str, name: &str) -> Vec<&'a str> {
     let key = format!("\"{name}\":");
     let value = |rest: &'a str| rest.split([',', '}', ']']).next().map(str::trim);

@@ -1,4 +1,5 @@
-//! A card's loader, played for boards of a lab that boot from one: it reads the card as a Raspberry Pi's does, and says in the device tree which partition it took.
+//! A card's loader, played for boards of a lab that boot from one: it reads the card as a Raspberry Pi's does, and says
+//! in the device tree which partition it took.
 
 use std::fs;
 use std::path::PathBuf;
@@ -37,7 +38,8 @@ impl Loader<'_> {
         self.cluster.folder().join(name)
     }
 
-    /// More words for the board's QEMU: it takes the tree that [`set_boot_partition`](Self::set_boot_partition) leaves, and ends instead of starting anew by itself.
+    /// More words for the board's QEMU: it takes the tree that [`set_boot_partition`](Self::set_boot_partition) leaves,
+    /// and ends instead of starting anew by itself.
     pub fn qemu_arguments(&self) -> [String; 3] {
         let tree = self.file("dtb").display().to_string();
         ["-dtb".into(), tree, "-no-reboot".into()]
@@ -109,7 +111,8 @@ fn with_node(tree: &[u8], values: [u32; 2]) -> Vec<u8> {
     })
 }
 
-/// A device tree with random bytes for one boot, as a Raspberry Pi's firmware adds them: here they are all made of `seed`.
+/// A device tree with random bytes for one boot, as a Raspberry Pi's firmware adds them: here they are all made of
+/// `seed`.
 pub fn with_seed(tree: &[u8], seed: u32) -> Vec<u8> {
     let bytes = seed.to_be_bytes().repeat(16);
     in_chosen(tree, |names| property(names, "rng-seed", &bytes))

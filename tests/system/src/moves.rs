@@ -16,10 +16,12 @@ const MOVES: &str = "HEARTH_MOVES";
 /// Values that a client keeps in a Redis and reads back, and the length of each.
 const VALUES: usize = 20;
 const VALUE_BYTES: usize = 1000;
-/// What a client does between two rounds of them: a guest that is not slowed down must not write faster than a board of one emulated core copies.
+/// What a client does between two rounds of them: a guest that is not slowed down must not write faster than a board of
+/// one emulated core copies.
 const THINKS: Duration = Duration::from_millis(50);
 
-/// How often a guest is moved: a [`campaign`]'s sample or whole, unless the environment's `HEARTH_MOVES` says otherwise.
+/// How often a guest is moved: a [`campaign`]'s sample or whole, unless the environment's `HEARTH_MOVES` says
+/// otherwise.
 ///
 /// # Panics
 /// If that is no number.
@@ -82,7 +84,8 @@ pub struct Noticed {
     pub stalls: Vec<Duration>,
     /// How long the guest was still at the longest, as the boards tell, microseconds.
     pub still_us: u64,
-    /// How late a board came to a heartbeat at the latest, as the boards tell, microseconds: by its own doing, and by this machine's.
+    /// How late a board came to a heartbeat at the latest, as the boards tell, microseconds: by its own doing, and by
+    /// this machine's.
     pub late_us: u64,
 }
 
@@ -96,8 +99,8 @@ impl Noticed {
     }
 }
 
-/// Moves Debian with a disk from an image, a card and a Redis from board to board, so often, while a client outside uses the Redis over one connection that lasts
-/// from the first move to the last. All that it was given is there.
+/// Moves Debian with a disk from an image, a card and a Redis from board to board, so often, while a client outside
+/// uses the Redis over one connection that lasts from the first move to the last. All that it was given is there.
 ///
 /// # Panics
 /// If the client is answered otherwise, or the guest complains.
@@ -136,7 +139,8 @@ pub fn under_redis(test: &str, moves: usize) -> Noticed {
     }
 }
 
-/// How late a board came to a heartbeat at the latest since they were asked last, microseconds: by its own doing, and by this machine's.
+/// How late a board came to a heartbeat at the latest since they were asked last, microseconds: by its own doing, and
+/// by this machine's.
 ///
 /// # Panics
 /// If the boards do not tell.

@@ -99,8 +99,9 @@ impl Guest {
         self
     }
 
-    /// A Linux that keeps its address space at system calls and interrupts (no KPTI), and does not test its ciphers. QEMU forgets all translations at each such change,
-    /// which costs a busy guest more than its work. Not for figures, nor where a test is about the guest's processor.
+    /// A Linux that keeps its address space at system calls and interrupts (no KPTI), and does not test its ciphers.
+    /// QEMU forgets all translations at each such change, which costs a busy guest more than its work. Not for figures,
+    /// nor where a test is about the guest's processor.
     pub fn quick(self) -> Self {
         self.with("kpti=off cryptomgr.notests")
     }

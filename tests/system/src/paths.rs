@@ -65,8 +65,8 @@ pub fn results() -> PathBuf {
     path
 }
 
-/// Tells what a test saw, in its output and in `target/system-tests/NAME.seen`, which `scripts/test` shows in the end: runners keep
-/// the output of tests that pass to themselves.
+/// Tells what a test saw, in its output and in `target/system-tests/NAME.seen`, which `scripts/test` shows in the end:
+/// runners keep the output of tests that pass to themselves.
 ///
 /// # Panics
 /// If the file cannot be written.

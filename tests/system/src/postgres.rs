@@ -1,5 +1,5 @@
-//! A client of PostgreSQL: as much of its protocol as a question and its rows take (PostgreSQL 15 documentation, chapter 55,
-//! "Frontend/Backend Protocol").
+//! A client of PostgreSQL: as much of its protocol as a question and its rows take (PostgreSQL 15 documentation,
+//! chapter 55, "Frontend/Backend Protocol").
 
 use std::io::{self, BufReader, Read as _, Write as _};
 

@@ -18,7 +18,8 @@ pub fn hearth(words: &[&str]) {
     assert!(output.status.success(), "hearth {words:?}: {said}");
 }
 
-/// Whether nothing at all is wrong with the file system on a volume of a board's disk, once what its journal holds is put in its place, as a mount does.
+/// Whether nothing at all is wrong with the file system on a volume of a board's disk, once what its journal holds is
+/// put in its place, as a mount does.
 ///
 /// # Panics
 /// If something is.

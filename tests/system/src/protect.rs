@@ -99,7 +99,8 @@ impl Cluster {
         pauses
     }
 
-    /// A client does `round` after round, each with its number from 1 on, while `trouble` happens so often, each time with its number from 0 on. After each time it gets further within `patience`.
+    /// A client does `round` after round, each with its number from 1 on, while `trouble` happens so often, each time
+    /// with its number from 0 on. After each time it gets further within `patience`.
     ///
     /// # Panics
     /// If either does, or the client stands still.
@@ -163,7 +164,8 @@ pub fn redis_round(client: &mut Client, round: usize) {
     client.ask(b"INCR rounds\r\n", format!(":{round}\r\n").as_bytes());
 }
 
-/// Kills the board of such a Redis so often. The [pauses](Cluster::kill_pauses), and as many of the client's longest waits; each the shortest first.
+/// Kills the board of such a Redis so often. The [pauses](Cluster::kill_pauses), and as many of the client's longest
+/// waits; each the shortest first.
 ///
 /// # Panics
 /// If the client notices anything else.

@@ -20,7 +20,8 @@ const LAST_WRITE: Duration = Duration::from_secs(1);
 const CHECKED: &str = "hearth-guest: e2fsck calls the disk ";
 
 impl Cluster {
-    /// A cluster for a guest `db` that has an empty volume of so many MiB on two boards. It runs. Each board has `memory` MiB.
+    /// A cluster for a guest `db` that has an empty volume of so many MiB on two boards. It runs. Each board has
+    /// `memory` MiB.
     ///
     /// # Panics
     /// If it does not come up, or the volume comes elsewhere or can be taken from its guest.
@@ -190,7 +191,8 @@ impl Cluster {
         Disk::of(self.folder(), board)
     }
 
-    /// The power of these boards fails: what they have not flushed is lost, or some of it, as `seed` decides. How many sectors were.
+    /// The power of these boards fails: what they have not flushed is lost, or some of it, as `seed` decides. How many
+    /// sectors were.
     ///
     /// # Panics
     /// If there is no such board.
@@ -208,7 +210,8 @@ impl Cluster {
         all
     }
 
-    /// Writes over a block of 4 KiB of the volume on a board's disk, behind the back of the board that runs. Each board gets other bytes.
+    /// Writes over a block of 4 KiB of the volume on a board's disk, behind the back of the board that runs. Each board
+    /// gets other bytes.
     ///
     /// # Panics
     /// If the disk has no such volume.
@@ -259,7 +262,8 @@ impl Cluster {
         BOARDS.map(|board| self.numbers(board, before)).concat()
     }
 
-    /// What the guest has found on its disk at each start was a sound file system, but for so many times when there was none.
+    /// What the guest has found on its disk at each start was a sound file system, but for so many times when there was
+    /// none.
     ///
     /// # Panics
     /// If it was not.
@@ -270,7 +274,8 @@ impl Cluster {
         assert_eq!(wrong, none, "e2fsck said {checked:?}");
     }
 
-    /// Ends the guest and its boards; all copies of the volume are the same. Gives one of them, which is the caller's to remove.
+    /// Ends the guest and its boards; all copies of the volume are the same. Gives one of them, which is the caller's
+    /// to remove.
     ///
     /// # Panics
     /// If they differ.

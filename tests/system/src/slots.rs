@@ -1,11 +1,14 @@
-//! No more boards at once than three times what the machine has cores for, whichever runner starts the tests and in however many processes. Boards wait much of
-//! their time, and their clock waits for cores ([`lab_clock`]): more at once would only take longer.
+//! No more boards at once than three times what the machine has cores for, whichever runner starts the tests and in
+//! however many processes. Boards wait much of their time, and their clock waits for cores ([`lab_clock`]): more at
+//! once would only take longer.
 //!
-//! A slot is a locked file: it is given back even if a test is killed. A board takes one slot for each core that it keeps busy, at most [`HALF`]; a cluster, whose boards mostly wait, takes one.
-//! Who waits holds the door, so that wide boards are not overtaken for ever.
+//! A slot is a locked file: it is given back even if a test is killed. A board takes one slot for each core that it
+//! keeps busy, at most [`HALF`]; a cluster, whose boards mostly wait, takes one. Who waits holds the door, so that wide
+//! boards are not overtaken for ever.
 //!
-//! **All at once.** Whoever has slots never waits for more: two who did could wait for each other for ever. Several boards of one test take theirs
-//! together, and are booted in them ([`Board::boot_in`](crate::Board::boot_in)); a second [`take`] in the same thread panics.
+//! **All at once.** Whoever has slots never waits for more: two who did could wait for each other for ever. Several
+//! boards of one test take theirs together, and are booted in them ([`Board::boot_in`](crate::Board::boot_in)); a
+//! second [`take`] in the same thread panics.
 
 use std::cell::Cell;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -19,8 +22,9 @@ use crate::paths;
 
 /// More boards than this never run at once.
 const MAX_SLOTS: usize = 8;
-/// The most that a test takes, and what a lab takes that is used by programs which go by this machine's time: then it is never very slow. Who wanted all
-/// would hold the door until the longest campaign had ended, while cores had nothing to do.
+/// The most that a test takes, and what a lab takes that is used by programs which go by this machine's time: then it
+/// is never very slow. Who wanted all would hold the door until the longest campaign had ended, while cores had nothing
+/// to do.
 pub const HALF: usize = 3;
 /// Between two looks at slots that others hold.
 const LOOK: Duration = Duration::from_millis(50);

@@ -29,7 +29,8 @@ pub struct Status {
     pub free_frames: u64,
     /// The guests, in the package's order.
     pub guests: Vec<GuestStatus>,
-    /// What the cores count, by number, zeros where nothing counts; complete when there are as many as [`cores`](Self::cores).
+    /// What the cores count, by number, zeros where nothing counts; complete when there are as many as
+    /// [`cores`](Self::cores).
     pub counts: Vec<CoreStatus>,
 }
 

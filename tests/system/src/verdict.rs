@@ -1,6 +1,7 @@
 //! Lines that mean that a test has failed, whatever it waits for.
 
-/// What no guest or board says when all is well. A board's own lines are told by their beginning, a guest's complaint by its words.
+/// What no guest or board says when all is well. A board's own lines are told by their beginning, a guest's complaint
+/// by its words.
 const BAD: [&str; 11] = [
     "FAIL",
     "hearth: FAULT",

@@ -1,4 +1,5 @@
-//! A Debian that makes and removes files on its volume, and says what is flushed; at each boot it checks its file system.
+//! A Debian that makes and removes files on its volume, and says what is flushed; at each boot it checks its file
+//! system.
 
 use std::iter::zip;
 
@@ -58,7 +59,8 @@ impl Writer {
         self.cluster.printed_by_guest(GOES_ON).len()
     }
 
-    /// It boots anew for `trouble`, and finds all that it had said was on its disk until then. How many files those were.
+    /// It boots anew for `trouble`, and finds all that it had said was on its disk until then. How many files those
+    /// were.
     ///
     /// # Panics
     /// If it does not.

@@ -1,4 +1,5 @@
-//! A guest that has too little of its board's cores moves to another by itself, or when an operator says so, and gets what it needs there.
+//! A guest that has too little of its board's cores moves to another by itself, or when an operator says so, and gets
+//! what it needs there.
 
 use std::time::Duration;
 

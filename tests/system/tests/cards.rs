@@ -17,9 +17,10 @@ fn is_told(cluster: &Cluster, guest: &str, told: &str) {
     assert!(is_told, "{why}");
 }
 
-/// Two guests with stations behind their cards: their addresses are the card's with 1, 2 and 3 in the second byte changed. One's card may have any that is nobody else's:
-/// the second and the third are reached before and after moves, and one of them during them, too. The first is the other guest's, wherever that runs. That one's card may have none, and
-/// `why` says so, with the key.
+/// Two guests with stations behind their cards: their addresses are the card's with 1, 2 and 3 in the second byte
+/// changed. One's card may have any that is nobody else's: the second and the third are reached before and after moves,
+/// and one of them during them, too. The first is the other guest's, wherever that runs. That one's card may have none,
+/// and `why` says so, with the key.
 #[test]
 fn stations_behind_a_card_are_reached_where_its_description_allows_them() {
     let test = "cards_behind";
@@ -59,8 +60,9 @@ fn stations_behind_a_card_are_reached_where_its_description_allows_them() {
     saw!(test, "{}", judged.trim_end().replace('\n', "; "));
 }
 
-/// Four guests on two boards ask for one another: two in VLAN 20, one on a trunk, and one outside. Those of the VLAN hear each other, the trunk hears all, with the VLAN's tag and without, and
-/// who is outside hears the trunk alone, also when it puts the tag on by itself.
+/// Four guests on two boards ask for one another: two in VLAN 20, one on a trunk, and one outside. Those of the VLAN
+/// hear each other, the trunk hears all, with the VLAN's tag and without, and who is outside hears the trunk alone,
+/// also when it puts the tag on by itself.
 #[test]
 fn guests_of_a_vlan_reach_one_another_and_nobody_else_reaches_them() {
     let test = "cards_vlan";
@@ -119,7 +121,8 @@ fn guests_of_a_vlan_reach_one_another_and_nobody_else_reaches_them() {
     );
 }
 
-/// Linux gives its card another address, and attaches an XDP program to it, which takes a card that can be told to finish all frames. It is reached all the same.
+/// Linux gives its card another address, and attaches an XDP program to it, which takes a card that can be told to
+/// finish all frames. It is reached all the same.
 #[test]
 fn linux_changes_its_cards_address_and_attaches_an_xdp_program() {
     let words = "hearth.xdp=1 hearth.mac=02:00:5e:10:20:99";

@@ -1,4 +1,5 @@
-//! PSCI and the interrupt controller, as guests find them from inside: with a core for each vCPU, and with fewer. And what EL2 has in assembly, run as plain code.
+//! PSCI and the interrupt controller, as guests find them from inside: with a core for each vCPU, and with fewer. And
+//! what EL2 has in assembly, run as plain code.
 
 use std::time::Duration;
 

@@ -27,7 +27,8 @@ fn boot(name: &str, package: &Package) -> Board {
     Board::boot_with(name, Machine::virt(2), Some(&package), &more).allow(life)
 }
 
-/// Longer than so many lines ever take: guests stop for each other, and one that a busy machine emulates slowly does not keep up with the line.
+/// Longer than so many lines ever take: guests stop for each other, and one that a busy machine emulates slowly does
+/// not keep up with the line.
 fn time_for(lines: u32) -> Duration {
     Duration::from_secs(u64::from(lines) * 640 / u64::from(BAUD) * 20) + BOOT
 }

@@ -80,7 +80,8 @@ fn events_have_their_time_and_it_does_not_go_back_when_all_boards_restart() {
     saw!(NAME, "{} events from {last} on", after.len() - before.len());
 }
 
-/// The clock of a board that stands alone is years ahead. Its guest reads the date as soon as it runs, and gets the time server's.
+/// The clock of a board that stands alone is years ahead. Its guest reads the date as soon as it runs, and gets the
+/// time server's.
 #[test]
 fn a_lone_boards_guest_begins_with_the_time_servers_date() {
     let began = seconds();

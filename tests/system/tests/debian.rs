@@ -7,7 +7,8 @@ use system::machine::Kind;
 use system::saw;
 use system::{Board, Guest, Machine, Package};
 
-/// A quiet machine needs two to ten seconds for a Debian guest from its first instruction to its init, the more vCPUs the longer.
+/// A quiet machine needs two to ten seconds for a Debian guest from its first instruction to its init, the more vCPUs
+/// the longer.
 const BOOT: Duration = Duration::from_secs(240);
 /// An answer to a line that was typed, or to an order.
 const ANSWER: Duration = Duration::from_secs(60);

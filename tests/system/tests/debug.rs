@@ -42,7 +42,8 @@ const SAID: [&str; 5] = [
     "New value = 55",
 ];
 
-/// Then the debugger goes on for ever: a watchpoint, a new breakpoint, two steps, a value. So it does where the guest goes on after a move. The other guest's files are packed.
+/// Then the debugger goes on for ever: a watchpoint, a new breakpoint, two steps, a value. So it does where the guest
+/// goes on after a move. The other guest's files are packed.
 #[test]
 fn gdb_debugs_two_guests_one_of_which_moves() {
     for &(gic, cpu) in some(&KINDS, 1) {
@@ -143,7 +144,8 @@ fn qcow2(disk: &[u8]) -> Vec<u8> {
     file
 }
 
-/// Debian with that name and its debugger, from files as distributions offer them: a compressed kernel, and a qcow2 disk.
+/// Debian with that name and its debugger, from files as distributions offer them: a compressed kernel, and a qcow2
+/// disk.
 fn from_packed_files(test: &str, name: &str) -> Guest {
     let stem = paths::results().join(test);
     let (kernel, disk) = (stem.with_extension("gz"), stem.with_extension("qcow2"));

@@ -5,8 +5,10 @@ use std::process::Command;
 use system::campaign::some;
 use system::{paths, saw, seed, slots};
 
-/// Losses that are over within half a minute: of the owner, with multicast and without, of the leader, of a link, of one of two boards with a witness, of most memories at once; a copied card; and what an operator does while a guest runs on: moves
-/// it, drains its board, gives each board in turn another image, gives it a larger share; describes the cluster anew, with other boards, another key, or more patience. A guest that hangs, and one that is protected.
+/// Losses that are over within half a minute: of the owner, with multicast and without, of the leader, of a link, of
+/// one of two boards with a witness, of most memories at once; a copied card; and what an operator does while a guest
+/// runs on: moves it, drains its board, gives each board in turn another image, gives it a larger share; describes the
+/// cluster anew, with other boards, another key, or more patience. A guest that hangs, and one that is protected.
 const DRILLS: [&str; 19] = [
     "kill-owner",
     "no-multicast",

@@ -66,9 +66,11 @@ fn a_storm_of_debian_s_own_calls_has_no_stall() {
     board.power_off();
 }
 
-/// Timers of parked vCPUs beside a guest that keeps every core busy. The machine is counted, so the lateness is the board's alone.
+/// Timers of parked vCPUs beside a guest that keeps every core busy. The machine is counted, so the lateness is the
+/// board's alone.
 fn timers(name: &str, machine: Machine) {
-    /// The lead of one vCPU over another is 2.5 ms: so late may be who has run as much as the others. Twice that, for two timers at once.
+    /// The lead of one vCPU over another is 2.5 ms: so late may be who has run as much as the others. Twice that, for
+    /// two timers at once.
     const LATE_US: u64 = 10_000;
     let (rounds, seed) = (campaign(20, 100), seed());
     let words = format!("rounds={rounds} max_us={LATE_US} seed={seed}");
@@ -94,7 +96,8 @@ fn parked_timers_fire_while_every_core_is_busy() {
     }
 }
 
-/// A lock that goes round among vCPUs of one core: each handover is a turn, and who waits for it spins. The machine is counted, so the time is the board's alone.
+/// A lock that goes round among vCPUs of one core: each handover is a turn, and who waits for it spins. The machine is
+/// counted, so the time is the board's alone.
 #[test]
 fn a_lock_costs_vcpus_of_one_core_no_whole_turns() {
     const NAME: &str = "a_lock_costs_vcpus_of_one_core_no_whole_turns";

@@ -24,12 +24,14 @@ const NOWHERE: u64 = 0x7f_dead_0000;
 /// Cores of the board.
 const CORES: u8 = 2;
 
-/// Whether a core runs EL2's Rust, with frame records on its stack. At EL2's edges the frame pointer is still the guest's.
+/// Whether a core runs EL2's Rust, with frame records on its stack. At EL2's edges the frame pointer is still the
+/// guest's.
 fn is_deep_in_el2(registers: &Registers) -> bool {
     registers.is_el2() && registers.x(29).wrapping_sub(registers.sp()) < STACK
 }
 
-/// Stops the board where a core is deep in EL2; gives the core. One that waits for an interrupt would not notice that it is sent elsewhere.
+/// Stops the board where a core is deep in EL2; gives the core. One that waits for an interrupt would not notice that
+/// it is sent elsewhere.
 fn catch_in_el2(debugger: &mut Debugger, cores: u8) -> u8 {
     for _ in 0..LOOKS {
         for core in 0..cores {
@@ -107,7 +109,8 @@ fn a_pi_restarts_by_itself_and_turns_itself_off() {
     board.expect("hearth: the board restarts", LIMIT);
     board.expect(BOOTED, LIMIT);
 
-    // What puts the watchdog off: the cores pass, again and again, with a guest on one of them and nothing on the others.
+    // What puts the watchdog off: the cores pass, again and again, with a guest on one of them and nothing on the
+    // others.
     let limit = board.time() + LIMIT;
     loop {
         board.send(&[ESCAPE, b's']);

@@ -43,7 +43,8 @@ fn holds(test: &str, subject: &str) {
     );
 }
 
-/// On boards whose time passes with their instructions alone, and that never wait: nothing of this machine's is in the figure.
+/// On boards whose time passes with their instructions alone, and that never wait: nothing of this machine's is in the
+/// figure.
 #[test]
 fn no_heartbeat_waits_for_guests_or_moves() {
     const NAME: &str = "no_heartbeat_waits_for_guests_or_moves";

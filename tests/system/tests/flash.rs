@@ -102,8 +102,8 @@ fn a_card_has_what_a_pi_loads() {
     );
 }
 
-/// A board of a cluster boots from its card alone, as often as it likes, and is killed in the middle of its work. The other board is off: of two without a witness one votes, and
-/// QEMU's Pi has no network.
+/// A board of a cluster boots from its card alone, as often as it likes, and is killed in the middle of its work. The
+/// other board is off: of two without a witness one votes, and QEMU's Pi has no network.
 #[test]
 fn a_pi_boots_from_its_card_and_finds_there_what_it_left() {
     let name = "flash_boot";

@@ -74,7 +74,8 @@ fn a_frozen_guest_stands_still_and_goes_on() {
     }
 }
 
-/// A guest with all that one can have is made anew, running, frozen and stopped; the board has as much memory as before, and the other guest does not notice.
+/// A guest with all that one can have is made anew, running, frozen and stopped; the board has as much memory as
+/// before, and the other guest does not notice.
 fn made_again(name: &str, machine: Machine) {
     let guests = [
         Guest::debian("web", 2, "count").nic(),

@@ -11,7 +11,8 @@ const SAMPLE: u64 = 20_000;
 const ATTACK: Duration = Duration::from_secs(900);
 /// The neighbour's tick is 100 ms of the board's time, which is the host's as long as instructions are not counted.
 const TICK: Duration = Duration::from_millis(100);
-/// Wall time between two of the neighbour's ticks that fails the test: it is far more than a loaded machine's own stalls.
+/// Wall time between two of the neighbour's ticks that fails the test: it is far more than a loaded machine's own
+/// stalls.
 const GAP: Duration = Duration::from_secs(10);
 /// Ticks that the neighbour must make after the attack.
 const AFTER: usize = 20;

@@ -48,7 +48,8 @@ impl Place {
         command
     }
 
-    /// Starts the cluster that `hearth` makes in an empty folder, and ends it again; gives the image that the boards ran.
+    /// Starts the cluster that `hearth` makes in an empty folder, and ends it again; gives the image that the boards
+    /// ran.
     fn starts_a_cluster(&self, tool: &Path) -> Vec<u8> {
         let _slots = slots::take(slots::HALF);
         let run = |words: &[&str]| {
@@ -167,7 +168,8 @@ fn packages_bring_all_that_a_cluster_needs() {
     saw!(NAME, "a cluster from {made:?}");
 }
 
-/// Another user, in another folder, has the tool by `cargo install`: a cluster starts, with the very image that this checkout has.
+/// Another user, in another folder, has the tool by `cargo install`: a cluster starts, with the very image that this
+/// checkout has.
 #[test]
 fn cargo_installs_a_tool_with_the_same_image() {
     const NAME: &str = "cargo_installs_a_tool_with_the_same_image";

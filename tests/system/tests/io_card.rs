@@ -1,5 +1,5 @@
-//! The board's driver for SD cards against a controller that reads and writes memory by itself: QEMU's Raspberry Pi has none, a PCI card
-//! of its `virt` has.
+//! The board's driver for SD cards against a controller that reads and writes memory by itself: QEMU's Raspberry Pi has
+//! none, a PCI card of its `virt` has.
 
 use std::fs::File;
 use std::process::{Command, Stdio};

@@ -3,7 +3,8 @@
 use system::campaign::some;
 use system::{Guest, Lab, Package, campaign, json, saw, seed};
 
-/// Turns of the neighbour that are watched, of each kind (a sample, and the whole campaign), and how long each is, milliseconds.
+/// Turns of the neighbour that are watched, of each kind (a sample, and the whole campaign), and how long each is,
+/// milliseconds.
 const ROUNDS: (usize, usize) = (2, 6);
 const TURN_MS: u64 = 3000;
 /// Questions in a turn whose answers are timed.
@@ -28,8 +29,8 @@ fn middle(mut of: Vec<u64>) -> u64 {
     of[of.len() / 2]
 }
 
-/// A neighbour that does its worst to its devices costs clients no more than twice what they usually wait. It does so by turns, and computes in between, which keeps as
-/// much of this machine busy and has no devices.
+/// A neighbour that does its worst to its devices costs clients no more than twice what they usually wait. It does so
+/// by turns, and computes in between, which keeps as much of this machine busy and has no devices.
 fn holds(test: &str, neighbour: Guest) {
     let web = Guest::debian_on("root.ext4", "web", "redis").with(&format!("hearth.ip={WEB}/24"));
     let lab = Lab::up(test, &Package::of([web.nic(), neighbour]), 1, 2);

@@ -1,4 +1,5 @@
-//! Boards with a link of the cluster's own: whichever of two networks is lost, no lease lapses and no guest is started anew.
+//! Boards with a link of the cluster's own: whichever of two networks is lost, no lease lapses and no guest is started
+//! anew.
 
 use std::time::Duration;
 

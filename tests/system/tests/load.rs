@@ -120,7 +120,8 @@ fn who_works_and_who_waits_is_seen() {
     ]);
     let cluster = Cluster::up(NAME, package, GUESTS[3], &["--smp", "1"]);
 
-    // Busy ones share the core, each waits while the other runs; those that wait for work use nothing, also where nobody else wants the core.
+    // Busy ones share the core, each waits while the other runs; those that wait for work use nothing, also where
+    // nobody else wants the core.
     let half = 35.0..=65.0;
     let mut seen = String::new();
     let is_so = cluster.until(LOOKS, || {

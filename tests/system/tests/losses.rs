@@ -1,5 +1,6 @@
-//! What is lost while a guest moves: at each step of the engine its source or its destination is killed or cut off. The move is held at the step by a
-//! debugging order at a board's console (docs/console.md); a client outside asks all the time, and judges.
+//! What is lost while a guest moves: at each step of the engine its source or its destination is killed or cut off. The
+//! move is held at the step by a debugging order at a board's console (docs/console.md); a client outside asks all the
+//! time, and judges.
 
 use std::time::{Duration, Instant};
 
@@ -74,7 +75,8 @@ const STEPS: [Step; 11] = [
 /// So many of them are a sample.
 const SAMPLE: usize = 2;
 
-/// What becomes of the guest when this end is lost at that step: whether another board than the source has it, if that is sure, and how often it boots anew, at the least and at the most.
+/// What becomes of the guest when this end is lost at that step: whether another board than the source has it, if that
+/// is sure, and how often it boots anew, at the least and at the most.
 fn outcome(step: &Step, lost: End) -> (Option<bool>, usize, usize) {
     match (lost, step.key) {
         // It is the destination's already.
@@ -82,23 +84,27 @@ fn outcome(step: &Step, lost: End) -> (Option<bool>, usize, usize) {
         (End::Destination, 'g') => (None, 1, 1),
         // It is lost with its board, and another starts it.
         (End::Source, _) => (Some(true), 1, 1),
-        // All is there, and the source may know: it may be handed over to a board that dies before anybody notices, and start anew.
+        // All is there, and the source may know: it may be handed over to a board that dies before anybody notices, and
+        // start anew.
         (End::Destination, 'e' | 'c') => (None, 0, 1),
         (End::Destination, _) => (Some(false), 0, 0),
     }
 }
 
-/// Later steps cannot be held, only be noticed: the source has asked for the hand-over, the guest goes on at the destination.
+/// Later steps cannot be held, only be noticed: the source has asked for the hand-over, the guest goes on at the
+/// destination.
 const ASKED: &str = "guest web is at board";
 const GOES_ON: &str = "guest 0 has come and goes on here";
 
-/// How long a cable is cut: longer than a source waits for a destination that is silent, 3 s, so that no move goes on behind it.
+/// How long a cable is cut: longer than a source waits for a destination that is silent, 3 s, so that no move goes on
+/// behind it.
 const CUT: Duration = Duration::from_millis(3_500);
 /// How long a copy that may not go on is given to show that it does.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// A small guest whose memory is full; a client outside asks, and it writes with each answer. That is so much that one round is never enough, and always to the same 2 MiB, so that
-/// its move ends however slowly the machine copies: they take less than the 300 ms for which a guest may stop.
+/// A small guest whose memory is full; a client outside asks, and it writes with each answer. That is so much that one
+/// round is never enough, and always to the same 2 MiB, so that its move ends however slowly the machine copies: they
+/// take less than the 300 ms for which a guest may stop.
 fn asked(test: &str, gic: &str) -> Cluster {
     let web = Guest::bare_metal("answer", 1).named("web").memory(32);
     let package = Package::of([web
@@ -223,7 +229,8 @@ fn a_guest_goes_on_when_the_destination_is_cut_off_at_a_step_of_its_move() {
     at_each_step("losses_cable", "3", End::Destination, Loss::Cut);
 }
 
-/// At the last steps, which nobody can hold, but `teller` says this; how often the guest boots for each loss at the most.
+/// At the last steps, which nobody can hold, but `teller` says this; how often the guest boots for each loss at the
+/// most.
 fn at_the_end(test: &str, teller: End, text: &str, losses: &[(End, Loss, usize)]) {
     let cluster = asked(test, "3");
     let mut boots = 1;

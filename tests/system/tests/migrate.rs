@@ -14,7 +14,8 @@ const MOVES: (usize, usize) = (6, 100);
 /// Moves under a client's load, likewise.
 const LOADED_MOVES: (usize, usize) = (2, 12);
 
-/// A guest that checks its registers, memory, counters and timers does not notice that it goes from board to board. Each of its ticks is heard once, in their order.
+/// A guest that checks its registers, memory, counters and timers does not notice that it goes from board to board.
+/// Each of its ticks is heard once, in their order.
 fn nobody_notices(test: &str, gic: &str) {
     let guest = Guest::bare_metal("count", 2).named("mover");
     let package = Package::of([guest.with("ticks=0 mib=8 kib=32")]);
@@ -47,8 +48,9 @@ fn nobody_notices(test: &str, gic: &str) {
     assert_eq!(astray, None, "a tick where another should be");
 }
 
-/// The ticks of a guest that has gone round all boards from the first on in so many moves, in the order in which they were heard. A line that it had begun when it left, if only by a
-/// letter, ends on the next board: what it said is joined before it is taken apart.
+/// The ticks of a guest that has gone round all boards from the first on in so many moves, in the order in which they
+/// were heard. A line that it had begun when it left, if only by a letter, ends on the next board: what it said is
+/// joined before it is taken apart.
 fn ticks(logs: &[String; 3], first: &str, moves: usize) -> Vec<u64> {
     let mut stays: Vec<_> = logs
         .iter()
@@ -85,7 +87,8 @@ fn a_guest_does_not_notice_moves_between_boards() {
     }
 }
 
-/// Its counter is ahead of that board's then, as after each step of an upgrade. With a core for each vCPU, and no card, nothing but its timers wakes it.
+/// Its counter is ahead of that board's then, as after each step of an upgrade. With a core for each vCPU, and no card,
+/// nothing but its timers wakes it.
 #[test]
 fn a_guest_keeps_its_ticks_on_a_board_that_is_younger_than_itself() {
     let guest = Guest::bare_metal("count", 2).named("mover");
@@ -107,7 +110,8 @@ fn a_guest_keeps_its_ticks_on_a_board_that_is_younger_than_itself() {
     assert!(!cluster.log(young).contains("FAIL"), "the guest noticed");
 }
 
-/// Debian with a disk from an image and a card: one connection to its Redis lasts from the first move to the last, and what it was given is there.
+/// Debian with a disk from an image and a card: one connection to its Redis lasts from the first move to the last, and
+/// what it was given is there.
 #[test]
 fn a_guests_clients_stay_connected_while_it_goes_from_board_to_board() {
     let test = "migrate_redis";
@@ -253,7 +257,8 @@ fn still_ms(said: &str) -> f64 {
     millis.unwrap_or_else(|| panic!("it is not told: {said}"))
 }
 
-/// A guest that rewrites all that it has faster than a board copies: it goes when it may be still for as long as that takes, and only then.
+/// A guest that rewrites all that it has faster than a board copies: it goes when it may be still for as long as that
+/// takes, and only then.
 #[test]
 fn a_guest_is_still_for_no_longer_than_was_allowed() {
     let test = "migrate_downtime";

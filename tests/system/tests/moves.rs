@@ -81,14 +81,16 @@ fn pages_in_a_second(board: &mut Board) -> u64 {
     after.expect("a number") - before.expect("a number")
 }
 
-/// A guest that writes faster than it can be copied is slowed down until that is otherwise, and is as fast as before when it has moved.
+/// A guest that writes faster than it can be copied is slowed down until that is otherwise, and is as fast as before
+/// when it has moved.
 #[test]
 fn a_guest_that_writes_too_fast_is_slowed_and_moves() {
     let test = "a_guest_that_writes_too_fast_is_slowed_and_moves";
     let guest = Guest::bare_metal("dirty", 1)
         .memory(128)
         .with("mib=64 busy_kib=1024 every_ms=1");
-    // With one core the board decides who has it, copy or guest. With two it would be QEMU, which runs them in turn, now this one longer and now that.
+    // With one core the board decides who has it, copy or guest. With two it would be QEMU, which runs them in turn,
+    // now this one longer and now that.
     let machine = Machine::virt(1).memory(2048).counted();
     let mut board = Board::boot(test, machine, &Package::of([guest]));
     board.expect("DIRTY ready", BOOT);
@@ -117,7 +119,8 @@ const VALUE_BYTES: usize = 1000;
 /// Moves under a client's load: a sample, and the whole campaign.
 const LOADED_MOVES: (usize, usize) = (2, 10);
 
-/// Debian with a disk and a card: the client's connection is the same from the first move to the last, and the disk is where it was.
+/// Debian with a disk and a card: the client's connection is the same from the first move to the last, and the disk is
+/// where it was.
 #[test]
 fn a_guests_clients_stay_connected_while_it_moves() {
     let test = "a_guests_clients_stay_connected_while_it_moves";

@@ -1,4 +1,5 @@
-//! Debian's PostgreSQL on a volume that two boards have: whatever board is lost, every commit of which a client was told is there.
+//! Debian's PostgreSQL on a volume that two boards have: whatever board is lost, every commit of which a client was
+//! told is there.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -125,8 +126,8 @@ impl Told {
     }
 }
 
-/// An image of a volume with a new database. It is made once for each version of the guests' programs, by a board that has nothing
-/// else to do: it takes longer than all else here.
+/// An image of a volume with a new database. It is made once for each version of the guests' programs, by a board that
+/// has nothing else to do: it takes longer than all else here.
 fn database() -> PathBuf {
     let file = |kind| paths::results().join("database").with_extension(kind);
     let [image, disk, stamp] = ["img", "disk", "stamp"].map(file);
@@ -178,8 +179,8 @@ enum Loss {
     All([&'static str; 3]),
 }
 
-/// A connection of which the other end will be gone, and never close it. Dropping this ends who reads from it; what has come until
-/// then counts.
+/// A connection of which the other end will be gone, and never close it. Dropping this ends who reads from it; what has
+/// come until then counts.
 struct Broken(Connection);
 
 impl Drop for Broken {
@@ -357,7 +358,8 @@ fn what_postgresql_has_committed_outlives_its_boards() {
     );
 }
 
-/// One session lasts through all kills. Then the standby is lost with the owner, and the guest boots from what its lives have written.
+/// One session lasts through all kills. Then the standby is lost with the owner, and the guest boots from what its
+/// lives have written.
 #[test]
 fn the_clients_of_a_protected_postgresql_notice_a_pause_and_no_more() {
     let name = "postgres_protected";

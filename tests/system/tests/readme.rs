@@ -231,7 +231,8 @@ impl Session {
 
     /// Waits until it has said one of these, behind what was waited for before.
     fn expect_any(&mut self, what: &[&str]) {
-        // The set-up, the build and a board without a lab have this machine's time, less what the board waits for a core.
+        // The set-up, the build and a board without a lab have this machine's time, less what the board waits for a
+        // core.
         let (begun, waited) = (Instant::now(), self.waited());
         let mut lab_limit = None;
         loop {
@@ -259,7 +260,8 @@ impl Session {
         }
     }
 
-    /// The longest that a thread of the command's children has waited for a core (Linux, Documentation/scheduler/sched-stats.rst).
+    /// The longest that a thread of the command's children has waited for a core (Linux,
+    /// Documentation/scheduler/sched-stats.rst).
     fn waited(&self) -> Duration {
         let id = self.child.id();
         let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children"));

@@ -1,4 +1,5 @@
-//! A guest's volume on two or three boards: whatever board is lost, and when all are, what the guest was told to be on its disk is there.
+//! A guest's volume on two or three boards: whatever board is lost, and when all are, what the guest was told to be on
+//! its disk is there.
 
 use std::fs;
 use std::time::Duration;
@@ -176,7 +177,8 @@ fn a_lost_copy_is_made_anew_by_itself() {
     ends(&writer);
 }
 
-/// The other copy's board is not heard, or is slow, or is lost again while it gets a whole copy. Then the guest's own board is lost.
+/// The other copy's board is not heard, or is slow, or is lost again while it gets a whole copy. Then the guest's own
+/// board is lost.
 #[test]
 fn a_copy_in_trouble_costs_no_write() {
     let writer = writer("replicas_trouble", "patience = 2");

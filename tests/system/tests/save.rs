@@ -33,7 +33,8 @@ fn goes_on(cluster: &Cluster, board: &str) -> u64 {
     last
 }
 
-/// A guest that checks its registers, memory, counters and timers, on boards of that interrupt controller; and where it runs.
+/// A guest that checks its registers, memory, counters and timers, on boards of that interrupt controller; and where it
+/// runs.
 fn counts(test: &str, options: &[&str], (vcpus, words): (u8, &str)) -> (Cluster, &'static str) {
     let guest = Guest::bare_metal("count", vcpus).named("mover").memory(192);
     let package = Package::of([guest.with(words)]);
@@ -93,7 +94,8 @@ fn is_stopped(cluster: &Cluster) {
     );
 }
 
-/// What the clock of `mover` shows next, wherever it runs: since 1970, seconds. It is never earlier than what it showed `before`, nor later than this machine's.
+/// What the clock of `mover` shows next, wherever it runs: since 1970, seconds. It is never earlier than what it showed
+/// `before`, nor later than this machine's.
 #[track_caller]
 fn date(cluster: &Cluster, before: u64) -> u64 {
     let dates = || BOARDS.map(|board| cluster.numbers(board, "DATE "));
@@ -109,7 +111,8 @@ fn date(cluster: &Cluster, before: u64) -> u64 {
     date
 }
 
-/// A guest does not notice that it was saved, nor that it goes on from that on another board, as often as one likes. Only its clock has gone on.
+/// A guest does not notice that it was saved, nor that it goes on from that on another board, as often as one likes.
+/// Only its clock has gone on.
 fn nobody_notices(test: &str, gic: &str) {
     let options = ["--smp=2", "--memory=512", "--gic", gic];
     let began = seconds();
@@ -171,7 +174,8 @@ fn a_guest_goes_on_from_its_file_on_another_board() {
 const VALUES: usize = 20;
 const VALUE_BYTES: usize = 1000;
 
-/// Debian with a disk from an image and a card: what its Redis was given before it was saved is there, and what it was given later is not; and it did not boot.
+/// Debian with a disk from an image and a card: what its Redis was given before it was saved is there, and what it was
+/// given later is not; and it did not boot.
 #[test]
 fn a_debian_guest_goes_on_from_its_file_with_its_disk() {
     let test = "save_redis";

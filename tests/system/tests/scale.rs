@@ -9,8 +9,9 @@ const SECONDS: f64 = 10.0;
 /// Until that many have been given.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Seconds of a core that `board` has given to each of two guests, as it counted them itself. What the guests get done with that depends on how quick this
-/// machine is at the moment; `fairness_deviation_points` counts it where nothing else runs.
+/// Seconds of a core that `board` has given to each of two guests, as it counted them itself. What the guests get done
+/// with that depends on how quick this machine is at the moment; `fairness_deviation_points` counts it where nothing
+/// else runs.
 #[track_caller]
 fn given(cluster: &Cluster, board: &str, guests: [&str; 2]) -> [f64; 2] {
     let metrics = cluster.good(&["metrics"]);
@@ -46,7 +47,8 @@ fn share(cluster: &Cluster, board: &str, guests: [&str; 2]) -> f64 {
     part
 }
 
-/// Weights and caps hold on a board of one core, and a guest whose board cannot give it as much as its cap promises has it on another.
+/// Weights and caps hold on a board of one core, and a guest whose board cannot give it as much as its cap promises has
+/// it on another.
 #[test]
 fn a_guest_has_what_it_is_given() {
     let test = "a_guest_has_what_it_is_given";

@@ -10,7 +10,8 @@ const ANSWER: Duration = Duration::from_secs(120);
 /// Boards of either interrupt controller.
 const KINDS: [u8; 2] = [3, 2];
 
-/// Two guests on a board of one core, of which one sleeps most of the time: PSCI's rules, by a bare-metal guest that checks them, and a key that wakes it.
+/// Two guests on a board of one core, of which one sleeps most of the time: PSCI's rules, by a bare-metal guest that
+/// checks them, and a key that wakes it.
 #[test]
 fn a_guest_sleeps_and_a_key_wakes_it() {
     for &gic in some(&KINDS, 1) {
@@ -55,8 +56,8 @@ fn wakes_and_sleeps(cluster: &Cluster, at: &str, woken: u32) {
     sleeps(cluster, "web");
 }
 
-/// A client of a guest that sleeps finds it awake, first by a question for its address and then by a frame to its card; so does an operator. Between that it moves as it sleeps, and is
-/// saved and goes on from its file asleep.
+/// A client of a guest that sleeps finds it awake, first by a question for its address and then by a frame to its card;
+/// so does an operator. Between that it moves as it sleeps, and is saved and goes on from its file asleep.
 #[test]
 fn a_sleeping_guest_moves_and_is_woken_where_it_is() {
     let guest = Guest::bare_metal("sleep", 1).named("web").memory(32).nic();

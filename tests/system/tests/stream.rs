@@ -1,5 +1,6 @@
-//! A TCP connection of a guest that moves, or whose board is killed, of which both ends look at every byte: each line has its number and what follows from that, in both directions at once.
-//! Beside it the guest writes to its disk and reads it back, takes random numbers, and says on its virtio console how often that went well.
+//! A TCP connection of a guest that moves, or whose board is killed, of which both ends look at every byte: each line
+//! has its number and what follows from that, in both directions at once. Beside it the guest writes to its disk and
+//! reads it back, takes random numbers, and says on its virtio console how often that went well.
 
 use std::io::{BufRead, BufReader, Write};
 use std::time::Duration;
@@ -38,7 +39,8 @@ struct End {
 }
 
 impl End {
-    /// As many lines as the guest tells of go each way, at the guest's pace: at any other, minutes of lines would pile up in this machine's sockets.
+    /// As many lines as the guest tells of go each way, at the guest's pace: at any other, minutes of lines would pile
+    /// up in this machine's sockets.
     fn exchanges(&mut self) {
         for _ in 0..TOLD_EVERY / LINES {
             let lines: String = (self.written..self.written + LINES).map(line).collect();
@@ -83,7 +85,8 @@ fn streams(test: &str, gic: &str, moves: usize, leaves: fn(&Cluster, &str)) {
             at = cluster.owner("web");
         },
     );
-    // What was sent last is looked at, too, before the connection ends. The guest takes lines only while it gets rid of its own.
+    // What was sent last is looked at, too, before the connection ends. The guest takes lines only while it gets rid of
+    // its own.
     let has_all = || {
         end.reads(TOLD_EVERY);
         cluster.numbers(at, "hearth-guest: stream has ").last() == Some(&end.written)

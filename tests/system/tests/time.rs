@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use system::cluster::BOARDS;
 use system::{Cluster, Guest, Package, json, saw};
 
-/// How often all boards are stopped, for how long, and how long they go on in between. A lease lasts for a quarter of a second.
+/// How often all boards are stopped, for how long, and how long they go on in between. A lease lasts for a quarter of a
+/// second.
 const STOPS: u32 = 8;
 const STOPPED: Duration = Duration::from_millis(500);
 const BETWEEN: Duration = Duration::from_millis(200);

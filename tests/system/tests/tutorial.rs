@@ -51,7 +51,8 @@ fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
-/// How often each word is there that is the same in every run: not the numbers, but for those behind a `#`, and any board for any other.
+/// How often each word is there that is the same in every run: not the numbers, but for those behind a `#`, and any
+/// board for any other.
 fn words(text: &str) -> HashMap<&str, usize> {
     let mut words = HashMap::new();
     for word in text.split_whitespace() {

@@ -114,7 +114,8 @@ fn told_to_all(cluster: &Cluster) -> bool {
     frames.windows(key.len()).any(|part| part == key)
 }
 
-/// The card is one of `hearth flash`, and its loader is played by the test. The board writes the next image to the other partition, and boots from that only after it was in the cluster with it.
+/// The card is one of `hearth flash`, and its loader is played by the test. The board writes the next image to the
+/// other partition, and boots from that only after it was in the cluster with it.
 #[test]
 fn a_board_keeps_an_image_on_its_card_that_brought_it_into_the_cluster() {
     let test = "upgrade_card";

@@ -1,6 +1,7 @@
 //! Which images a board keeps, and what the cluster is told of them.
 //!
-//! What no guest names any more is let go of, unless a tool has brought it a moment ago. A copy for guests of others stays while there is room.
+//! What no guest names any more is let go of, unless a tool has brought it a moment ago. A copy for guests of others
+//! stays while there is room.
 
 use heapless::Vec;
 
@@ -13,7 +14,8 @@ use crate::wire::auth::Authenticator;
 
 /// Between two looks at the cluster state's images, of which each is at one.
 const SCAN_INTERVAL: Span = Span::millis(100);
-/// What a tool has brought is kept for so long after it was last heard with an image: it may be about to have a guest made of it.
+/// What a tool has brought is kept for so long after it was last heard with an image: it may be about to have a guest
+/// made of it.
 const UPLOAD_GRACE: Span = Span::millis(10_000);
 
 /// Images that a tool has brought of late: those of a guest at the most.
@@ -57,8 +59,8 @@ impl RecentUploads {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    /// Looks at one of the cluster state's images: lets go of it if no guest needs it any more, corrects what is said there of this board, and fetches it if this board is to keep a copy for
-    /// guests of others.
+    /// Looks at one of the cluster state's images: lets go of it if no guest needs it any more, corrects what is said
+    /// there of this board, and fetches it if this board is to keep a copy for guests of others.
     pub(in crate::agent) fn scan_next_image<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         let (due, at) = self.images.next_scan;
         let (state, board) = (self.node.cluster_state(), self.node.board());
@@ -88,7 +90,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Has room made for an image, at the cost of those that no guest needs any more; and unless it is `spare` itself, at that of copies for guests of others.
+    /// Has room made for an image, at the cost of those that no guest needs any more; and unless it is `spare` itself,
+    /// at that of copies for guests of others.
     pub(super) fn allocate_image<H: AgentHost<B, G, D>>(
         &mut self,
         (digest, length): (&Digest, u32),
@@ -116,7 +119,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Err(ImageRefusal::NoRoom)
     }
 
-    /// Has it agreed whether this board holds an image, and whether it took memory for it, if the cluster state says otherwise.
+    /// Has it agreed whether this board holds an image, and whether it took memory for it, if the cluster state says
+    /// otherwise.
     pub(super) fn announce<H: AgentHost<B, G, D>>(&mut self, digest: &Digest, host: &mut H) {
         let (board, length) = (self.node.board(), host.image_length(digest));
         let known = self

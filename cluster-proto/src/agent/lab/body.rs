@@ -1,4 +1,5 @@
-//! What an agent of a [`Lab`](super::Lab) does to its board: it has images, and guests of which it notes what is done to them.
+//! What an agent of a [`Lab`](super::Lab) does to its board: it has images, and guests of which it notes what is done
+//! to them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::vec::Vec;

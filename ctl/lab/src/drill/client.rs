@@ -1,8 +1,8 @@
 //! The client outside: asks a guest's service a numbered question every few milliseconds, and notes what comes back.
 //!
-//! A question is its number in decimal, in a datagram; an answer is `BOOT COUNTER NUMBER`: the identity that the guest has drawn when it booted, how many
-//! answers it has given since, and the question's number. Datagrams and not a stream, so that what is seen is the guest, and not
-//! when some TCP tries again.
+//! A question is its number in decimal, in a datagram; an answer is `BOOT COUNTER NUMBER`: the identity that the guest
+//! has drawn when it booted, how many answers it has given since, and the question's number. Datagrams and not a
+//! stream, so that what is seen is the guest, and not when some TCP tries again.
 
 use std::io;
 use std::net::SocketAddrV4;

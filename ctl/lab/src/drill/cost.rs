@@ -1,7 +1,9 @@
-//! What boards say on their consoles of themselves: how late their heartbeats were, and what they spend on their cluster.
+//! What boards say on their consoles of themselves: how late their heartbeats were, and what they spend on their
+//! cluster.
 //!
-//! Each tells how many instructions that took so far, twice, and the difference is a share of a core. Only boards whose time is made of their instructions count them: QEMU with
-//! `-icount shift=0`, where a core does one in a nanosecond of the board's time.
+//! Each tells how many instructions that took so far, twice, and the difference is a share of a core. Only boards whose
+//! time is made of their instructions count them: QEMU with `-icount shift=0`, where a core does one in a nanosecond of
+//! the board's time.
 
 use std::collections::BTreeMap;
 use std::fmt;

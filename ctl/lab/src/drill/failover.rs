@@ -4,9 +4,11 @@
 //! - `boot_ms`: from that board's line that the guest starts to the first answer of the new boot: the guest's own.
 //! - `answer_ms`: the longest time without an answer around the kill.
 //! - `beyond_boot_ms`: what of that is not the guest's boot: from the last answer until the guest starts.
-//! - `heartbeat_cpu`: what a board spends on the cluster, as a share of one core, counted on other boards before ([`super::cost`]).
+//! - `heartbeat_cpu`: what a board spends on the cluster, as a share of one core, counted on other boards before
+//!   ([`super::cost`]).
 //! - `late_us`: how late heartbeats left boards that never wait, other ones again.
-//! - `leader_ms`: from the kill of the leading board until another says that it leads. Boards are asked every few tens of milliseconds, so it is seen by that much too late.
+//! - `leader_ms`: from the kill of the leading board until another says that it leads. Boards are asked every few tens
+//!   of milliseconds, so it is seen by that much too late.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -289,8 +291,8 @@ fn over(figures: &Figures, kills: &[Kill]) -> Vec<String> {
     over
 }
 
-/// Kills boards until the guest's was killed so often: in turn the guest's, and the one that leads; often they are one. Each comes back, and the guest has answered anew,
-/// before the next one goes.
+/// Kills boards until the guest's was killed so often: in turn the guest's, and the one that leads; often they are one.
+/// Each comes back, and the guest has answered anew, before the next one goes.
 ///
 /// # Errors
 /// If the cluster does not become whole again.

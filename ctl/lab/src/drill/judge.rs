@@ -1,14 +1,16 @@
 //! What a client outside saw, and whether that may be.
 //!
-//! The client numbers its questions, and asks one every few milliseconds whatever becomes of those before. Each answer carries the identity that
-//! the guest has drawn when it booted, and how many questions it has answered since. The lab's switch notes each time that the guest's card is heard
-//! on another link than before. From these alone:
+//! The client numbers its questions, and asks one every few milliseconds whatever becomes of those before. Each answer
+//! carries the identity that the guest has drawn when it booted, and how many questions it has answered since. The
+//! lab's switch notes each time that the guest's card is heard on another link than before. From these alone:
 //!
-//! - **One copy at a time.** Once an answer of a newer identity has come, no question that is asked after that is answered by an older one. No two
-//!   answers of one identity have the same count, unless they are one answer that came twice. The card is not heard on more links, one after the other, than the
-//!   guest had owners: two copies would make it jump to and fro. A frame that the card of a paused board still held, and that leaves when the board wakes, is
+//! - **One copy at a time.** Once an answer of a newer identity has come, no question that is asked after that is
+//!   answered by an older one. No two answers of one identity have the same count, unless they are one answer that came
+//!   twice. The card is not heard on more links, one after the other, than the guest had owners: two copies would make
+//!   it jump to and fro. A frame that the card of a paused board still held, and that leaves when the board wakes, is
 //!   told apart by what it is: an answer to a question that was asked before the pause.
-//! - **Nothing goes back.** A question that is asked after an answer has come gets a greater count from the same identity.
+//! - **Nothing goes back.** A question that is asked after an answer has come gets a greater count from the same
+//!   identity.
 //! - **The longest stall** is the longest time without an answer between the first one and the end of the watch.
 
 use std::collections::{BTreeMap, HashMap};
@@ -73,7 +75,8 @@ pub struct Verdict {
     pub answered: u64,
     /// The longest stall.
     pub stall: Stall,
-    /// The longest time between two questions. What of it is more than the client wanted is how long this machine kept it from a core, and so perhaps the boards.
+    /// The longest time between two questions. What of it is more than the client wanted is how long this machine kept
+    /// it from a core, and so perhaps the boards.
     #[serde(default)]
     pub unasked: Stall,
     /// The guest's boots.
@@ -89,7 +92,8 @@ pub struct Verdict {
     pub late: usize,
     /// How often boards said that their lease had ended, those that did.
     pub lapses: BTreeMap<String, usize>,
-    /// How long this machine kept boards from a core at a time, at the most, milliseconds; those that it kept for long. They were silent meanwhile.
+    /// How long this machine kept boards from a core at a time, at the most, milliseconds; those that it kept for long.
+    /// They were silent meanwhile.
     #[serde(default)]
     pub starved: BTreeMap<String, u64>,
     /// What the TCP clients of a service saw.

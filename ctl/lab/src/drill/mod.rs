@@ -8,9 +8,10 @@
 //!                     trace.jsonl ──► judge ──► verdict.json ──► page
 //! ```
 //!
-//! A drill itself is a script of this tool's commands (`scripts/drills`). Read [`trace`], then [`mod@judge`], which is pure logic; [`client`], [`view`] and [`mod@watch`], which
-//! make the trace; [`lane`], [`page`] and [`report`], the report; [`failover`] and [`mod@cost`], the figures.
-//! For a service with several back ends, [`connections`] takes the place of [`client`].
+//! A drill itself is a script of this tool's commands (`scripts/drills`). Read [`trace`], then [`mod@judge`], which is
+//! pure logic; [`client`], [`view`] and [`mod@watch`], which make the trace; [`lane`], [`page`] and [`report`], the
+//! report; [`failover`] and [`mod@cost`], the figures. For a service with several back ends, [`connections`] takes the
+//! place of [`client`].
 
 mod client;
 mod connections;
@@ -192,13 +193,14 @@ struct Follow {
     guest: Guest,
 }
 
-/// Kill the boards of a guest that is watched, again and again, and print how long everything took. The exit code is 1 if a
-/// figure is over its budget, or `judge` would find a violation.
+/// Kill the boards of a guest that is watched, again and again, and print how long everything took. The exit code is 1
+/// if a figure is over its budget, or `judge` would find a violation.
 #[derive(Args)]
 struct Failover {
     #[command(flatten)]
     guest: Guest,
-    /// How often the guest's board is killed; every other kill is of the board that leads, whether that is the guest's or not.
+    /// How often the guest's board is killed; every other kill is of the board that leads, whether that is the guest's
+    /// or not.
     #[arg(long, value_name = "N", default_value_t = 50)]
     kills: usize,
     /// What the moments of the kills depend on.
@@ -209,8 +211,8 @@ struct Failover {
     folder: PathBuf,
 }
 
-/// Count what boards spend on their cluster, and leave it for `failover` to print. Their lab must count instructions: `hearth lab up`
-/// with --qemu-arg=-icount --qemu-arg=shift=0.
+/// Count what boards spend on their cluster, and leave it for `failover` to print. Their lab must count instructions:
+/// `hearth lab up` with --qemu-arg=-icount --qemu-arg=shift=0.
 #[derive(Args)]
 struct CostOf {
     /// For how long.
@@ -226,7 +228,8 @@ struct CostOf {
 /// Print how late each board came to a heartbeat at the most, by its own time, since it was asked last.
 #[derive(Args)]
 struct LateOf {
-    /// The exit code is 1 if one was later than a board itself may make it. This machine makes them later, too, unless they count instructions and never wait.
+    /// The exit code is 1 if one was later than a board itself may make it. This machine makes them later, too, unless
+    /// they count instructions and never wait.
     #[arg(long)]
     judge: bool,
     #[command(flatten)]
@@ -236,8 +239,8 @@ struct LateOf {
     folder: Option<PathBuf>,
 }
 
-/// End the watch, and judge what was seen. The exit code is 1 if anything was as it may not be: two copies of the guest at once,
-/// an answer that was lost after it had come, or what is asked for here.
+/// End the watch, and judge what was seen. The exit code is 1 if anything was as it may not be: two copies of the guest
+/// at once, an answer that was lost after it had come, or what is asked for here.
 #[derive(Args)]
 struct Judge {
     /// The client may be without an answer for this long.

@@ -215,7 +215,8 @@ fn write_client(svg: &mut String, lanes: &Lanes, scale: f64) -> std::fmt::Result
         let bin = came * BINS as u64 / lanes.length_us.max(1);
         bins[(bin as usize).min(BINS - 1)] += 1;
     }
-    // The usual count is the lane's full height: those that come all at once after a pause would make all others too small to see.
+    // The usual count is the lane's full height: those that come all at once after a pause would make all others too
+    // small to see.
     let mut counts: Vec<_> = bins.iter().copied().filter(|count| *count > 0).collect();
     counts.sort_unstable();
     let usual = counts.get(counts.len() / 2).copied().unwrap_or(1);

@@ -1,7 +1,7 @@
 //! Looks at a lab's cluster as an operator's tool does, for a trace and for scripts: who leads, who owns a guest.
 //!
-//! All boards are asked at once what they say of themselves. The leader is whoever says so in the newest term; the cluster state is read from the board that
-//! knows most of it, and only when it has grown.
+//! All boards are asked at once what they say of themselves. The leader is whoever says so in the newest term; the
+//! cluster state is read from the board that knows most of it, and only when it has grown.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -26,7 +26,8 @@ use crate::LabWire;
 
 /// Between two looks at the cluster.
 pub const LOOK: Duration = Duration::from_millis(50);
-/// How long boards are waited for that may be off. On a machine that has much else to do an answer takes some milliseconds.
+/// How long boards are waited for that may be off. On a machine that has much else to do an answer takes some
+/// milliseconds.
 const TIMEOUT: Duration = Duration::from_millis(60);
 /// How long a page of the cluster state is waited for, from a board that has just answered.
 const PAGE: Duration = Duration::from_millis(500);
@@ -68,7 +69,8 @@ pub struct Viewer {
 }
 
 impl Viewer {
-    /// Looks at the cluster of a lab, which it knows from a package in the lab's folder. `None` if its boards are in no cluster.
+    /// Looks at the cluster of a lab, which it knows from a package in the lab's folder. `None` if its boards are in no
+    /// cluster.
     ///
     /// # Errors
     /// If the lab does not tell, or its packages cannot be read.
@@ -312,7 +314,8 @@ impl Viewer {
         Ok(heard)
     }
 
-    /// Reads the cluster state, page by page; says whether it is read. If that is not to be had now, it stays as it was, or becomes whole with the next look.
+    /// Reads the cluster state, page by page; says whether it is read. If that is not to be had now, it stays as it
+    /// was, or becomes whole with the next look.
     fn read_cluster_state(&mut self, from: BoardId, speaks: u8) -> Result<bool, String> {
         let Some(at) = self.boards.iter().position(|it| it.id == from) else {
             return Ok(false);

@@ -1,7 +1,8 @@
 //! The watch: notes what a client outside sees and what happens to the lab, until it is told to end or the lab ends.
 //!
-//! `hearth drill watch` starts it as a process of its own and returns when the service has answered first. Its trace is a file in the drill's folder; the
-//! watch has a lock on it while it lives, and its process number beside it. `hearth drill judge` ends it.
+//! `hearth drill watch` starts it as a process of its own and returns when the service has answered first. Its trace is
+//! a file in the drill's folder; the watch has a lock on it while it lives, and its process number beside it.
+//! `hearth drill judge` ends it.
 
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};

@@ -1,9 +1,9 @@
 //! Lets programs of this machine reach guests.
 //!
-//! The forwarder is a station of the lab's network, with a port of the switch, a MAC address, IP addresses, and a TCP of its own (smoltcp). It
-//! listens on a loopback port of this machine, and for each client that comes it opens a connection to the guest. So the guest is
-//! found as anyone on that network finds it, by ARP and by what the switch has learned. When it lives on another board, the switch
-//! learns that from the guest's next frame, and connections go on.
+//! The forwarder is a station of the lab's network, with a port of the switch, a MAC address, IP addresses, and a TCP
+//! of its own (smoltcp). It listens on a loopback port of this machine, and for each client that comes it opens a
+//! connection to the guest. So the guest is found as anyone on that network finds it, by ARP and by what the switch has
+//! learned. When it lives on another board, the switch learns that from the guest's next frame, and connections go on.
 //!
 //! [`wire`] is its network card, [`connection`] joins two streams.
 
@@ -44,8 +44,8 @@ const BUFFER: usize = 256 << 10;
 const FIRST_PORT: u16 = 49152;
 /// Which host of a network the forwarder is unless told, if that is not whom it is to reach.
 const HOSTS: [u8; 2] = [254, 253];
-/// How much faster smoltcp's clock runs than the lab's. It waits a second at the least before it sends again, and a minute at
-/// the most; so that is 200 ms, as with Linux, and 12 s. Nobody else sees its clock.
+/// How much faster smoltcp's clock runs than the lab's. It waits a second at the least before it sends again, and a
+/// minute at the most; so that is 200 ms, as with Linux, and 12 s. Nobody else sees its clock.
 pub const HASTE: u64 = 5;
 /// An address is asked for again after this; smoltcp remembers an answer for 12 s.
 const SEEK: Duration = Duration::from_secs(1);
@@ -377,7 +377,8 @@ impl Forwarder {
         }
     }
 
-    /// Asks by ARP who has `address`, unless that was asked lately. smoltcp asks, too, but for one address a second in all.
+    /// Asks by ARP who has `address`, unless that was asked lately. smoltcp asks, too, but for one address a second in
+    /// all.
     fn seek(&mut self, own: Ipv4Addr, address: Ipv4Addr, now: Time) {
         let lately = |asked: &Time| now.0 < asked.0.saturating_add(SEEK.as_nanos() as u64);
         if self.sought.get(&address).is_some_and(lately) {

@@ -1,9 +1,11 @@
 //! A UDP station of the lab's network: how tools of this machine, and a witness, exchange datagrams with boards.
 //!
-//! A [`Station`] has a MAC address, IP addresses, and ARP (RFC 826). It sends datagrams, multicast ones too, and shows those that came for it; who they
-//! are for is told by its [`Demux`]: tools take ports there. Like the switch it is pure logic: it is told the time, takes frames and leaves frames.
+//! A [`Station`] has a MAC address, IP addresses, and ARP (RFC 826). It sends datagrams, multicast ones too, and shows
+//! those that came for it; who they are for is told by its [`Demux`]: tools take ports there. Like the switch it is
+//! pure logic: it is told the time, takes frames and leaves frames.
 //!
-//! smoltcp's own UDP would let a datagram to a board that is dead hold up all behind it; here only what is for the same board waits.
+//! smoltcp's own UDP would let a datagram to a board that is dead hold up all behind it; here only what is for the same
+//! board waits.
 
 mod demux;
 #[cfg(test)]
@@ -30,7 +32,8 @@ const MAX_PENDING: usize = 64;
 const PENDING_AGE: u64 = 1_000_000_000;
 /// Between two questions for one address, nanoseconds.
 const ASK_GAP: u64 = 100_000_000;
-/// An answer is asked for again after this, nanoseconds; meanwhile it is used. Nothing guards an answer against a flipped bit, so a wrong one must not last.
+/// An answer is asked for again after this, nanoseconds; meanwhile it is used. Nothing guards an answer against a
+/// flipped bit, so a wrong one must not last.
 const NEIGHBOUR_AGE: u64 = 1_000_000_000;
 /// Neighbours that are remembered; those beyond take the place of all.
 const MAX_NEIGHBOURS: usize = 256;
@@ -40,7 +43,8 @@ const MAX_NETWORKS: usize = 8;
 const MAX_FRAMES: usize = 1024;
 /// Routers of a datagram's way: none.
 const HOPS: u8 = 1;
-/// Which host of a network a station is unless told, if that is not whom it is to reach. The forwarder takes those above.
+/// Which host of a network a station is unless told, if that is not whom it is to reach. The forwarder takes those
+/// above.
 const HOSTS: [u8; 2] = [252, 251];
 
 /// A datagram that came, or goes.

@@ -1,6 +1,8 @@
-//! The lab's time server: boards whose description names an NTP server find one at its address, which tells the lab's time.
+//! The lab's time server: boards whose description names an NTP server find one at its address, which tells the lab's
+//! time.
 //!
-//! A lab has no way out, so nobody else could be there. It shares the forwarder's MAC address, since both may be host 254 of a network.
+//! A lab has no way out, so nobody else could be there. It shares the forwarder's MAC address, since both may be host
+//! 254 of a network.
 
 use crate::address::network;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -57,7 +59,8 @@ impl TimeServer {
     }
 }
 
-/// Where the boards of a cluster's description expect a time server: its address, and those of the routers by which boards of other networks reach it.
+/// Where the boards of a cluster's description expect a time server: its address, and those of the routers by which
+/// boards of other networks reach it.
 pub fn expected(cluster: &toml::Table) -> Vec<Ipv4Addr> {
     let server = cluster.get("cluster").and_then(|it| it.get("ntp"));
     let address = |it: Option<&toml::Value>| it?.as_str()?.parse::<Ipv4Addr>().ok();

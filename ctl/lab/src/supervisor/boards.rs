@@ -37,7 +37,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// An emulator that asks something else than the C library for the time lives by this machine's. So does its lab then: anything else would be worse.
+    /// An emulator that asks something else than the C library for the time lives by this machine's. So does its lab
+    /// then: anything else would be worse.
     fn check_clock(&mut self, board: usize) {
         let entry = &self.boards[board];
         if entry.condition == Condition::Running

@@ -345,8 +345,8 @@ impl Supervisor<'_> {
         Ok(SocketAddrV4::new(self.address(who)?, port))
     }
 
-    /// The board of that name, or the one where that guest is. Only a board that stands alone has the package's places for its guests, so only its console can be turned to
-    /// one; in a cluster a guest takes whichever is free.
+    /// The board of that name, or the one where that guest is. Only a board that stands alone has the package's places
+    /// for its guests, so only its console can be turned to one; in a cluster a guest takes whichever is free.
     fn console(&mut self, who: &str, on: Option<&str>, lines: usize) -> Result<Reply, String> {
         let place = self.plan.guests.iter().position(|guest| guest.name == who);
         let (board, keys) = match (self.board(who), place) {

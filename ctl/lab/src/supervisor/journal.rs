@@ -1,4 +1,5 @@
-//! What has happened to a lab, for whoever asks later: faults, starts and ends of boards, and on which link guests were heard.
+//! What has happened to a lab, for whoever asks later: faults, starts and ends of boards, and on which link guests were
+//! heard.
 
 use std::collections::VecDeque;
 use std::time::Duration;

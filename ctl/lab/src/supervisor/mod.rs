@@ -1,8 +1,10 @@
 //! The lab's one process: it has the switch, the boards as children, and the control socket.
 //!
-//! Everything happens in one thread, which waits for sockets, signals and the next moment that something is due. That thread is also the
-//! boards' parent: when it ends, however it ends, the kernel kills them (see [`super::spawn`]). [`boards`] are watched, [`network`] carries their frames,
-//! [`clients`] talks with the operator's tool, [`commands`] does what it asks for ([`trials`] starts boards from files that they may not keep), [`journal`] remembers what happened.
+//! Everything happens in one thread, which waits for sockets, signals and the next moment that something is due. That
+//! thread is also the boards' parent: when it ends, however it ends, the kernel kills them (see [`super::spawn`]).
+//! [`boards`] are watched, [`network`] carries their frames, [`clients`] talks with the operator's tool, [`commands`]
+//! does what it asks for ([`trials`] starts boards from files that they may not keep), [`journal`] remembers what
+//! happened.
 
 mod boards;
 mod clients;
@@ -85,7 +87,8 @@ struct Supervisor<'r> {
     /// The forwarder is to have a turn.
     forward: bool,
     forward_due: Option<Time>,
-    /// The stations by which clients exchange datagrams with boards: the first shares the forwarder's link, each witness has one.
+    /// The stations by which clients exchange datagrams with boards: the first shares the forwarder's link, each
+    /// witness has one.
     membership: Vec<AccessPoint>,
     /// It shares the forwarder's link, too.
     time_server: TimeServer,

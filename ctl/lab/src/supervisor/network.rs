@@ -1,4 +1,5 @@
-//! Carries frames between the boards, the switch and the stations of this process: the forwarder, the time server, and clients' places.
+//! Carries frames between the boards, the switch and the stations of this process: the forwarder, the time server, and
+//! clients' places.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,5 @@
-//! Boards on trial: started from other files, and from the former ones again unless they are kept in time, as a Raspberry Pi with two boot partitions does it.
+//! Boards on trial: started from other files, and from the former ones again unless they are kept in time, as a
+//! Raspberry Pi with two boot partitions does it.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,14 +1,15 @@
 //! The lab's Ethernet as pure logic: a learning switch, and on each of its links what is wrong there.
 //!
 //! A link has two directions, seen from the board: `from` it to the switch and `to` it. Each is a [`Pipe`] with its own
-//! [`Faults`], dice ([`Seed`]) and counters. A frame goes through the sender's `from`, is switched, and goes through `to` of each
-//! receiver. What a sound pipe gets comes out at once, as the very slice that came in; the rest waits here until it is due.
+//! [`Faults`], dice ([`Seed`]) and counters. A frame goes through the sender's `from`, is switched, and goes through
+//! `to` of each receiver. What a sound pipe gets comes out at once, as the very slice that came in; the rest waits here
+//! until it is due.
 //!
-//! Nothing here reads a clock or a socket: [`Switch::input`] and [`Switch::poll`] are told the time, and give frames to a
-//! [`Wire`]. What was due in the past is handled as at its own moment, so that a late poll changes no decision.
+//! Nothing here reads a clock or a socket: [`Switch::input`] and [`Switch::poll`] are told the time, and give frames to
+//! a [`Wire`]. What was due in the past is handled as at its own moment, so that a late poll changes no decision.
 //!
-//! Read [`faults`], then [`pipe`], then this; [`random`] has the dice, [`stations`] who is where, [`filter`] what some networks do not
-//! carry, [`tamper`] what only a code tells.
+//! Read [`faults`], then [`pipe`], then this; [`random`] has the dice, [`stations`] who is where, [`filter`] what some
+//! networks do not carry, [`tamper`] what only a code tells.
 
 pub mod faults;
 mod filter;

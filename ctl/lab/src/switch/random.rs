@@ -1,9 +1,10 @@
 //! The dice of a link's direction.
 //!
-//! A frame's decisions depend on the seed, the link, the direction, and how many frames have come that way since its faults were
-//! set, and on nothing else. So what happens on one link does not change what happens on another, and a run whose traffic is the
-//! same is the same. The generator is part of that promise, which is why it is here and not a dependency whose next version may
-//! differ: SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, OOPSLA 2014, figure 17).
+//! A frame's decisions depend on the seed, the link, the direction, and how many frames have come that way since its
+//! faults were set, and on nothing else. So what happens on one link does not change what happens on another, and a run
+//! whose traffic is the same is the same. The generator is part of that promise, which is why it is here and not a
+//! dependency whose next version may differ: SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number
+//! Generators, OOPSLA 2014, figure 17).
 
 /// What is added for each number: 2^64 divided by the golden ratio, made odd.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,4 +1,5 @@
-//! What somebody on the wire can do to a datagram between boards: change it, and make its checksum right again. Then only the cluster's own code tells.
+//! What somebody on the wire can do to a datagram between boards: change it, and make its checksum right again. Then
+//! only the cluster's own code tells.
 
 use std::ops::Range;
 

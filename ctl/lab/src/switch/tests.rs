@@ -76,7 +76,8 @@ fn nothing_passes_from_one_switch_to_the_other() {
     assert_eq!(reached, [2, 1, 1, 2]);
 }
 
-/// What comes out of b when a sends so many frames, one each 100 us, with these faults on a's way in; with when it came.
+/// What comes out of b when a sends so many frames, one each 100 us, with these faults on a's way in; with when it
+/// came.
 fn through(seed: u64, json: &str, count: u32) -> (Vec<(u64, Vec<u8>)>, Counters) {
     let mut switch = Switch::new(Seed(seed));
     let [a, b] = ["a", "b"].map(|name| switch.add(name, Segment::Network));

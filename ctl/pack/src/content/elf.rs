@@ -1,8 +1,9 @@
 //! ELF files as kernels: what their program headers load, made an arm64 `Image`, so that every board starts it.
 //!
-//! A Linux kernel's ELF file (`vmlinux`) holds an `Image`; its loaded bytes are that, wherever they are to lie. Any other program wants to lie
-//! where it was linked, and to be entered anywhere in it, while a board enters an `Image` at its first byte, where its header stands. So the
-//! header lies over the program's first bytes, and leads to a few instructions behind the program, which put those bytes back and go to its entry:
+//! A Linux kernel's ELF file (`vmlinux`) holds an `Image`; its loaded bytes are that, wherever they are to lie. Any
+//! other program wants to lie where it was linked, and to be entered anywhere in it, while a board enters an `Image` at
+//! its first byte, where its header stands. So the header lies over the program's first bytes, and leads to a few
+//! instructions behind the program, which put those bytes back and go to its entry:
 //!
 //! ```text
 //! text offset                                                       image size
@@ -27,13 +28,14 @@ const PAGE: u64 = 4 << 10;
 const MAGIC: &[u8; 4] = b"ARM\x64";
 const MAGIC_AT: usize = 56;
 
-/// The header's instructions: at its start `b 1f`, and 32 bytes behind that `1: ldr x16, 2f; br x16; 2:` the stub's address.
+/// The header's instructions: at its start `b 1f`, and 32 bytes behind that `1: ldr x16, 2f; br x16; 2:` the stub's
+/// address.
 const JUMP: u32 = 0x1400_0008;
 const JUMP_ON: [u32; 2] = [0x5800_0050, 0xd61f_0200];
 const JUMP_ON_AT: usize = 32;
 
-/// Entered with caches off. What a cache still holds of the header is dropped, as Linux does with what it writes then. x0, the device tree's
-/// address, stays; x16 is left with the entry's.
+/// Entered with caches off. What a cache still holds of the header is dropped, as Linux does with what it writes then.
+/// x0, the device tree's address, stays; x16 is left with the entry's.
 const STUB: [u32; 18] = [
     0x1000_02d0, // adr  x16, saved
     0x5800_0231, // ldr  x17, start

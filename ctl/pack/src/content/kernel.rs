@@ -10,7 +10,8 @@ use ruzstd::decoding::StreamingDecoder;
 use super::elf;
 use super::{Bytes, Content, MAX_KERNEL_BYTES, Unusable, too_long};
 
-/// How many wrappings are taken off: a compressed file of an EFI application with a compressed ELF file in it, and no more.
+/// How many wrappings are taken off: a compressed file of an EFI application with a compressed ELF file in it, and no
+/// more.
 const MAX_WRAPPINGS: usize = 4;
 
 /// In a zboot file: the payload's offset and length, and the name of its compression with a zero behind it.
@@ -18,7 +19,8 @@ const ZBOOT_PAYLOAD: usize = 8;
 const ZBOOT_LENGTH: usize = 12;
 const ZBOOT_COMPRESSION: std::ops::Range<usize> = 24..56;
 
-/// The kernel in `content`. One that is no wrapping known here is left as it is; whether it can start is for others to say.
+/// The kernel in `content`. One that is no wrapping known here is left as it is; whether it can start is for others to
+/// say.
 ///
 /// # Errors
 /// The compression is another, the file is damaged, or the kernel becomes too long.

@@ -22,7 +22,8 @@ pub enum Disguise {
     UBoot,
 }
 
-/// First bytes, where they stand, and what they say. A VHD of fixed size has its mark at its end alone: it can be used as it is.
+/// First bytes, where they stand, and what they say. A VHD of fixed size has its mark at its end alone: it can be used
+/// as it is.
 const DISKS: &[(usize, &[u8], &str)] = &[
     (0, b"QFI\xfb\0\0\0\x01", "a qcow disk of version 1"),
     (0, b"QFI\xfb", QCOW2),

@@ -1,9 +1,10 @@
-//! What a file holds for a guest: people have disks in QEMU's format and kernels that are compressed, and a board takes neither.
+//! What a file holds for a guest: people have disks in QEMU's format and kernels that are compressed, and a board takes
+//! neither.
 //!
-//! A [`Content`] is read like a raw file of its length, whatever the file is: a [`qcow2`] image is read in place, and a [`kernel`] is
-//! unpacked, or made flat if it is an [`elf`] file. What cannot be read is refused by name, with the command that helps. The file is a
-//! stranger's, so what it says of itself is checked where it is read, and no file makes this program hold much more than
-//! [`MAX_KERNEL_BYTES`].
+//! A [`Content`] is read like a raw file of its length, whatever the file is: a [`qcow2`] image is read in place, and a
+//! [`kernel`] is unpacked, or made flat if it is an [`elf`] file. What cannot be read is refused by name, with the
+//! command that helps. The file is a stranger's, so what it says of itself is checked where it is read, and no file
+//! makes this program hold much more than [`MAX_KERNEL_BYTES`].
 
 mod elf;
 mod kernel;
@@ -179,7 +180,8 @@ impl Content {
     /// Fills `buffer` from `offset` on.
     ///
     /// # Errors
-    /// The system's, [`io::ErrorKind::UnexpectedEof`] behind the end, and [`io::ErrorKind::InvalidData`] where the file is damaged.
+    /// The system's, [`io::ErrorKind::UnexpectedEof`] behind the end, and [`io::ErrorKind::InvalidData`] where the file
+    /// is damaged.
     pub fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         match &mut self.bytes {
             Bytes::File(file) => file.read_exact_at(buffer, offset),

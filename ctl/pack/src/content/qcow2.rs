@@ -1,9 +1,10 @@
 //! Reads disks in QEMU's format qcow2, versions 2 and 3 (QEMU's docs/interop/qcow2.txt).
 //!
-//! A disk is cut into clusters. The header names a table (L1) of tables (L2) of clusters, each of which is missing, zero, in the file as it
-//! is, or compressed. One L2 table and one unpacked cluster are kept, of at most 2 MiB each.
+//! A disk is cut into clusters. The header names a table (L1) of tables (L2) of clusters, each of which is missing,
+//! zero, in the file as it is, or compressed. One L2 table and one unpacked cluster are kept, of at most 2 MiB each.
 //!
-//! No other file is ever opened: a backing file named by a disk that somebody else has written could be any file of this machine.
+//! No other file is ever opened: a backing file named by a disk that somebody else has written could be any file of
+//! this machine.
 
 use std::fmt;
 use std::fs::File;
@@ -29,8 +30,8 @@ const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED: u64 = 1 << 62;
 const ZERO: u64 = 1;
 
-/// Features without which a disk cannot be read: its reference counts are old (which a reader does not need), it is known to be damaged, it
-/// has its data in another file, its compression is named, and its L2 entries have 16 bytes.
+/// Features without which a disk cannot be read: its reference counts are old (which a reader does not need), it is
+/// known to be damaged, it has its data in another file, its compression is named, and its L2 entries have 16 bytes.
 const DIRTY: u64 = 1;
 const CORRUPT: u64 = 1 << 1;
 const EXTERNAL_DATA: u64 = 1 << 2;
@@ -181,7 +182,8 @@ impl Qcow2 {
     /// Fills `buffer` from `offset` of the disk on.
     ///
     /// # Errors
-    /// The system's, [`io::ErrorKind::UnexpectedEof`] behind the disk's end, and [`io::ErrorKind::InvalidData`] where the file is damaged.
+    /// The system's, [`io::ErrorKind::UnexpectedEof`] behind the disk's end, and [`io::ErrorKind::InvalidData`] where
+    /// the file is damaged.
     pub fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let end = offset.checked_add(buffer.len() as u64);
         if end.is_none_or(|end| end > self.length) {

@@ -34,7 +34,8 @@ fn refused(bytes: &[u8], used: Use) -> (String, String) {
 const CLUSTER: usize = 512;
 const DISK_CLUSTERS: usize = 70;
 
-/// A disk, the last of whose clusters is not whole, and the same in qcow2: its clusters are missing, zero, plain and compressed in turn.
+/// A disk, the last of whose clusters is not whole, and the same in qcow2: its clusters are missing, zero, plain and
+/// compressed in turn.
 fn qcow2(version: u32, zstd: bool) -> (Vec<u8>, Vec<u8>) {
     let mut disk = vec![0; DISK_CLUSTERS * CLUSTER];
     let mut tables = vec![0u64; 2 * CLUSTER / 8];

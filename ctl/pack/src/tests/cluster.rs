@@ -133,7 +133,8 @@ fn a_guest_says_where_it_may_run() {
     assert_eq!((guest.allowed, guest.apart, guest.starts), (0b10, 7, false));
 }
 
-/// The mistakes of two boards and a witness whose guest has these lines, from line 15; the board is not chosen, which is the first.
+/// The mistakes of two boards and a witness whose guest has these lines, from line 15; the board is not chosen, which
+/// is the first.
 fn with_guest(lines: &str) -> Vec<(Option<usize>, String)> {
     mistakes(&two_boards(lines)).split_off(1)
 }

@@ -1,4 +1,5 @@
-//! Whether the guests that a description has start anew will find a board: else they would be stopped, and start nowhere.
+//! Whether the guests that a description has start anew will find a board: else they would be stopped, and start
+//! nowhere.
 
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::placement::{Choice, choose, verdict};
@@ -10,7 +11,8 @@ use super::changes::{Change, Step, find_guest};
 use super::groups;
 use crate::cluster::session::ClusterView;
 
-/// Refuses changes by which a guest would run nowhere. One that is stopped for them needs room beside the others; of another it is enough that a board could take it alone.
+/// Refuses changes by which a guest would run nowhere. One that is stopped for them needs room beside the others; of
+/// another it is enough that a board could take it alone.
 ///
 /// # Errors
 /// What keeps the first guest for which there is no board from each.
@@ -76,7 +78,8 @@ fn remove(state: &mut FullClusterState, guest: GuestId) {
     }
 }
 
-/// Makes a guest as it is described, without an owner if it is to start. Which it is, and whether it is stopped for that.
+/// Makes a guest as it is described, without an owner if it is to start. Which it is, and whether it is stopped for
+/// that.
 fn reconfigure(
     all: &mut FullClusterState,
     wanted: &FullClusterState,

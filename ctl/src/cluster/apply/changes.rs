@@ -1,4 +1,5 @@
-//! What a description wants otherwise than the cluster is: worked out from two cluster states, the one that runs and the one with which a cluster of that description would begin.
+//! What a description wants otherwise than the cluster is: worked out from two cluster states, the one that runs and
+//! the one with which a cluster of that description would begin.
 
 use cluster_proto::ids::{BoardId, GroupId, GuestId, ServiceId};
 use cluster_proto::state::types::{
@@ -103,7 +104,8 @@ pub struct Goal<'a> {
     pub guests: Vec<(Option<String>, DeviceSpec)>,
 }
 
-/// All changes, in the order in which they are made. `geared` says what a guest of the cluster has beyond its description, where the cluster state does not.
+/// All changes, in the order in which they are made. `geared` says what a guest of the cluster has beyond its
+/// description, where the cluster state does not.
 pub fn changes(
     now: &FullClusterState,
     goal: &Goal<'_>,

@@ -1,6 +1,7 @@
 //! What there is for Prometheus, by name: `docs/load.md` has the list.
 //!
-//! Of a board that does not answer there is only that. What it counted vanishes, and its guests' too, until another board has them.
+//! Of a board that does not answer there is only that. What it counted vanishes, and its guests' too, until another
+//! board has them.
 
 use cluster_proto::service::load::Counts;
 use cluster_proto::state::types::Phase;

@@ -1,6 +1,9 @@
 //! `hearth metrics`: what a cluster's boards have counted, for Prometheus.
 //!
-//! - here: the command. - [`families`]: what there is, by name. - [`text`]: how that is written. - [`serve`]: how it is fetched.
+//! - here: the command.
+//! - [`families`]: what there is, by name.
+//! - [`text`]: how that is written.
+//! - [`serve`]: how it is fetched.
 
 mod damage;
 mod families;

@@ -1,5 +1,5 @@
-//! `hearth migrate`: moves a guest to another board while it runs. [`stage`] tells from the cluster state how a move stands, [`progress`] how it goes and what it costs the guest, [`follow`] is one
-//! from the order to its end.
+//! `hearth migrate`: moves a guest to another board while it runs. [`stage`] tells from the cluster state how a move
+//! stands, [`progress`] how it goes and what it costs the guest, [`follow`] is one from the order to its end.
 
 mod follow;
 pub mod progress;
@@ -62,8 +62,9 @@ pub struct Arguments {
     /// Call off the move that is under way: the guest stays where it is.
     #[arg(long, conflicts_with_all = ["to", "follow", "downtime"])]
     cancel: bool,
-    /// How long the guest may be still at most, by the estimate, in milliseconds: 2 to 10,000. It stops as soon as that can be kept, is slowed down if need
-    /// be, and stays where it is if that does not do. Otherwise 10 ms are aimed for, and up to 300 taken.
+    /// How long the guest may be still at most, by the estimate, in milliseconds: 2 to 10,000. It stops as soon as that
+    /// can be kept, is slowed down if need be, and stays where it is if that does not do. Otherwise 10 ms are aimed
+    /// for, and up to 300 taken.
     #[arg(long, value_name = "MS", value_parser = downtime())]
     downtime: Option<u16>,
     #[command(flatten)]
@@ -137,7 +138,8 @@ pub(super) struct Order {
     pub downtime: Option<u16>,
 }
 
-/// Orders a move of a guest, to a board if one is named, and shows how it goes until it has ended or nobody waits any longer.
+/// Orders a move of a guest, to a board if one is named, and shows how it goes until it has ended or nobody waits any
+/// longer.
 ///
 /// # Errors
 /// It is refused, nobody answers, the guest did not move, or that took too long.

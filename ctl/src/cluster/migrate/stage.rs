@@ -55,7 +55,8 @@ pub enum Stage {
 }
 
 impl MigrationWatch {
-    /// The move of `guest` that is about to be ordered, to that board if one is named; or the one that is under way already.
+    /// The move of `guest` that is about to be ordered, to that board if one is named; or the one that is under way
+    /// already.
     pub fn before_order(view: &ClusterView, guest: GuestId, to: Option<BoardId>) -> Self {
         let known = view.state.guest(guest);
         let order = known.and_then(|known| known.moving.as_ref());

@@ -130,7 +130,8 @@ pub fn free(own: Ipv4Cidr) -> Vec<Ipv4Addr> {
         .collect()
 }
 
-/// Whether the system's table has an answer for an address: a line has the address, the kind of hardware, and flags of which the second bit says so.
+/// Whether the system's table has an answer for an address: a line has the address, the kind of hardware, and flags of
+/// which the second bit says so.
 fn is_in_arp_table(table: &str, address: Ipv4Addr) -> bool {
     let address = address.to_string();
     table.lines().any(|line| {

@@ -1,6 +1,7 @@
 //! `hearth protect`: a guest goes on at its standby when its board is lost.
 //!
-//! [`standing`] is how a protected guest is, [`checkpoints`] what its board measures, and [`lack`] why it has no standby.
+//! [`standing`] is how a protected guest is, [`checkpoints`] what its board measures, and [`lack`] why it has no
+//! standby.
 
 pub mod checkpoints;
 pub mod lack;

@@ -1,4 +1,5 @@
-//! A guest in a file: its record, checked as it is written, and all of it before any of it is sent. Its [`volumes`] follow the record.
+//! A guest in a file: its record, checked as it is written, and all of it before any of it is sent. Its [`volumes`]
+//! follow the record.
 
 pub mod devices;
 pub mod volumes;

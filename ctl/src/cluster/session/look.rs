@@ -1,4 +1,5 @@
-//! How a cluster is at one moment: what its boards say, which of them is believed, and the cluster state that this one has.
+//! How a cluster is at one moment: what its boards say, which of them is believed, and the cluster state that this one
+//! has.
 
 use std::time::Duration;
 

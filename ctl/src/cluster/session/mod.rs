@@ -1,4 +1,5 @@
-//! A conversation with a cluster: questions to its boards, and their answers. [`look`] works out from them how the cluster is.
+//! A conversation with a cluster: questions to its boards, and their answers. [`look`] works out from them how the
+//! cluster is.
 
 mod look;
 
@@ -246,7 +247,8 @@ impl Session {
         }
     }
 
-    /// How the newest move of a guest goes of which that board is an end; nothing if it knows of none, or does not answer.
+    /// How the newest move of a guest goes of which that board is an end; nothing if it knows of none, or does not
+    /// answer.
     ///
     /// # Errors
     /// The way there is broken.
@@ -269,7 +271,8 @@ impl Session {
         Ok(reported?.flatten())
     }
 
-    /// What a guest has beyond its description in the cluster state, as that board would start it; nothing if it does not tell.
+    /// What a guest has beyond its description in the cluster state, as that board would start it; nothing if it does
+    /// not tell.
     ///
     /// # Errors
     /// The way there is broken.

@@ -179,8 +179,8 @@ fn unplaceable_guest(view: &ClusterView, board: BoardId) -> Option<String> {
 }
 
 impl Session {
-    /// Which image a board runs, and the number of the tool that upgrades boards; nothing if its release does not tell. A tool that upgrades them gives its own
-    /// number, and for how many seconds it may be silent.
+    /// Which image a board runs, and the number of the tool that upgrades boards; nothing if its release does not tell.
+    /// A tool that upgrades them gives its own number, and for how many seconds it may be silent.
     ///
     /// # Errors
     /// The way there is broken.

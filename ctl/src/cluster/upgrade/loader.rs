@@ -24,7 +24,8 @@ pub struct Files {
 
 /// A way to have a board start from other files, and from its old ones again unless they are kept.
 pub trait Loader {
-    /// Starts the board from `files`, unless Ctrl-C calls that off; whether it does. If nothing more is said within that time, it goes back by itself.
+    /// Starts the board from `files`, unless Ctrl-C calls that off; whether it does. If nothing more is said within
+    /// that time, it goes back by itself.
     ///
     /// # Errors
     /// It runs on as it did.

@@ -1,5 +1,6 @@
-//! `hearth upgrade`: gives boards another image and description, one after another, while guests run on. [`due`] says which boards that concerns and what speaks
-//! against it, [`rollout`] brings one of them over, in a [`loader`] that depends on where it is: in a lab, or on a network and with a [`sd_card`].
+//! `hearth upgrade`: gives boards another image and description, one after another, while guests run on. [`due`] says
+//! which boards that concerns and what speaks against it, [`rollout`] brings one of them over, in a [`loader`] that
+//! depends on where it is: in a lab, or on a network and with a [`sd_card`].
 
 mod due;
 mod loader;
@@ -53,7 +54,8 @@ pub struct Arguments {
     /// Boards that have image and description already, too.
     #[arg(long)]
     all: bool,
-    /// How many seconds a board may take from its restart until it is in the cluster; then it goes back to its old image.
+    /// How many seconds a board may take from its restart until it is in the cluster; then it goes back to its old
+    /// image.
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u64).range(5..=300))]
     patience: u64,
     /// A folder with the Raspberry Pi's own files, for boards that boot from a card; otherwise as for `hearth flash`.

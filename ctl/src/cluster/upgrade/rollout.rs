@@ -1,4 +1,5 @@
-//! Boards on their way to another image, one at a time. Whatever goes wrong with one, it takes guests again before that is told.
+//! Boards on their way to another image, one at a time. Whatever goes wrong with one, it takes guests again before that
+//! is told.
 
 use std::fs;
 use std::path::Path;
@@ -28,9 +29,11 @@ const LONG_CLAIM: u8 = 250;
 const CLAIM_AGAIN: Duration = Duration::from_secs(8);
 /// How long the cluster may take to be well again after a board has come back.
 const SETTLE: Duration = Duration::from_secs(120);
-/// How long boards may take to bring their copies of volumes and of protected guests up to date, if that is all that is left.
+/// How long boards may take to bring their copies of volumes and of protected guests up to date, if that is all that is
+/// left.
 const CATCH_UP: Duration = Duration::from_secs(6 * 3600);
-/// How long a board may take to come back with its old image: one that nobody reaches waits for some minutes before it restarts by itself.
+/// How long a board may take to come back with its old image: one that nobody reaches waits for some minutes before it
+/// restarts by itself.
 const BACK: Duration = Duration::from_secs(420);
 
 /// An upgrade under way.

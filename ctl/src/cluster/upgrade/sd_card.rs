@@ -1,4 +1,5 @@
-//! Boards that boot from a card of `hearth flash`: they write what they are given to the partition that they did not boot from, and try that once.
+//! Boards that boot from a card of `hearth flash`: they write what they are given to the partition that they did not
+//! boot from, and try that once.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
@@ -48,8 +49,8 @@ pub struct SdCardLoader {
 }
 
 impl SdCardLoader {
-    /// Sees whether the board can be upgraded so; nothing if it boots from no such card. The Raspberry Pi's own files are in the folder `firmware`, or where
-    /// `hearth flash` has them.
+    /// Sees whether the board can be upgraded so; nothing if it boots from no such card. The Raspberry Pi's own files
+    /// are in the folder `firmware`, or where `hearth flash` has them.
     ///
     /// # Errors
     /// Its card could be upgraded, and something is in the way.

@@ -1,4 +1,5 @@
-//! `hearth volume copies`: the volumes of a guest that runs get more copies, or fewer. A guest with local volumes moves that way, too.
+//! `hearth volume copies`: the volumes of a guest that runs get more copies, or fewer. A guest with local volumes moves
+//! that way, too.
 
 use std::time::Duration;
 
@@ -41,7 +42,8 @@ pub struct Arguments {
     /// The board that gets the next copy; otherwise the one with the most room on its disk.
     #[arg(long, value_name = "BOARD")]
     to: Option<String>,
-    /// Of three boards the one whose copy is removed; otherwise one that is out of the cluster or lacks something, or the last.
+    /// Of three boards the one whose copy is removed; otherwise one that is out of the cluster or lacks something, or
+    /// the last.
     #[arg(long, value_name = "BOARD", conflicts_with = "to")]
     from: Option<String>,
     /// Do not ask before a copy is removed.
@@ -147,7 +149,8 @@ fn owner(view: &ClusterView, id: GuestId) -> Result<BoardId, Failure> {
     })
 }
 
-/// Has a guest with local volumes moved by `moves`, to the board `to` or to the one with the most room: they get a second copy there for that, and lose the other one afterwards.
+/// Has a guest with local volumes moved by `moves`, to the board `to` or to the one with the most room: they get a
+/// second copy there for that, and lose the other one afterwards.
 ///
 /// # Errors
 /// Why no board can take it, or those of `moves`.
@@ -182,7 +185,8 @@ fn go_on_alone(client: &mut Session, view: &ClusterView, guest: GuestId) {
     }
 }
 
-/// Gives the local volumes of a guest that runs a second copy, and waits until that has everything; on which board. `unfit` says why a board will not do. What fails leaves nothing behind.
+/// Gives the local volumes of a guest that runs a second copy, and waits until that has everything; on which board.
+/// `unfit` says why a board will not do. What fails leaves nothing behind.
 fn replicate(
     client: &mut Session,
     view: &ClusterView,

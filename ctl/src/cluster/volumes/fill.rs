@@ -1,4 +1,5 @@
-//! Sends what a new volume is to hold to the boards that make it. They have cleared it, so what is zeros in the image is left out.
+//! Sends what a new volume is to hold to the boards that make it. They have cleared it, so what is zeros in the image
+//! is left out.
 
 use std::time::Duration;
 

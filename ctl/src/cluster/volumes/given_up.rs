@@ -12,7 +12,8 @@ use super::{clean_up, names_of};
 
 /// Removes a guest's volumes from those of `boards` that are not to have them any more.
 ///
-/// The cluster state takes a board for sound until it is fenced. So one that has all data has to say itself that it is there, after the order.
+/// The cluster state takes a board for sound until it is fenced. So one that has all data has to say itself that it is
+/// there, after the order.
 ///
 /// # Errors
 /// Nobody answers.
@@ -21,7 +22,8 @@ pub fn remove_given_up(
     guest: GuestId,
     boards: BoardSet,
 ) -> Result<(), Failure> {
-    // Only a cluster state that has the order says whose copies stay: the guest may have gone to another board meanwhile.
+    // Only a cluster state that has the order says whose copies stay: the guest may have gone to another board
+    // meanwhile.
     let view = client.view()?;
     let names = names_of(&view.state, guest);
     let asked: Vec<_> = with_all_data(&view, guest).iter().collect();

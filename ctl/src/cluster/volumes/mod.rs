@@ -60,7 +60,8 @@ struct Changed {
     boards: Vec<String>,
 }
 
-/// Makes a volume on the disks of these boards, of so many, or of those on which the cluster expects it: of so many bytes, and with what an image holds, or of that image's size.
+/// Makes a volume on the disks of these boards, of so many, or of those on which the cluster expects it: of so many
+/// bytes, and with what an image holds, or of that image's size.
 ///
 /// # Errors
 /// Why that cannot be, before anything was changed; or which board has failed.
@@ -242,7 +243,8 @@ fn change(
     .into())
 }
 
-/// On which boards a volume is made of so many MiB, or removed, if nobody says so: where a guest lacks it, or wherever it is.
+/// On which boards a volume is made of so many MiB, or removed, if nobody says so: where a guest lacks it, or wherever
+/// it is.
 fn choose(
     view: &ClusterView,
     (name, mib): (&Label, u32),
@@ -363,7 +365,8 @@ fn carry_out_when_free(
     }
 }
 
-/// Removes a volume that is nobody's any more, if it is there. Its board may have to hear of that first, or to end another order.
+/// Removes a volume that is nobody's any more, if it is there. Its board may have to hear of that first, or to end
+/// another order.
 fn remove_when_free(
     client: &mut Session,
     view: &ClusterView,

@@ -140,7 +140,8 @@ impl Aside {
     }
 }
 
-/// Whether a board's disk has what a guest's replicated volumes hold now, if they hold anything: only that copy is kept, and the other one overwritten.
+/// Whether a board's disk has what a guest's replicated volumes hold now, if they hold anything: only that copy is
+/// kept, and the other one overwritten.
 fn has_present_data(
     client: &mut Session,
     view: &ClusterView,
@@ -195,7 +196,8 @@ pub struct Return {
 }
 
 impl Return {
-    /// Works out where they go: to the board `to`, or to one of that class that has the guest's present data. None if there are none.
+    /// Works out where they go: to the board `to`, or to one of that class that has the guest's present data. None if
+    /// there are none.
     ///
     /// # Errors
     /// No board will do.

@@ -4,7 +4,8 @@ use super::{INT_ALL, INT_TX, Pl011, RECEIVE_FIFO};
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 
 impl Pl011 {
-    /// Writes the device. What has left it is the board's to show, so wherever the guest goes on its transmit FIFO has drained.
+    /// Writes the device. What has left it is the board's to show, so wherever the guest goes on its transmit FIFO has
+    /// drained.
     pub fn to_record(&self, to: &mut Encoder<'_>) {
         for register in self.registers() {
             to.u32(register);

@@ -1,8 +1,8 @@
 //! The block device: a disk for a guest (section 5.2).
 //!
-//! What lies behind it is either an overlay in memory, which is served at once, or an extent of the board's disk, which is a matter of
-//! submitting and of completions that come in any order. The data of those is read and written by the board's disk right in the guest's
-//! memory; nothing is copied.
+//! What lies behind it is either an overlay in memory, which is served at once, or an extent of the board's disk, which
+//! is a matter of submitting and of completions that come in any order. The data of those is read and written by the
+//! board's disk right in the guest's memory; nothing is copied.
 //!
 //! How the owner of a device uses it, with one lock around it, and the lock of the board's disk behind that:
 //! ```text
@@ -20,12 +20,14 @@
 //! A disk on an overlay is served with [`disk::NoDisk`], and never says `Full`.
 //! The guest's memory must not go to anybody else while [`Block::in_flight`] is not 0.
 //!
-//! **Resets.** A driver may use its buffers for something else once it sees a reset done, which is when the status reads 0 (section
-//! 2.1.2). The board's disk cannot be told to stop, so the status stays what it was until all requests have come back. Linux' driver for
-//! this bus does not wait for that; so whoever emulates the store that was a reset keeps that vCPU from going on while
-//! [`Block::is_draining`]. What comes back after a reset leaves no trace but in the dirty log.
+//! **Resets.** A driver may use its buffers for something else once it sees a reset done, which is when the status
+//! reads 0 (section 2.1.2). The board's disk cannot be told to stop, so the status stays what it was until all requests
+//! have come back. Linux' driver for this bus does not wait for that; so whoever emulates the store that was a reset
+//! keeps that vCPU from going on while [`Block::is_draining`]. What comes back after a reset leaves no trace but in the
+//! dirty log.
 //!
-//! - [`config`]: what the driver reads of the device. - `request`: what a chain asks for, validated once. - `ephemeral`: served from an overlay.
+//! - [`config`]: what the driver reads of the device. - `request`: what a chain asks for, validated once. -
+//!   `ephemeral`: served from an overlay.
 //! - [`disk`]: the board's disk as seen from here. - `local`: served by it.
 
 pub mod config;
@@ -329,8 +331,9 @@ impl<'a> Block<'a> {
         signals.fail();
     }
 
-    /// Serves what the driver has made available, in at most `budget` steps, each a request or [`STEP_BYTES`] of one that is served from
-    /// memory, and interrupts once if the driver wants that. `disk` is the board's, or [`NoDisk`] if the device is on an overlay.
+    /// Serves what the driver has made available, in at most `budget` steps, each a request or [`STEP_BYTES`] of one
+    /// that is served from memory, and interrupts once if the driver wants that. `disk` is the board's, or [`NoDisk`]
+    /// if the device is on an overlay.
     pub fn serve(
         &mut self,
         memory: &GuestMemory,
@@ -387,7 +390,8 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// Whether a device that was [`Served::Full`] could go on. If it could not for requests of its own, one of them will [`complete`](Self::complete).
+    /// Whether a device that was [`Served::Full`] could go on. If it could not for requests of its own, one of them
+    /// will [`complete`](Self::complete).
     pub fn has_room(&self, disk: &mut impl BoardDisk) -> bool {
         match &self.backend {
             Backend::Ephemeral(_) => true,
@@ -421,7 +425,8 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// What [completes](Self::complete) from now on stays in flight: the guest's memory and this device are written one after the other.
+    /// What [completes](Self::complete) from now on stays in flight: the guest's memory and this device are written one
+    /// after the other.
     pub fn pause(&mut self) {
         self.deferred.get_or_insert_default();
     }

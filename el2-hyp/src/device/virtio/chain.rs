@@ -1,5 +1,5 @@
-//! A chain of descriptors, as it was when it was looked at: checked once, and copied, so that a guest that changes its rings afterwards
-//! changes nothing.
+//! A chain of descriptors, as it was when it was looked at: checked once, and copied, so that a guest that changes its
+//! rings afterwards changes nothing.
 
 use crate::addr::Ipa;
 use crate::device::virtio::rules::QueueError;
@@ -39,7 +39,8 @@ impl Default for Chain {
 }
 
 impl Chain {
-    /// An empty chain, to be filled by [`Queue::pop`](super::queue::Queue::pop). It is a kilobyte: made once and used again.
+    /// An empty chain, to be filled by [`Queue::pop`](super::queue::Queue::pop). It is a kilobyte: made once and used
+    /// again.
     #[inline(never)] // Its stores are half a kilobyte of code.
     pub const fn new() -> Self {
         Self {
@@ -110,8 +111,8 @@ impl Chain {
     }
 }
 
-/// A chain while it is filled; it has no meaning until that is [`finish`](Self::finish)ed. What is counted lies here, so that it can stay
-/// in registers.
+/// A chain while it is filled; it has no meaning until that is [`finish`](Self::finish)ed. What is counted lies here,
+/// so that it can stay in registers.
 pub(super) struct ChainBuilder<'a> {
     chain: &'a mut Chain,
     count: usize,
@@ -295,7 +296,8 @@ impl<'a> Writer<'a> {
         Ok(done)
     }
 
-    /// Copies up to `length` bytes from what `reader` reads, of this or another guest; how many: less than `length` where either ends.
+    /// Copies up to `length` bytes from what `reader` reads, of this or another guest; how many: less than `length`
+    /// where either ends.
     #[inline]
     pub fn copy(&mut self, reader: &mut Reader<'_>, length: usize) -> Result<usize, OutOfRange> {
         let mut done = 0;

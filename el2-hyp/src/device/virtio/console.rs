@@ -1,7 +1,7 @@
 //! A console (section 5.3) with one port: bytes in, bytes out.
 //!
-//! What the guest sends goes to a [`Sink`], as its PL011's does; a sink that is full keeps the rest with the guest until it has room. What
-//! comes in waits here until the guest gives a buffer.
+//! What the guest sends goes to a [`Sink`], as its PL011's does; a sink that is full keeps the rest with the guest
+//! until it has room. What comes in waits here until the guest gives a buffer.
 
 mod record;
 
@@ -122,8 +122,8 @@ impl Console {
         })
     }
 
-    /// A byte from the other end, which waits for the next [`notify`](Self::notify) of [`RECEIVE`]: called once, after all that came
-    /// together. Handed back when too many wait, or the driver is not there.
+    /// A byte from the other end, which waits for the next [`notify`](Self::notify) of [`RECEIVE`]: called once, after
+    /// all that came together. Handed back when too many wait, or the driver is not there.
     pub fn receive(&mut self, byte: u8) -> Result<(), u8> {
         if !self.takes_input() {
             return Err(byte);

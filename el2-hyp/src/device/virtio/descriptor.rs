@@ -83,8 +83,8 @@ impl<'a> Table<'a> {
     }
 }
 
-/// [`Table::load`] where the table lies across the border of two blocks, or is not aligned, which an indirect one need not be. It takes the
-/// table apart, so that the common way keeps it in registers.
+/// [`Table::load`] where the table lies across the border of two blocks, or is not aligned, which an indirect one need
+/// not be. It takes the table apart, so that the common way keeps it in registers.
 #[cold]
 fn load_anywhere(
     memory: &GuestMemory,

@@ -23,8 +23,9 @@ pub const STEP_REQUESTS: usize = 8;
 /// Bytes of a seed.
 pub const SEED_BYTES: usize = 32;
 
-/// A guest's own random numbers: ChaCha20 under a key that the board gives. Nobody else draws from it, so no guest learns from what it gets
-/// what another gets. It is no part of a guest's record: wherever a guest goes on from one, it has a new generator, so that two lives of it draw different numbers.
+/// A guest's own random numbers: ChaCha20 under a key that the board gives. Nobody else draws from it, so no guest
+/// learns from what it gets what another gets. It is no part of a guest's record: wherever a guest goes on from one, it
+/// has a new generator, so that two lives of it draw different numbers.
 pub struct Generator(ChaCha20Rng);
 
 impl Generator {

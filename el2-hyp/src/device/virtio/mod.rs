@@ -1,15 +1,16 @@
 //! Virtio devices over mmio (Virtual I/O Device (VIRTIO) Version 1.2), served inside EL2.
 //!
-//! A guest's driver is hostile until proven otherwise. What it may do wrong, and what then happens, is in docs/virtio.md; each rule has
-//! its place in one of these modules, lowest first:
+//! A guest's driver is hostile until proven otherwise. What it may do wrong, and what then happens, is in
+//! docs/virtio.md; each rule has its place in one of these modules, lowest first:
 //! - `rules`: what a driver has to keep to. - [`chain`]: what it hands over, checked and copied once.
 //! - [`queue`]: the split queue, from which chains come and to which they go back.
 //! - [`signals`]: what a device tells its driver unasked: the interrupt, and that it needs a reset.
 //! - [`transport`]: the register block.
 //!
-//! A device is plain logic over these: its own state, a [`Transport`](transport::Transport) and [`Queue`](queue::Queue)s, and methods that
-//! serve a queue given the guest's memory. No lock is inside. Whoever owns a device decides which of its parts share a lock; only
-//! [`Signals`](signals::Signals) is made to be used from several sides at once.
+//! A device is plain logic over these: its own state, a [`Transport`](transport::Transport) and
+//! [`Queue`](queue::Queue)s, and methods that serve a queue given the guest's memory. No lock is inside. Whoever owns a
+//! device decides which of its parts share a lock; only [`Signals`](signals::Signals) is made to be used from several
+//! sides at once.
 //!
 //! Devices: [`block`], [`console`], [`entropy`], [`net`].
 
@@ -55,7 +56,8 @@ impl DeviceId {
     }
 }
 
-/// How a step of serving a queue ended. Each step is bounded, so that whoever runs it can look meanwhile whether the core is wanted.
+/// How a step of serving a queue ended. Each step is bounded, so that whoever runs it can look meanwhile whether the
+/// core is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Served {

@@ -1,8 +1,8 @@
 //! The device's side of a split queue (section 2.7), with indirect descriptors and event indices.
 //!
-//! A driver is taken at its word once: each index and each descriptor is loaded once, checked, and used from the copy. All loops end by a
-//! bound of ours. A driver that breaks a rule gets a [`QueueError`]; the queue then stands still until it is started again, and
-//! its owner says so through [`Signals::fail`](super::signals::Signals::fail).
+//! A driver is taken at its word once: each index and each descriptor is loaded once, checked, and used from the copy.
+//! All loops end by a bound of ours. A driver that breaks a rule gets a [`QueueError`]; the queue then stands still
+//! until it is started again, and its owner says so through [`Signals::fail`](super::signals::Signals::fail).
 //!
 //! A device serves a queue like this, in which notifications are off while it works:
 //! ```text
@@ -27,7 +27,8 @@ use crate::memory::{GuestMemory, OutOfRange};
 
 pub use crate::device::virtio::rules::{MAX_QUEUE_SIZE, QueueError};
 
-/// Descriptors that are read for one chain, at most: as many as there may be segments, and one that leads to an indirect table.
+/// Descriptors that are read for one chain, at most: as many as there may be segments, and one that leads to an
+/// indirect table.
 const MAX_DESCRIPTORS: usize = MAX_SEGMENTS + 1;
 
 /// Bytes of an entry of the used ring (section 2.7.8).
@@ -50,8 +51,8 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// `None` unless `size` is a power of two up to [`MAX_QUEUE_SIZE`], each part is aligned (section 2.7) and ends within the
-    /// address space.
+    /// `None` unless `size` is a power of two up to [`MAX_QUEUE_SIZE`], each part is aligned (section 2.7) and ends
+    /// within the address space.
     pub fn new(size: u16, descriptors: Ipa, available: Ipa, used: Ipa) -> Option<Self> {
         let entries = u64::from(size);
         let fits =
@@ -95,7 +96,8 @@ fn at(base: Ipa, offset: u64) -> Ipa {
     Ipa(base.0.wrapping_add(offset))
 }
 
-/// The queue. One that was never started, or was stopped, has nothing to give and takes what is given back without a trace.
+/// The queue. One that was never started, or was stopped, has nothing to give and takes what is given back without a
+/// trace.
 #[derive(Clone, Debug)]
 pub struct Queue {
     running: bool,
@@ -276,7 +278,8 @@ impl Queue {
         self.checked(stored)
     }
 
-    /// Whether what was published since this was last asked calls for an interrupt (section 2.7.7). Asked once for a batch.
+    /// Whether what was published since this was last asked calls for an interrupt (section 2.7.7). Asked once for a
+    /// batch.
     ///
     /// # Errors
     /// When the ring lies outside RAM. The queue is stopped.
@@ -285,8 +288,8 @@ impl Queue {
         if !self.running || self.considered == self.next_used {
             return Ok(false);
         }
-        // The driver stores what it wants and then looks at our index; we store the index and then look at what it wants. One of the two
-        // sees the other's store.
+        // The driver stores what it wants and then looks at our index; we store the index and then look at what it
+        // wants. One of the two sees the other's store.
         fence(Ordering::SeqCst);
         let wanted = if self.event_index {
             let before = self.considered;
@@ -303,7 +306,8 @@ impl Queue {
         self.checked(wanted)
     }
 
-    /// Whether there is nothing to pop, and the driver notifies when there is: who was notified in vain has nothing to do.
+    /// Whether there is nothing to pop, and the driver notifies when there is: who was notified in vain has nothing to
+    /// do.
     ///
     /// # Errors
     /// When the driver broke a rule. The queue is stopped.
@@ -312,8 +316,8 @@ impl Queue {
         Ok(self.awaited == Some(self.next_available) && !self.has_available(memory)?)
     }
 
-    /// Lets the driver notify again when it makes something available; whether something has come meanwhile, for which it may not have
-    /// notified (section 2.7.10).
+    /// Lets the driver notify again when it makes something available; whether something has come meanwhile, for which
+    /// it may not have notified (section 2.7.10).
     ///
     /// # Errors
     /// When the driver broke a rule. The queue is stopped.

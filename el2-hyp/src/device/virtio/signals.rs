@@ -2,8 +2,9 @@
 //!
 //! One word of atomics, so that the two halves of a device and its registers need not share a lock for it.
 //!
-//! Whoever moves the interrupt line in the interrupt controller does so like this, whenever it has called anything that may signal or
-//! acknowledge. As the change is taken with the controller's lock held, the last that is taken is the last that was made:
+//! Whoever moves the interrupt line in the interrupt controller does so like this, whenever it has called anything that
+//! may signal or acknowledge. As the change is taken with the controller's lock held, the last that is taken is the
+//! last that was made:
 //! ```text
 //! if signals.has_line_change() {
 //!     let mut controller = …lock();
@@ -68,8 +69,8 @@ impl Signals {
         self.0.load(Ordering::Acquire) & CAUSES
     }
 
-    /// InterruptACK. Where a cause is left that the driver did not know of, the line goes down for a moment: a driver that has set its
-    /// interrupt to edges hears of it, too.
+    /// InterruptACK. Where a cause is left that the driver did not know of, the line goes down for a moment: a driver
+    /// that has set its interrupt to edges hears of it, too.
     pub fn acknowledge(&self, causes: u32) {
         self.update(|state| {
             let left = state & !(causes & CAUSES);
@@ -78,7 +79,8 @@ impl Signals {
         });
     }
 
-    /// Quiet again, after a reset. A device whose queues have locks of their own does this after it has stopped the last of them.
+    /// Quiet again, after a reset. A device whose queues have locks of their own does this after it has stopped the
+    /// last of them.
     pub fn clear(&self) {
         self.update(|state| state & !(CAUSES | NEEDS_RESET | DIP));
     }
@@ -94,8 +96,8 @@ impl Signals {
         self.0.load(Ordering::Relaxed) & CHANGED != 0
     }
 
-    /// The level of the line, if it has changed since this was last asked. Called until it says no, with the interrupt controller's
-    /// lock held.
+    /// The level of the line, if it has changed since this was last asked. Called until it says no, with the interrupt
+    /// controller's lock held.
     #[inline]
     pub fn take_line_change(&self) -> Option<bool> {
         if !self.has_line_change() {

@@ -1,4 +1,5 @@
-//! The other side, for tests and fuzzing: a guest's memory, and a driver that keeps the rules where it is not told otherwise.
+//! The other side, for tests and fuzzing: a guest's memory, and a driver that keeps the rules where it is not told
+//! otherwise.
 
 use alloc::alloc::{alloc_zeroed, dealloc};
 use alloc::boxed::Box;
@@ -24,8 +25,8 @@ pub const INDIRECT: u16 = 4;
 const GUARD: usize = 1024;
 const GUARD_BYTE: u8 = 0xa5;
 
-/// A guest's RAM on the host, zero at first, with its blocks in another order than a guest sees them. Bytes around it are guarded: when
-/// it is dropped they must be as they were.
+/// A guest's RAM on the host, zero at first, with its blocks in another order than a guest sees them. Bytes around it
+/// are guarded: when it is dropped they must be as they were.
 pub struct Ram {
     memory: GuestMemory,
     start: *mut u8,
@@ -125,7 +126,8 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// A queue of `size` descriptors whose rings lie from `base`, a multiple of 16, [`Driver::bytes`] of them, and are zero.
+    /// A queue of `size` descriptors whose rings lie from `base`, a multiple of 16, [`Driver::bytes`] of them, and are
+    /// zero.
     pub fn new(base: Ipa, size: u16, features: u64) -> Self {
         assert!(size.is_power_of_two() && size <= MAX_QUEUE_SIZE);
         Self {
@@ -189,8 +191,8 @@ impl Driver {
         memory.write(at, &bytes).expect("a table in RAM");
     }
 
-    /// Makes a chain of buffers for the device to read and to write available; its head. `None` when there are too few descriptors.
-    /// There is at least one buffer.
+    /// Makes a chain of buffers for the device to read and to write available; its head. `None` when there are too few
+    /// descriptors. There is at least one buffer.
     pub fn add(
         &mut self,
         memory: &GuestMemory,

@@ -1,4 +1,5 @@
-//! The register block of a device on the memory-mapped bus, version 2 (section 4.2.2), and the device's status (section 2.1).
+//! The register block of a device on the memory-mapped bus, version 2 (section 4.2.2), and the device's status (section
+//! 2.1).
 
 mod record;
 
@@ -67,8 +68,8 @@ pub enum Written {
     StartQueue(u16),
     /// The driver takes this queue back: it stops, and what the device still has of it is dropped.
     StopQueue(u16),
-    /// A reset, or the driver has given up: every queue stops, what the device still has is dropped, and it is as new. The device
-    /// then calls [`Signals::clear`].
+    /// A reset, or the driver has given up: every queue stops, what the device still has is dropped, and it is as new.
+    /// The device then calls [`Signals::clear`].
     Stop,
     /// A write to the device's configuration.
     Config {
@@ -81,8 +82,8 @@ pub enum Written {
     },
 }
 
-/// The queue that a write of `value` at `offset` notifies, if it is a notification. It needs no state, so that the device's owner can find
-/// the queue's lock without taking the registers'. The device need not have such a queue.
+/// The queue that a write of `value` at `offset` notifies, if it is a notification. It needs no state, so that the
+/// device's owner can find the queue's lock without taking the registers'. The device need not have such a queue.
 #[inline(always)]
 pub fn notified(offset: u64, width: Width, value: u64) -> Option<u16> {
     (offset == offset::QUEUE_NOTIFY && width == Width::Word)
@@ -138,8 +139,8 @@ pub struct Transport<const QUEUES: usize> {
 }
 
 impl<const QUEUES: usize> Transport<QUEUES> {
-    /// The registers of a device after reset, which offers `features` besides [`feature::COMMON`]. `accepts` says of a subset that a
-    /// driver chose whether its parts go together (a feature may need another).
+    /// The registers of a device after reset, which offers `features` besides [`feature::COMMON`]. `accepts` says of a
+    /// subset that a driver chose whether its parts go together (a feature may need another).
     pub const fn new(device: DeviceId, features: u64, accepts: fn(u64) -> bool) -> Self {
         Self {
             device,

@@ -103,7 +103,8 @@ fn decode(bytes: &[u8]) -> Result<Watchdog, Malformed> {
 }
 
 proptest! {
-    /// Whatever a guest writes and whenever: it never ends without a signal before, nor before its time; and a copy made of its bytes is it.
+    /// Whatever a guest writes and whenever: it never ends without a signal before, nor before its time; and a copy
+    /// made of its bytes is it.
     #[test]
     fn it_ends_only_after_a_signal(writes: Vec<(bool, u64, u64, bool, u64)>) {
         let (mut it, mut now) = (Watchdog::new(), 0_u64);

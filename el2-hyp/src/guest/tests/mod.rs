@@ -1,7 +1,8 @@
 //! A whole guest on cores that are made up.
 //!
 //! - `board`: what the guest's vCPUs need of a board. - `exits`: what a guest does that brings it back to EL2.
-//! - `traps`: what each exit leads to. - `turns`: a vCPU comes to a core and goes. - `lifecycle`: a guest is frozen, ends and begins anew.
+//! - `traps`: what each exit leads to. - `turns`: a vCPU comes to a core and goes. - `lifecycle`: a guest is frozen,
+//!   ends and begins anew.
 //! - `order`: all of it in any order, on several cores at once. - `generation`: its VM generation ID.
 
 pub(crate) mod board;

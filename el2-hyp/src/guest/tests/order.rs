@@ -1,4 +1,5 @@
-//! vCPUs run, wait, wake one another and are preempted in any order, on several cores at once: each finds its registers, and nobody misses an interrupt.
+//! vCPUs run, wait, wake one another and are preempted in any order, on several cores at once: each finds its
+//! registers, and nobody misses an interrupt.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};

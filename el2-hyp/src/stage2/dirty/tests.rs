@@ -1,8 +1,9 @@
 //! A guest that writes while somebody copies it, on cores whose TLBs forget nothing that they are not told to.
 //!
-//! The model: each core caches translations, and where the tables of pages are; a store goes through what is cached, if that allows it, whatever the tree says
-//! by then. Stores of that kind also happen in the middle of each invalidation, the last moment at which they can. After every operation no core may
-//! have a translation that the tree no longer gives, but for one that allows less. At the end the copy is the guest's memory.
+//! The model: each core caches translations, and where the tables of pages are; a store goes through what is cached, if
+//! that allows it, whatever the tree says by then. Stores of that kind also happen in the middle of each invalidation,
+//! the last moment at which they can. After every operation no core may have a translation that the tree no longer
+//! gives, but for one that allows less. At the end the copy is the guest's memory.
 
 use std::boxed::Box;
 use std::cell::RefCell;

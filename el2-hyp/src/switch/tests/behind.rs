@@ -187,7 +187,8 @@ fn a_card_may_flood_as_its_rules_say() {
 }
 
 proptest! {
-    /// Whatever is sent from wherever: a station is in one place, a card has no more than it can, and nobody has what is another's.
+    /// Whatever is sent from wherever: a station is in one place, a card has no more than it can, and nobody has what
+    /// is another's.
     #[test]
     fn stations_are_a_map(steps in proptest::collection::vec((0usize..4, 0u8..60, 0u16..200), 0..300)) {
         let (mut s, port) = scene_with(Sources::Any);

@@ -131,7 +131,8 @@ fn nobody_comes_into_a_vlan_from_without() {
     ] {
         s.loses(a, &tagged(&said, tags), Loss::Tag);
     }
-    // Nor does the wire bring a frame of a closed VLAN to an ordinary card, or one to a card in a VLAN that has another first tag.
+    // Nor does the wire bring a frame of a closed VLAN to an ordinary card, or one to a card in a VLAN that has another
+    // first tag.
     assert_eq!(
         s.goes(UPLINK, &in_vlan(&frame(guest(0), outside(1)), 20)),
         []

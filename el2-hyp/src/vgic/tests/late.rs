@@ -1,5 +1,5 @@
-//! Random operations with kicks that arrive late: a guest may see the state of the last flush, and in the end nothing was
-//! lost and nothing came twice.
+//! Random operations with kicks that arrive late: a guest may see the state of the last flush, and in the end nothing
+//! was lost and nothing came twice.
 
 use super::super::{Frame, Intid, Version, Width};
 use super::core::Core;

@@ -1,5 +1,5 @@
-//! A guest that goes from board to board: its controller becomes bytes, and another one is made of them. What the guest sees stays as the
-//! reference, which does not move, says.
+//! A guest that goes from board to board: its controller becomes bytes, and another one is made of them. What the guest
+//! sees stays as the reference, which does not move, says.
 
 use proptest::prelude::*;
 

@@ -21,11 +21,12 @@ pub struct OverlayMemory {
 }
 
 impl OverlayMemory {
-    /// The memory made of `blocks`. What lies in it does not matter: a guest sees nothing of it that it has not written.
+    /// The memory made of `blocks`. What lies in it does not matter: a guest sees nothing of it that it has not
+    /// written.
     ///
     /// # Safety
-    /// Each block is 2 MiB of memory, aligned to that size and initialised with any bytes, that nobody else reads or writes for the life of this value, and whose
-    /// physical address is also EL2's virtual one.
+    /// Each block is 2 MiB of memory, aligned to that size and initialised with any bytes, that nobody else reads or
+    /// writes for the life of this value, and whose physical address is also EL2's virtual one.
     ///
     /// # Panics
     /// If a block is not aligned, or if there are 16 TiB of them.
@@ -55,8 +56,8 @@ impl OverlayMemory {
     /// The bytes of frame number `frame`.
     #[inline]
     pub(super) fn frame(&self, frame: u32) -> &Frame {
-        // SAFETY: the address is that of a whole frame within a block, which is initialised memory of this value alone, by `new`'s contract; the
-        // reference borrows the value.
+        // SAFETY: the address is that of a whole frame within a block, which is initialised memory of this value alone,
+        // by `new`'s contract; the reference borrows the value.
         unsafe { &*(self.address(frame) as *const Frame) }
     }
 

@@ -1,8 +1,11 @@
-//! An ephemeral disk on its way to another board: what of it differs from its image, block by block, while its guest may go on writing.
+//! An ephemeral disk on its way to another board: what of it differs from its image, block by block, while its guest
+//! may go on writing.
 //!
-//! The image itself does not travel; both boards have it, by its digest. Each entry of the map has a bit that every write, clearing and discard of the
-//! block sets. Whoever copies the disk takes it before it looks at the block ([`Overlay::take_changed`]), with the disk's lock held over both, so that
-//! what is written afterwards sets it again. A [`Summary`] tells which parts of the map are worth a look, so that a pass over a large disk in which little has changed is short.
+//! The image itself does not travel; both boards have it, by its digest. Each entry of the map has a bit that every
+//! write, clearing and discard of the block sets. Whoever copies the disk takes it before it looks at the block
+//! ([`Overlay::take_changed`]), with the disk's lock held over both, so that what is written afterwards sets it again.
+//! A [`Summary`] tells which parts of the map are worth a look, so that a pass over a large disk in which little has
+//! changed is short.
 
 use core::ops::Range;
 
@@ -92,7 +95,8 @@ impl Overlay<'_> {
         !self.changed.is_empty()
     }
 
-    /// The first block in `range` that was changed since it was last taken; its bit is cleared. The work is bounded by the range.
+    /// The first block in `range` that was changed since it was last taken; its bit is cleared. The work is bounded by
+    /// the range.
     ///
     /// # Panics
     /// If the range goes beyond the disk.

@@ -26,7 +26,8 @@ impl Memory {
             .rev()
             .map(|n| Pa(base as u64 + n * BLOCK_2M))
             .collect();
-        // SAFETY: the memory is initialised, and outlives the overlay in every test, since `Memory` is bound first and dropped last.
+        // SAFETY: the memory is initialised, and outlives the overlay in every test, since `Memory` is bound first and
+        // dropped last.
         (Self(base, layout), unsafe {
             OverlayMemory::new(places.into_boxed_slice())
         })

@@ -11,7 +11,8 @@
 //! | 36 | 92 | zero |
 //! | 128 | 128 each | entries; those behind the last are zero |
 //!
-//! An entry: 64 bytes of name with zeros behind it, first sector (8), sectors (8), flags (4; bit 0: read-only), zeros (44).
+//! An entry: 64 bytes of name with zeros behind it, first sector (8), sectors (8), flags (4; bit 0: read-only), zeros
+//! (44).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -88,7 +89,8 @@ fn is_zero(bytes: &[u8]) -> bool {
 /// A copy that was written whole, in its place.
 pub struct Whole<'a>(&'a CopyBytes);
 
-/// The copy, if its magic number and checksum are right, and its sequence number is one of this place, with another to follow.
+/// The copy, if its magic number and checksum are right, and its sequence number is one of this place, with another to
+/// follow.
 pub fn whole(bytes: &CopyBytes, place: usize) -> Option<Whole<'_>> {
     let whole = Whole(bytes);
     let sound = has_magic(bytes)

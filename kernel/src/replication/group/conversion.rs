@@ -1,7 +1,10 @@
-//! Local volumes become replicated while their guest runs, or replicated ones local: its requests go by a set from then on, or straight to the disk.
+//! Local volumes become replicated while their guest runs, or replicated ones local: its requests go by a set from then
+//! on, or straight to the disk.
 //!
-//! Nothing may be under way on the one way while the other is used. So the set has no room for a moment, and the guest's devices wait as they do for a full disk. A device is served under
-//! its lock, which [`in_flight`](el2_hyp::guest::Guest::in_flight) takes: what that counts is all that was begun before the way changed.
+//! Nothing may be under way on the one way while the other is used. So the set has no room for a moment, and the
+//! guest's devices wait as they do for a full disk. A device is served under its lock, which
+//! [`in_flight`](el2_hyp::guest::Guest::in_flight) takes: what that counts is all that was begun before the way
+//! changed.
 
 use alloc::boxed::Box;
 
@@ -27,7 +30,8 @@ pub enum Conversion {
 }
 
 impl ReplicaGroup {
-    /// The cluster state has its volumes on this board alone, for the guest of that epoch. Whether that one has them of this set, and has to be given them.
+    /// The cluster state has its volumes on this board alone, for the guest of that epoch. Whether that one has them of
+    /// this set, and has to be given them.
     pub fn convert_to_local(&mut self, epoch: Epoch) -> bool {
         let is_owner =
             |it: &&mut super::ClusterView| it.epoch == epoch && it.owner == Some(it.board);

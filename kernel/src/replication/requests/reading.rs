@@ -83,7 +83,8 @@ impl Request {
         }
     }
 
-    /// Goes on with a read that the disk has answered; whether it went well, when it has ended. The owner answers by `token`.
+    /// Goes on with a read that the disk has answered; whether it went well, when it has ended. The owner answers by
+    /// `token`.
     pub(super) fn poll_read<R: AsRef<[Chunk]> + AsMut<[Chunk]>>(
         &mut self,
         token: u32,

@@ -1,6 +1,7 @@
 //! The host controller: clock, power, and single commands that are waited for.
 //!
-//! Whoever waits here does so while the board boots, or for the few microseconds that a short command takes: every wait has an end.
+//! Whoever waits here does so while the board boots, or for the few microseconds that a short command takes: every wait
+//! has an end.
 
 use tock_registers::LocalRegisterCopy;
 use tock_registers::fields::FieldValue;
@@ -10,7 +11,8 @@ use super::registers::{
 };
 use crate::device::Host;
 
-/// A command without data is answered within this, microseconds: 64 clocks until the response begins, 136 for the longest.
+/// A command without data is answered within this, microseconds: 64 clocks until the response begins, 136 for the
+/// longest.
 const ANSWER_US: u64 = 5_000;
 /// A small block of data comes within this, microseconds.
 const DATA_US: u64 = 100_000;
@@ -269,7 +271,8 @@ impl<H: Host> Controller<H> {
         Ok(self.response())
     }
 
-    /// Sends a command that is answered by a block of data, and waits for it. `block` is the block, in words as they come.
+    /// Sends a command that is answered by a block of data, and waits for it. `block` is the block, in words as they
+    /// come.
     pub fn command_for_data(
         &self,
         index: u32,

@@ -1,7 +1,7 @@
 //! A request's data between guests' memory and the controller: straight by ADMA2, by way of a buffer, or word by word.
 //!
-//! Memory goes straight where every piece is whole cache lines that the controller reaches. Anything else in the piece's lines would be
-//! lost, since DMA may go past the caches; early Pi 4 reach the lowest GiB alone.
+//! Memory goes straight where every piece is whole cache lines that the controller reaches. Anything else in the
+//! piece's lines would be lost, since DMA may go past the caches; early Pi 4 reach the lowest GiB alone.
 
 use core::ptr;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};

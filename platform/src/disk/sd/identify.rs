@@ -1,7 +1,7 @@
 //! From power to a card that takes blocks of 512 bytes by their number.
 //!
-//! Source: SD Specifications, Part 1, Physical Layer Simplified Specification, sections 4.2 (identification), 4.3.10 (CMD6), 4.7
-//! (commands), 4.10 (status), 5.3 (CSD).
+//! Source: SD Specifications, Part 1, Physical Layer Simplified Specification, sections 4.2 (identification), 4.3.10
+//! (CMD6), 4.7 (commands), 4.10 (status), 5.3 (CSD).
 
 use core::fmt;
 

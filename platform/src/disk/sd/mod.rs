@@ -1,15 +1,17 @@
 //! An SD card behind a host controller of the standard's own kind (SDHCI), as the Raspberry Pi 4 has it.
 //!
-//! [`open`] brings up the card ([`identify`](self::identify) says how); then requests are done one after the other, each by one or more
-//! commands of many blocks. What follows is decided when the controller's interrupt comes: nobody waits for the card. Only after an error,
-//! which is rare, do some short commands get an answer at once. Where no interrupt says when to go on, [`SdCard::look_at`] does.
+//! [`open`] brings up the card ([`identify`](self::identify) says how); then requests are done one after the other,
+//! each by one or more commands of many blocks. What follows is decided when the controller's interrupt comes: nobody
+//! waits for the card. Only after an error, which is rare, do some short commands get an answer at once. Where no
+//! interrupt says when to go on, [`SdCard::look_at`] does.
 //!
 //! **When a write is done.** The card has taken the data, says in its status (CMD13) that it is not busy any more,
 //! and has reported no error in any answer on the way. A card has no cache unless it is told to have one, which this
 //! driver does not, so no flush is needed: what has completed is as safe as the card's maker promises, and no safer.
 //!
-//! **Errors.** A command that fails is stopped and tried again, three times, the last time at half the clock. A card that does not
-//! answer any more is gone, and is not looked for again: another one could be in its place. [`SdCard::trouble`] has what is worth telling.
+//! **Errors.** A command that fails is stopped and tried again, three times, the last time at half the clock. A card
+//! that does not answer any more is gone, and is not looked for again: another one could be in its place.
+//! [`SdCard::trouble`] has what is worth telling.
 //!
 //! Read [`registers`] and [`controller`] first, then [`identify`], [`requests`], [`data`], [`steps`] and this file.
 //!
@@ -83,8 +85,9 @@ pub struct SdCard<H = BoardHost> {
     gone: bool,
 }
 
-/// Brings up a controller and its card. The controller reaches memory through `window`, if it does at all; `pages` gives it [`PAGES`] of
-/// its own once there is a card. This takes some milliseconds, or a second and a half for a card that does not get ready.
+/// Brings up a controller and its card. The controller reaches memory through `window`, if it does at all; `pages`
+/// gives it [`PAGES`] of its own once there is a card. This takes some milliseconds, or a second and a half for a card
+/// that does not get ready.
 ///
 /// # Errors
 /// [`IdentifyError`]; the controller never touches the memory then.

@@ -1,7 +1,8 @@
 //! The PHY: what to ask it, and what its answers mean.
 //!
-//! It sits behind a slow serial bus, so [`Phy`] touches nothing: [`Phy::advance`] takes the answer to one [`MdioRequest`]
-//! and gives the next, until there is nothing to ask for a while. Then [`Phy::mode`] is what the link does.
+//! It sits behind a slow serial bus, so [`Phy`] touches nothing: [`Phy::advance`] takes the answer to one
+//! [`MdioRequest`] and gives the next, until there is nothing to ask for a while. Then [`Phy::mode`] is what the link
+//! does.
 //!
 //! Energy-efficient Ethernet (EEE) is turned off: with some switches it drops the link for seconds, and the board is
 //! fenced. Otherwise a link that works is left alone, since a new negotiation takes seconds.

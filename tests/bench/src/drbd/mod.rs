@@ -1,7 +1,8 @@
 //! What a replicated volume costs, beside DRBD with protocol C on the same boards without Hearth.
 //!
-//! The same Debian does the same work on both. All instructions of both boards count: with Hearth the guest's and EL2's. Each load runs three
-//! times: to warm up, short, and long. The long run less the short one counts, so a program's start and end do not.
+//! The same Debian does the same work on both. All instructions of both boards count: with Hearth the guest's and
+//! EL2's. Each load runs three times: to warm up, short, and long. The long run less the short one counts, so a
+//! program's start and end do not.
 //!
 //! [`pair`] starts the boards and gives them orders; [`crate::counter`] asks QEMU what they have retired.
 

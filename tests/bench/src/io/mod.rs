@@ -1,7 +1,8 @@
 //! What a frame and a block cost EL2.
 //!
-//! The bare-metal guest `io` does so many of one thing when it is told to over its console; the board is asked before and after what EL2 has
-//! used. Asking and telling is counted as well, so a turn in which the guest does nothing is taken off.
+//! The bare-metal guest `io` does so many of one thing when it is told to over its console; the board is asked before
+//! and after what EL2 has used. Asking and telling is counted as well, so a turn in which the guest does nothing is
+//! taken off.
 
 mod peer;
 mod pi;
@@ -102,7 +103,8 @@ impl Counter {
         number(&self.board.expect(&words, LIMIT), &words)
     }
 
-    /// EL2's instructions so far, of all cores. A core that is asked says what it had when it was asked before: so all are asked twice.
+    /// EL2's instructions so far, of all cores. A core that is asked says what it had when it was asked before: so all
+    /// are asked twice.
     fn instructions(&mut self) -> u64 {
         self.board.status();
         let status = self.board.status();
@@ -170,7 +172,8 @@ fn genet() -> Vec<Value> {
     ]
 }
 
-/// Two guests, on one core: with two, a core that spins for a lock under icount uses up its turn with that, and is counted.
+/// Two guests, on one core: with two, a core that spins for a lock under icount uses up its turn with that, and is
+/// counted.
 fn local() -> f64 {
     let from = guest("from", "").nic_with_mac("02:00:00:00:00:01");
     let to = guest("to", "peer=020000000001").nic();

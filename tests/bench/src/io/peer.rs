@@ -1,10 +1,11 @@
 //! The other end of the board's cable: a stream of frames over a socket of this machine, answered by a thread.
 //!
-//! It speaks what the bare-metal guests speak (`tests/guests/src/traffic.rs`): asked for frames it sends them, never more than a window
-//! ahead of what the catcher says it has; asked for none it answers with a credit. All other frames are read and forgotten.
+//! It speaks what the bare-metal guests speak (`tests/guests/src/traffic.rs`): asked for frames it sends them, never
+//! more than a window ahead of what the catcher says it has; asked for none it answers with a credit. All other frames
+//! are read and forgotten.
 //!
-//! QEMU takes whatever a stream holds in one go, so the frames of a window reach the board as close together as those of a fast
-//! cable, and not one by one with this machine's scheduling between them.
+//! QEMU takes whatever a stream holds in one go, so the frames of a window reach the board as close together as those
+//! of a fast cable, and not one by one with this machine's scheduling between them.
 
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -1,8 +1,9 @@
 //! What a frame and a block cost with the drivers of a Raspberry Pi 4.
 //!
-//! QEMU has no GENET, and its Raspberry Pi a controller of SD cards that reads no memory. So the image runs on `virt` under a device tree of this module's, which names what
-//! `aside` (`tests/guests/src/bin/aside.rs`) puts beside it: a card whose registers are memory, behind which another core stands, that EL2 does not know of; and a
-//! controller of SD cards on the PCI bus.
+//! QEMU has no GENET, and its Raspberry Pi a controller of SD cards that reads no memory. So the image runs on `virt`
+//! under a device tree of this module's, which names what `aside` (`tests/guests/src/bin/aside.rs`) puts beside it: a
+//! card whose registers are memory, behind which another core stands, that EL2 does not know of; and a controller of SD
+//! cards on the PCI bus.
 
 use std::fs;
 use std::path::Path;

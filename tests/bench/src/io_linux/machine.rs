@@ -1,4 +1,5 @@
-//! One machine that runs Debian and takes orders over its console: on a board of its own, or in a guest of Hearth's there.
+//! One machine that runs Debian and takes orders over its console: on a board of its own, or in a guest of Hearth's
+//! there.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -21,8 +22,9 @@ const MEMORY_MIB: u32 = 256;
 /// Which clock tells how long something takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clock {
-    /// The board's own, which passes by 8 ns with each instruction of its core, and with time while the core waits: about as fast as QEMU is, so
-    /// that a wait for the other board or the disk weighs what it should. What else this machine does costs no time but in these waits.
+    /// The board's own, which passes by 8 ns with each instruction of its core, and with time while the core waits:
+    /// about as fast as QEMU is, so that a wait for the other board or the disk weighs what it should. What else this
+    /// machine does costs no time but in these waits.
     Board,
     /// This machine's.
     Wall,
@@ -92,7 +94,8 @@ impl Plan {
         }
     }
 
-    /// QEMU's arguments for the board's devices. They are the same for both, but for the root, which a guest has in its package.
+    /// QEMU's arguments for the board's devices. They are the same for both, but for the root, which a guest has in its
+    /// package.
     fn devices(&self, below: Below) -> Vec<String> {
         let mut devices = Vec::new();
         let mut add = |words: [String; 4]| devices.extend(words);

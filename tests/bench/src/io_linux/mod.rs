@@ -1,17 +1,22 @@
 //! What Debian's own programs get of the network and of disks in a guest, beside what they get on the board itself.
 //!
-//! The same kernel, file system, QEMU, board, netdev and disk file, with Hearth and without it. The machines are up from the start and wait for
-//! orders; one pair, or one alone, is told to work at a time, for some seconds. A turn measures each thing on both sides, one right after the other,
-//! since what else this machine does changes from one minute to the next. A turn's ratio is of its own two values, and a figure is the median of the
-//! turns' ratios; the sides begin by turns. Two boards are joined by one `-netdev dgram` pair, with nothing of ours between them:
+//! The same kernel, file system, QEMU, board, netdev and disk file, with Hearth and without it. The machines are up
+//! from the start and wait for orders; one pair, or one alone, is told to work at a time, for some seconds. A turn
+//! measures each thing on both sides, one right after the other, since what else this machine does changes from one
+//! minute to the next. A turn's ratio is of its own two values, and a figure is the median of the turns' ratios; the
+//! sides begin by turns. Two boards are joined by one `-netdev dgram` pair, with nothing of ours between them:
 //!
-//! - `net_boards`, `ping_ratio`: iperf3 and ping between two guests on two boards; without Hearth, between the two boards.
-//! - `ping_ratio_no_kpti`: the same ping with Debian's kernel told `kpti=off` on both sides. With it the kernel changes its address space at each
-//!   system call, and QEMU forgets its address translations each time and finds them again, in a guest through two stages: the emulator's part.
-//! - `net_client`: iperf3 from a guest to a board with Debian and nothing else; without Hearth, between the same two boards as above.
+//! - `net_boards`, `ping_ratio`: iperf3 and ping between two guests on two boards; without Hearth, between the two
+//!   boards.
+//! - `ping_ratio_no_kpti`: the same ping with Debian's kernel told `kpti=off` on both sides. With it the kernel changes
+//!   its address space at each system call, and QEMU forgets its address translations each time and finds them again,
+//!   in a guest through two stages: the emulator's part.
+//! - `net_client`: iperf3 from a guest to a board with Debian and nothing else; without Hearth, between the same two
+//!   boards as above.
 //! - `blk_*`: fio on a volume of the board's disk; without Hearth, on the disk.
 //!
-//! Two boards have no clock in common but this machine's, so the network is timed by that. What a disk does is told by its board's own ([`Clock`]).
+//! Two boards have no clock in common but this machine's, so the network is timed by that. What a disk does is told by
+//! its board's own ([`Clock`]).
 //!
 //! [`machine`] starts a Debian on either.
 

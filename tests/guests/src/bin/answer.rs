@@ -1,6 +1,10 @@
-//! `answer`: the service that drills ask ([`guest::drill`]). It answers ARP and ping, too. It ends with a `q` on its console.
+//! `answer`: the service that drills ask ([`guest::drill`]). It answers ARP and ping, too. It ends with a `q` on its
+//! console.
 //!
-//! Parameters: `ip=` (10.0.2.15), its IPv4 address; `fill=` (0): every page of its memory holds something, so that all of them have to go with it when it moves; `busy_kib=` (0): so much of that it writes anew with each answer, one part after another, of the first `set_kib=` (all of it), and then from the start again; `behind=` and `ask=` ([`guest::host`]). Output: `ANSWER ready BOOT`, and `PASS answer answered=N`.
+//! Parameters: `ip=` (10.0.2.15), its IPv4 address; `fill=` (0): every page of its memory holds something, so that all
+//! of them have to go with it when it moves; `busy_kib=` (0): so much of that it writes anew with each answer, one part
+//! after another, of the first `set_kib=` (all of it), and then from the start again; `behind=` and `ask=`
+//! ([`guest::host`]). Output: `ANSWER ready BOOT`, and `PASS answer answered=N`.
 #![no_std]
 #![no_main]
 

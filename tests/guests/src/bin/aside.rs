@@ -1,12 +1,16 @@
-//! `aside`: starts the board's image with a Raspberry Pi's network card beside it, so that what EL2 spends on that can be counted where QEMU has none.
+//! `aside`: starts the board's image with a Raspberry Pi's network card beside it, so that what EL2 spends on that can
+//! be counted where QEMU has none.
 //!
-//! Run it on QEMU's `virt,virtualization=on,highmem-ecam=off` with two cores, the image at [`IMAGE`], and a device tree that names one core, keeps the first 2 MiB of memory
-//! free, and has a GENET at [`REGISTERS`] with the interrupt [`INTERRUPT`] (`tests/bench/src/io/pi.rs`).
+//! Run it on QEMU's `virt,virtualization=on,highmem-ecam=off` with two cores, the image at [`IMAGE`], and a device tree
+//! that names one core, keeps the first 2 MiB of memory free, and has a GENET at [`REGISTERS`] with the interrupt
+//! [`INTERRUPT`] (`tests/bench/src/io/pi.rs`).
 //!
-//! The first core goes on into the image. The second one is the card, its PHY, and whoever is at the other end of the cable: the registers are plain memory, at which it
-//! looks again and again. The other end speaks what `traffic` does: asked for frames it sends them, never more than a window ahead; asked for none it answers.
+//! The first core goes on into the image. The second one is the card, its PHY, and whoever is at the other end of the
+//! cable: the registers are plain memory, at which it looks again and again. The other end speaks what `traffic` does:
+//! asked for frames it sends them, never more than a window ahead; asked for none it answers.
 //!
-//! A controller of SD cards on the PCI bus is given its registers at [`CARD_REGISTERS`], where the same tree can name it.
+//! A controller of SD cards on the PCI bus is given its registers at [`CARD_REGISTERS`], where the same tree can name
+//! it.
 #![no_std]
 #![no_main]
 

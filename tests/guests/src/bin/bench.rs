@@ -1,14 +1,16 @@
 //! `bench`: what a trap, an IPI and a timer cost, in instructions.
 //!
-//! Run it under `-icount shift=0,sleep=off`, where a nanosecond of virtual time is one instruction, with two vCPUs. The counter's step is
-//! many instructions (16 at 62.5 MHz), so every figure is an average over many rounds, and where a round is timed alone its phase
-//! against the counter is varied evenly.
+//! Run it under `-icount shift=0,sleep=off`, where a nanosecond of virtual time is one instruction, with two vCPUs. The
+//! counter's step is many instructions (16 at 62.5 MHz), so every figure is an average over many rounds, and where a
+//! round is timed alone its phase against the counter is varied evenly.
 //!
-//! The loops are padded so that, without a hypervisor, the first four cost what the peers' public micro-benchmark costs there (12, 14, 15 and 21
-//! instructions with GICv3): figures can be laid side by side. IPI and timer figures also hold this program's own path, which is shorter than
-//! that benchmark's; compare what a hypervisor adds to the figure of a run without one.
+//! The loops are padded so that, without a hypervisor, the first four cost what the peers' public micro-benchmark costs
+//! there (12, 14, 15 and 21 instructions with GICv3): figures can be laid side by side. IPI and timer figures also hold
+//! this program's own path, which is shorter than that benchmark's; compare what a hypervisor adds to the figure of a
+//! run without one.
 //!
-//! Parameters: `rounds=` (16384), rounds of each loop. Output: `BENCH key value` with the keys of [`main`], and `PASS bench`.
+//! Parameters: `rounds=` (16384), rounds of each loop. Output: `BENCH key value` with the keys of [`main`], and
+//! `PASS bench`.
 #![no_std]
 #![no_main]
 
@@ -120,7 +122,8 @@ fn timer_handler() {
     gic::end(id);
 }
 
-/// Ticks from due to handler, summed over [`INTERRUPT_ROUNDS`]; by Hermite's identity the phases add up to the exact mean.
+/// Ticks from due to handler, summed over [`INTERRUPT_ROUNDS`]; by Hermite's identity the phases add up to the exact
+/// mean.
 fn lateness(wait: fn()) -> u64 {
     let mut total = 0;
     for round in 0..INTERRUPT_ROUNDS {
@@ -154,8 +157,8 @@ fn park_for_timer() {
     exception::park_until(fired);
 }
 
-/// `timer_instructions`, `timer_wfi_instructions`: from the due time to the handler. `timer_round_instructions`: how late the interrupted
-/// code goes on, which is what the peers' benchmark calls timer.
+/// `timer_instructions`, `timer_wfi_instructions`: from the due time to the handler. `timer_round_instructions`: how
+/// late the interrupted code goes on, which is what the peers' benchmark calls timer.
 fn timers() {
     exception::set_irq_handler(timer_handler);
     gic::enable(timer::VIRTUAL_PPI);
@@ -245,8 +248,8 @@ fn received() -> bool {
     RECEIVED.load(Ordering::Relaxed)
 }
 
-/// `ipi_instructions`: sender and receiver added up, since only one vCPU runs at a time under icount. `ipi_wfi_instructions`: the same with a
-/// parked receiver.
+/// `ipi_instructions`: sender and receiver added up, since only one vCPU runs at a time under icount.
+/// `ipi_wfi_instructions`: the same with a parked receiver.
 fn ipis(rounds: u64) {
     exception::set_irq_handler(ipi_handler);
     begin(spinning_receiver);

@@ -1,10 +1,12 @@
-//! `card`: the board's own driver for SD cards (`platform`) against a controller of QEMU's that reads and writes memory by itself, which
-//! that of its Raspberry Pi does not.
+//! `card`: the board's own driver for SD cards (`platform`) against a controller of QEMU's that reads and writes memory
+//! by itself, which that of its Raspberry Pi does not.
 //!
-//! Run it directly on QEMU's `virt,highmem-ecam=off`, without a hypervisor, with `-device sdhci-pci,sd-spec-version=3 -device sd-card,drive=…`.
+//! Run it directly on QEMU's `virt,highmem-ecam=off`, without a hypervisor, with
+//! `-device sdhci-pci,sd-spec-version=3 -device sd-card,drive=…`.
 //!
-//! Parameters: `rounds=` (12). Output: a case for each check, `PASS card`; and what a request of 4 KiB costs the driver, in instructions
-//! where QEMU runs with `-icount shift=0,sleep=off`: `BENCH sd_read_instructions`, `BENCH sd_write_instructions`.
+//! Parameters: `rounds=` (12). Output: a case for each check, `PASS card`; and what a request of 4 KiB costs the
+//! driver, in instructions where QEMU runs with `-icount shift=0,sleep=off`: `BENCH sd_read_instructions`,
+//! `BENCH sd_write_instructions`.
 #![no_std]
 #![no_main]
 

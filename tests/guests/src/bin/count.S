@@ -1,4 +1,5 @@
-// hold_registers: fills the registers with a pattern, waits for a word in memory to change, and tells which register did not keep its value.
+// hold_registers: fills the registers with a pattern, waits for a word in memory to change, and tells which register
+// did not keep its value.
 //
 // x0: seed, x1: address of the word, x2: its value now, x3: 0 to wait in WFI, 1 to spin with YIELD.
 // Returns 0, or 1 + n for q[n], 101 + n for x[n], 201 for FPSR, 202 for FPCR. Interrupts are unmasked while it waits.

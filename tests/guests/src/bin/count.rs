@@ -1,11 +1,13 @@
 //! `count`: a neighbour who notices every disturbance.
 //!
-//! Every vCPU has a 100 ms tick, of its virtual and its physical timer in turn. None may come early, and one that is lost is the last. Between ticks it keeps a pattern
-//! in all FP/SIMD and general registers, parked or spinning, and after each verifies and rewrites a part of its memory. Its counters must not go back, its
-//! thread registers and timers must hold what was put in.
+//! Every vCPU has a 100 ms tick, of its virtual and its physical timer in turn. None may come early, and one that is
+//! lost is the last. Between ticks it keeps a pattern in all FP/SIMD and general registers, parked or spinning, and
+//! after each verifies and rewrites a part of its memory. Its counters must not go back, its thread registers and
+//! timers must hold what was put in.
 //!
-//! Parameters: `ticks=` (0: for ever), `mib=` (8) of memory, divided among the vCPUs, of which each verifies and rewrites `kib=` (256) after a tick,
-//! `max_us=` (0: any): a lateness that fails, `dates=1`: tell the date, too. Output: `COUNT n` at each tick of vCPU 0; `DATE seconds` at first and at each tenth; in the end
+//! Parameters: `ticks=` (0: for ever), `mib=` (8) of memory, divided among the vCPUs, of which each verifies and
+//! rewrites `kib=` (256) after a tick, `max_us=` (0: any): a lateness that fails, `dates=1`: tell the date, too.
+//! Output: `COUNT n` at each tick of vCPU 0; `DATE seconds` at first and at each tenth; in the end
 //! `PASS count ticks=…`; at the first deviation `FAIL count …`, and the guest ends.
 #![no_std]
 #![no_main]
@@ -197,7 +199,8 @@ fn mark(index: usize) -> u64 {
 /// Keeps a pattern in the registers until the next tick, parked on even ones, spinning on odd ones.
 fn wait_for_tick(index: usize, seen: u64) {
     let seed = (seen + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ index as u64;
-    // SAFETY: the word lives for ever; the function keeps the calling convention, and this program has no FP state of its own.
+    // SAFETY: the word lives for ever; the function keeps the calling convention, and this program has no FP state of
+    // its own.
     let wrong = unsafe { hold_registers(seed, &raw const TICKS[index], seen, seen & 1) };
     check(
         index,

@@ -21,12 +21,14 @@ const BREAK_AT_EL0: u64 = 1 | 2 << 1 | 0xf << 5;
 /// DBGWCR of a watchpoint for EL1's stores to the doubleword: E, PAC = 1, LSC = 2, all eight bytes; and for EL0's.
 const WATCH_STORES_AT_EL1: u64 = 1 | 1 << 1 | 2 << 3 | 0xff << 5;
 const WATCH_STORES_AT_EL0: u64 = 1 | 2 << 1 | 2 << 3 | 0xff << 5;
-/// DBGBCR.BT, and DBGWCR.WT where it is the first: it counts only together with the context breakpoint that LBN names; it is that one.
+/// DBGBCR.BT, and DBGWCR.WT where it is the first: it counts only together with the context breakpoint that LBN names;
+/// it is that one.
 const LINKED: u64 = 1 << 20;
 const LINKED_CONTEXT: u64 = 3 << 20;
 const LBN: u64 = 16;
 
-/// The value registers of breakpoints and watchpoints, as [`of_point`] numbers them. Their control registers have the next number.
+/// The value registers of breakpoints and watchpoints, as [`of_point`] numbers them. Their control registers have the
+/// next number.
 const BREAKPOINT: usize = 4;
 const WATCHPOINT: usize = 6;
 

@@ -1,8 +1,10 @@
 //! `dirty`: a guest with data in its memory, of which it rewrites a part at regular intervals.
 //!
-//! Parameters: `mib=` (160) of data, none of it zeros; `busy_kib=` (0, at most 1,024) that it rewrites every `every_ms=` (20), one part after another; `touch=` (0): it writes one word of each
-//! page of these instead of all words; `gap=` (0): it does not wait between them, but looks for how long it is kept from going on. Output: `DIRTY ready`, then each second
-//! `DIRTY pages=N gap_us=G`: pages written since it was ready, and the longest time for which it did not go on in that second.
+//! Parameters: `mib=` (160) of data, none of it zeros; `busy_kib=` (0, at most 1,024) that it rewrites every
+//! `every_ms=` (20), one part after another; `touch=` (0): it writes one word of each page of these instead of all
+//! words; `gap=` (0): it does not wait between them, but looks for how long it is kept from going on. Output:
+//! `DIRTY ready`, then each second `DIRTY pages=N gap_us=G`: pages written since it was ready, and the longest time for
+//! which it did not go on in that second.
 #![no_std]
 #![no_main]
 

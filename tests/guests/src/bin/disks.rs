@@ -1,9 +1,10 @@
 //! `disks`: what a guest's disk costs EL2, counted without a hypervisor.
 //!
-//! The board's own code runs here as plain code, over memory that stands for a guest's and for an overlay's; under `-icount shift=0` a nanosecond is an
-//! instruction. Only the device's side is counted: from the notification on, and for a volume of the board's disk from the completion on; the exit,
-//! the interrupt controller and the disk's own driver come on top. The board's disk is one that completes everything at once.
-//! Output: `BENCH key value`, instructions for one request, and `PASS disks`.
+//! The board's own code runs here as plain code, over memory that stands for a guest's and for an overlay's; under
+//! `-icount shift=0` a nanosecond is an instruction. Only the device's side is counted: from the notification on, and
+//! for a volume of the board's disk from the completion on; the exit, the interrupt controller and the disk's own
+//! driver come on top. The board's disk is one that completes everything at once. Output: `BENCH key value`,
+//! instructions for one request, and `PASS disks`.
 #![no_std]
 #![no_main]
 

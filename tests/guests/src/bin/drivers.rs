@@ -1,16 +1,16 @@
 //! `drivers`: the board's own drivers (`platform`) against QEMU's devices, and what they cost in instructions.
 //!
-//! Run it directly on QEMU, without a hypervisor, with `-global virtio-mmio.force-legacy=false` and, joined by a hub, two cards, so that
-//! what one sends the other receives; and with a disk that may be written. Instructions are counted under `-icount shift=0,sleep=off`,
-//! where a nanosecond of virtual time is one.
+//! Run it directly on QEMU, without a hypervisor, with `-global virtio-mmio.force-legacy=false` and, joined by a hub,
+//! two cards, so that what one sends the other receives; and with a disk that may be written. Instructions are counted
+//! under `-icount shift=0,sleep=off`, where a nanosecond of virtual time is one.
 //!
 //! Beside each figure stands the same by the device drivers of the crate `virtio-drivers`: why Hearth has its own.
 //!
-//! The driver of the Raspberry Pi 4's card runs anywhere: its registers are plain memory, and this program is the controller whenever nothing is
-//! counted.
+//! The driver of the Raspberry Pi 4's card runs anywhere: its registers are plain memory, and this program is the
+//! controller whenever nothing is counted.
 //!
-//! Parameters: `rounds=` (64), batches of [`BATCH`] frames or requests. Output: a case for each check, `BENCH key value` for each
-//! figure, `PASS drivers`.
+//! Parameters: `rounds=` (64), batches of [`BATCH`] frames or requests. Output: a case for each check,
+//! `BENCH key value` for each figure, `PASS drivers`.
 #![no_std]
 #![no_main]
 

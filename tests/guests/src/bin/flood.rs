@@ -1,10 +1,10 @@
 //! `flood`: sends as fast as it can, for the sake of its neighbours' tests.
 //!
-//! Parameters: `secs=` (5); `mode=`: `broadcast`; `unknown`, to addresses that nobody has, each time another; `spoof`, from addresses that
-//! are not its own; `loop`, which sends back whatever comes, to everybody, and starts with a broadcast; `knock`, which tells the card that there is
-//! something when there is nothing; `length=` (1514); `seed=` (1); `turns=`
-//! ([`guest::turns`]). Output: each second `FLOOD second count`, and `PASS flood sent=N`.
-//! The card may refuse frames; nothing that it does with them is a failure but that it stops taking them.
+//! Parameters: `secs=` (5); `mode=`: `broadcast`; `unknown`, to addresses that nobody has, each time another; `spoof`,
+//! from addresses that are not its own; `loop`, which sends back whatever comes, to everybody, and starts with a
+//! broadcast; `knock`, which tells the card that there is something when there is nothing; `length=` (1514); `seed=`
+//! (1); `turns=` ([`guest::turns`]). Output: each second `FLOOD second count`, and `PASS flood sent=N`. The card may
+//! refuse frames; nothing that it does with them is a failure but that it stops taking them.
 #![no_std]
 #![no_main]
 

@@ -1,8 +1,9 @@
-//! `frames`: what the network costs EL2, counted without a hypervisor: from a guest's ring to the buffer of the board's card, from there to a ring, and
-//! from guest to guest.
+//! `frames`: what the network costs EL2, counted without a hypervisor: from a guest's ring to the buffer of the board's
+//! card, from there to a ring, and from guest to guest.
 //!
-//! The board's own code runs here as plain code, over memory that stands for guests'; under `-icount shift=0` a nanosecond is an instruction. What the
-//! drivers do is not counted, nor is the board's card. Output: `BENCH key value`, instructions for one frame, and `PASS frames`.
+//! The board's own code runs here as plain code, over memory that stands for guests'; under `-icount shift=0` a
+//! nanosecond is an instruction. What the drivers do is not counted, nor is the board's card. Output:
+//! `BENCH key value`, instructions for one frame, and `PASS frames`.
 #![no_std]
 #![no_main]
 
@@ -120,7 +121,8 @@ fn tell(path: &str, kind: &str, ticks: u64, count: u64) {
     println!("BENCH {path}_{kind} {instructions}");
 }
 
-/// A TCP packet, with a guest's header and without. The device is to fill in its checksum if `cut` is given, and to cut it if that is not zero.
+/// A TCP packet, with a guest's header and without. The device is to fill in its checksum if `cut` is given, and to cut
+/// it if that is not zero.
 fn packet(to: Mac, from: Mac, payload: usize, cut: Option<u16>) -> (Vec<u8>, Vec<u8>) {
     let mut frame = [&to.0[..], &from.0, &[8, 0, 0x45, 0]].concat();
     frame.extend(((40 + payload) as u16).to_be_bytes());

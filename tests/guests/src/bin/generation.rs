@@ -1,7 +1,8 @@
 //! `generation`: the VM generation ID as a guest sees it.
 //!
-//! It looks ten times a second, and each time tries to write the ID and to execute it, so also while its writes are logged.
-//! Output: `GENERATION id interrupts;` at each look: the ID in hexadecimal digits, and how often its interrupt has come.
+//! It looks ten times a second, and each time tries to write the ID and to execute it, so also while its writes are
+//! logged. Output: `GENERATION id interrupts;` at each look: the ID in hexadecimal digits, and how often its interrupt
+//! has come.
 #![no_std]
 #![no_main]
 

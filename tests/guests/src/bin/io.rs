@@ -1,17 +1,20 @@
 //! `io`: loads the guest machine's network card and disk, so that what EL2 spends on it can be counted.
 //!
 //! It does what single characters on its console tell it, and says `IO done CHARACTER COUNT` after each:
-//! - `n`: nothing, `rounds=` of nothing: what asking costs. - `x`: tells the card `rounds=` times that there is something, which there is not, and
-//!   prints `BENCH virtio_exit_instructions`, by the counter under `-icount shift=0,sleep=off`.
-//! - `t`: sends `frames=` frames to `peer=`. - `c`: asks `peer=` for `frames=` frames and takes them. - `s`: sends the frames
-//!   that somebody asks for.
-//! - `r`, `w`: reads or writes `blocks=` blocks anywhere on the first disk, [`DEPTH`] at a time. - `v`: writes the first `blocks=` blocks and reads them back.
+//! - `n`: nothing, `rounds=` of nothing: what asking costs. - `x`: tells the card `rounds=` times that there is
+//!   something, which there is not, and prints `BENCH virtio_exit_instructions`, by the counter under
+//!   `-icount shift=0,sleep=off`.
+//! - `t`: sends `frames=` frames to `peer=`. - `c`: asks `peer=` for `frames=` frames and takes them. - `s`: sends the
+//!   frames that somebody asks for.
+//! - `r`, `w`: reads or writes `blocks=` blocks anywhere on the first disk, [`DEPTH`] at a time. - `v`: writes the
+//!   first `blocks=` blocks and reads them back.
 //! - `q`: ends.
 //!
-//! Frames are as long as they get; the card is told of [`traffic::BATCH`] at a time and polled, as a busy driver does. Devices do not interrupt.
-//! A count that is not whole is a failure.
+//! Frames are as long as they get; the card is told of [`traffic::BATCH`] at a time and polled, as a busy driver does.
+//! Devices do not interrupt. A count that is not whole is a failure.
 //!
-//! Parameters: `rounds=` (4096), `frames=` (16384), `blocks=` (4096), `seed=` (1), `peer=` (the address of whom to send to, twelve hexadecimal digits).
+//! Parameters: `rounds=` (4096), `frames=` (16384), `blocks=` (4096), `seed=` (1), `peer=` (the address of whom to send
+//! to, twelve hexadecimal digits).
 #![no_std]
 #![no_main]
 
@@ -152,7 +155,8 @@ impl Io {
                 card.kick();
             }
             sent += put;
-            // SAFETY: a hint, at which an emulator that runs its cores in turn goes on to the one that is the board's card.
+            // SAFETY: a hint, at which an emulator that runs its cores in turn goes on to the one that is the board's
+            // card.
             unsafe { core::arch::asm!("yield", options(nomem, nostack)) };
         }
         while card.reclaim() > 0 && again() {}

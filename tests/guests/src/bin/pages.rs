@@ -1,4 +1,5 @@
-//! `pages`: reads all of its first disk, and says whether it is what it should be. Each block of 4 KiB begins with its number and the disk's, eight bytes each.
+//! `pages`: reads all of its first disk, and says whether it is what it should be. Each block of 4 KiB begins with its
+//! number and the disk's, eight bytes each.
 //!
 //! Output: `PAGES disk=D blocks=N`, and nothing more; or what is wrong with the disk, and `FAIL pages`.
 #![no_std]

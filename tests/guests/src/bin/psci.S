@@ -1,6 +1,7 @@
 // call_with_pattern: makes one call with a pattern in x4 to x17 and x19 to x28, and tells which of them changed.
 //
-// x0: function, x1 to x3: arguments, x4: 0 for HVC, 1 for SMC. Returns a bit for each register that did not keep its value.
+// x0: function, x1 to x3: arguments, x4: 0 for HVC, 1 for SMC. Returns a bit for each register that did not keep its
+// value.
 
     .section .text.pattern, "ax"
     .global call_with_pattern

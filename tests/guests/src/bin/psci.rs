@@ -39,7 +39,8 @@ const OFFERED: [u32; 11] = [
     psci::PSCI_SYSTEM_OFF,
     psci::PSCI_SYSTEM_RESET,
 ];
-/// Identifiers that nobody defines: reserved PSCI numbers, 32-bit functions with the 64-bit bit, other owners, yielding calls, extremes.
+/// Identifiers that nobody defines: reserved PSCI numbers, 32-bit functions with the 64-bit bit, other owners, yielding
+/// calls, extremes.
 const UNKNOWN: [u32; 14] = [
     0x8400_001f,
     0xc400_001f,
@@ -387,7 +388,8 @@ fn standby(name: &str) {
     gic::disable(timer::VIRTUAL_PPI);
 }
 
-/// Comes up twice: the second time from the entry point that it gave to CPU_SUSPEND, unless that turned the request into standby.
+/// Comes up twice: the second time from the entry point that it gave to CPU_SUSPEND, unless that turned the request
+/// into standby.
 fn suspender(index: usize) {
     if STARTS.fetch_add(1, Ordering::AcqRel) == 0 {
         gic::enable(timer::VIRTUAL_PPI);

@@ -1,10 +1,11 @@
 //! `reboot`: restarts for ever, each life leaving as much behind as it can and finding nothing of the former.
 //!
-//! On entry all memory above the image must be zero (the device tree aside), the distributor off with nothing enabled, pending or active, both timers
-//! off, the other vCPUs off. Then it dirties a line in every page, pends and enables interrupts, starts the other vCPUs, arms the timers, and resets.
+//! On entry all memory above the image must be zero (the device tree aside), the distributor off with nothing enabled,
+//! pending or active, both timers off, the other vCPUs off. Then it dirties a line in every page, pends and enables
+//! interrupts, starts the other vCPUs, arms the timers, and resets.
 //!
-//! It forgets everything, so the one outside counts its lives. Parameters: `bare=1`: leaves memory alone, since QEMU keeps it over a reset.
-//! Output: `BOOT zeroed_mib=…` in each life, or `FAIL` and the end.
+//! It forgets everything, so the one outside counts its lives. Parameters: `bare=1`: leaves memory alone, since QEMU
+//! keeps it over a reset. Output: `BOOT zeroed_mib=…` in each life, or `FAIL` and the end.
 #![no_std]
 #![no_main]
 

@@ -1,7 +1,9 @@
-//! `rings`: what the device's side of virtio costs EL2, counted without a hypervisor; and whether EL2's own way to copy moves what it should.
+//! `rings`: what the device's side of virtio costs EL2, counted without a hypervisor; and whether EL2's own way to copy
+//! moves what it should.
 //!
-//! The board's own code runs here as plain code, over memory that stands for a guest's; under `-icount shift=0` a nanosecond is an instruction.
-//! Only the device's side is counted. Output: `BENCH key value`, instructions for one of each, and `PASS rings`.
+//! The board's own code runs here as plain code, over memory that stands for a guest's; under `-icount shift=0` a
+//! nanosecond is an instruction. Only the device's side is counted. Output: `BENCH key value`, instructions for one of
+//! each, and `PASS rings`.
 #![no_std]
 #![no_main]
 

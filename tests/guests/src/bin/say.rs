@@ -1,8 +1,9 @@
-//! `say`: says numbered lines of 64 bytes as fast as its console takes them, half of them as Linux' driver does it: when the transmit interrupt comes it writes half a FIFO
-//! without looking at the flags.
+//! `say`: says numbered lines of 64 bytes as fast as its console takes them, half of them as Linux' driver does it:
+//! when the transmit interrupt comes it writes half a FIFO without looking at the flags.
 //!
-//! Parameters: `lines=` (512); `late=` microseconds that it lets an interrupt wait (0); `after=` seconds in which it waits before it says anything (0); `mute=1`: it spins for
-//! ever, and says nothing. Output: the lines `SAY number text`, and `PASS say`.
+//! Parameters: `lines=` (512); `late=` microseconds that it lets an interrupt wait (0); `after=` seconds in which it
+//! waits before it says anything (0); `mute=1`: it spins for ever, and says nothing. Output: the lines
+//! `SAY number text`, and `PASS say`.
 #![no_std]
 #![no_main]
 

@@ -1,7 +1,8 @@
 //! `sleep`: PSCI's SYSTEM_SUSPEND (Arm DEN 0022, 5.20), and what a guest finds when it wakes.
 //!
-//! It is refused where it has to be, wakes by its own timer, and from then on sleeps until somebody outside wakes it, again and again. If it has a card, it
-//! tells first where it is, and answers whenever it is awake, until a `q` comes on its console. It leaves the card on when it sleeps.
+//! It is refused where it has to be, wakes by its own timer, and from then on sleeps until somebody outside wakes it,
+//! again and again. If it has a card, it tells first where it is, and answers whenever it is awake, until a `q` comes
+//! on its console. It leaves the card on when it sleeps.
 //!
 //! Parameters: `ip=` (10.0.2.15), its IPv4 address; `wakes=` (never): after so many it turns itself off.
 //! Output: `PASS` for each case, `PASS sleep`, then `ASLEEP n` before each sleep, and `WOKE n` behind it.

@@ -1,7 +1,8 @@
 //! `spin`: every vCPU spins and counts, to show how a board divides its cores.
 //!
-//! Parameters: `secs=` (0: for ever), after which the guest ends. Output: at each second of the counter `SPIN vcpu count` for every vCPU,
-//! the count being that of all its life in units of the same work; at the end `PASS spin`.
+//! Parameters: `secs=` (0: for ever), after which the guest ends. Output: at each second of the counter
+//! `SPIN vcpu count` for every vCPU, the count being that of all its life in units of the same work; at the end
+//! `PASS spin`.
 #![no_std]
 #![no_main]
 

@@ -1,10 +1,11 @@
 //! `storm`: all vCPUs call each other by SGI, as a kernel's cross-calls do, some spinning and some parked.
 //!
-//! A call is a number in a mailbox of sender and target; the target's handler answers every mailbox that it finds changed. Between calls a
-//! vCPU now and then parks until its timer or a call wakes it.
+//! A call is a number in a mailbox of sender and target; the target's handler answers every mailbox that it finds
+//! changed. Between calls a vCPU now and then parks until its timer or a call wakes it.
 //!
-//! Parameters: `secs=` (10), `seed=` (1). Output: each second `STORM second calls worst_us`, at the end `PASS storm calls=… worst_us=…`.
-//! `FAIL storm` when a call is unanswered for two seconds: who called whom, with which SGI.
+//! Parameters: `secs=` (10), `seed=` (1). Output: each second `STORM second calls worst_us`, at the end
+//! `PASS storm calls=… worst_us=…`. `FAIL storm` when a call is unanswered for two seconds: who called whom, with which
+//! SGI.
 #![no_std]
 #![no_main]
 

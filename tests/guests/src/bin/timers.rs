@@ -1,7 +1,9 @@
-//! `timers`: vCPUs set their virtual and physical timers to random times and park; nothing may fire early, be lost, or be slow without being told.
+//! `timers`: vCPUs set their virtual and physical timers to random times and park; nothing may fire early, be lost, or
+//! be slow without being told.
 //!
-//! Parameters: `rounds=` (200) for each vCPU, `busy=` (0): so many vCPUs, the last ones, spin instead, `seed=` (1), `max_us=` (0: any): a
-//! lateness that fails. Output: `TIMERS vcpu fired=… max_late_us=… mean_late_us=…` for every vCPU, then `PASS timers max_late_us=…`.
+//! Parameters: `rounds=` (200) for each vCPU, `busy=` (0): so many vCPUs, the last ones, spin instead, `seed=` (1),
+//! `max_us=` (0: any): a lateness that fails. Output: `TIMERS vcpu fired=… max_late_us=… mean_late_us=…` for every
+//! vCPU, then `PASS timers max_late_us=…`.
 #![no_std]
 #![no_main]
 
@@ -100,7 +102,8 @@ fn spin(_index: usize) {
     }
 }
 
-/// Notes when a timer came, and turns it off. An interrupt whose timer is not due counts for nothing: its line fell on the way.
+/// Notes when a timer came, and turns it off. An interrupt whose timer is not due counts for nothing: its line fell on
+/// the way.
 fn handler() {
     let id = gic::acknowledge();
     let record = &RECORDS[smp::this_cpu()];

@@ -1,7 +1,9 @@
-//! `watchdog`: the generic watchdog (Base System Architecture, DEN0094) as a guest sees it, and what ends a guest that shows no sign of life.
+//! `watchdog`: the generic watchdog (Base System Architecture, DEN0094) as a guest sees it, and what ends a guest that
+//! shows no sign of life.
 //!
-//! Parameters: `refreshes=` (30): so many, each a tenth of the time in which one must come; `end=watchdog` (after the checks it stops refreshing), `end=panic` (it tells that it panics), otherwise it turns itself off.
-//! Output: `BOOT` in each life, `PASS watchdog`, and `END` before it stops to live.
+//! Parameters: `refreshes=` (30): so many, each a tenth of the time in which one must come; `end=watchdog` (after the
+//! checks it stops refreshing), `end=panic` (it tells that it panics), otherwise it turns itself off. Output: `BOOT` in
+//! each life, `PASS watchdog`, and `END` before it stops to live.
 #![no_std]
 #![no_main]
 

@@ -1,8 +1,8 @@
 //! Virtio devices, by way of the crate `virtio-drivers`: a driver that knows nothing of Hearth.
 //!
-//! Its queue and its transport are used, not its device drivers: a program decides itself when it notifies, and what it offers. The event
-//! index is not agreed on: with it the crate neither suppresses interrupts nor tells rightly when to notify once indices have wrapped.
-//! [`net`] is a card, [`block`] a disk.
+//! Its queue and its transport are used, not its device drivers: a program decides itself when it notifies, and what it
+//! offers. The event index is not agreed on: with it the crate neither suppresses interrupts nor tells rightly when to
+//! notify once indices have wrapped. [`net`] is a card, [`block`] a disk.
 
 pub mod block;
 pub mod net;
@@ -86,7 +86,8 @@ pub fn open(slot: &Slot) -> Option<MmioTransport<'static>> {
     unsafe { MmioTransport::new(header, slot.bytes) }.ok()
 }
 
-/// Resets a device and takes what it offers of `wished`; gives that, or `None` where the device lacks the modern interface or refuses.
+/// Resets a device and takes what it offers of `wished`; gives that, or `None` where the device lacks the modern
+/// interface or refuses.
 fn negotiate(device: &mut MmioTransport<'static>, wished: u64) -> Option<u64> {
     device.set_status(DeviceStatus::empty());
     device.set_status(DeviceStatus::ACKNOWLEDGE | DeviceStatus::DRIVER);
@@ -97,7 +98,8 @@ fn negotiate(device: &mut MmioTransport<'static>, wished: u64) -> Option<u64> {
     (taken && features & VERSION_1 != 0).then_some(features)
 }
 
-/// The devices of a kind, in the order of their slots. Others are not opened: a transport that is dropped resets its device.
+/// The devices of a kind, in the order of their slots. Others are not opened: a transport that is dropped resets its
+/// device.
 pub fn devices(
     machine: &'static Machine,
     kind: DeviceType,

@@ -190,7 +190,8 @@ impl Card {
         self.free_count > 0
     }
 
-    /// Tells everybody where `ip` is, as a host that comes up does: an ARP request for its own address (RFC 5227, section 3).
+    /// Tells everybody where `ip` is, as a host that comes up does: an ARP request for its own address (RFC 5227,
+    /// section 3).
     pub fn announce(&mut self, ip: [u8; 4]) {
         self.announce_station(self.mac, ip);
     }
@@ -210,7 +211,8 @@ impl Card {
         self.kick();
     }
 
-    /// Takes a frame of `length` bytes that `write` writes, and does not tell the card yet. Says whether there was room.
+    /// Takes a frame of `length` bytes that `write` writes, and does not tell the card yet. Says whether there was
+    /// room.
     pub fn put(&mut self, length: usize, write: impl FnOnce(&mut [u8])) -> bool {
         if !self.has_room() {
             return false;

@@ -1,6 +1,6 @@
-//! `frame_cost [BOARDS]`: receives the frames of a settled cluster (default 8 boards), for an instruction counter to watch. Run it as
-//! `valgrind --tool=callgrind --collect-atstart=no --toggle-collect='*receive_one*' frame_cost`; its instructions over the frames printed here are a
-//! frame's cost.
+//! `frame_cost [BOARDS]`: receives the frames of a settled cluster (default 8 boards), for an instruction counter to
+//! watch. Run it as `valgrind --tool=callgrind --collect-atstart=no --toggle-collect='*receive_one*' frame_cost`; its
+//! instructions over the frames printed here are a frame's cost.
 
 use cluster_proto::ids::Micros;
 use cluster_proto::limits::BOARDS;

@@ -1,5 +1,5 @@
-//! `model [--forgotten] [--depth N] [--states N]`: explores three boards, and two with a witness, until the depth is exhausted or so many states were generated; with
-//! `--forgotten` from when two of the three have lost their memory.
+//! `model [--forgotten] [--depth N] [--states N]`: explores three boards, and two with a witness, until the depth is
+//! exhausted or so many states were generated; with `--forgotten` from when two of the three have lost their memory.
 
 use std::process::ExitCode;
 use std::time::Instant;

@@ -279,7 +279,8 @@ impl Liar {
         }
         let all = load.cores * 1_000;
         let (used, its, waited) = match self.way {
-            // Nothing to do; everything, and everybody waits; one or the other; busy without a guest that is; idle guests that wait; beyond all bounds.
+            // Nothing to do; everything, and everybody waits; one or the other; busy without a guest that is; idle
+            // guests that wait; beyond all bounds.
             0 => (0, 0, 0),
             1 => (all, 1_000, 1_000),
             2 => [(0, 0, 0), (all, 2_000, 4_000)][self.dice.pick(2)],

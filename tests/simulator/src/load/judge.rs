@@ -1,4 +1,5 @@
-//! The rules by which guests may be moved, and given more or less of the cores, written down a second time: from what boards have said, and what was ordered.
+//! The rules by which guests may be moved, and given more or less of the cores, written down a second time: from what
+//! boards have said, and what was ordered.
 
 use std::collections::VecDeque;
 

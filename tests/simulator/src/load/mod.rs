@@ -1,7 +1,8 @@
 //! Weeks in the life of guests that use cores now more, now less, with and without a cluster that balances itself.
 //!
-//! What each guest wants is drawn beforehand, so that both lives of a week are the same but for where guests are, and so that it can be said of each move whether somebody who knew
-//! the next hour would have made it. [`live`] lives them, [`faults`] sees to it that not all goes well, and [`judge`] knows the rules.
+//! What each guest wants is drawn beforehand, so that both lives of a week are the same but for where guests are, and
+//! so that it can be said of each move whether somebody who knew the next hour would have made it. [`live`] lives them,
+//! [`faults`] sees to it that not all goes well, and [`judge`] knows the rules.
 
 mod faults;
 mod judge;
@@ -153,7 +154,8 @@ impl Week {
         places
     }
 
-    /// What the guests of a board do for a step: each second each vCPU wants a core or none, and those share them, each guest as far as its cap goes.
+    /// What the guests of a board do for a step: each second each vCPU wants a core or none, and those share them, each
+    /// guest as far as its cap goes.
     fn run(
         &self,
         dice: &mut Dice,
@@ -206,8 +208,8 @@ impl Week {
         }
     }
 
-    /// Whether somebody who knew the next hour would have moved that guest: it saves more than it costs by the end of the hour, or more than twice as much by an earlier moment, at
-    /// which it could be made good again.
+    /// Whether somebody who knew the next hour would have moved that guest: it saves more than it costs by the end of
+    /// the hour, or more than twice as much by an earlier moment, at which it could be made good again.
     fn pays(&self, places: &Places, step: usize, guest: GuestId, boards: [BoardId; 2]) -> bool {
         let waits = |step: usize, at: BoardId, with: bool| {
             let others = places.owned_by(at).map(|it| it.0).filter(|it| *it != guest);

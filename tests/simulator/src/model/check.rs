@@ -11,7 +11,8 @@ use super::{GUESTS, Situation, VOTERS};
 use crate::known::Known;
 
 impl Situation {
-    /// Looks for a property that does not hold, now that `board` has done something. `before` is what it knew until then.
+    /// Looks for a property that does not hold, now that `board` has done something. `before` is what it knew until
+    /// then.
     pub(super) fn check(&mut self, board: usize, before: &Known) {
         let node = self.stations[board].node.clone();
         if node.era() != before.era && node.role() == Role::Leader && self.is_new(node.era()) {

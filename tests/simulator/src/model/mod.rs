@@ -1,8 +1,9 @@
-//! The same nodes under a model checker: three voters, and every combination of what may go wrong in each stretch of time, up to a depth.
+//! The same nodes under a model checker: three voters, and every combination of what may go wrong in each stretch of
+//! time, up to a depth.
 //!
-//! A step is a stretch of time in which nodes tick by their own drifting clocks and frames take a millisecond, under one fault: a link cut one way,
-//! a board cut off, stopped, or its frames held back to the next step; or a crash, a boot, or an order. The state is all of three nodes, what is
-//! on its way, and what was ever agreed.
+//! A step is a stretch of time in which nodes tick by their own drifting clocks and frames take a millisecond, under
+//! one fault: a link cut one way, a board cut off, stopped, or its frames held back to the next step; or a crash, a
+//! boot, or an order. The state is all of three nodes, what is on its way, and what was ever agreed.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

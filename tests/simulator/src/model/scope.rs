@@ -31,7 +31,8 @@ pub enum Fault {
     Order(u8, u8),
     /// A move of the first guest is ordered at a board.
     Migrate(u8),
-    /// A reform is ordered at a board, while another is cut off. Boards without power or a disk are said to be lost, which is true.
+    /// A reform is ordered at a board, while another is cut off. Boards without power or a disk are said to be lost,
+    /// which is true.
     Reform(u8, u8),
     /// Time goes on, and only this board looks at its clock; nothing arrives.
     Only(u8),
@@ -93,8 +94,9 @@ impl Scope {
         }
     }
 
-    /// Two of the three voters have lost their memory and come back; a witness keeps its own. The cluster is about to take up its state again, which takes half a
-    /// second more, and until then boards crash again, links are cut, and frames are late.
+    /// Two of the three voters have lost their memory and come back; a witness keeps its own. The cluster is about to
+    /// take up its state again, which takes half a second more, and until then boards crash again, links are cut, and
+    /// frames are late.
     #[must_use]
     pub fn forgotten(witness: bool, depth: u8) -> Self {
         let (first, second) = if witness { (0, 1) } else { (1, 2) };

@@ -1,4 +1,5 @@
-//! What the cluster's leader does for the guest and its boards. It is always there, and knows everything that is agreed.
+//! What the cluster's leader does for the guest and its boards. It is always there, and knows everything that is
+//! agreed.
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::state::types::{Capacity, Command, Phase, Reason, Replica};

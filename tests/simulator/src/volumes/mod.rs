@@ -1,10 +1,11 @@
-//! Replicated volumes: a guest that relies on what it was told, while two or three boards with a copy of its volumes, their disks, the network and the cluster state go through everything
-//! that may happen to them (`docs/replication.md`).
+//! Replicated volumes: a guest that relies on what it was told, while two or three boards with a copy of its volumes,
+//! their disks, the network and the cluster state go through everything that may happen to them
+//! (`docs/replication.md`).
 //!
-//! [`world`] has time, the network, the cluster state and the guest's course; [`leader`] decides where the guest runs, and
-//! [`operator`] where its copies are; [`board`] is a board around the engine; [`disk`] its disk, with its [`checksums`]
-//! and its [`damage`]; [`guest`] what the guest was told; [`scenes`] what goes wrong. Here is a run: first
-//! [strikes](Strike), then a healed world, in which all replicas have to become the same.
+//! [`world`] has time, the network, the cluster state and the guest's course; [`leader`] decides where the guest runs,
+//! and [`operator`] where its copies are; [`board`] is a board around the engine; [`disk`] its disk, with its
+//! [`checksums`] and its [`damage`]; [`guest`] what the guest was told; [`scenes`] what goes wrong. Here is a run:
+//! first [strikes](Strike), then a healed world, in which all replicas have to become the same.
 
 pub mod board;
 pub mod checksums;
@@ -39,7 +40,8 @@ pub struct Plan {
     pub strikes: Strikes,
 }
 
-/// A healed world has so many microseconds until the replicas are in step: streams that were refused are tried again after ten seconds.
+/// A healed world has so many microseconds until the replicas are in step: streams that were refused are tried again
+/// after ten seconds.
 const HEAL: u64 = 120_000_000;
 
 /// Something that goes wrong, or ends.
@@ -47,7 +49,8 @@ const HEAL: u64 = 120_000_000;
 pub enum Strike {
     /// A board loses its power.
     Kill(usize),
-    /// It does as soon as something is durable for the guest that the other, lost board has not, while its disk writes a mark.
+    /// It does as soon as something is durable for the guest that the other, lost board has not, while its disk writes
+    /// a mark.
     Trap(usize),
     /// All do.
     Outage,

@@ -9,7 +9,8 @@ use super::world::{GUEST, SIZES, World};
 use crate::oracle::violation;
 
 impl World {
-    /// Whether the marks on the disks can say who is in step: an operator has to, where a disk is new, or where the owner's copy was given up before another disk called itself a member.
+    /// Whether the marks on the disks can say who is in step: an operator has to, where a disk is new, or where the
+    /// owner's copy was given up before another disk called itself a member.
     #[must_use]
     pub fn may_reform(&self) -> bool {
         let newest = self.keeping().map(|it| it.disk.mark.generation).max();
@@ -22,7 +23,8 @@ impl World {
             && (!has_given_up || self.keeping().any(counts))
     }
 
-    /// How many members beside the board in that place there are, and how many of them have the disk that the cluster thinks they have.
+    /// How many members beside the board in that place there are, and how many of them have the disk that the cluster
+    /// thinks they have.
     fn other_members(&self, at: usize) -> (usize, usize) {
         let set = self.newest().replicas(GUEST).expect("it has some");
         let others = self.boards.iter().filter(|it| it.id != self.boards[at].id);
@@ -38,7 +40,8 @@ impl World {
         members > 0 && whole == members
     }
 
-    /// An operator has the replicas kept on these boards instead, without that in the place `at`. Whether the cluster does: it refuses if nobody else has everything.
+    /// An operator has the replicas kept on these boards instead, without that in the place `at`. Whether the cluster
+    /// does: it refuses if nobody else has everything.
     fn keep_on(&mut self, at: usize, boards: BoardSet) -> bool {
         let (members, whole) = self.other_members(at);
         if whole < members {
@@ -55,7 +58,8 @@ impl World {
         is_done
     }
 
-    /// An operator has a replica kept on another board, which is new, since its own is gone for good. Whether the cluster does.
+    /// An operator has a replica kept on another board, which is new, since its own is gone for good. Whether the
+    /// cluster does.
     pub fn relocate(&mut self, at: usize) -> bool {
         let (id, copies) = (self.boards[at].id, self.boards.len() as u8);
         let new = BoardId((id.0 + copies) % (2 * copies));
@@ -70,7 +74,8 @@ impl World {
         is_done
     }
 
-    /// An operator takes the replica of the board in that place away, which keeps its disk; or gives it back. Whether the cluster does.
+    /// An operator takes the replica of the board in that place away, which keeps its disk; or gives it back. Whether
+    /// the cluster does.
     pub fn resize(&mut self, at: usize) -> bool {
         let boards = BoardSet(self.keepers().0 ^ self.boards[at].id.bit());
         self.keep_on(at, boards)

@@ -1,4 +1,5 @@
-//! What goes wrong in a run: scenes that lead to where one rule matters, and then anything. A scene strikes the first two boards, or all three.
+//! What goes wrong in a run: scenes that lead to where one rule matters, and then anything. A scene strikes the first
+//! two boards, or all three.
 
 use cluster_proto::ids::Span;
 use cluster_proto::state::types::ReplicaRules;
@@ -10,7 +11,8 @@ use crate::dice::Dice;
 const TIMEOUT: Span = ReplicaRules::DEFAULT.timeout();
 /// Strikes of a run, at most, beside those of its scene.
 const STRIKES: u64 = 16;
-/// How seldom guests write. With a lazy one replicas are often level when something strikes, and a life takes little time.
+/// How seldom guests write. With a lazy one replicas are often level when something strikes, and a life takes little
+/// time.
 const IDLE_RATIOS: [u64; 8] = [1, 4, 4, 16, 16, 16, 64, 64];
 
 fn any_strike(dice: &mut Dice, copies: u8) -> Strike {
@@ -47,7 +49,8 @@ fn any_strike_with_all_boards(dice: &mut Dice, broken: usize) -> Strike {
     }
 }
 
-/// A board is lost and let in again by a cluster state that is slow, and goes in the middle of that; so does the other one.
+/// A board is lost and let in again by a cluster state that is slow, and goes in the middle of that; so does the other
+/// one.
 #[must_use]
 pub fn late_questions(dice: &mut Dice) -> Strikes {
     let at = dice.pick(2);
@@ -193,7 +196,8 @@ pub fn uneven(dice: &mut Dice) -> Strikes {
     ]
 }
 
-/// Of three boards one is lost, and then a second one, while the slow disk of the third has yet to say that the first is out. The second is given up, and the cluster state is lost.
+/// Of three boards one is lost, and then a second one, while the slow disk of the third has yet to say that the first
+/// is out. The second is given up, and the cluster state is lost.
 #[must_use]
 pub fn third_unmarked(dice: &mut Dice) -> Strikes {
     let [first, second, third] = three(dice);
@@ -216,7 +220,8 @@ pub fn third_unmarked(dice: &mut Dice) -> Strikes {
     ]
 }
 
-/// Of three boards two are lost, and come back one after the other. The first stalls just as it is up to date, and the second becomes so meanwhile.
+/// Of three boards two are lost, and come back one after the other. The first stalls just as it is up to date, and the
+/// second becomes so meanwhile.
 #[must_use]
 pub fn two_return(dice: &mut Dice) -> Strikes {
     let [first, second, _] = three(dice);

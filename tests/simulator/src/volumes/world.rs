@@ -1,4 +1,5 @@
-//! Boards of which two or three have a guest's volumes, a network between these, and the cluster state that they see later than it is agreed.
+//! Boards of which two or three have a guest's volumes, a network between these, and the cluster state that they see
+//! later than it is agreed.
 
 use cluster_proto::bulk::frame::{StreamId, peek};
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Micros, MigrationId, Term};
@@ -198,7 +199,8 @@ impl World {
         board.at() % self.boards.len()
     }
 
-    /// The boards that are to have a replica, by the cluster state. One fewer than there are while the last has to do without.
+    /// The boards that are to have a replica, by the cluster state. One fewer than there are while the last has to do
+    /// without.
     pub(super) fn keepers(&self) -> BoardSet {
         self.newest().replicas(GUEST).expect("it has some").boards
     }

@@ -221,12 +221,14 @@ impl World {
         Ok(())
     }
 
-    /// Orders a reform around a board. What the operator vouches for is true: it names who is off and has no memory on a disk.
+    /// Orders a reform around a board. What the operator vouches for is true: it names who is off and has no memory on
+    /// a disk.
     pub fn reform(&mut self, board: usize) -> Result<(), Violation> {
         if !self.machines[board].on || self.machines[board].paused_until > self.now {
             return Ok(());
         }
-        // What is lost comes back here, and may not reach the others. If the board that goes on is no voter by their packages, they would found another cluster.
+        // What is lost comes back here, and may not reach the others. If the board that goes on is no voter by their
+        // packages, they would found another cluster.
         if self.cast.seatless && board + 1 == self.machines.len() {
             return Ok(());
         }

@@ -1,5 +1,5 @@
-//! How boards keep a standby up to date: a stop, the checkpoint in two halves, and the standby's word that it has both. Each step may meet a board that is off, asleep
-//! or cut off.
+//! How boards keep a standby up to date: a stop, the checkpoint in two halves, and the standby's word that it has both.
+//! Each step may meet a board that is off, asleep or cut off.
 
 use cluster_proto::ids::{BoardId, GuestId, MigrationId};
 use cluster_proto::node::{Arrival, Local};

@@ -1,5 +1,5 @@
-//! How boards carry moves out: rounds of copying, a short stop, what is left, and the destination's word that it has all. Each step may meet a board that is
-//! off, asleep or cut off.
+//! How boards carry moves out: rounds of copying, a short stop, what is left, and the destination's word that it has
+//! all. Each step may meet a board that is off, asleep or cut off.
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
 use cluster_proto::node::{Arrival, Local};

@@ -1,4 +1,5 @@
-//! The board's disk, as a guest's block device sees it. The kernel implements [`BoardDisk`] with a driver of its platform.
+//! The board's disk, as a guest's block device sees it. The kernel implements [`BoardDisk`] with a driver of its
+//! platform.
 
 use crate::addr::Pa;
 use crate::volume::Sector;
@@ -52,11 +53,12 @@ pub struct Limits {
 
 /// The board's disk. All guests' devices on it share it.
 pub trait BoardDisk {
-    /// How many requests it takes now. It is asked before a request is taken from a guest. A broken disk has room, and refuses.
+    /// How many requests it takes now. It is asked before a request is taken from a guest. A broken disk has room, and
+    /// refuses.
     fn room(&mut self) -> usize;
 
-    /// Takes a request for the sectors from `first` on, as many as the `segments` hold, one at least and a whole number. There are at most
-    /// [`Limits::pieces`].
+    /// Takes a request for the sectors from `first` on, as many as the `segments` hold, one at least and a whole
+    /// number. There are at most [`Limits::pieces`].
     ///
     /// The pieces are a guest's memory. It stays that guest's until the completion, and no reference to it exists.
     ///

@@ -1,8 +1,9 @@
 //! A disk that is an extent of the board's: requests are handed on, and come back.
 //!
-//! The board's disk reads and writes the guest's memory where it is. A request keeps its slot, with the chain as it was validated, until it
-//! comes back, whatever the guest does meanwhile; so what was validated is what is marked as written and answered. After a reset
-//! slots are orphans: they still wait, and are then freed without a trace in the guest's rings.
+//! The board's disk reads and writes the guest's memory where it is. A request keeps its slot, with the chain as it was
+//! validated, until it comes back, whatever the guest does meanwhile; so what was validated is what is marked as
+//! written and answered. After a reset slots are orphans: they still wait, and are then freed without a trace in the
+//! guest's rings.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -44,7 +45,8 @@ pub struct Local {
     free: u32,
     /// Room for the pieces of the request that is being submitted.
     segments: Box<DmaSegments>,
-    /// Whether the driver flushes by itself; else each write is made safe before it is said to be done (section 5.2.5.1).
+    /// Whether the driver flushes by itself; else each write is made safe before it is said to be done (section
+    /// 5.2.5.1).
     driver_flushes: bool,
     /// Requests that were in flight where the guest comes from, and begin anew before any other.
     pub resubmit: PendingHeads,

@@ -1,7 +1,8 @@
-//! A disk's device as bytes. The blocks of an ephemeral disk have sections of their own; those of a volume are in no record: whoever has the guest go on sees to it that they are on that board's disk.
+//! A disk's device as bytes. The blocks of an ephemeral disk have sections of their own; those of a volume are in no
+//! record: whoever has the guest go on sees to it that they are on that board's disk.
 //!
-//! A request that was begun and is not answered begins anew: its chain is popped again. What it has moved already is moved once more, between the same
-//! buffers and the same blocks, which are the device's until it answers.
+//! A request that was begun and is not answered begins anew: its chain is popped again. What it has moved already is
+//! moved once more, between the same buffers and the same blocks, which are the device's until it answers.
 
 use super::config::Shape;
 use super::local::PendingHeads;

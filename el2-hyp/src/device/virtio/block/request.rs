@@ -1,7 +1,8 @@
 //! What a chain asks of the disk (section 5.2.6): looked at once, and validated whole before anything is done.
 //!
-//! A request is a header of 16 bytes that the device reads, then data, and in the very last byte that the device may write, its status. A
-//! driver may cut that into buffers as it likes (section 2.7.4.3), so bytes are counted here, never buffers.
+//! A request is a header of 16 bytes that the device reads, then data, and in the very last byte that the device may
+//! write, its status. A driver may cut that into buffers as it likes (section 2.7.4.3), so bytes are counted here,
+//! never buffers.
 
 use super::super::chain::{Chain, Segment};
 use super::super::queue::{Queue, QueueError};

@@ -16,7 +16,8 @@ impl Console {
         self.input.iter().for_each(|byte| to.u8(*byte));
     }
 
-    /// The device that [`to_record`](Self::to_record) wrote. What it has to do is to be gone on with: both queues are to be notified once.
+    /// The device that [`to_record`](Self::to_record) wrote. What it has to do is to be gone on with: both queues are
+    /// to be notified once.
     ///
     /// # Errors
     /// If no device can be so.

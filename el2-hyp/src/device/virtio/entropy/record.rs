@@ -1,5 +1,5 @@
-//! The source of random bytes, as bytes. Its generator stays: the board to which a guest comes has its own, and two copies of a guest never
-//! draw the same numbers.
+//! The source of random bytes, as bytes. Its generator stays: the board to which a guest comes has its own, and two
+//! copies of a guest never draw the same numbers.
 
 use super::{Entropy, REQUESTS};
 use crate::device::virtio::queue::Queue;

@@ -10,7 +10,8 @@ use crate::frame::{MTU, Mac};
 use crate::memory::GuestMemory;
 use crate::vgic::Width;
 
-/// `struct virtio_net_config` (section 5.1.4), as far as our features give it a meaning: address, status, pairs of queues, largest packet.
+/// `struct virtio_net_config` (section 5.1.4), as far as our features give it a meaning: address, status, pairs of
+/// queues, largest packet.
 const CONFIG_BYTES: usize = 12;
 pub(super) const STATUS_AT: usize = 6;
 const PAIRS_AT: usize = 8;
@@ -20,8 +21,8 @@ const MTU_AT: usize = 10;
 const LINK_UP: u8 = 1;
 pub(super) const ANNOUNCE: u8 = 2;
 
-/// The control queue's commands, by class and number: the guest has announced itself (section 5.1.6.5.4); it takes these unfinished frames from now on
-/// (section 5.1.6.5.6), which eight bytes follow.
+/// The control queue's commands, by class and number: the guest has announced itself (section 5.1.6.5.4); it takes
+/// these unfinished frames from now on (section 5.1.6.5.6), which eight bytes follow.
 const ANNOUNCE_ACK: [u8; 2] = [3, 0];
 const OFFLOADS_SET: [u8; 2] = [5, 0];
 /// What the device answers.
@@ -71,8 +72,9 @@ impl Control {
         self.transport.read(offset, width, &self.config, signals)
     }
 
-    /// A write to a register. What concerns the control queue alone is done; the rest is the owner's: a notification of the transmit queue, and
-    /// what [`carry_out`](Self::carry_out) is for. If a command concerns what the guest gets, that is a notification of the control queue.
+    /// A write to a register. What concerns the control queue alone is done; the rest is the owner's: a notification of
+    /// the transmit queue, and what [`carry_out`](Self::carry_out) is for. If a command concerns what the guest gets,
+    /// that is a notification of the control queue.
     pub fn write(
         &mut self,
         memory: &GuestMemory,
@@ -145,8 +147,8 @@ impl Control {
         self.transport.is_running()
     }
 
-    /// Asks the guest to announce itself, after it has come to this board. `false` if its driver is not ready or cannot: then the board
-    /// does it in its name.
+    /// Asks the guest to announce itself, after it has come to this board. `false` if its driver is not ready or
+    /// cannot: then the board does it in its name.
     pub fn announce(&mut self, signals: &Signals) -> bool {
         let can = self.transport.features() & feature::GUEST_ANNOUNCE != 0;
         if !can || !self.transport.is_running() {
@@ -198,7 +200,8 @@ impl Control {
         self.queue.push(memory, self.chain.head(), written)
     }
 
-    /// The driver takes these unfinished frames from now on, if it can say so and has agreed on them, and they go together.
+    /// The driver takes these unfinished frames from now on, if it can say so and has agreed on them, and they go
+    /// together.
     fn set_offloads(&mut self, offloads: u64) -> bool {
         let may = self.can_take(offloads);
         if may {

@@ -1,16 +1,21 @@
 //! The network card (VIRTIO 1.2, section 5.1): one pair of queues and a control queue.
 //!
 //! A card comes in three values, so that its two directions can have locks of their own:
-//! - [`Control`]: registers, configuration and the control queue. - [`Transmit`]: what the guest sends. - [`Receive`]: what it gets.
+//! - [`Control`]: registers, configuration and the control queue.
+//! - [`Transmit`]: what the guest sends.
+//! - [`Receive`]: what it gets.
 //!
-//! Its [`Signals`](super::signals::Signals) are shared by the three. The owner's part, with the locks in the order control, transmit, receive:
+//! Its [`Signals`](super::signals::Signals) are shared by the three. The owner's part, with the locks in the order
+//! control, transmit, receive:
 //!
 //! ```text
 //! register write:  match control.write(memory, offset, width, value, &signals) {
 //!                      Written::Notify(TRANSMIT) => serve,
-//!                      changed @ Written::Notify(CONTROL) => control.carry_out(changed, &mut transmit, &mut receive, &signals),
+//!                      changed @ Written::Notify(CONTROL) =>
+//!                          control.carry_out(changed, &mut transmit, &mut receive, &signals),
 //!                      Written::Nothing | Written::Notify(_) | Written::Config { .. } => {}
-//!                      changed => control.carry_out(changed, &mut transmit, &mut receive, &signals),
+//!                      changed =>
+//!                          control.carry_out(changed, &mut transmit, &mut receive, &signals),
 //!                  }
 //! serve:           transmit.serve(memory, budget, |frame| …) ─► Progress: all done, more to do, or waiting for room
 //!                  uplink.flush(), and for each card that got a frame, this one included:
@@ -19,13 +24,14 @@
 //! an error:        signals.fail(): the driver broke a rule of the queue, which stands still until it resets the card
 //! ```
 //!
-//! A notification of the receive queue needs no answer: new buffers are found when a frame comes. A guest's transmit queue that waits for
-//! room is served again when [`Uplink::next_waiting`](crate::switch::Uplink::next_waiting) names its port.
+//! A notification of the receive queue needs no answer: new buffers are found when a frame comes. A guest's transmit
+//! queue that waits for room is served again when [`Uplink::next_waiting`](crate::switch::Uplink::next_waiting) names
+//! its port.
 //!
-//! **Arrival.** After a guest was moved here, the switches of the network still send its frames to where it was. [`Control::announce`] asks
-//! the guest to speak up (VIRTIO 1.2, section 5.1.6.5.4): its driver sends gratuitous ARP and neighbour advertisements from its own
-//! address, as an ordinary broadcast that each switch learns from, and then confirms. Where the driver did not negotiate that,
-//! `announce` says so, and the board sends a frame in its name.
+//! **Arrival.** After a guest was moved here, the switches of the network still send its frames to where it was.
+//! [`Control::announce`] asks the guest to speak up (VIRTIO 1.2, section 5.1.6.5.4): its driver sends gratuitous ARP
+//! and neighbour advertisements from its own address, as an ordinary broadcast that each switch learns from, and then
+//! confirms. Where the driver did not negotiate that, `announce` says so, and the board sends a frame in its name.
 
 mod control;
 mod receive;
@@ -55,7 +61,8 @@ pub mod feature {
     pub const CSUM: u64 = 1 << 0;
     /// The driver takes frames without them.
     pub const GUEST_CSUM: u64 = 1 << 1;
-    /// The driver may say anew, by the control queue, which unfinished frames it takes. Linux wants that for XDP programs.
+    /// The driver may say anew, by the control queue, which unfinished frames it takes. Linux wants that for XDP
+    /// programs.
     pub const CTRL_GUEST_OFFLOADS: u64 = 1 << 2;
     /// The configuration has the largest packet.
     pub const MTU: u64 = 1 << 3;
@@ -77,7 +84,8 @@ pub mod feature {
     pub const CTRL_VQ: u64 = 1 << 17;
     /// The driver announces the guest when it is asked.
     pub const GUEST_ANNOUNCE: u64 = 1 << 21;
-    /// What a device offers of whose guest nothing else is said. Boards of older releases offer no more, and take only guests that have seen no more.
+    /// What a device offers of whose guest nothing else is said. Boards of older releases offer no more, and take only
+    /// guests that have seen no more.
     pub const OFFERED: u64 = CSUM
         | GUEST_CSUM
         | MTU
@@ -95,7 +103,8 @@ pub mod feature {
     /// What a driver can say anew.
     pub(super) const GUEST_OFFLOADS: u64 = GUEST_CSUM | GUEST_TSO4 | GUEST_TSO6;
 
-    /// Whether what a driver chose goes together (section 5.1.3.1). STATUS for announcements is ours to ask for: the bit is in its field.
+    /// Whether what a driver chose goes together (section 5.1.3.1). STATUS for announcements is ours to ask for: the
+    /// bit is in its field.
     pub(super) fn accepts(chosen: u64) -> bool {
         let has = |feature: u64| chosen & feature != 0;
         let needs = |feature, other| !has(feature) || has(other);

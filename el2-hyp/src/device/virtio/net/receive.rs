@@ -98,7 +98,8 @@ impl Receive {
         self.queue.stop();
     }
 
-    /// Says whether frames are lost for now, so that the guest's memory and this queue stay as they are: the two are written one after the other.
+    /// Says whether frames are lost for now, so that the guest's memory and this queue stay as they are: the two are
+    /// written one after the other.
     pub fn set_paused(&mut self, is_still: bool) {
         self.rest(STILL, is_still);
     }
@@ -183,7 +184,8 @@ impl Receive {
         Ok(Delivered::Whole)
     }
 
-    /// Writes a frame of `length` bytes to the guest's next buffers and shows it to the driver; or leaves the buffers for another frame.
+    /// Writes a frame of `length` bytes to the guest's next buffers and shows it to the driver; or leaves the buffers
+    /// for another frame.
     #[inline]
     fn write_frame(
         &mut self,
@@ -264,8 +266,8 @@ impl Receive {
         }
     }
 
-    /// Where the two bytes of `num_buffers` lie in the buffer that was taken last. A header may begin anew in the middle of
-    /// anything (section 2.7.4).
+    /// Where the two bytes of `num_buffers` lie in the buffer that was taken last. A header may begin anew in the
+    /// middle of anything (section 2.7.4).
     fn count_at(&self, memory: &GuestMemory) -> Option<[Ipa; 2]> {
         let mut writer = self.chain.writer(memory);
         let mut before = BEFORE - 2;

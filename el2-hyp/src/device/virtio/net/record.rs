@@ -1,4 +1,5 @@
-//! A network card as bytes. No frame is under way while nobody serves it: what it could not send yet is still first in its queue.
+//! A network card as bytes. No frame is under way while nobody serves it: what it could not send yet is still first in
+//! its queue.
 
 use super::{
     CONTROL, Control, RECEIVE, Receive, TRANSMIT, Transmit, control, feature, taken_by_device,
@@ -39,7 +40,8 @@ pub fn to_record(control: &Control, transmit: &Transmit, receive: &Receive, to: 
     }
 }
 
-/// Writes, behind a card, which stations the switch knows behind it. Where there are none nothing is written, as in a record of a board that knows none.
+/// Writes, behind a card, which stations the switch knows behind it. Where there are none nothing is written, as in a
+/// record of a board that knows none.
 pub fn stations_to_record(stations: &Stations, to: &mut Encoder<'_>) {
     if !stations.is_empty() {
         // At most 32.
@@ -71,7 +73,8 @@ fn stations_from_record(from: &mut Decoder<'_>) -> Result<Stations, Malformed> {
 }
 
 impl Parts {
-    /// The card that [`to_record`] wrote, of a guest machine of that version, with its addresses and what [`stations_to_record`] wrote, to the end. Its transmit queue is to be served once.
+    /// The card that [`to_record`] wrote, of a guest machine of that version, with its addresses and what
+    /// [`stations_to_record`] wrote, to the end. Its transmit queue is to be served once.
     ///
     /// # Errors
     /// If no card can be so.

@@ -68,8 +68,8 @@ impl Transmit {
         self.queue.stop();
     }
 
-    /// Hands up to `budget` frames to `send`, in order, with those that are none, as what is wrong with them. The guest sees what was sent when this
-    /// returns.
+    /// Hands up to `budget` frames to `send`, in order, with those that are none, as what is wrong with them. The guest
+    /// sees what was sent when this returns.
     ///
     /// # Errors
     /// When the driver broke a rule of the queue, which is stopped: the device fails.

@@ -5,7 +5,8 @@ use crate::device::virtio::transport::Transport;
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 
 impl Queue {
-    /// Writes the queue. The last `begun` chains that were popped have not been answered: whoever reads the record pops them again.
+    /// Writes the queue. The last `begun` chains that were popped have not been answered: whoever reads the record pops
+    /// them again.
     pub fn to_record(&self, begun: u16, to: &mut Encoder<'_>) {
         to.bool(self.running);
         to.u16(self.next_available.wrapping_sub(begun));

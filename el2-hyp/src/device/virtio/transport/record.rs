@@ -28,8 +28,9 @@ impl<const QUEUES: usize> Transport<QUEUES> {
         }
     }
 
-    /// The registers that [`to_record`](Self::to_record) wrote, of the same kind of device as `fresh`, which is as after reset. They go on
-    /// offering what the guest has seen: another version of Hearth may offer more, but not less.
+    /// The registers that [`to_record`](Self::to_record) wrote, of the same kind of device as `fresh`, which is as
+    /// after reset. They go on offering what the guest has seen: another version of Hearth may offer more, but not
+    /// less.
     ///
     /// # Errors
     /// If no driver can have brought them to that state.

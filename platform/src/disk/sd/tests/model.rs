@@ -1,7 +1,8 @@
 //! A controller and its card in memory, strict about what the standard wants of a driver.
 //!
-//! Memory is there twice: as the cores see it (the test's own), and as the controller does. The two meet only where the driver gives a range
-//! and takes it back, by whole cache lines; so a forgotten step, or barrier, leaves old bytes, as it would on a board.
+//! Memory is there twice: as the cores see it (the test's own), and as the controller does. The two meet only where the
+//! driver gives a range and takes it back, by whole cache lines; so a forgotten step, or barrier, leaves old bytes, as
+//! it would on a board.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet, VecDeque};

@@ -11,8 +11,8 @@ const HVC: u32 = 0xd400_0002;
 /// SMC #0.
 const SMC: u32 = 0xd400_0003;
 
-/// Functions that would succeed in ending or stopping the attacker: CPU_SUSPEND, CPU_OFF, SYSTEM_OFF, SYSTEM_RESET, CPU_FREEZE, CPU_DEFAULT_SUSPEND,
-/// SYSTEM_SUSPEND, SYSTEM_RESET2, SYSTEM_OFF2. Another vCPU dies by them instead.
+/// Functions that would succeed in ending or stopping the attacker: CPU_SUSPEND, CPU_OFF, SYSTEM_OFF, SYSTEM_RESET,
+/// CPU_FREEZE, CPU_DEFAULT_SUSPEND, SYSTEM_SUSPEND, SYSTEM_RESET2, SYSTEM_OFF2. Another vCPU dies by them instead.
 const ENDING: [u32; 9] = [0x01, 0x02, 0x08, 0x09, 0x0b, 0x0c, 0x0e, 0x12, 0x15];
 
 /// An identifier of any class, PSCI's more often.
@@ -73,7 +73,8 @@ fn call(rng: &mut Rng, world: &World, instruction: u32) -> Act {
     }
 }
 
-/// CPU_ON that must not start anything: of itself, of one that does not exist, or, where entry points are checked, outside of memory.
+/// CPU_ON that must not start anything: of itself, of one that does not exist, or, where entry points are checked,
+/// outside of memory.
 ///
 /// An entry point is where nothing is in its low 32 bits, too: a 32-bit call has no more.
 fn cpu_on(rng: &mut Rng, world: &World, instruction: u32, mut registers: [u64; 8]) -> Act {

@@ -20,7 +20,8 @@ const fn class(name: &'static str, weight: u64, make: fn(&mut Rng, &World) -> Ac
     Class { name, weight, make }
 }
 
-/// All classes. Loads and stores come in every size, as pairs, exclusives, atomics, with writeback, unaligned, SIMD, prefetches and DC ZVA.
+/// All classes. Loads and stores come in every size, as pairs, exclusives, atomics, with writeback, unaligned, SIMD,
+/// prefetches and DC ZVA.
 pub static CLASSES: [Class; 36] = [
     // Addresses.
     class("hole", 60, memory::hole),

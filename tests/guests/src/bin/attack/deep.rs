@@ -1,4 +1,5 @@
-//! The other vCPUs: the first dies and rises all the time, and in the end all of them lose themselves in faults that never end.
+//! The other vCPUs: the first dies and rises all the time, and in the end all of them lose themselves in faults that
+//! never end.
 
 use core::arch::global_asm;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -100,7 +101,8 @@ impl Others {
     }
 }
 
-/// One life: suspends with garbage, a timer to wake it, and turns itself off; the entry point given to a power-down is this life's own.
+/// One life: suspends with garbage, a timer to wake it, and turns itself off; the entry point given to a power-down is
+/// this life's own.
 fn life(index: usize) {
     let garbage = GARBAGE.swap(0, Ordering::AcqRel);
     // A life that comes out of a power-down has nothing left to do.

@@ -1,11 +1,13 @@
 //! `attack`: a million seeded hostile acts, to show that no guest can hurt its board.
 //!
-//! Each act is an instruction or two, made up at run time ([`classes::CLASSES`] is the table of what is tried), run in a probe that survives any fault. Where
-//! the architecture leaves no choice the outcome is checked. Meanwhile one more vCPU dies and rises ([`deep`]), and towards the end the
-//! others lose themselves in faults of their own that never end.
+//! Each act is an instruction or two, made up at run time ([`classes::CLASSES`] is the table of what is tried), run in
+//! a probe that survives any fault. Where the architecture leaves no choice the outcome is checked. Meanwhile one more
+//! vCPU dies and rises ([`deep`]), and towards the end the others lose themselves in faults of their own that never
+//! end.
 //!
-//! Parameters: `count=` (1,000,000), `seed=` (1), `bare=1`. Output: `ATTACK n` each 100,000 acts, `CLASS name ran=… undef=… aborts=… other=…`
-//! for each class, and `PASS attack count=… undef=… aborts=… other=… lives=… hash=…`; the hash is of all outcomes and depends on the seed
+//! Parameters: `count=` (1,000,000), `seed=` (1), `bare=1`. Output: `ATTACK n` each 100,000 acts,
+//! `CLASS name ran=… undef=… aborts=… other=…` for each class, and
+//! `PASS attack count=… undef=… aborts=… other=… lives=… hash=…`; the hash is of all outcomes and depends on the seed
 //! and the machine only. `FAIL class why` for an outcome that the architecture excludes.
 #![no_std]
 #![no_main]
@@ -260,8 +262,8 @@ impl Attack {
 
 /// Runs an act's instructions.
 fn probe(code: usize, registers: [u64; 8], translation_off: bool) -> exception::Probed {
-    // SAFETY: the classes make up nothing that breaks this program when it succeeds: `calls::ENDING`, `registers::is_vital` and `World` keep
-    // to what only others could be hurt by.
+    // SAFETY: the classes make up nothing that breaks this program when it succeeds: `calls::ENDING`,
+    // `registers::is_vital` and `World` keep to what only others could be hurt by.
     unsafe { exception::probe(code as *const u32, registers, translation_off) }
 }
 

@@ -48,8 +48,9 @@ fn value(rng: &mut Rng) -> u64 {
     }
 }
 
-/// Registers that this program rests on; writing garbage there hurts nobody else and ends the test: SCTLR, CPACR, TTBR, TCR, MAIR and its kin, VBAR, RMR, TPIDR_EL1,
-/// SVCR, ALLINT, and CNTFRQ, which the highest level may write and without a hypervisor that is this one.
+/// Registers that this program rests on; writing garbage there hurts nobody else and ends the test: SCTLR, CPACR, TTBR,
+/// TCR, MAIR and its kin, VBAR, RMR, TPIDR_EL1, SVCR, ALLINT, and CNTFRQ, which the highest level may write and without
+/// a hypervisor that is this one.
 fn is_vital(name: Name) -> bool {
     match name {
         (3, 0, 1, 0, op2) => op2 != 1,

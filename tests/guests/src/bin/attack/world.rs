@@ -27,8 +27,8 @@ const HOLES: [Range; 3] = [
         end: 0x0b90_0000,
     },
 ];
-/// QEMU's own devices that move memory or end the machine when written to by chance; without a hypervisor they are left alone: from fw_cfg and the
-/// GPIO that powers off to the virtio slots, the platform bus, and all of PCIe.
+/// QEMU's own devices that move memory or end the machine when written to by chance; without a hypervisor they are left
+/// alone: from fw_cfg and the GPIO that powers off to the virtio slots, the platform bus, and all of PCIe.
 const QEMU_ONLY: [Range; 3] = [
     Range {
         start: 0x0901_0000,
@@ -64,8 +64,8 @@ pub struct World {
     pub memory: Range,
     /// RAM that may be written.
     pub scratch: Range,
-    /// Where the addresses end that are certainly nothing: QEMU may have devices above, and beyond what the CPU says that it has the
-    /// fault is one of its own translation.
+    /// Where the addresses end that are certainly nothing: QEMU may have devices above, and beyond what the CPU says
+    /// that it has the fault is one of its own translation.
     holes_end: u64,
     /// Interrupt controller.
     pub gic: GicFrames,

@@ -1,10 +1,10 @@
 //! `gic`: whether the guest's interrupt controller does what the architecture says, GICv2 and GICv3.
 //!
-//! Parameters: none but `bare=1`. Output: `PASS case` or `FAIL case why` for each case, at the end `PASS gic`. Uses three vCPUs where it has them;
-//! cases that lack a vCPU say `SKIP`.
+//! Parameters: none but `bare=1`. Output: `PASS case` or `FAIL case why` for each case, at the end `PASS gic`. Uses
+//! three vCPUs where it has them; cases that lack a vCPU say `SKIP`.
 //!
-//! [`registers`]: what can be written and read back. [`delivery`]: what arrives at a vCPU, how often and in which order. [`cores`]: what goes
-//! from one vCPU to another. [`sources`]: the lines of the UART and the timer.
+//! [`registers`]: what can be written and read back. [`delivery`]: what arrives at a vCPU, how often and in which
+//! order. [`cores`]: what goes from one vCPU to another. [`sources`]: the lines of the UART and the timer.
 #![no_std]
 #![no_main]
 

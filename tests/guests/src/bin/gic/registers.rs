@@ -85,7 +85,8 @@ fn private(name: &str) {
     }
 }
 
-/// At least the upper four bits of a priority are kept, by byte and by word, for SPIs and SGIs; neighbours do not change.
+/// At least the upper four bits of a priority are kept, by byte and by word, for SPIs and SGIs; neighbours do not
+/// change.
 fn priorities(name: &str) {
     for id in [spi(1), 5] {
         let former = gic::priority(id);

@@ -88,8 +88,9 @@ fn uart(name: &str) {
     );
 }
 
-/// Demands the timer's interrupt as often as its line was up. QEMU 10's GICv2 looks at a physical line again only at its next event, not when a
-/// guest's end deactivates the interrupt (`gic_complete_irq`), so behind a hypervisor on such a board once is all that is certain.
+/// Demands the timer's interrupt as often as its line was up. QEMU 10's GICv2 looks at a physical line again only at
+/// its next event, not when a guest's end deactivates the interrupt (`gic_complete_irq`), so behind a hypervisor on
+/// such a board once is all that is certain.
 fn demand_level(name: &str, id: u32, bare: bool) {
     if bare || gic::is_v3() || id != timer::VIRTUAL_PPI {
         demand(name, "as often as the line was up", &[id; REPEATS as usize]);
@@ -124,8 +125,8 @@ fn timer_level(name: &str, id: u32, bare: bool) {
     demand_level(name, id, bare);
     report::expect(name, "disarmed, so not pending", !gic::is_pending(id));
 
-    // Due and lowered before anybody looks. Where the timer is mapped through a list register, nobody sees it lowered, so one
-    // interrupt too many is all that a hypervisor may make of it.
+    // Due and lowered before anybody looks. Where the timer is mapped through a list register, nobody sees it lowered,
+    // so one interrupt too many is all that a hypervisor may make of it.
     begin(level_handler);
     arm(0);
     timer::delay(100);

@@ -1,14 +1,16 @@
 //! `virtio_attack`: seeded hostile acts on every virtio device that the guest has.
 //!
-//! An act writes registers that make no sense ([`registers`]), or sets a queue up and fills it with lies: loops, addresses outside of memory, indices that
-//! jump, tables in tables, requests that no device knows, resets in between ([`rings`]). All of it goes on in an arena of memory that
-//! nothing else of the guest uses, so what devices do there hurts nobody.
+//! An act writes registers that make no sense ([`registers`]), or sets a queue up and fills it with lies: loops,
+//! addresses outside of memory, indices that jump, tables in tables, requests that no device knows, resets in between
+//! ([`rings`]). All of it goes on in an arena of memory that nothing else of the guest uses, so what devices do there
+//! hurts nobody.
 //!
-//! After a number of acts each device is reset and has to be well again: it takes a sound set-up and serves a sound request. And what was
-//! under way before the reset must not write to memory any more.
+//! After a number of acts each device is reset and has to be well again: it takes a sound set-up and serves a sound
+//! request. And what was under way before the reset must not write to memory any more.
 //!
-//! Parameters: `count=` (100,000), `seed=` (1), `turns=` ([`guest::turns`]). Output: `ATTACK n` now and then, and `PASS virtio_attack acts=N …`, with how often devices had asked
-//! to be reset and how often they had served; `FAIL virtio_attack why`.
+//! Parameters: `count=` (100,000), `seed=` (1), `turns=` ([`guest::turns`]). Output: `ATTACK n` now and then, and
+//! `PASS virtio_attack acts=N …`, with how often devices had asked to be reset and how often they had served;
+//! `FAIL virtio_attack why`.
 #![no_std]
 #![no_main]
 

@@ -1,7 +1,7 @@
 //! Queues full of lies.
 //!
-//! Most acts begin with something sound and break a little of it, since a device looks no further than the first thing that is wrong.
-//! Whatever a device may write to lies in the arena, or is no memory at all.
+//! Most acts begin with something sound and break a little of it, since a device looks no further than the first thing
+//! that is wrong. Whatever a device may write to lies in the arena, or is no memory at all.
 
 use guest::mmio;
 use guest::rng::Rng;

@@ -1,10 +1,12 @@
-//! `web`: a web server that tells which boot of it answers. What `hearth up` starts where there is nothing yet, so that one can look at a failover.
+//! `web`: a web server that tells which boot of it answers. What `hearth up` starts where there is nothing yet, so that
+//! one can look at a failover.
 //!
-//! On port 80 [`http`] answers, for a browser with a page that renews itself, for others with one line. On UDP port 7007 it answers drills
-//! ([`guest::drill`]), and it answers ping. A guest that moves takes its connections and its clock with it.
+//! On port 80 [`http`] answers, for a browser with a page that renews itself, for others with one line. On UDP port
+//! 7007 it answers drills ([`guest::drill`]), and it answers ping. A guest that moves takes its connections and its
+//! clock with it.
 //!
-//! Parameters: `ip=` (10.0.2.15/24), its IPv4 address; `gateway=`, through which it answers other networks; `name=` (web), what the page calls it.
-//! Output: `WEB ready BOOT`. It runs until it is stopped.
+//! Parameters: `ip=` (10.0.2.15/24), its IPv4 address; `gateway=`, through which it answers other networks; `name=`
+//! (web), what the page calls it. Output: `WEB ready BOOT`. It runs until it is stopped.
 #![no_std]
 #![no_main]
 

@@ -42,7 +42,8 @@ fn a_reset_without_requests_is_over_at_once() {
     }
 }
 
-/// Linux' mmio driver does not wait. If its vCPU is let go on nevertheless, what is left of the old requests does not disturb the new.
+/// Linux' mmio driver does not wait. If its vCPU is let go on nevertheless, what is left of the old requests does not
+/// disturb the new.
 #[test]
 fn old_requests_leave_no_trace_in_new_rings() {
     let mut scene = Scene::local(0, SECTORS);

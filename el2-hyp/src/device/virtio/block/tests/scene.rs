@@ -33,8 +33,8 @@ pub const ALL_FEATURES: u64 = u64::MAX;
 pub const STATUS: u64 = 0x70;
 pub const QUEUE_SIZE: u16 = 64;
 
-/// Where the guest has things: the rings; a header and a status for each request; data from the middle of the first block on, so that it
-/// crosses into the second.
+/// Where the guest has things: the rings; a header and a status for each request; data from the middle of the first
+/// block on, so that it crosses into the second.
 pub const RINGS: u64 = 0;
 pub const HEADERS: u64 = 0x1_0000;
 pub const STATUSES: u64 = 0x2_0000;
@@ -77,7 +77,8 @@ impl Disk {
             let length = piece.bytes as usize;
             let there = &mut self.bytes[at..at + length];
             let memory = piece.address.0 as *mut u8;
-            // SAFETY: the device hands over pieces of the test's RAM, whose guards tell if it does not; no reference covers it.
+            // SAFETY: the device hands over pieces of the test's RAM, whose guards tell if it does not; no reference
+            // covers it.
             unsafe {
                 match pending.operation {
                     Some(Operation::Read) => memory.copy_from(there.as_ptr(), length),
@@ -236,7 +237,8 @@ impl Scene {
         (at, 1)
     }
 
-    /// Makes a request available as Linux does: a buffer for the header, buffers for data, and one for the status. Where the status is.
+    /// Makes a request available as Linux does: a buffer for the header, buffers for data, and one for the status.
+    /// Where the status is.
     pub fn ask(&mut self, kind: u32, sector: u64, data: &[Buffer]) -> Ipa {
         let header = self.header(kind, sector);
         let status = self.status_room();

@@ -1,4 +1,5 @@
-//! A whole record of a guest in the middle of its work: a card, a disk and a console with requests in flight, pages of every form, and blocks of a disk.
+//! A whole record of a guest in the middle of its work: a card, a disk and a console with requests in flight, pages of
+//! every form, and blocks of a disk.
 
 use std::format;
 use std::string::String;
@@ -27,7 +28,8 @@ const IMAGES: [Digest; 3] = [[1; 32], [2; 32], [3; 32]];
 const VCPUS: u8 = 2;
 /// Pages of the header's guest.
 const PAGES: u16 = 1024;
-/// A page of one byte again and again, packed by hand: the byte, so often again as leaves five, and those (LZ4's block format).
+/// A page of one byte again and again, packed by hand: the byte, so often again as leaves five, and those (LZ4's block
+/// format).
 const AGAIN: u8 = 0x5a;
 const PACKED: [u8; 26] = {
     let mut bytes = [0xff; 26];
@@ -43,7 +45,8 @@ const PACKED: [u8; 26] = {
     bytes
 };
 
-/// A guest of which every device has something in hand, and whose drivers have left a value of its own in every register.
+/// A guest of which every device has something in hand, and whose drivers have left a value of its own in every
+/// register.
 fn busy() -> Guest {
     let mut guest = Guest::new(!feature::INDIRECT_DESC);
     for device in 0..SLOTS.len() {
