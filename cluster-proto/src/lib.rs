@@ -3,8 +3,8 @@
 //!
 //! This crate touches no clock, socket, heap or global. Time, frames, local events and commands go into a
 //! [`node::Node`]; frames to send and effects to carry out come out. So the same code runs on a board, in the
-//! operator's tool, as a witness, and in a simulator a thousand times faster than life. `docs/protocol.md` describes
-//! the protocol and argues why it is safe.
+//! operator's tool, as a witness, and in a simulator a thousand times faster than life. `docs/internals/protocol.md`
+//! describes the protocol and argues why it is safe.
 //!
 //! It knows nothing of virtual machines or devices: a guest is a number with an ownership epoch, an image is a digest.
 //!

@@ -1,4 +1,4 @@
-//! The golden vectors of `docs/protocol-vectors.txt`: frames as they must be on the wire, byte for byte.
+//! The golden vectors of `docs/internals/protocol-vectors.txt`: frames as they must be on the wire, byte for byte.
 
 use cluster_proto::ids::*;
 use cluster_proto::limits::MAX_FRAME;
@@ -9,7 +9,7 @@ use cluster_proto::wire::codec::{Wire, Writer};
 use cluster_proto::wire::frame::{self, Envelope, HEADER, Party, Recipient};
 use cluster_proto::wire::message::*;
 
-const FILE: &str = include_str!("../../docs/protocol-vectors.txt");
+const FILE: &str = include_str!("../../docs/internals/protocol-vectors.txt");
 const ERA: Era = Era {
     generation: 2,
     nonce: 0x1122_3344_5566_7788,
@@ -418,7 +418,7 @@ fn a_tag_is_siphashs() {
 }
 
 /// The derivation is HChaCha20; its published vector (draft-irtf-cfrg-xchacha-03, 2.2.1) has a nonce that no sender
-/// has, so what is checked here is that the input is laid out as `docs/protocol.md` says.
+/// has, so what is checked here is that the input is laid out as `docs/internals/protocol.md` says.
 #[test]
 fn a_life_has_its_own_key() {
     let auth = ClusterKey::new(&key());

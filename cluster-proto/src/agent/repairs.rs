@@ -1,4 +1,4 @@
-//! Lost copies of guests' volumes are made anew by themselves (`docs/replication.md`).
+//! Lost copies of guests' volumes are made anew by themselves (`docs/concepts/replication.md`).
 //!
 //! Only a board knows what its disk has room for. So each speaks for itself: the one that is to have a copy makes its
 //! volumes or declines, and others volunteer for a copy that is vacant.

@@ -1,4 +1,4 @@
-//! What an automatic return needs beyond a reform (`docs/protocol.md`, section 7).
+//! What an automatic return needs beyond a reform (`docs/internals/protocol.md`, section 7).
 //!
 //! The board that remembers may have been cut off while the voter slots went to others. Its voters would then look as
 //! if they had lost their memory, and it would begin a second history beside the living one.

@@ -1,4 +1,5 @@
-//! Finds journals that have lost what their voters acknowledged, and drops them (`docs/protocol.md`, section 8).
+//! Finds journals that have lost what their voters acknowledged, and drops them (`docs/internals/protocol.md`, section
+//! 8).
 //!
 //! Each voter announces how far its journal is durable. The others remember that, and object when the same voter later
 //! turns up with less.

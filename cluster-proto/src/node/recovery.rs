@@ -1,4 +1,5 @@
-//! After a restart a voter listens to the others before it relies on its journal (`docs/protocol.md`, section 8).
+//! After a restart a voter listens to the others before it relies on its journal (`docs/internals/protocol.md`, section
+//! 8).
 //!
 //! The journal may be older than the votes and acknowledgements that the voter gave. Each of those that counted is
 //! known to another voter, so the terms and logs of the others say what this one must not contradict.

@@ -1,7 +1,7 @@
 //! A reform: the cluster goes on around one voter after the memory of a majority is gone. It does so by itself when all
 //! voters are back, around the one that remembers most. While some are missing the operator can order it, and vouches
 //! for those; whatever else would make it wrong this board sees for itself, once when it begins and again before it is
-//! done (`docs/protocol.md`, section 7).
+//! done (`docs/internals/protocol.md`, section 7).
 
 use super::state::{Reform, ReformRequest};
 use super::{Node, Sink};

@@ -1,5 +1,5 @@
 //! Replicated volumes of guests that run here: the owner asks for another in-sync set, until the cluster state has
-//! answered (`docs/replication.md`).
+//! answered (`docs/concepts/replication.md`).
 
 use super::{Node, Sink};
 use crate::ids::{Epoch, GuestId, Micros};

@@ -1,4 +1,4 @@
-//! Deliberate faults: each breaks one rule of `docs/replication.md`, for the simulator to see.
+//! Deliberate faults: each breaks one rule of `docs/concepts/replication.md`, for the simulator to see.
 
 /// Which rule is broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -1,4 +1,4 @@
-//! A guest's volumes on the disks of two or three boards, in step (`docs/replication.md`).
+//! A guest's volumes on the disks of two or three boards, in step (`docs/concepts/replication.md`).
 //!
 //! - [`queue`]: writes in their order, in a ring of memory, and which of them may be under way at the same time.
 //! - [`record`]: what the owner sends, and [`status`] what another board says.

@@ -1,4 +1,4 @@
-//! How busy a board and its guests are. `docs/load.md` says what the numbers mean.
+//! How busy a board and its guests are. `docs/how-to/load.md` says what the numbers mean.
 //!
 //! - [`Totals`] are what a board has counted since it began; it is asked for them again and again, and
 //!   [`BoardLoad::between`] works out what was so in between.
@@ -167,7 +167,7 @@ pub fn record_period(courses: &mut LoadHistories, load: &BoardLoad) {
 record! {
     /// Frames that were dropped for one reason.
     Dropped {
-        /// Which, by its number in the table of `docs/protocol-messages.md`.
+        /// Which, by its number in the table of `docs/internals/messages.md`.
         reason: u8,
         /// How many.
         frames: u64,

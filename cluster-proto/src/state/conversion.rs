@@ -1,5 +1,5 @@
 //! The volumes of a guest that runs get a second copy, or lose it. That is also how local volumes move with their guest
-//! (`docs/replication.md`).
+//! (`docs/concepts/replication.md`).
 
 use super::ClusterState;
 use super::events::EventKind;

@@ -1,5 +1,5 @@
 //! Guests of which another board keeps a copy, their standby, so that they go on there when their own board is lost
-//! (`docs/protection.md`).
+//! (`docs/concepts/protection.md`).
 
 use super::ClusterState;
 use super::events::EventKind;

@@ -1,5 +1,5 @@
 //! How a guest's replicated volumes are kept, and how a copy that is lost comes to be made on another board
-//! (`docs/replication.md`).
+//! (`docs/concepts/replication.md`).
 
 use serde::{Deserialize, Serialize};
 

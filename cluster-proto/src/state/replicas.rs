@@ -1,4 +1,5 @@
-//! Guests' replicated volumes: which boards have every write that was ever acknowledged (`docs/replication.md`).
+//! Guests' replicated volumes: which boards have every write that was ever acknowledged
+//! (`docs/concepts/replication.md`).
 
 use heapless::Vec;
 

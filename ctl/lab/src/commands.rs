@@ -152,8 +152,8 @@ struct Send {
 /// Attach this terminal to the console of a board, or of a guest.
 ///
 /// Ctrl-\ x leaves (--escape chooses another key; with ] behind it, that is a Ctrl-] for the board). A guest's console
-/// is its board's (docs/console.md), turned to the guest if the lab has one board; among others it may have another
-/// place on each, and Ctrl-] n turns to the next guest. `hearth guest console` shows a cluster's guest alone.
+/// is its board's (docs/reference/console.md), turned to the guest if the lab has one board; among others it may have
+/// another place on each, and Ctrl-] n turns to the next guest. `hearth guest console` shows a cluster's guest alone.
 #[derive(Args)]
 struct Console {
     /// A board's name, or a guest's.

@@ -1,4 +1,4 @@
-//! How busy boards and guests are, as their boards tell: `docs/load.md`.
+//! How busy boards and guests are, as their boards tell: `docs/how-to/load.md`.
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;

@@ -72,7 +72,7 @@ pub fn notes(guest: &str, seconds: u32) -> [String; 2] {
         ),
         format!(
             "`console=ttyAMA0 earlycon=pl011,0x9000000` on its `command_line` makes Linux speak from its first moments, to `hearth guest console {guest}`; \
-             a kernel that stays silent then was not made for this machine (docs/guest-machine.md): it needs the PL011 and virtio over MMIO, as for QEMU's `virt`"
+             a kernel that stays silent then was not made for this machine (docs/reference/guest-machine.md): it needs the PL011 and virtio over MMIO, as for QEMU's `virt`"
         ),
     ]
 }

@@ -171,7 +171,7 @@ pub fn check_package(bytes: u64) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::Trouble(format!(
-        "the boot package has {}, and a Raspberry Pi loads {} at most: put large disks on volumes (`hearth volume`, docs/volumes.md)",
+        "the boot package has {}, and a Raspberry Pi loads {} at most: put large disks on volumes (`hearth volume`, docs/how-to/volumes.md)",
         Size(bytes),
         Size(PACKAGE_MAX)
     )))

@@ -2,9 +2,9 @@
 //! machine.
 //!
 //! A file is a head (magic and version) and records, each behind its length (4 bytes, little endian); a record ends
-//! with its own checksum, which the node looks at (`docs/protocol.md`, section 8). A new journal is written beside the
-//! old one and takes its place when it is complete. A last record that was not written out whole was never answered
-//! for, and is dropped.
+//! with its own checksum, which the node looks at (`docs/internals/protocol.md`, section 8). A new journal is written
+//! beside the old one and takes its place when it is complete. A last record that was not written out whole was never
+//! answered for, and is dropped.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};

@@ -1,4 +1,4 @@
-//! The load balancer behind service addresses. `docs/services-design.md` follows a frame through it.
+//! The load balancer behind service addresses. `docs/internals/services.md` follows a frame through it.
 //!
 //! A board has two roles, which share no state. As an *announcer* it answers for an address and picks back ends. As a
 //! *back end's board* it translates its guests' connections and checks their health. The balancer only decides and

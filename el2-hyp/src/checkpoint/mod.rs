@@ -1,5 +1,6 @@
-//! A copy of a running guest is kept up to date, by one [record](crate::record) after the other (`docs/protection.md`).
-//! How the bytes get from one end to the other is not known here, nor who decides that the copy becomes the guest.
+//! A copy of a running guest is kept up to date, by one [record](crate::record) after the other
+//! (`docs/concepts/protection.md`). How the bytes get from one end to the other is not known here, nor who decides that
+//! the copy becomes the guest.
 //!
 //! - [`primary`]: where the guest runs.
 //! - [`cache`]: its pages as the other end has them.

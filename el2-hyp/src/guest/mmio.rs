@@ -1,4 +1,4 @@
-//! The guest machine's map (docs/guest-machine.md), and an access to each place in it.
+//! The guest machine's map (docs/reference/guest-machine.md), and an access to each place in it.
 
 use crate::addr::Ipa;
 use crate::arch::lists::Lists;

@@ -1,8 +1,8 @@
 //! A guest as bytes: what is saved, and what moves from board to board.
 //!
-//! The format is explicit and versioned (docs/record.md has it, byte for byte); no memory layout becomes bytes. A
-//! record is a stream of [`section`]s, each of bounded length, so that writer and reader need room for one at a time
-//! and neither a heap nor the whole.
+//! The format is explicit and versioned (docs/internals/record.md has it, byte for byte); no memory layout becomes
+//! bytes. A record is a stream of [`section`]s, each of bounded length, so that writer and reader need room for one at
+//! a time and neither a heap nor the whole.
 //!
 //! In reading order:
 //! - [`codec`], [`checksum`]: numbers as bytes. - [`section`]: what a stream is made of.

@@ -1,4 +1,4 @@
-//! Guests of which another board keeps a copy, so that they outlive their own (`docs/protection.md`).
+//! Guests of which another board keeps a copy, so that they outlive their own (`docs/concepts/protection.md`).
 //!
 //! How a copy is kept up to date is [`el2_hyp::checkpoint`]'s. Both ends work as those of a [move](crate::migration)
 //! do, by its lanes.

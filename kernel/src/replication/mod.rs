@@ -1,4 +1,4 @@
-//! Guests' volumes that are kept in step with other boards' (`docs/replication.md`).
+//! Guests' volumes that are kept in step with other boards' (`docs/concepts/replication.md`).
 //!
 //! How that goes is [`cluster_proto::replication`]'s. Here are the board's parts of it: the [`group`] of a guest's
 //! volumes, of which this board is the owner or which it follows; the [`requests`] of the guest's devices; the

@@ -56,7 +56,7 @@ fn a_death_is_decided_in_half_a_second_and_a_leaders_freezes_nobody() {
         "p99 {} ms",
         percentile(&all, 99)
     );
-    // The formulas of docs/protocol.md, section 6, with links of 1.1 ms at most and one split vote.
+    // The formulas of docs/internals/protocol.md, section 6, with links of 1.1 ms at most and one split vote.
     assert!(
         percentile(&found.owners, 100) <= 280.0,
         "an owner's death took {} ms",

@@ -7,8 +7,8 @@ use simulator::oracle::Violation;
 use simulator::plan::leader;
 use simulator::world::World;
 
-/// From a loss to every guest running on the boards that are left, in microseconds: the bound of `docs/protocol.md`,
-/// section 6, with two split votes, and the longest start of a guest.
+/// From a loss to every guest running on the boards that are left, in microseconds: the bound of
+/// `docs/internals/protocol.md`, section 6, with two split votes, and the longest start of a guest.
 const BOUND: u64 = 600_000;
 
 /// Whether all guests run on boards that are on.

@@ -1,6 +1,6 @@
 //! What is lost while a guest moves: at each step of the engine its source or its destination is killed or cut off. The
-//! move is held at the step by a debugging order at a board's console (docs/console.md); a client outside asks all the
-//! time, and judges.
+//! move is held at the step by a debugging order at a board's console (docs/reference/console.md); a client outside
+//! asks all the time, and judges.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! The commands of the README, of `docs/checkout.md` and of `docs/raspberry-pi.md`, run as a newcomer would type them.
+//! The commands of the README, of `docs/how-to/checkout.md` and of `docs/how-to/raspberry-pi.md`, run as a newcomer
+//! would type them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -25,7 +26,11 @@ const QUIT: &[u8] = b"\x1dq";
 const PROMPT: &str = "/ # ";
 
 /// Whose commands these are.
-const PAGES: [&str; 3] = ["README.md", "docs/checkout.md", "docs/raspberry-pi.md"];
+const PAGES: [&str; 3] = [
+    "README.md",
+    "docs/how-to/checkout.md",
+    "docs/how-to/raspberry-pi.md",
+];
 /// What the line of a command begins with.
 const PROGRAMS: [&str; 5] = ["scripts/", "target/", "hearth ", "sudo hearth ", "cargo "];
 

@@ -1,4 +1,4 @@
-//! What there is for Prometheus, by name: `docs/load.md` has the list.
+//! What there is for Prometheus, by name: `docs/how-to/load.md` has the list.
 //!
 //! Of a board that does not answer there is only that. What it counted vanishes, and its guests' too, until another
 //! board has them.

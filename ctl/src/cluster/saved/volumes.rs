@@ -1,4 +1,4 @@
-//! The volumes behind a guest's record in a file (`docs/record.md`).
+//! The volumes behind a guest's record in a file (`docs/internals/record.md`).
 
 use std::fs::File;
 use std::io;

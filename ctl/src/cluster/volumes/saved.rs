@@ -1,4 +1,4 @@
-//! A guest's volumes go to a file with it, and come back from there (`docs/replication.md`).
+//! A guest's volumes go to a file with it, and come back from there (`docs/concepts/replication.md`).
 
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Virtio devices over mmio (Virtual I/O Device (VIRTIO) Version 1.2), served inside EL2.
 //!
 //! A guest's driver is hostile until proven otherwise. What it may do wrong, and what then happens, is in
-//! docs/virtio.md; each rule has its place in one of these modules, lowest first:
+//! docs/internals/virtio.md; each rule has its place in one of these modules, lowest first:
 //! - `rules`: what a driver has to keep to. - [`chain`]: what it hands over, checked and copied once.
 //! - [`queue`]: the split queue, from which chains come and to which they go back.
 //! - [`signals`]: what a device tells its driver unasked: the interrupt, and that it needs a reset.

@@ -6,7 +6,7 @@ use crate::memory::OutOfRange;
 pub const MAX_QUEUE_SIZE: u16 = 256;
 const _: () = assert!(MAX_QUEUE_SIZE.is_power_of_two());
 
-/// Which rule a driver broke (docs/virtio.md has them all).
+/// Which rule a driver broke (docs/internals/virtio.md has them all).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueError {
     /// A ring or table lies outside RAM.

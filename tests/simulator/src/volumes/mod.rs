@@ -1,6 +1,6 @@
 //! Replicated volumes: a guest that relies on what it was told, while two or three boards with a copy of its volumes,
 //! their disks, the network and the cluster state go through everything that may happen to them
-//! (`docs/replication.md`).
+//! (`docs/concepts/replication.md`).
 //!
 //! [`world`] has time, the network, the cluster state and the guest's course; [`leader`] decides where the guest runs,
 //! and [`operator`] where its copies are; [`board`] is a board around the engine; [`disk`] its disk, with its

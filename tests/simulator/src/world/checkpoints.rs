@@ -19,7 +19,7 @@ const STEP_MAX: u64 = 30_000;
 const TRIES_MIN: u64 = 6;
 const TRIES_MAX: u64 = 40;
 
-/// Deliberate faults of boards, each of which breaks one rule of `docs/protection.md`.
+/// Deliberate faults of boards, each of which breaks one rule of `docs/concepts/protection.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InjectedBug {
     /// Output leaves when its checkpoint is taken, and not when that is acknowledged.
