@@ -81,7 +81,7 @@ fn a_fault_in_el2_tells_where_and_stops_the_board() {
     assert!(output.status.success(), "{named}");
     // The core's own main is under every stack, whatever the compiler has put into one function above it.
     assert!(
-        named.contains("_main at ") && named.contains("kernel/src/main.rs:"),
+        named.contains("_main at ") && named.contains("kernel/image/src/main.rs:"),
         "no names in {named}"
     );
     saw!(NAME, "{line}\n{NAME}: {guest}");

@@ -33,7 +33,7 @@ fn a_guests_walks_are_over_before_the_stage_2_changes() {
     }
 }
 
-/// It is put together at boot (`kernel/image.ld`).
+/// It is put together at boot (`kernel/image/image.ld`).
 #[test]
 fn the_image_has_every_byte_of_its_data() {
     let [image, elf] =
