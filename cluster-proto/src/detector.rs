@@ -1,38 +1,38 @@
-//! Whether a peer's heartbeats arrive as they should, by a timeout that follows what is measured: how much they are
-//! late, and how many are lost.
+//! The failure detector: decides whether a peer is alive, with a timeout that adapts to the jitter and the loss of its
+//! heartbeats.
 //!
-//! Loss is no jitter: of gaps between heartbeats of which one in twenty is lost mean and deviation hardly tell a run of
-//! three from one of two, but a run of three comes every few minutes. So the share of what is lost is kept, and such a
-//! run is waited for as comes once in 2^[`FALSE_ALARM_BITS`] heartbeats.
+//! Loss is tracked separately from jitter. If one heartbeat in twenty is lost, three in a row are lost every few
+//! minutes, yet the mean and the deviation of the gaps hardly show it. So the detector estimates the loss rate, and
+//! tolerates any run of losses that is expected more than once in 2^[`FALSE_ALARM_BITS`] heartbeats.
 //!
-//! Suspicion is never safety: it makes a follower stand for election and a leader propose. So a wrong one costs a
-//! little, and a late one delays a failover.
+//! Safety never depends on the detector; that is the job of [leases](crate::lease). A suspicion only makes a follower
+//! start an election, or a leader propose a fence. A false one costs little, and a late one delays a failover.
 
 use crate::ids::{Micros, Span};
 use crate::limits::{DETECT_MAX, DETECT_MIN, FALSE_ALARM_BITS, HEARTBEAT};
 use crate::timing::Timing;
 
-/// The moving average of what is lost takes in a heartbeat with this weight, as a shift: 1/64.
+/// The weight of one heartbeat in the moving average of the loss rate, as a shift: 1/64.
 const WEIGHT: u32 = 6;
 
-/// What is known of one peer's rhythm.
+/// The heartbeat statistics of one peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Detector {
     last: Option<Micros>,
-    /// Eight times the moving average of the gaps.
+    /// Eight times the moving average of the gaps between heartbeats, in microseconds.
     mean8: u64,
-    /// Four times the moving average of their deviation from it.
+    /// Four times the moving average of the gaps' deviation from that mean, in microseconds.
     deviation4: u64,
-    /// The moving average of the share of heartbeats that are lost, in parts of 2^32.
+    /// The moving average of the fraction of heartbeats that are lost, in units of 2^-32.
     loss_rate: u32,
-    /// The shortest silence that it tolerates.
+    /// The lower bound of [`Self::timeout`].
     min_timeout: Span,
-    /// The longest one.
+    /// The upper bound of [`Self::timeout`].
     max_timeout: Span,
 }
 
 impl Detector {
-    /// Of a peer that was never heard.
+    /// A detector that has seen no heartbeat, with the default timing.
     pub const NEW: Self = Self {
         last: None,
         mean8: HEARTBEAT.0 * 8,
@@ -42,7 +42,7 @@ impl Detector {
         max_timeout: DETECT_MAX,
     };
 
-    /// Of a peer that was never heard, in a cluster of that pace.
+    /// A detector that has seen no heartbeat, with the cluster's timing.
     #[must_use]
     pub fn new(timing: Timing) -> Self {
         let mut detector = Self::NEW;
@@ -50,18 +50,18 @@ impl Detector {
         detector
     }
 
-    /// Goes on at another pace.
+    /// Changes the bounds of the timeout, and keeps the statistics.
     pub fn set_timing(&mut self, timing: Timing) {
         (self.min_timeout, self.max_timeout) = timing.detection();
     }
 
-    /// A heartbeat arrived.
+    /// Records the arrival of a heartbeat.
     pub fn on_heartbeat(&mut self, now: Micros) {
         if let Some(last) = self.last {
             if self.is_alive(now) {
                 self.record_loss(now.since(last));
             }
-            // A long silence is a fault, not a rhythm: it counts as the longest gap that may be tolerated, halved.
+            // A long gap is an outage rather than jitter, so it counts as half the maximum timeout at most.
             let gap = now.since(last).0.min(self.max_timeout.0 / 2);
             let mean = self.mean8 / 8;
             self.deviation4 = self.deviation4 - self.deviation4 / 4 + gap.abs_diff(mean);
@@ -70,7 +70,8 @@ impl Detector {
         self.last = Some(now);
     }
 
-    /// Takes in what was lost in a gap, and that its end was not. A silence that was too long was no loss.
+    /// Updates the loss rate with the heartbeats that are missing in `gap`, and with the one that ended it. A gap
+    /// longer than the timeout is an outage, and is not passed here.
     fn record_loss(&mut self, gap: Span) {
         let lost = ((gap.0 + HEARTBEAT.0 / 2) / HEARTBEAT.0).saturating_sub(1);
         for _ in 0..lost {
@@ -79,30 +80,30 @@ impl Detector {
         self.loss_rate -= self.loss_rate >> WEIGHT;
     }
 
-    /// How long a silence is tolerated.
+    /// How long the peer may be silent before it is suspected.
     #[must_use]
     pub fn timeout(&self) -> Span {
         let jitter = self.mean8 / 8 + self.deviation4 + 2 * HEARTBEAT.0;
-        // A share of at most 2^-n: so many in a row are lost once in 2^FALSE_ALARM_BITS.
+        // With a loss rate of at most 2^-n, `run` losses in a row happen once in 2^FALSE_ALARM_BITS heartbeats.
         let run = FALSE_ALARM_BITS.div_ceil(self.loss_rate.leading_zeros().max(1));
         let loss = u64::from(run + 1) * HEARTBEAT.0 + HEARTBEAT.0 / 2;
         Span(jitter.max(loss)).clamp(self.min_timeout, self.max_timeout)
     }
 
-    /// Whether the peer is heard.
+    /// True if a heartbeat has arrived within the timeout.
     #[must_use]
     pub fn is_alive(&self, now: Micros) -> bool {
         self.last
             .is_some_and(|last| now.since(last) <= self.timeout())
     }
 
-    /// When the silence will be too long; never for a peer that was not heard.
+    /// When the timeout expires; `None` before the first heartbeat.
     #[must_use]
     pub fn deadline(&self) -> Option<Micros> {
         self.last.map(|last| last.after(self.timeout()))
     }
 
-    /// When it was last heard.
+    /// When the last heartbeat arrived.
     #[must_use]
     pub fn last(&self) -> Option<Micros> {
         self.last

@@ -1,4 +1,4 @@
-//! The quantities of the protocol, each with a type of its own, so that no term is taken for an index.
+//! The protocol's identifiers and quantities. Each has its own type, so that a term cannot be mistaken for an index.
 
 use core::fmt;
 
@@ -21,23 +21,24 @@ quantity! {
     BoardId(u8)
 }
 quantity! {
-    /// A guest's place in the cluster state. A place that is used again goes on counting ownership epochs.
+    /// A guest's slot in the cluster state. A slot that is reused continues its count of ownership epochs.
     GuestId(u16)
 }
 quantity! {
-    /// A volume's place in the cluster state.
+    /// A volume's slot in the cluster state.
     VolumeId(u16)
 }
 quantity! {
-    /// Which life of a board: random at every boot. Zero is no life.
+    /// Identifies one boot of a board. It is random; zero means unknown.
     Incarnation(u64)
 }
 quantity! {
-    /// Which memory votes: random when the replicated state starts from nothing. Zero is an empty voter slot.
+    /// Identifies a voter's persistent state: its vote and its log. A voter that loses that state draws a new random
+    /// id, and does not count until a membership change admits the new id. Zero marks a vacant voter slot.
     StorageId(u64)
 }
 quantity! {
-    /// A term of leadership.
+    /// A Raft term.
     Term(u64)
 }
 quantity! {
@@ -45,8 +46,8 @@ quantity! {
     Index(u64)
 }
 
-/// A guest's ownership epoch. Zero: never owned. Each era begins a range of its own, 2^32 apart, so people read it as
-/// `ERA.EPOCH`.
+/// A guest's ownership epoch, which rises whenever the guest is given an owner. Zero means never owned. Each era starts
+/// at a multiple of 2^32, so it is displayed as `ERA.EPOCH`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 
@@ -60,13 +61,15 @@ impl fmt::Display for Epoch {
 }
 
 quantity! {
-    /// The log index of the log entry that let a board in. Zero: it is not in.
+    /// One period in which a board may own guests, from its join to its fence. The value is the log index of the join;
+    /// zero means that the board has not joined, or was fenced.
     Tenure(u64)
 }
 quantity! {
-    /// Which move of a guest: the log index of the log entry that ordered it. Zero is no move. One with its highest bit
-    /// set is none between boards, but a guest's way to or from a file ([`MigrationId::of_file`]), one with the next
-    /// bit set the stream of writes to its volumes ([`MigrationId::of_volumes`]).
+    /// Identifies a live migration or a standby by the log index of the entry that began it; zero means none.
+    ///
+    /// Other streams use the high bits: bit 63 marks a save or restore ([`MigrationId::of_file`]), and bit 62 the
+    /// replication of volumes ([`MigrationId::of_volumes`]).
     MigrationId(u64)
 }
 
@@ -74,33 +77,32 @@ impl MigrationId {
     const FILE: u64 = 1 << 63;
     const VOLUMES: u64 = 1 << 62;
 
-    /// The name of a guest's way to or from a file, made of random bits. No index of a log comes that far.
+    /// The id of a save or restore, made of random bits. No log index is that high.
     #[must_use]
     pub const fn of_file(random: u64) -> Self {
         Self(random | Self::FILE)
     }
 
-    /// The name of the stream by which an owner's writes reach another replica of its volumes: its owner's own count,
-    /// so that an older one is told from a newer, and the board that it goes `to`.
+    /// The id of a replication stream to board `to`. The owner's `count` tells an older stream from a newer one.
     #[must_use]
     pub const fn of_volumes(count: u32, to: BoardId) -> Self {
         Self((count as u64) << u8::BITS | to.0 as u64 | Self::VOLUMES)
     }
 
-    /// Whether a stream of writes to volumes is meant for that board. Its key depends on its name, so nobody can turn
-    /// it to another one.
+    /// True if this replication stream is meant for `board`. A stream's key depends on its id, so it cannot be
+    /// redirected.
     #[must_use]
     pub const fn is_addressed_to(self, board: BoardId) -> bool {
         self.0 as u8 == board.0
     }
 
-    /// Whether it names a stream of writes to volumes.
+    /// True for a replication stream.
     #[must_use]
     pub const fn is_of_volumes(self) -> bool {
         self.0 >> 62 == 1
     }
 
-    /// Whether it names a guest's way to or from a file.
+    /// True for a save or restore.
     #[must_use]
     pub const fn is_of_file(self) -> bool {
         self.0 & Self::FILE != 0
@@ -115,17 +117,19 @@ quantity! {
     Span(u64)
 }
 
-/// Which history terms, indexes and epochs belong to. A higher generation replaces a lower one.
+/// Identifies one history of the cluster. Terms, indexes and epochs have a meaning only within their era. A new era
+/// begins when the cluster is bootstrapped, or reformed after a majority has lost its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Era {
-    /// Grows with every founding that its founder knows of. Zero: blank.
+    /// Higher than that of any era that the founder knew, and a higher generation replaces a lower one. Zero means
+    /// blank.
     pub generation: u32,
-    /// Random, so that two foundings differ.
+    /// Random, so that two eras of one generation differ.
     pub nonce: u64,
 }
 
 impl Era {
-    /// No era: this memory is blank.
+    /// The era of a node that has no log yet.
     pub const BLANK: Self = Self {
         generation: 0,
         nonce: 0,

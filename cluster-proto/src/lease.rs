@@ -1,22 +1,27 @@
-//! Leases, from both sides: the promises that a voter gave, and the lease that a board has by them.
+//! Leases, which guarantee that a guest has stopped on one board before it starts on another.
 //!
-//! The inequality on which everything rests is [`promise_span`]: a promise on any clock outlasts a lease on any other.
+//! A board may run guests only while it holds a [`Lease`]. Each of its heartbeats carries a *stamp*, the time of
+//! sending on its own clock. A voter that echoes the stamp may add a *promise*: for a while it will accept no fence,
+//! the log entry that takes the board's guests away ([`Promises`]). The lease runs from the newest stamp that a
+//! majority has promised for. A fence needs a majority too, so it cannot commit before the lease has expired.
+//!
+//! This holds as long as a promise on any clock outlasts a lease on any other, which [`promise_span`] ensures.
 
 use crate::ids::{BoardId, Epoch, Micros, Span, StorageId, Tenure};
 use crate::limits::VOTER_SLOTS;
 use crate::state::types::Membership;
 
-/// How long a promise lasts on its voter's clock, so that it outlasts a lease of `lease` on a clock that is slow by the
-/// bound while the voter's is fast.
+/// How long a promise must last on the voter's clock to outlast `lease`, even if the voter's clock is fast and the
+/// lease holder's is slow, each by `drift_ppm` parts per million.
 #[must_use]
 pub fn promise_span(lease: Span, drift_ppm: u32) -> Span {
     const MILLION: u64 = 1_000_000;
-    // A bound of half the time or more would be no clock at all.
+    // A drift of more than 50 % is meaningless, and the divisor must stay positive.
     let drift = u64::from(drift_ppm).min(MILLION / 2);
     Span((lease.0 * (MILLION + drift)).div_ceil(MILLION - drift) + 1)
 }
 
-/// Leave for one copy of a guest to have effects. There is no other way to one but from [`crate::node::Node::permit`].
+/// Proof that this board's copy of a guest may send output. Only [`crate::node::Node::permit`] creates one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
     until: Micros,
@@ -28,35 +33,36 @@ impl Grant {
         Self { until, epoch }
     }
 
-    /// Up to when, on this board's clock, exclusive.
+    /// When the grant expires, on this board's clock, exclusive.
     #[must_use]
     pub fn until(&self) -> Micros {
         self.until
     }
 
-    /// In which ownership epoch.
+    /// The ownership epoch for which it was issued.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Whether it still holds.
+    /// True if the grant has not expired.
     #[must_use]
     pub fn valid(&self, now: Micros) -> bool {
         now < self.until
     }
 }
 
-/// A voter's promises, one for each board.
+/// The voter's side: until when it has promised not to accept a fence of each board.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Promises<const B: usize> {
     until: [Micros; B],
-    /// No fence at all before this: promises of a former life or an older configuration may still run.
+    /// No board may be fenced before this time, because promises from before a reboot or a membership change may still
+    /// be running.
     no_fence_before: Micros,
 }
 
 impl<const B: usize> Promises<B> {
-    /// None.
+    /// No promises.
     pub const NEW: Self = Self {
         until: [Micros(0); B],
         no_fence_before: Micros(0),
@@ -69,12 +75,12 @@ impl<const B: usize> Promises<B> {
         }
     }
 
-    /// Accepts no fence before `until`.
+    /// Refuses fences of all boards before `until`.
     pub fn hold_all(&mut self, until: Micros) {
         self.no_fence_before = self.no_fence_before.max(until);
     }
 
-    /// From when a fence of `board` may be accepted.
+    /// The earliest time at which a fence of `board` may be accepted.
     #[must_use]
     pub fn free_at(&self, board: BoardId) -> Micros {
         self.until
@@ -84,7 +90,7 @@ impl<const B: usize> Promises<B> {
             })
     }
 
-    /// When no promise to any board is left.
+    /// When the last promise to any board expires.
     #[must_use]
     pub fn all_free_at(&self) -> Micros {
         self.until
@@ -93,34 +99,34 @@ impl<const B: usize> Promises<B> {
     }
 }
 
-/// Under which configuration a voter gave its promise, as the board that has it knows them.
+/// The membership under which a voter gave its promise, as seen by the lease holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PromiseBasis {
-    /// The one that the board has applied, or an older one.
+    /// The membership that the lease holder has applied, or an older one.
     Applied,
-    /// The newer one that stands in the board's log, and may not be agreed.
+    /// The newer membership in the lease holder's log, which may not be committed.
     Logged,
 }
 
-/// A voter's promise to a board, as a heartbeat brings it back.
+/// A promise to this board, received in a voter's heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Promise {
-    /// Who gave it.
+    /// The voter's board and storage id.
     pub voter: (BoardId, StorageId),
-    /// The board's own stamp of the heartbeat for which it was given.
+    /// When this board sent the heartbeat that the promise answers, on its own clock.
     pub stamp: Micros,
-    /// Under which configuration.
+    /// The membership under which the voter promised.
     pub under: PromiseBasis,
 }
 
-/// The newest promised stamp by voter slot, with the memory that promised.
+/// For each voter slot, the newest promised stamp and the storage id of the voter that promised.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Stamps([(StorageId, Micros); VOTER_SLOTS]);
 
 impl Stamps {
     const NEW: Self = Self([(StorageId(0), Micros(0)); VOTER_SLOTS]);
 
-    /// Takes a promise in, if its voter has a voter slot.
+    /// Records a promise, unless it comes from a non-voter.
     fn record(&mut self, membership: &Membership, promise: &Promise) {
         let (board, storage_id) = promise.voter;
         if let Some(seat) = membership
@@ -134,7 +140,7 @@ impl Stamps {
         }
     }
 
-    /// The newest stamp that a majority of `membership` has reached.
+    /// The newest stamp for which a majority has promised; zero if there is none.
     fn majority_stamp(&self, membership: &Membership) -> Micros {
         let mut stamps = [0; VOTER_SLOTS];
         let mut members = 0;
@@ -154,22 +160,22 @@ impl Stamps {
     }
 }
 
-/// A board's own lease.
+/// The holder's side: the lease that this board derives from the voters' promises.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
-    /// What was promised under the applied configuration.
+    /// The promises given under the applied membership.
     applied: Stamps,
-    /// What was promised under that or the logged one.
+    /// The promises given under the applied or the logged membership.
     either: Stamps,
-    /// Under which tenure; promises to older ones do not count.
+    /// The tenure (the period from a board's join to its fence) that the lease belongs to.
     tenure: Tenure,
-    /// Stamps before this were sent under another tenure.
+    /// When this tenure began here. Earlier stamps were sent in another tenure, and do not count.
     since: Micros,
     until: Micros,
 }
 
 impl Lease {
-    /// None.
+    /// No lease.
     pub const NEW: Self = Self {
         applied: Stamps::NEW,
         either: Stamps::NEW,
@@ -178,7 +184,7 @@ impl Lease {
         until: Micros(0),
     };
 
-    /// Begins to count under `tenure`, from `now` on. What was promised under another tenure counts no more.
+    /// Starts over if `tenure` is a new one, discarding the promises for the previous tenure.
     pub fn begin_tenure(&mut self, tenure: Tenure, now: Micros) {
         if self.tenure != tenure {
             *self = Self {
@@ -189,14 +195,16 @@ impl Lease {
         }
     }
 
-    /// Under which tenure it counts.
+    /// The tenure that the lease belongs to.
     #[must_use]
     pub fn tenure(&self) -> Tenure {
         self.tenure
     }
 
-    /// Counts a promise, with the voter slots that the board has applied, and those in its log. The lease rests on a
-    /// majority of the first under the first, or on one of each under either. Returns whether it runs longer now.
+    /// Counts a promise, and returns true if that extends the lease. `lease` is the length of a lease.
+    ///
+    /// `applied` is the membership in this board's cluster state, and `logged` the newest in its log. The lease needs
+    /// either a majority of `applied` that promised under `applied`, or a majority of each that promised under either.
     pub fn on_promise(
         &mut self,
         promise: &Promise,
@@ -229,18 +237,18 @@ impl Lease {
         true
     }
 
-    /// Ends it at `until` if it would run longer.
+    /// Makes the lease expire at `until` at the latest.
     pub fn shorten(&mut self, until: Micros) {
         self.until = self.until.min(until);
     }
 
-    /// Up to when, on the board's clock, exclusive.
+    /// When the lease expires, on this board's clock, exclusive.
     #[must_use]
     pub fn until(&self) -> Micros {
         self.until
     }
 
-    /// Whether it holds.
+    /// True if the lease has not expired.
     #[must_use]
     pub fn holds(&self, now: Micros) -> bool {
         now < self.until

@@ -1,4 +1,4 @@
-//! The part of the log that is kept: entries behind the cluster state's snapshot point, up to `L` of them.
+//! The Raft log in memory: up to `L` entries after the point to which it was compacted.
 
 use heapless::Deque;
 
@@ -9,7 +9,7 @@ use crate::state::types::{Command, Entry, Membership};
 #[derive(Clone, Debug)]
 pub struct Log<const L: usize> {
     entries: Deque<Entry, L>,
-    /// The entry before the first that is kept.
+    /// The index before the first retained entry.
     base: Index,
     base_term: Term,
 }
@@ -36,21 +36,21 @@ impl<const L: usize> core::hash::Hash for Log<L> {
 pub struct LogFull;
 
 impl<const L: usize> Log<L> {
-    /// An empty log that begins behind entry 0.
+    /// An empty log whose first entry will have index 1.
     pub const NEW: Self = Self {
         entries: Deque::new(),
         base: Index(0),
         base_term: Term(0),
     };
 
-    /// Forgets everything, and begins behind `base`.
+    /// Drops all entries. The next one follows `base`.
     pub fn restart(&mut self, base: Index, base_term: Term) {
         self.entries.clear();
         self.base = base;
         self.base_term = base_term;
     }
 
-    /// The entry before the first that is kept.
+    /// The index before the first retained entry.
     #[must_use]
     pub fn base(&self) -> Index {
         self.base
@@ -108,21 +108,21 @@ impl<const L: usize> Log<L> {
         self.entries.is_empty()
     }
 
-    /// Adds an entry behind the last.
+    /// Appends an entry, and returns its index.
     ///
     /// # Errors
-    /// [`LogFull`] when there is no room.
+    /// [`LogFull`] if the log holds `L` entries.
     pub fn push(&mut self, entry: Entry) -> Result<Index, LogFull> {
         self.entries.push_back(entry).map_err(|_| LogFull)?;
         Ok(self.last())
     }
 
-    /// Drops `from` and everything behind it.
+    /// Drops the entry at `from` and all later ones.
     pub fn truncate(&mut self, from: Index) {
         while self.last() >= from && self.entries.pop_back().is_some() {}
     }
 
-    /// Forgets everything up to `to`, which must have been applied.
+    /// Drops the entries up to `to`, which must have been applied.
     pub fn compact(&mut self, to: Index) {
         while self.base < to {
             let Some(entry) = self.entries.pop_front() else {
@@ -133,7 +133,7 @@ impl<const L: usize> Log<L> {
         }
     }
 
-    /// The entries with their places.
+    /// The entries with their indexes.
     pub fn iter(&self) -> impl Iterator<Item = (Index, &Entry)> {
         self.entries
             .iter()
@@ -141,7 +141,7 @@ impl<const L: usize> Log<L> {
             .map(|(at, entry)| (Index(self.base.0 + 1 + at as u64), entry))
     }
 
-    /// The newest configuration behind `after`.
+    /// The last membership change with an index above `after`.
     #[must_use]
     pub fn newest_membership(&self, after: Index) -> Option<(Index, Membership)> {
         self.iter()

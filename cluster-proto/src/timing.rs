@@ -1,14 +1,14 @@
-//! How patient a cluster is with its network: how long a lease is, and every interval that is in proportion to it.
+//! The length of a lease (the operator's failover timeout), and the timeouts that scale with it.
 
 use crate::ids::Span;
 use crate::limits::{DETECT_MAX, DETECT_MIN, ERA_TIMEOUT, LEASE};
 
-/// The shortest and the longest lease that a description may ask for, milliseconds.
+/// The shortest lease that can be configured, in milliseconds.
 pub const LEASE_MS_MIN: u16 = 250;
-/// See [`LEASE_MS_MIN`].
+/// The longest lease that can be configured, in milliseconds.
 pub const LEASE_MS_MAX: u16 = 10_000;
 
-/// How long a lease is. Heartbeats come as often in any cluster: a slow network is one on which some are late.
+/// The length of a lease. The heartbeat interval does not scale with it: a longer lease tolerates more late heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timing {
     lease_ms: u16,
@@ -21,12 +21,12 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// That of a cluster of which nothing is said.
+    /// The timing of a cluster that configures none.
     pub const DEFAULT: Self = Self {
         lease_ms: LEASE_MS_MIN,
     };
 
-    /// One with a lease of so many milliseconds; none outside of the range.
+    /// The timing for a lease of `lease_ms`; `None` outside [`LEASE_MS_MIN`] to [`LEASE_MS_MAX`].
     #[must_use]
     pub fn new(lease_ms: u16) -> Option<Self> {
         let is_one = (LEASE_MS_MIN..=LEASE_MS_MAX).contains(&lease_ms);
@@ -45,20 +45,20 @@ impl Timing {
         Span::millis(self.lease_ms as u64)
     }
 
-    /// What is `usual` where the lease is [`LEASE`].
+    /// Scales a timeout that was chosen for the default lease, [`LEASE`].
     #[must_use]
     pub const fn scaled(self, usual: Span) -> Span {
         Span(usual.0 * self.lease().0 / LEASE.0)
     }
 
-    /// A silence that is suspicious at the earliest, and one that always is.
+    /// The lower and the upper bound of the failure detector's timeout.
     #[must_use]
     pub fn detection(self) -> (Span, Span) {
         let least = self.scaled(DETECT_MIN);
         (least, DETECT_MAX.max(Span(2 * least.0)))
     }
 
-    /// How long a silence of leaders tells that a history has none.
+    /// How long an era must be without a leader before a board may leave it for another.
     #[must_use]
     pub fn era_timeout(self) -> Span {
         ERA_TIMEOUT.max(Span(2 * self.lease().0))

@@ -1,4 +1,11 @@
-//! What an agent asks of whoever drives it.
+//! The traits through which an agent acts on its board.
+//!
+//! [`AgentHost`] is the network and the journal, which every node needs. [`GuestHost`] is the hypervisor; a witness
+//! gets an empty one through [`NoGuests`]. A *copy* is this board's instance of a guest in one ownership epoch.
+//!
+//! A failover uses [`GuestHost::freeze`] and [`GuestHost::destroy`] on the old owner, [`GuestHost::start`] on the new
+//! one, and [`GuestHost::permit`] on both. Work that takes time is only begun by a call, and the host reports its end
+//! through [`Agent::local`]. Most methods with a default answer queries from tools.
 
 use super::Provision;
 use super::peers::Destination;
@@ -28,56 +35,55 @@ use crate::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacl
 #[cfg(doc)]
 use crate::{agent::Agent, node::Local};
 
-/// What an agent does to the world.
+/// The network, the journal and the board's own diagnostics.
 pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B, G, D> {
-    /// Sends a frame. One that cannot be sent is lost, as frames are.
+    /// Sends a frame. One that cannot be sent may be dropped.
     fn send(&mut self, to: Destination, frame: &[u8]);
 
-    /// What was sent to somebody does not come, or no answer to it. A board with a link of the cluster's own is to send
-    /// service messages there by both networks for a while.
+    /// Reports that a peer does not answer. A board with two networks should send service messages to it on both for a
+    /// while.
     fn doubt_link(&mut self, _: Destination) {}
 
-    /// Takes a journal's record, to be made durable behind those before it. Only a node with a journal asks for it.
+    /// Queues a journal record, to become durable after the earlier ones. Only a node with a journal calls this.
     fn persist(&mut self, place: Journal, record: &[u8]);
 
-    /// How many more of the journal's records are durable since this was asked last.
+    /// How many journal records have become durable since the last call.
     ///
     /// # Errors
-    /// [`JournalLost`], once.
+    /// [`JournalLost`], once, when the journal can no longer be written.
     fn persisted(&mut self) -> Result<u32, JournalLost> {
         Ok(0)
     }
 
-    /// Which image the board runs: the beginning of its digest; 0 if it runs none.
+    /// The start of the digest of the hypervisor image that the board runs; 0 for a witness.
     fn image(&self) -> u64 {
         0
     }
 
-    /// Reads the board's log from position `from` on into the buffer.
+    /// Reads the board's log into the buffer, from byte position `from`.
     fn read_log(&self, _from: u64, _to: &mut [u8]) -> LogRange {
         LogRange::default()
     }
 
-    /// The board's alert with that index; none behind the last.
+    /// The board's alert with this index; `None` past the last.
     fn alert(&self, _index: u8) -> Option<Alert> {
         None
     }
 
-    /// Takes a step of the board's upgrade on its card, if it can, with an image that is sealed; how far that is.
+    /// Takes one step of an upgrade on the board's SD card, with a sealed image, and returns the upgrade's state.
     fn card(&mut self, _: CardStep, _: &Digest, _: &Seal) -> CardState {
         CardState::NONE
     }
 }
 
-/// What an agent has its board do with guests, and with the images from which they start. Who runs none is a
-/// [`NoGuests`].
+/// The hypervisor as the agent sees it: guests, their images, volumes and consoles.
 pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
-    /// Begins to start a guest, as `state` describes it: from its images, which are all here, or from the copy that
-    /// move `arrived` brought in the epoch before. [`Agent::local`] tells how that ends. If it is refused, there is no
-    /// copy, and what arrived is dropped.
+    /// Begins to start a guest. It boots from its images, which are all here, or resumes the copy that `arrived` by a
+    /// migration, a standby or a restore. The host reports [`Local::Started`] or [`Local::Gone`].
     ///
     /// # Errors
-    /// Why it cannot. `Busy` is no refusal: it is asked again soon, for some seconds.
+    /// Why the guest cannot start. There is then no copy, and the one that arrived is dropped. `Busy` is the exception:
+    /// the call is repeated for a few seconds.
     fn start(
         &mut self,
         guest: GuestId,
@@ -86,9 +92,8 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         state: &ClusterState<B, G, D>,
     ) -> Result<(), Reason>;
 
-    /// Begins to copy a running guest to board `to`, which is reached at `at`; it is to be still for `downtime`
-    /// milliseconds at most, if that is given. [`Agent::local`] tells how that ends: [`Local::Ready`] or
-    /// [`Local::Stays`]. A copy that is destroyed ends it too.
+    /// Begins a live migration to board `to` at address `at`. `downtime` limits the guest's pause, in milliseconds. The
+    /// host reports [`Local::Ready`] or [`Local::Stays`]. Destroying the copy also ends the migration.
     fn send_guest(
         &mut self,
         guest: GuestId,
@@ -99,17 +104,17 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         downtime: Option<u16>,
     );
 
-    /// How the newest move of a guest goes of which this board is an end, if there was one.
+    /// The progress of the guest's latest migration from or to this board.
     fn progress(&self, _: GuestId) -> Option<Progress> {
         None
     }
 
-    /// What a guest of `state` has beyond its description there, as this board would start it; none if it could not.
+    /// The device spec with which this board would start a guest; `None` if it could not start it.
     fn gear(&self, _: GuestId, _: &ClusterState<B, G, D>) -> Option<DeviceSpec> {
         None
     }
 
-    /// What has passed the network cards of a guest that this board has.
+    /// The traffic counters of the NICs of a guest on this board.
     fn cards(&self, _: GuestId) -> Option<GuestNicCounters> {
         None
     }
@@ -132,17 +137,17 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// Stops announcing a service address, if this board does. Another board may get it as soon as this returns.
     fn withdraw_address(&mut self, _address: [u8; 4], _vlan: Option<u16>) {}
 
-    /// Whether a guest sleeps that this board has.
+    /// True if the guest is on this board and suspended.
     fn is_asleep(&self, _: GuestId) -> bool {
         false
     }
 
-    /// Wakes a guest, if it sleeps; whether the guest is here.
+    /// Wakes a suspended guest. Returns true if the guest is on this board.
     fn wake(&mut self, _: GuestId) -> bool {
         false
     }
 
-    /// The board's guests that run without a sign of life.
+    /// The running guests that show no sign of life.
     fn silent(&self) -> SilentGuests {
         SilentGuests::new()
     }
@@ -152,33 +157,32 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         FullDisks::new()
     }
 
-    /// The volumes on the board's disk from that one on, as many as are told at once; none if it has no disk with
-    /// volumes.
+    /// One page of the volumes on the board's disk, from the given index; `None` without such a disk.
     fn volumes(&self, _: u8) -> Option<DiskVolumes> {
         None
     }
 
-    /// The damage that the board has found on its disk, from the finding of that number on.
+    /// One page of the damage that the board has found on its disk, from finding number `from`.
     fn damage(&self, from: u32) -> DamagePage {
         DamageLog::new().page(Micros(0), from)
     }
 
-    /// How far other boards' copies of volumes are brought up to date, of guests that run here.
+    /// The progress of the resyncs of this board's guests.
     fn renewals(&self) -> Resyncs {
         Resyncs::new()
     }
 
-    /// Has both copies of a guest's volumes compared for that number, and what differs mended if that is wanted; or
-    /// says how far that is.
+    /// Starts to compare the replicas of a guest's volumes, and to repair them if asked. A repeated call with the same
+    /// id returns the progress.
     fn compare_volumes(&mut self, _: GuestId, _: u64, _: bool) -> Option<Comparison> {
         None
     }
 
-    /// Has the board's disk make what it lacks of a guest's replicated volumes, as large as the cluster state has them,
-    /// or looks whether it could.
+    /// Creates the replicas of a guest's volumes that the board's disk lacks, or only checks that it could, as the
+    /// [`Provision`] says. The pair is this board and the guest.
     ///
     /// # Errors
-    /// Why it cannot have them.
+    /// Why the disk cannot hold them.
     fn provide_replica(
         &mut self,
         _: &ClusterState<B, G, D>,
@@ -188,53 +192,53 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         Err(ReplicaObstacle::NoDisk)
     }
 
-    /// What this board's disk has of a guest's volumes. It is asked for every heartbeat, and must not wait for the
+    /// Whether this board's disk has a guest's volumes. This is called for every heartbeat, and must not wait for the
     /// disk.
     fn volume_readiness(&self, _: &ClusterState<B, G, D>, _: GuestId) -> Readiness {
         Readiness::Ready
     }
 
-    /// Why this board could not start a guest when it last tried; nothing if it could.
+    /// The error message of the guest's last start on this board; empty if it succeeded.
     fn unstarted(&self, _: GuestId) -> StartError {
         StartError::new()
     }
 
-    /// Does something with a volume, or says how far that is.
+    /// Starts a command on a volume. A repeated call returns its progress.
     fn change_volume(&mut self, _: &VolumeRequest) -> VolumeState {
         VolumeState::refused(VolumeError::NoDisk)
     }
 
-    /// Takes a piece of a chunk of what a volume is to hold, by which order; how far that is.
+    /// Takes data for the volume that the command with this id fills, and returns the progress. The pair is the chunk
+    /// and the fragment within it.
     fn fill_volume(&mut self, _: u64, _: (u32, u8), _: &[u8]) -> VolumeState {
         VolumeState::refused(VolumeError::NoDisk)
     }
 
-    /// Looks for the first chunk from that one on that holds anything, in the volume that is read by that order; how
-    /// far that is.
+    /// Seeks the first non-empty chunk, from the given one, of the volume that the command with this id reads.
     fn seek_volume(&mut self, _: u64, _: u32) -> VolumeState {
         VolumeState::refused(VolumeError::NoDisk)
     }
 
-    /// Reads a piece of the chunk that was found.
+    /// Reads one fragment of the chunk that [`Self::seek_volume`] found.
     fn read_volume(&mut self, _: u64, _: u8, _: &mut [u8; CHUNK_PIECE]) {}
 
-    /// How warm the board is, if its firmware tells.
+    /// The board's temperature and throttling, if its firmware reports them.
     fn health(&mut self) -> Option<BoardHealth> {
         None
     }
 
-    /// What the board has counted of its load; none if it runs no guests.
+    /// The board's CPU and memory counters; `None` for a witness.
     fn totals(&self) -> Option<Totals> {
         None
     }
 
-    /// All that was counted of a guest that this board has, or of the board.
+    /// All counters of a guest on this board or, for `None`, of the board.
     fn counts(&self, _: Option<GuestId>) -> Option<Counts> {
         None
     }
 
-    /// Begins to keep a copy of a running guest up to date on a board, by an order that is named like a move.
-    /// [`Agent::local`] tells how that goes: [`Local::Backed`], [`Local::Unbacked`].
+    /// Begins to send a guest's checkpoints to a standby. The arguments are the copy with the standby's id, the
+    /// standby's board with its address, and the mode. The host reports [`Local::Backed`] and [`Local::Unbacked`].
     fn protect(
         &mut self,
         _: (GuestId, Epoch, MigrationId),
@@ -243,26 +247,26 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     ) {
     }
 
-    /// Ends that: nothing of the guest waits for the copy any more.
+    /// Stops sending checkpoints, and releases the output that waits for this standby.
     fn unprotect(&mut self, _: GuestId, _: Epoch, _: MigrationId) {}
 
-    /// How the standbys of this board's guests are kept up to date.
+    /// The checkpoint statistics of this board's protected guests.
     fn checkpoints(&self) -> BoardCheckpoints {
         BoardCheckpoints::new()
     }
 
-    /// Ends a move, if it has not ended; a copy that was stopped for it goes on, unless it is frozen.
+    /// Aborts a migration, unless it has ended. A copy that was paused for it resumes, unless it is frozen.
     fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId);
 
-    /// A copy that was stopped for its hand-over is in epoch `to` from here on, and is frozen. Its move is over. If it
-    /// has ended meanwhile, [`Agent::local`] says so in the new epoch.
+    /// Ends a migration whose hand-over left the guest here. The paused copy moves to epoch `to`, and counts as frozen.
+    /// If it has ended meanwhile, the host reports that in the new epoch.
     fn renew(&mut self, guest: GuestId, from: Epoch, to: Epoch);
 
-    /// How much of a guest is here that is to go on from a file, and is brought under the name `id`.
+    /// How much a tool has uploaded of the restore `id`.
     fn brought(&self, guest: GuestId, epoch: Epoch, id: MigrationId) -> RestoreProgress;
 
-    /// Begins to save a running guest to the file of a tool that is reached at `at`, if it can; or says again how that
-    /// ended. What is to be said to the tool, if anything.
+    /// Begins to stream a running guest to the tool at `at`, which saves it to a file. Returns the message for the
+    /// tool, if there is one; a repeated call returns how the save ended.
     fn save(
         &mut self,
         guest: GuestId,
@@ -271,41 +275,42 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         at: Destination,
     ) -> Option<SaveRefusal>;
 
-    /// Stops a copy's processors at once, also one that is still starting.
+    /// Pauses a copy's vCPUs at once, even if it is still starting.
     fn freeze(&mut self, guest: GuestId, epoch: Epoch);
 
-    /// Lets a frozen copy go on; one that is stopped for its hand-over only when its move is over.
+    /// Resumes a frozen copy. One that is paused for its hand-over resumes only when its migration ends.
     fn resume(&mut self, guest: GuestId, epoch: Epoch);
 
-    /// Destroys a copy; [`Agent::local`] says when it is gone.
+    /// Begins to destroy a copy. The host reports [`Local::Gone`].
     fn destroy(&mut self, guest: GuestId, epoch: Epoch);
 
-    /// From now on this copy's output may leave until `until`, exclusive; zero: not at all.
+    /// Allows a copy's output until `until`, exclusive; zero allows none. The host must enforce this by its own clock,
+    /// since it is what keeps a fenced board silent.
     fn permit(&mut self, guest: GuestId, epoch: Epoch, until: Micros);
 
-    /// Whether an image is here whole.
+    /// True if the complete image is on this board.
     fn has_image(&self, digest: &Digest) -> bool;
 
-    /// An image's length in bytes, if it is here whole.
+    /// The length of a complete image, in bytes.
     fn image_length(&self, digest: &Digest) -> Option<u32>;
 
-    /// Whether an image is here whole in memory that was taken for it, and not in the board's package.
+    /// True if the image is complete and takes guest memory, rather than being part of the board's package.
     fn is_fetched(&self, digest: &Digest) -> bool;
 
-    /// Makes room for an image that is to be fetched; whether there is some.
+    /// Allocates memory for an image that is about to be received. Returns false if there is not enough.
     fn begin_image(&mut self, digest: &Digest, length: u32) -> bool;
 
-    /// The image that was begun is whole, or given up.
+    /// Ends the reception of an image: keeps it if it is `whole`, and frees it otherwise.
     fn end_image(&mut self, digest: &Digest, whole: bool);
 
-    /// Gives back the room of fetched images that nobody `needs`.
+    /// Frees the fetched images for which `needs` is false.
     fn drop_images(&mut self, needs: &dyn Fn(&Digest) -> bool);
 
-    /// What a guest's console said from byte `from` on, into `to`: the position of the first byte, and how many there
-    /// are. None if the guest is not here.
+    /// Reads a guest's console output from byte position `from`. Returns the position of the first byte and the count;
+    /// `None` if the guest is not on this board.
     fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)>;
 
-    /// Types at a guest's console; whether the guest is here.
+    /// Sends input to a guest's console. Returns true if the guest is on this board.
     fn type_in(&mut self, guest: GuestId, bytes: &[u8]) -> bool;
 
     /// Gives a guest's console as many of these bytes as it has space for, and returns how many that is.
@@ -322,31 +327,31 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalLost;
 
-/// Whether a board waits for a guest that somebody wants to send it.
+/// Whether a board accepts an incoming migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArrivalStatus {
-    /// It does not know of it yet, or lacks an image: ask again.
+    /// The board has not applied the migration's entry yet, or still lacks an image. Ask again.
     NotYet,
-    /// It does, and has all that the guest needs beside its copy.
+    /// The board expects the guest, and has its images.
     Here,
-    /// It does not, and will not.
+    /// The board will not accept this migration.
     Over,
 }
 
-/// How much is here of a guest that a tool brings.
+/// How much of a saved guest a tool has uploaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreProgress {
-    /// Nothing, as far as is known.
+    /// The upload has not begun.
     Nothing,
-    /// Some of it, and more is on its way.
+    /// The upload is in progress.
     Some,
-    /// All of it.
+    /// The upload is complete.
     All,
-    /// It was not taken, or nothing more came.
+    /// The upload was refused, or timed out.
     Refused,
 }
 
-/// Who votes and runs no guests: none is ever placed there, and no image is there to be fetched.
+/// Marks a host that only votes, such as a witness. It gets a [`GuestHost`] without guests or images.
 pub trait NoGuests {}
 
 impl<T: NoGuests> Store for T {

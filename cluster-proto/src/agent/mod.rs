@@ -1,14 +1,16 @@
-//! A node with hands: the part of a board, or of a witness, that turns what the protocol wants into calls, the same
-//! wherever it runs.
+//! The agent drives a [`Node`] and turns its effects into calls on an [`AgentHost`]. The kernel, the witness and the
+//! tests each implement that trait, and share everything here.
 //!
-//! Datagrams, time and what became of guests go in; a [`AgentHost`] is called. What the protocol leaves to its driver
-//! is here: where everybody lives ([`peers`]), images that a guest needs and that are not here ([`images`]), the time
-//! of day ([`clock`]), how busy boards are ([`load`]), starts that wait for them, permits published whenever they
-//! change, and consoles. It touches no clock, socket or heap, so a test drives several of them over a network of its
-//! own.
+//! The agent adds what needs no consensus: the peers' addresses ([`peers`]), fetching [`images`], the time of day
+//! ([`clock`]), load reports, and answers to tools' service messages. In a failover it holds the guest's start back
+//! until its images are here, calls [`GuestHost::start`], and then passes every renewal of the lease on as a
+//! [permit](GuestHost::permit) for the guest's output. Like the node, it touches no clock, socket or heap.
 //!
-//! A driver calls [`Agent::receive`] for each datagram, [`Agent::tick`] at [`Agent::deadline`] at the latest and when
-//! its disk has written something of the journal, and [`Agent::local`] when one of its guests started or is gone.
+//! The host calls:
+//!
+//! - [`Agent::receive`] for each datagram;
+//! - [`Agent::tick`] by [`Agent::deadline`], and whenever a journal write completes;
+//! - [`Agent::local`] when a guest has started or ended, or its migration or standby has made progress.
 
 mod balancing;
 #[cfg(test)]
@@ -64,29 +66,29 @@ use repairs::Repairs;
 use twin::TwinDetector;
 use upgrade_lock::UpgradeLock;
 
-/// How long a guest waits for an image that it lacks, or for the tool that is to bring it, while nothing comes.
+/// How long a start waits without progress for an image, for a tool's upload, or for a busy host.
 const START_TIMEOUT: Span = Span::millis(5_000);
-/// How soon a board that was too busy to start a guest is asked again.
+/// The delay before a start is retried that the host answered with `Busy`.
 const BUSY_RETRY: Span = Span::millis(1);
 
-/// A copy that is to start and waits for images, or for what a tool brings.
+/// A start that the node has demanded and the host has not accepted yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PendingStart {
     epoch: Epoch,
     frozen: bool,
     arrived: Option<MigrationId>,
-    /// Since when it waits, or when it was last seen to be on its way.
+    /// When the wait began, or last made progress.
     since: Micros,
 }
 
-/// What came beside the protocol, until the node has done with the datagram.
+/// Holds a received service message until the node has finished with the datagram.
 struct Inbox {
     from: Option<Party>,
     bytes: [u8; MAX_BODY],
     length: usize,
 }
 
-/// A node and what it needs to live on a board: `B` boards, `G` guests, `D` volumes, `L` log entries.
+/// A node and its supporting services, with capacity for `B` boards, `G` guests, `D` volumes and `L` log entries.
 pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usize> {
     node: Node<A, B, G, D, L>,
     peers: PeerTable<B>,
@@ -95,16 +97,18 @@ pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usi
     loads: Loads<B>,
     balancer: BalancerState<B, G>,
     repairs: Repairs<G>,
-    /// How many orders it has given itself.
+    /// Numbers the operations that this agent submits itself.
     own_requests: u64,
     pending: [Option<PendingStart>; G],
-    /// When a start for which the board was too busy is tried again.
+    /// When to retry a start that the host answered with `Busy`.
     retry_at: Option<Micros>,
     poll_backends_at: Micros,
-    /// The newest move to here of each guest that lacked an image, and since when it waits for that.
+    /// For each guest, the newest incoming migration that lacked an image, and since when it has waited.
     image_waits: [(MigrationId, Micros); G],
+    /// The epoch and expiry of the permit that the host was last given for each guest.
     permits: [(Epoch, Micros); G],
     inbox: Inbox,
+    /// Events for the node that arose while it was borrowed.
     deferred: Deque<Local, G>,
     now: Micros,
     twin: TwinDetector,
@@ -112,7 +116,7 @@ pub struct Agent<A, const B: usize, const G: usize, const D: usize, const L: usi
     upgrade_lock: UpgradeLock,
 }
 
-/// Where effects go while the node is busy.
+/// Carries out the node's effects. It borrows the agent's other fields while the node itself is borrowed.
 struct EffectSink<'a, H, const B: usize, const G: usize, const D: usize> {
     host: &'a mut H,
     peers: &'a PeerTable<B>,
@@ -169,7 +173,7 @@ impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
                 Some(at @ Destination::One(_)) => {
                     self.host.protect((guest, epoch, id), (to, at), wanted)
                 }
-                // A guest's memory is not for everybody. The next board has its turn.
+                // A guest's memory must not be multicast. Fail this standby, so that the leader tries the next board.
                 _ => {
                     let reason = Reason::DestinationLost;
                     let unbacked = Local::Unbacked {
@@ -192,7 +196,7 @@ impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
             Effect::Resume { guest, epoch } => {
                 let now = self.now;
                 match self.pending_start(guest, epoch) {
-                    // Nothing was tried while it was frozen, so that time does not count.
+                    // No start was tried while the guest was frozen, so that time does not count.
                     Some(pending) => (pending.frozen, pending.since) = (false, now),
                     None => self.host.resume(guest, epoch),
                 }
@@ -207,11 +211,11 @@ impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
                     epoch,
                     reason: Reason::Operator,
                 };
-                // A guest is destroyed once before the agent settles.
+                // The queue is emptied after every input, and an input destroys each guest at most once.
                 let room = self.deferred.push_back(gone).is_ok();
                 assert!(room, "more guests are gone than there are");
             }
-            // The agent's own orders are repeated by need, not by their outcome.
+            // The agent repeats its own operations until the cluster state shows them, and ignores their outcomes.
             Effect::Answer { .. } => {}
             Effect::Parcel { from, bytes } => {
                 self.inbox.from = Some(from);
@@ -229,7 +233,7 @@ impl<H, const B: usize, const G: usize, const D: usize> EffectSink<'_, H, B, G, 
     }
 }
 
-/// Splits an agent into its node and the sink for what the node wants.
+/// Borrows an agent as its node and the sink for that node's effects.
 macro_rules! node_and_out {
     ($agent:expr, $hands:expr) => {
         (
@@ -250,7 +254,7 @@ use node_and_out;
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    /// One that has not booted. It is a constant, so that it can be a static and is never built on a stack.
+    /// An agent that has not booted. This is `const` so that it can be a static, and is never built on a stack.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -280,7 +284,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Begins a life, as [`Node::boot`] does.
+    /// Starts a new incarnation; see [`Node::boot`].
     pub fn boot(
         &mut self,
         setup: &Setup,
@@ -304,8 +308,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.node.boot(setup, now, first);
     }
 
-    /// Says where the boards and witnesses of a manifest are to be found, until they are heard: at their addresses
-    /// there, by the UDP port `port`.
+    /// Takes the peers' addresses from the manifest, with UDP port `port`. Each is used until that peer is heard.
     pub fn expect(&mut self, manifest: &ManifestView<'_>, port: u16) {
         for (at, board) in manifest.boards().enumerate() {
             if let Some(place) = board.address {
@@ -320,7 +323,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Says which boards have a card on the cluster's own link, as [`Node::expect_links`].
+    /// Sets which boards have a NIC on the cluster's own link; see [`Node::expect_links`].
     pub fn expect_links(&mut self, boards: BoardSet) {
         self.node.expect_links(boards);
     }
@@ -331,36 +334,35 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         linked.filter_map(|(board, state)| self.peers.linked(board, state))
     }
 
-    /// The node, to be asked and, by a driver that has a journal, to be given it back.
+    /// The node, for queries.
     #[must_use]
     pub fn node(&self) -> &Node<A, B, G, D, L> {
         &self.node
     }
 
-    /// Where a board is to be found.
+    /// Where frames for `board` are sent.
     #[must_use]
     pub fn find(&self, board: BoardId) -> Option<Destination> {
         self.peers.find(Recipient::One(Party::Board(board)))
     }
 
-    /// Where another board is that speaks under this one's number, if there is one: both were started with the same
-    /// package.
+    /// The address of another board that uses this board's number, which happens if both boot the same package.
     #[must_use]
     pub fn twin(&self) -> Option<Endpoint> {
         self.twin.twin(self.now)
     }
 
-    /// The Ethernet addresses from which other boards and witnesses were heard; zeros where a socket sees to it.
+    /// The MAC addresses from which peers were heard. They are zeros if the host uses a socket.
     pub fn stations(&self) -> impl Iterator<Item = [u8; 6]> {
         self.peers.stations()
     }
 
-    /// The node, for its journal's records.
+    /// The node, for replaying its journal.
     pub fn node_mut(&mut self) -> &mut Node<A, B, G, D, L> {
         &mut self.node
     }
 
-    /// A datagram came from `from`. Returns whether it was authentic and fresh.
+    /// Handles a datagram, and returns true if it was authentic and fresh.
     pub fn receive<H: AgentHost<B, G, D>>(
         &mut self,
         now: Micros,
@@ -371,7 +373,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.receive_by(Path::Network, now, from, datagram, host)
     }
 
-    /// The same, of a board with two networks: by which it came.
+    /// Like [`Agent::receive`], for a board with two networks. `path` is the one on which the datagram arrived.
     pub fn receive_by<H: AgentHost<B, G, D>>(
         &mut self,
         path: Path,
@@ -402,7 +404,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         accepted
     }
 
-    /// Time has passed.
+    /// Runs the timers, and picks up completed journal writes.
     pub fn tick<H: AgentHost<B, G, D>>(&mut self, now: Micros, host: &mut H) {
         self.now = self.now.max(now);
         if self.node.deadline() <= now {
@@ -414,7 +416,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(host);
     }
 
-    /// Something became of one of this board's copies.
+    /// Handles the host's report about one of this board's guests.
     pub fn local<H: AgentHost<B, G, D>>(&mut self, now: Micros, event: Local, host: &mut H) {
         self.now = self.now.max(now);
         let (node, out) = node_and_out!(self, host);
@@ -423,7 +425,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(host);
     }
 
-    /// A guest that runs here asks for another in-sync set of its volumes ([`Node::request_in_sync_set`]).
+    /// Requests another in-sync set for the volumes of a guest that runs here; see [`Node::request_in_sync_set`].
     pub fn request_in_sync_set<H: AgentHost<B, G, D>>(
         &mut self,
         now: Micros,
@@ -438,7 +440,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(host);
     }
 
-    /// Has something agreed that this board orders itself. What comes of it shows in the cluster state.
+    /// Submits an operation of this board's own. Its result shows in the cluster state.
     fn submit_operation<H: AgentHost<B, G, D>>(&mut self, operation: Operation, host: &mut H) {
         self.own_requests += 1;
         let id = RequestId {
@@ -450,7 +452,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         node.command(now, id, operation, out);
     }
 
-    /// Tells the node what of its journal is durable now, if there is news. That may lead to more of it.
+    /// Tells the node which journal records have become durable, which may make it write more. Returns true if there
+    /// was news.
     fn poll_journal<H: AgentHost<B, G, D>>(&mut self, host: &mut H) -> bool {
         let mut written = false;
         loop {
@@ -472,7 +475,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.retry_at.map_or(due, |at| at.min(due))
     }
 
-    /// Does what follows from the input that was just taken in.
+    /// Runs after every input, and does the work that the input has made due.
     fn finish_input<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         self.poll_images(host);
         self.retry_at = None;
@@ -494,8 +497,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.publish_permits(host);
     }
 
-    /// Starts a guest whose images are here, or sees to it that the next one comes. What arrived waits for none: the
-    /// board took it with all that it needs.
+    /// Starts a guest if its images are here, and otherwise fetches the next one. A guest that resumes from a migration
+    /// or a standby needs none, since the board fetched them before it accepted the copy.
     fn try_start<H: AgentHost<B, G, D>>(
         &mut self,
         guest: GuestId,
@@ -511,7 +514,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let missing = || images::first_missing(state, guest, host);
         let missing = if arrived.is_none() { missing() } else { None };
         let outcome = match missing {
-            // The cluster state has gone on; what it says now comes as an effect.
+            // The cluster state has moved on, and the node will emit whatever it demands now.
             _ if !stands => Err(Reason::StartFailed),
             _ if brought == RestoreProgress::Refused => Err(Reason::NotRestored),
             _ if brought != RestoreProgress::All => match self.wait_for_tool(guest, brought) {
@@ -519,7 +522,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 false => Err(Reason::NotRestored),
             },
             None => match host.start(guest, epoch, arrived, state) {
-                // The board is still making room for it, or its copy ready.
+                // The host is still freeing memory for the guest, or preparing its copy.
                 Err(Reason::Busy) if !is_late => {
                     self.retry_at = Some(self.now.after(BUSY_RETRY));
                     return;
@@ -535,7 +538,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             },
         };
         self.pending[guest.at()] = None;
-        // A permit that was published while the start waited had no copy to go to.
+        // Publish the permit again: while the start was pending, the host had no copy to apply it to.
         self.permits[guest.at()] = (Epoch(0), Micros(0));
         if let Err(reason) = outcome {
             let gone = Local::Gone {
@@ -548,7 +551,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether a guest that a tool is to bring is waited for any longer.
+    /// True if a restore should keep waiting for the tool's upload.
     fn wait_for_tool(&mut self, guest: GuestId, brought: RestoreProgress) -> bool {
         let now = self.now;
         let Some(pending) = &mut self.pending[guest.at()] else {
@@ -560,8 +563,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         now.since(pending.since) < START_TIMEOUT
     }
 
-    /// Somebody asks whether the copy of a guest that move `id` of epoch `epoch` brings is wanted here. Images that a
-    /// guest needs beside it are sent for.
+    /// Says whether this board accepts the incoming migration `id` of a guest in `epoch`, and starts to fetch any image
+    /// that the guest needs.
     pub fn await_guest<H: AgentHost<B, G, D>>(
         &mut self,
         now: Micros,
@@ -586,7 +589,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Tells the hands which copies may have effects, and until when, wherever that has changed.
+    /// Passes each guest's permit for output to the host, if it has changed.
     fn publish_permits<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         for at in 0..G {
             // G is a small capacity, far below 65,536.

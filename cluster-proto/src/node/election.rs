@@ -1,4 +1,7 @@
-//! Terms: who stands, who votes for whom, who steps down.
+//! Raft's leader election, with pre-vote, check-quorum and leadership transfer.
+//!
+//! Votes are counted by [storage id](crate::ids::StorageId) rather than by board, so a board that has rebooted without
+//! its state cannot vote twice. In messages, `before` marks a pre-vote; [`Role::Asking`] is a pre-candidate.
 
 use super::state::VoteTally;
 use super::{Node, Sink};
@@ -12,7 +15,7 @@ use crate::wire::message::{Message, RequestVote, Role, VoteResponse};
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Stands for election, asks again, or steps down, when it is time.
+    /// Starts a pre-vote when the election timer expires. As leader, steps down if a majority no longer answers.
     pub(super) fn poll_election(&mut self, out: &mut dyn Sink) {
         if self.role == Role::Leader {
             if self.now.since(self.led_since) > self.quorum_timeout()
@@ -29,16 +32,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         if !self.hears_leader() {
-            // A voter that does not stand would otherwise name its lost leader for ever.
+            // A voter that starts no election would otherwise name its lost leader for ever.
             self.leader = None;
         }
-        // A newer term would make the vote needless that is being written.
+        // A newer term would waste the vote that is being written, and a log that may be outdated must not win.
         if self.awaits_disk() || self.recovery.is_some() || self.lacks_announced(self.log.last()) {
             self.reset_round_timer();
             return;
         }
-        // Whoever was a candidate has raised its term already, and asks first again: others may have a leader by now.
-        // It still wins by votes of its term that took longer.
+        // A candidate goes back to the pre-vote, since the others may have a leader by now. Late votes for its current
+        // term can still elect it.
         self.role = Role::Asking;
         self.leader = None;
         self.pre_votes = VoteTally::NONE;
@@ -47,8 +50,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.count_pre_vote(self.board, self.storage_id, out);
     }
 
-    /// Leaves the lead to a voter that has reached more boards for long: what this one decides does not come to those
-    /// that it does not reach.
+    /// Transfers leadership to a voter that has reached more boards for a while, because a leader's entries do not get
+    /// to the boards that it cannot reach.
     fn transfer_if_better_connected(&mut self, out: &mut dyn Sink) {
         let Some(next) = self.better_connected_voter() else {
             self.best_connected_at = self.now;
@@ -59,18 +62,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Steps down for another voter.
+    /// Steps down in favour of `next`.
     pub(super) fn transfer_leadership(&mut self, next: BoardId, out: &mut dyn Sink) {
         self.counters.stepped_down += 1;
         self.become_follower(self.term, Some(next), out);
         self.leader_heard = self.now;
         self.reset_election_timer();
-        // Its heartbeat names whom it follows, who stands when it hears that.
+        // The next heartbeat names the successor, which starts an election when it receives that.
         self.heartbeat_at = self.now;
     }
 
-    /// A voter that reaches all boards that this leader reaches, and another one. One that lacks so much that it is
-    /// sent the cluster state could not win.
+    /// A voter that reaches every board that this leader reaches, and at least one more. A voter that needs a snapshot
+    /// is left out, since it could not win.
     fn better_connected_voter(&self) -> Option<BoardId> {
         let own = self.reached_by(self.board);
         let keeps_up = |board: BoardId| {
@@ -90,7 +93,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .find(|&board| self.hears(self.board, board) && better(board))
     }
 
-    /// The boards that are in, and hear `board` and are heard by it.
+    /// The joined boards that exchange heartbeats with `board` in both directions.
     fn reached_by(&self, board: BoardId) -> BoardSet {
         let mut reached = BoardSet(0);
         for (other, entry) in self.cluster_state.boards() {
@@ -100,7 +103,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         reached
     }
 
-    /// Whether `board` hears `other`, as far as is known: what is not heard here may hear anybody.
+    /// True if `board` receives the heartbeats of `other`. A board that is not heard here is assumed to hear all.
     pub(super) fn hears(&self, board: BoardId, other: BoardId) -> bool {
         let heard_here = |board: BoardId| {
             let peer = self.peers.get(board.at());
@@ -112,7 +115,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         heard_here(board).is_none_or(|peer| peer.hears.has(other))
     }
 
-    /// The leader leads no longer, and has named who is to follow it.
+    /// Handles a leader that has stepped down and named `next` as its successor.
     pub(super) fn expect_leader(&mut self, next: BoardId) {
         if next == self.board {
             self.leader = None;
@@ -122,8 +125,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// The newest of its own stamps that a majority has returned: since then it may be alone. A voter that has
-    /// forgotten is no company.
+    /// When this board sent the newest heartbeat that a majority has echoed. Voters that lost their state do not count.
     pub(super) fn last_quorum_contact(&self) -> Micros {
         let stamp = |(_, board, storage_id): (usize, BoardId, crate::ids::StorageId)| {
             if board == self.board {
@@ -151,7 +153,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .unwrap_or(Micros(0))
     }
 
-    /// Whether `board` is known to have that memory now.
+    /// True if the last heartbeat of `board` showed this era and that storage id.
     pub(super) fn has_storage_id(&self, board: BoardId, storage_id: crate::ids::StorageId) -> bool {
         let status = self
             .peers
@@ -160,13 +162,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         status.is_some_and(|status| status.memory == storage_id && status.era == self.era)
     }
 
-    /// How long the leader's silence is tolerated here.
+    /// How long the leader may be silent before this board suspects it.
     fn leader_timeout(&self) -> Span {
         let peer = self.leader.and_then(|leader| self.peers.get(leader.at()));
         peer.map_or(self.quorum_timeout(), |peer| peer.detector.timeout())
     }
 
-    /// The leader was heard: no election for a while.
+    /// Postpones the next election, with a random spread, because the leader was heard.
     pub(super) fn reset_election_timer(&mut self) {
         let spread = self.random.below(self.timing.scaled(ELECTION_SPREAD).0);
         self.election_at = self.now.after(Span(self.leader_timeout().0 + spread));
@@ -201,7 +203,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// `board` would vote for this one in the next term.
+    /// Counts the pre-vote of `board`, and starts the election once a majority has given one.
     fn count_pre_vote(
         &mut self,
         board: BoardId,
@@ -221,8 +223,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.count_vote(board, storage_id, out);
     }
 
-    /// `board` has voted for this one in the present term. The own vote may still be on its way to the disk: without it
-    /// this board could lead the same term in another life.
+    /// Counts the vote of `board`. The candidate's own vote must be durable before it takes office, or it could lead
+    /// the same term again after a reboot.
     fn count_vote(
         &mut self,
         board: BoardId,
@@ -259,7 +261,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.start_leading(out);
     }
 
-    /// The first of a term: its own entry, and word to everybody at once.
+    /// Appends the term's no-op entry, and announces the leadership at once.
     pub(super) fn start_leading(&mut self, out: &mut dyn Sink) {
         let next = self.log.last().next();
         for peer in &mut self.peers {
@@ -273,14 +275,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (self.lead_at, self.best_connected_at) = (self.now, self.now);
         self.propose(Command::Begin {}, out);
         if self.begins_cluster() {
-            // Before anything else, so that whoever leads next knows by the log whether it still has to.
+            // This comes before all other entries, so that the next leader can tell from the log whether it is still
+            // needed.
             self.propose(Command::Balance {}, out);
         }
         self.heartbeat_at = self.heartbeat_at.max(self.now.after(self.heartbeat));
         self.announce_leadership(out);
     }
 
-    /// Follows `leader`, or nobody yet, in `term`.
+    /// Becomes a follower in `term`. `leader` is `None` if it is not known yet.
     pub(super) fn become_follower(
         &mut self,
         term: Term,
@@ -300,7 +303,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.verified = Index(0);
         self.to_fence = BoardSet(0);
         if leader.is_none() {
-            // A full round of silence before standing again, so that the newer term's leader can be heard.
+            // Wait a full round before the next election, so that the newer term's leader can be heard.
             let round = self.timing.scaled(ELECTION_ROUND).0;
             let spread = self.random.below(self.timing.scaled(ELECTION_SPREAD).0);
             let next = self.now.after(Span(round + spread));
@@ -328,16 +331,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 .accepted
                 .is_some_and(|(noted, _)| noted == ask.era)
         {
-            // Only a completed founding has candidates: its founder may be gone before its first word came here.
+            // A candidate proves that the bootstrap has completed. The founder may have died before telling this board.
             self.check_era(ask.era, out);
         }
-        // A newcomer may be asked before it has the entry that voter slots it: whoever is not counted does no harm by
-        // its vote.
+        // A new voter may be asked before it has the entry that admits it. It answers anyway: a non-voter's vote is not
+        // counted.
         if ask.era != self.era || self.era.is_blank() {
             return;
         }
-        // Whether the asker has a voter slot is not asked: it may know a newer configuration, and whom it counts is its
-        // own affair. Its log decides.
+        // The candidate need not be a voter here, since it may know a newer membership. Only its log matters.
         let theirs = (ask.last_term, ask.last);
         let newer = theirs >= self.log_end()
             && self.recovery_allows_vote(theirs)
@@ -347,7 +349,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         if ask.before {
-            // While its vote in this term is being written, that may still win.
+            // Refuse while a vote of this term is being written, since that election may still succeed.
             let granted = newer && ask.term > self.term && !self.awaits_disk();
             self.send_vote_response(board, ask, granted, out);
             return;

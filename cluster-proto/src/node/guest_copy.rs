@@ -1,33 +1,33 @@
-//! What a node remembers of its copies of guests.
+//! A node's record of each *copy*, its board's instance of a guest, and the backoff between a guest's restarts.
 
 use crate::ids::{Epoch, Micros, MigrationId, Span, Tenure};
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN};
 use crate::state::types::{Observation, Reason};
 
-/// What this board's copy of a guest is doing.
+/// The lifecycle state of this board's copy of a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CopyState {
-    /// There is none.
+    /// There is no copy.
     None,
-    /// It was told to start.
+    /// The driver was told to start it.
     Starting,
-    /// It runs.
+    /// The driver has reported that it runs.
     Running,
-    /// It was told to go.
+    /// The driver was told to destroy it.
     Going,
 }
 
-/// What this board asks the cluster state about a copy that it has stopped for good, unless the cluster state gives it
-/// back.
+/// A request to decide a migration. The copy stays paused for good, unless the decision leaves the guest here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct HandoverRequest {
-    /// The move of which the destination has all; none: the guest is to stay.
+    /// The migration that the destination has received completely; `None` asks to keep the guest here.
     pub complete: Option<MigrationId>,
-    /// Why it is to stay.
+    /// Why the guest should stay.
     pub reason: Reason,
 }
 
-/// Those [`Observation`]s that tell of a copy itself. A node has one for each guest, and the others are large.
+/// The [`Observation`]s about a copy's lifecycle. A node stores one per guest, and the other variants are too large for
+/// that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum CopyReport {
     Running,
@@ -54,18 +54,18 @@ pub(super) struct GuestCopy {
     pub frozen: bool,
     pub epoch: Epoch,
     pub tenure: Tenure,
-    /// Since when it has run.
+    /// When it started to run.
     pub since: Micros,
-    /// What the leader is to be told.
+    /// The report that the cluster state does not reflect yet.
     pub report: Option<CopyReport>,
     pub report_at: Micros,
-    /// The move that the driver was told of last, until it is told that it is over.
+    /// The migration that the driver was told to start, and not yet to end.
     pub migration: Option<MigrationId>,
-    /// Once it was asked, no word but the cluster state's lets the copy go on.
+    /// Once this is set, only a committed decision lets the copy resume.
     pub handover: Option<HandoverRequest>,
-    /// The standby that the driver was told of last, until it is told that it is over.
+    /// The standby that the driver was told to start, and not yet to end.
     pub standby: Option<MigrationId>,
-    /// What the leader is to be told of that standby: that it is ready, or why it is given up.
+    /// The pending report about that standby: it is ready, or why it has failed.
     pub standby_report: Option<Result<(), Reason>>,
 }
 
@@ -84,21 +84,21 @@ impl GuestCopy {
         standby_report: None,
     };
 
-    /// Whether it has effects while the lease holds.
+    /// True if the copy may execute and send output while the lease holds.
     pub fn runs(&self) -> bool {
         matches!(self.state, CopyState::Starting | CopyState::Running)
             && !self.frozen
             && self.handover.is_none()
     }
 
-    /// Whether the driver still has something to do for the move that it was told of.
+    /// True if the driver is still working on migration `id`.
     pub fn is_migrating(&self, id: MigrationId) -> bool {
         let given_up =
             matches!(&self.report, Some(CopyReport::Stays { id: over, .. }) if *over == id);
         self.state == CopyState::Running && self.migration == Some(id) && !given_up
     }
 
-    /// It is to go; nothing that it was asked or told counts any more.
+    /// Marks the copy as being destroyed, which cancels its reports and requests.
     pub fn begin_destroy(&mut self) {
         self.state = CopyState::Going;
         (self.report, self.migration, self.handover) = (None, None, None);
@@ -106,7 +106,7 @@ impl GuestCopy {
     }
 }
 
-/// Whether a guest that left its owner for this reason did so because of its board, and did not fail.
+/// True if a guest that lost its owner for this reason did not fail itself.
 pub(super) fn is_board_failure(reason: Reason) -> bool {
     matches!(
         reason,
@@ -119,7 +119,7 @@ pub(super) fn is_board_failure(reason: Reason) -> bool {
     )
 }
 
-/// When a guest that failed so often may be tried again.
+/// Exponential backoff between attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Backoff {
     failures: u8,
@@ -132,7 +132,7 @@ impl Backoff {
         until: Micros(0),
     };
 
-    /// From when on it may be tried again, after `failures`: a pause begins when their number is seen to have changed.
+    /// When the next attempt is allowed. The delay starts when `failures` is first seen to have changed.
     pub fn until(&mut self, failures: u8, now: Micros) -> Micros {
         if self.failures != failures {
             let doublings = u32::from(failures.saturating_sub(1)).min(16);
@@ -143,7 +143,7 @@ impl Backoff {
         self.until
     }
 
-    /// It is tried now. If that fails, the next pause begins, even where the number cannot grow any more.
+    /// Records an attempt, so that its failure starts a new delay even if the count of failures has saturated.
     pub fn tried(&mut self) {
         *self = Self::NONE;
     }

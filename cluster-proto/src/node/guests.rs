@@ -1,5 +1,9 @@
-//! This board's copies of guests: brought in line with the cluster state, frozen by the clock alone, and only then let
-//! go on when the cluster state confirms.
+//! Reconciles this board's *copies* (its instances of guests) with the cluster state.
+//!
+//! Both ends of a failover are here. The old owner freezes its copies as soon as its own clock says that its lease has
+//! expired, without needing any message. It resumes them only when it has a lease again and a leader has confirmed its
+//! cluster state, and destroys them if it was fenced. The new owner sees a guest assigned to it, starts a copy, and
+//! reports to the leader.
 
 use super::guest_copy::{CopyReport, GuestCopy};
 use super::{CopyState, Effect, Node, Sink};
@@ -16,7 +20,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.copies.iter().any(GuestCopy::runs)
     }
 
-    /// Freezes everything the moment that the lease is seen to be over.
+    /// Freezes all running copies if the lease has expired. This runs before every input.
     pub(super) fn freeze_if_leaseless(&mut self, out: &mut dyn Sink) {
         if self.lease.holds(self.now) {
             self.leaseless_since = self.now;
@@ -41,7 +45,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.dirty = true;
     }
 
-    /// Brings the copies in line with the cluster state.
+    /// Starts, resumes and destroys copies as the cluster state demands, and sends the reports that are due.
     pub(super) fn reconcile_copies(&mut self, out: &mut dyn Sink) {
         let holds = self.lease.holds(self.now);
         let confirmed = holds && self.confirmed > self.froze_at;
@@ -75,6 +79,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.retry_set_requests(out);
     }
 
+    /// True if `guest` was assigned to this board in its current `tenure`.
     fn is_ours(&self, guest: &Guest, tenure: Tenure) -> bool {
         guest.phase != Phase::Unowned
             && guest.owner == self.board
@@ -82,6 +87,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && tenure.0 != 0
     }
 
+    /// Takes one copy a step towards its assignment. A copy of an earlier epoch or tenure is destroyed first.
     fn reconcile_copy(&mut self, id: GuestId, assignment: &Assignment, out: &mut dyn Sink) {
         self.renew_copy(id, assignment, out);
         let copy = &mut self.copies[id.at()];
@@ -130,7 +136,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                         epoch: copy.epoch,
                     });
                 }
-                // The driver copies a guest for one purpose at a time: what ends comes first.
+                // The driver sends a guest to one board at a time, so the old stream must end before a new one begins.
                 self.end_standby(id, &assignment.protection, out);
                 self.poll_migration(id, assignment.migration.as_ref(), out);
                 self.begin_standby(id, &assignment.protection, out);
@@ -139,14 +145,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// There is no copy of a guest that the cluster state gives to this board.
+    /// Handles a guest that is assigned to this board but has no copy here: starts it, or reports it as gone.
     fn start_copy(&mut self, id: GuestId, assignment: &Assignment, out: &mut dyn Sink) {
         let copy = &mut self.copies[id.at()];
         let gone = match (assignment.phase, &assignment.origin) {
             (Some(Phase::Leaving), _) => Some(Reason::Operator),
-            // The copy that it was to keep ended before the cluster state said so.
+            // The copy that was to stay after a migration ended before that decision was applied.
             (_, Origin::Kept {}) => Some(Reason::Crashed),
-            // Its copy ended when this board dropped its journal. An epoch has one run, so it needs a new one.
+            // The copy was destroyed when this board dropped its journal. A guest starts once per epoch, so it needs a
+            // new one.
             (Some(Phase::Running), _) => Some(Reason::Crashed),
             _ => None,
         };
@@ -163,8 +170,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// A guest that failed before and has run for long since is steady: so it is said once for each time that it was
-    /// started, at the most.
+    /// Reports that a guest with earlier failures has now run for [`STEADY`], which resets its backoff. This happens at
+    /// most once per start.
     fn report_if_steady(&mut self, id: GuestId) {
         let failed = self
             .cluster_state
@@ -178,7 +185,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Tells the leader what it does not know yet, until the cluster state shows it.
+    /// Repeats a copy's pending report to the leader until the cluster state reflects it.
     fn report_copy(&mut self, id: GuestId, out: &mut dyn Sink) {
         let copy = &self.copies[id.at()];
         let Some(seen) = copy.report else {
@@ -198,7 +205,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 }
         });
         if known {
-            // That a copy is gone stays remembered: it is not to be begun again in this epoch.
+            // `Gone` is kept, so that the copy is not started again in this epoch.
             if !matches!(seen, CopyReport::Gone { .. }) {
                 self.copies[id.at()].report = None;
             }
@@ -211,7 +218,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.report(id, epoch, seen.into(), out);
     }
 
-    /// Tells the leader once, if there is one.
+    /// Sends one report to the leader, if there is a leader.
     pub(super) fn report(
         &mut self,
         guest: GuestId,
@@ -253,19 +260,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (copy.frozen, copy.migration, copy.handover) = (false, None, None);
         (copy.standby, copy.standby_report) = (None, None);
         let reason = match reason {
-            // Boards of the last release, which may be in, could not read it.
+            // Boards of protocol version 5 may be in the cluster, and could not decode this reason.
             Reason::NoVolume if self.cluster_state.terms.version < 6 => Reason::StartFailed,
             known => known,
         };
         if copy.tenure.0 == 0 {
-            // It belonged to a history that is over: nobody is to be told.
+            // The copy belonged to an earlier era, so there is nobody to report to.
             self.dirty = true;
             return;
         }
         self.queue_observation(guest, epoch, CopyReport::Gone { reason });
     }
 
-    /// Whatever runs here belongs to a history that is over.
+    /// Destroys all copies, because this board is leaving the era that they belong to.
     pub(super) fn destroy_copies(&mut self, out: &mut dyn Sink) {
         for at in 0..G {
             let copy = &mut self.copies[at];
@@ -282,7 +289,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Asks to be let in, when this board is out and has nothing left of a former tenure.
+    /// Asks the leader for a new tenure, if this board has none and all copies of its last tenure are gone.
     pub(super) fn request_join(&mut self, out: &mut dyn Sink) {
         let Some(entry) = self.cluster_state.board(self.board) else {
             return;
@@ -310,18 +317,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 }
 
-/// What the cluster state says of a guest, and this board's lease of itself.
+/// Everything that decides what this board should do with one guest.
 pub(super) struct Assignment {
     pub epoch: Epoch,
-    /// This board's.
+    /// This board's current tenure.
     pub tenure: Tenure,
-    /// How far the guest is, if this board owns it.
+    /// The guest's phase; `None` unless this board owns it.
     pub phase: Option<Phase>,
     pub origin: Origin,
-    /// The move that was ordered.
+    /// The live migration that the cluster state demands.
     pub migration: Option<Migration>,
     pub protection: ProtectionState,
     pub has_lease: bool,
+    /// True if the lease holds, and a leader has confirmed the cluster state since the last freeze.
     pub confirmed: bool,
 }
 

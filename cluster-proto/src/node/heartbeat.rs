@@ -1,4 +1,8 @@
-//! Heartbeats, both ways: promises are given here, leases are counted here.
+//! Sends and receives heartbeats. Every board multicasts them, not only the leader.
+//!
+//! A heartbeat carries the sender's [`Status`], with its clock as a *stamp*, and an [`Echo`] of each peer's newest
+//! stamp. A voter marks an echo as a promise not to accept a fence of that peer for a while. The peer extends its
+//! [lease](crate::lease) when a majority has promised, so leases do not depend on having a leader.
 
 use super::paths::by_link;
 use super::{Node, Sink};
@@ -16,9 +20,9 @@ use crate::wire::note::{Note, read_notes};
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Sends the heartbeat that is due, and does what is to be done as often.
+    /// Sends a heartbeat, and runs the tasks that repeat at the same interval.
     pub(super) fn send_heartbeat(&mut self, out: &mut dyn Sink) {
-        // After a pause the rhythm starts anew; it does not catch up.
+        // Heartbeats that were missed during a pause are skipped rather than sent in a burst.
         let planned = self.heartbeat_at.after(self.heartbeat);
         self.heartbeat_at = if planned <= self.now {
             self.now.after(self.heartbeat)
@@ -45,7 +49,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.dirty = true;
     }
 
-    /// What this board says about itself now.
+    /// This board's status for a heartbeat.
     pub(super) fn status(&self) -> Status {
         let leaseless = if self.lease.holds(self.now) {
             0
@@ -58,7 +62,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             memory: self.storage_id,
             term: self.term,
             role: self.role,
-            // One that has no vote, or recovers, does not stand when its leader is lost, and would follow it for ever.
+            // A non-voter or a recovering voter starts no election, so it would otherwise name a lost leader for ever.
             leader: self
                 .leader
                 .filter(|_| self.may_vote() && self.recovery.is_none() || self.hears_leader()),
@@ -71,8 +75,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             stamp: self.now,
             leaseless_ms: u16::try_from(leaseless).unwrap_or(u16::MAX),
             config_at: self.config_at,
-            // One that is being fenced stays unwanted even when it is heard again: the log cannot go on before promises
-            // to it end.
+            // A board whose fence is in the log stays listed even if it is heard again, because the log cannot advance
+            // until the promises to it have expired.
             unwanted: if self.role == Role::Leader {
                 self.to_fence | self.pending_fences
             } else {
@@ -82,7 +86,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Writes an echo for each peer, and behind them this board's notes, `note` among them.
+    /// Encodes an echo for each peer, followed by this board's notes (optional fields), including `note`.
     pub(super) fn write_echoes<'a>(
         &self,
         note: Option<Note>,
@@ -118,7 +122,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         &scratch[..used]
     }
 
-    /// The tenure of this life of this board.
+    /// This incarnation's tenure; zero if it has not joined, or was fenced.
     pub(super) fn own_tenure(&self) -> crate::ids::Tenure {
         match self.cluster_state.board(self.board) {
             Some(Board {
@@ -130,7 +134,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether this voter may promise to the life behind `status`.
+    /// True if this node may promise to the sender of `status`: this node is a voter in good standing, and the sender
+    /// is in its current tenure and is not about to be fenced.
     fn may_promise(
         &self,
         board: BoardId,
@@ -149,7 +154,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             })
     }
 
-    /// A voter promises to itself like to others.
+    /// A voter's own promise counts towards its lease, and binds it like any other.
     fn promise_to_self(&mut self, status: &Status) {
         if !self.may_promise(self.board, self.incarnation, status) {
             return;
@@ -159,16 +164,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.count_promise((self.board, self.storage_id), status, status.stamp);
     }
 
-    /// Counts a promise for the own heartbeat with `stamp`, by the voter that says `status` of itself. Returns whether
-    /// the lease runs longer by it.
+    /// Counts the promise of a voter for the heartbeat that this board sent at `stamp`. `status` is the voter's.
+    /// Returns true if that extends the lease.
     fn count_promise(
         &mut self,
         voter: (BoardId, crate::ids::StorageId),
         status: &Status,
         stamp: Micros,
     ) -> bool {
-        // One leader writes all entries of a term: of two logs that have one in common, or both end in its term, the
-        // shorter is the longer one's beginning.
+        // One leader writes all entries of a term. So if two logs share their shorter one's last entry, or end in the
+        // same term, one is a prefix of the other, and equal indexes mean equal memberships.
         let same = self.log.term_at(status.last) == Some(status.last_term)
             || (self.log.last() < status.last && self.log.last_term() == status.last_term);
         let under = if status.config_at <= self.cluster_state.seats_at {
@@ -188,6 +193,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .on_promise(&promise, membership, self.now, self.timing.lease())
     }
 
+    /// Handles a peer's heartbeat: feeds its failure detector, promises to it, and counts its promise to this board.
     pub(super) fn on_heartbeat(
         &mut self,
         board: BoardId,
@@ -204,8 +210,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         if self.role == Role::Leader && status.era == self.era && status.term > self.term {
-            // Whoever has a newer term follows no older one. It stood with a majority's leave, so the cluster moves on
-            // to it.
+            // A node with a newer term never follows this leader. That term began with a majority of pre-votes, so step
+            // down.
             self.become_follower(status.term, None, out);
         }
         let Some(peer) = self.peers.get_mut(board.at()) else {
@@ -216,13 +222,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .as_ref()
             .is_some_and(|old| old.stamp >= status.stamp)
         {
-            // Overtaken by a newer one: nothing here is news.
+            // A newer heartbeat has overtaken this one.
             return;
         }
         peer.detector.on_heartbeat(now);
         if status.reforming && self.bootstrap.reform.is_none() {
-            // Whoever is reformed around counts on this when its heartbeat is echoed: no founding that was noted before
-            // is entered any more.
+            // The reforming board takes the echo of this heartbeat as a guarantee that this board will not complete a
+            // bootstrap that it accepted earlier.
             self.withdraw_bootstrap_ack(out);
         }
         let promised = self.may_promise(board, incarnation, &status);
@@ -263,7 +269,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         peer.volumes = VolumeReport::READY;
         peer.status = Some(status);
         if news && self.role == Role::Leader {
-            // What a leader decides by has changed; otherwise its own rhythm is enough.
+            // An input to the leader's decisions has changed, so do not wait for the next periodic poll.
             self.lead_at = now;
         }
         for note in read_notes(echoes) {
@@ -272,7 +278,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.on_recovery_answer(board, out);
     }
 
-    /// Takes in a note from the heartbeat that `board` has just sent.
+    /// Handles a note in the heartbeat that `board` has just sent.
     fn on_note(&mut self, board: BoardId, note: &Note, out: &mut dyn Sink) {
         match *note {
             Note::Durable { index } => self.on_durable(board, index),
@@ -286,7 +292,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Takes from `board`'s echoes whom it hears, and counts its promises to this board.
+    /// Counts `board`'s promise to this board, if its echoes have one. Returns the boards that it hears.
     fn read_peer_echoes(&mut self, board: BoardId, status: &Status, echoes: &[u8]) -> BoardSet {
         let mut hears = BoardSet(0);
         let mut own = None;
@@ -299,7 +305,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 hears.set(echo.board, own.is_some() && echo.heard);
             } else if echo.heard {
                 let tenant = self.cluster_state.board(echo.board).map(|entry| {
-                    // A witness is never let in.
+                    // A witness never joins, so the cluster state lacks its incarnation. The session has it.
                     let met = self.peers.get(echo.board.at()).filter(|_| entry.witness);
                     met.map_or(entry.incarnation, |peer| peer.incarnation)
                 });
@@ -327,7 +333,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         hears
     }
 
-    /// The memory for which `board` is counted: its own, unless a test makes amnesiacs count.
+    /// The storage id under which `board` is counted: its own, unless the deliberate fault `AmnesiacCounts` is set.
     #[cfg(feature = "mutations")]
     pub(super) fn counted_storage_id(
         &self,
@@ -342,7 +348,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// A leader's heartbeat, in this era.
+    /// Handles the heartbeat of a leader of this era, like Raft's empty AppendEntries.
     fn on_leader_heartbeat(&mut self, board: BoardId, status: &Status, out: &mut dyn Sink) {
         if status.term < self.term {
             return;
@@ -358,7 +364,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.commit_to(status.commit.min(self.verified), out);
     }
 
-    /// A leader has told what is agreed: if this board has applied all of it, its copies may go on.
+    /// Handles a leader's commit index. If this board has applied that much, its view of who owns what is current, and
+    /// its frozen guests may resume.
     pub(super) fn confirm_ownership(&mut self, commit: crate::ids::Index) {
         if commit <= self.cluster_state.index {
             if self.confirmed <= self.froze_at {

@@ -1,4 +1,5 @@
-//! What goes into a node and what comes out of it.
+//! A node's inputs and outputs: its settings, the effects that its driver carries out, and the events that the driver
+//! reports back. A *copy* is one board's instance of a guest.
 
 use super::FrameKey;
 use crate::ids::{BoardId, Epoch, GuestId, Incarnation, MigrationId, Span};
@@ -11,33 +12,33 @@ use crate::state::types::{Capacity, Outcome, Protection, Reason, RequestId};
 use crate::timing::Timing;
 use crate::wire::frame::{Party, Recipient};
 
-/// What a node needs to know of itself.
+/// A node's settings for one boot.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// Its number.
+    /// This board's number.
     pub board: BoardId,
     /// The cluster's key.
     pub key: FrameKey,
-    /// The key before it, which boards may have that are not packed anew yet.
+    /// The previous key, which boards that have not been repacked may still use.
     pub former_key: Option<FrameKey>,
-    /// Which life this is: 64 bits of entropy from this boot, never zero.
+    /// Identifies this boot: 64 random bits, never zero.
     pub incarnation: Incarnation,
-    /// 64 more bits of entropy, for everything that is to be random later.
+    /// Another 64 random bits, which seed the node's random numbers.
     pub seed: u64,
-    /// Whether both are random at all. A board that has no source of randomness may be called as in a former life, and
-    /// could vote again with an empty memory: it has no vote.
+    /// False if the board has no source of randomness. It could then reuse an earlier identity and vote twice, so it
+    /// does not vote.
     pub is_random: bool,
-    /// What it has for guests.
+    /// The memory and cores that the board offers to guests.
     pub capacity: Capacity,
-    /// The edition of the description in its package; zero: they are not counted.
+    /// The edition (revision number) of the configuration in the board's package; zero if editions are not used.
     pub edition: u32,
-    /// Whether its driver keeps a journal.
+    /// True if the driver persists the journal.
     pub journal: bool,
-    /// Between two heartbeats.
+    /// The interval between heartbeats.
     pub heartbeat: Span,
-    /// How patient its package says the cluster is to be.
+    /// The timing (length of a lease) in the board's package.
     pub pace: Timing,
-    /// How patient it may have been before: a former life may have promised for so long.
+    /// The timing of the previous package. Promises from before this boot may last that long.
     pub former_pace: Timing,
     /// The bound on clock drift in parts per million.
     pub drift_ppm: u32,
@@ -47,8 +48,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// A voter that runs no guests, keeps no journal, and is as patient as usual. `life` is its incarnation and its
-    /// seed, both of this boot.
+    /// A voter with the default timing, no guests and no journal. `life` is the incarnation and the seed of this boot.
     #[must_use]
     pub const fn new(board: BoardId, key: FrameKey, life: (Incarnation, u64)) -> Self {
         Self {
@@ -79,25 +79,25 @@ pub enum Mutation {
     LeaseWithoutDrift,
     /// An acknowledgement says that it is backed by a promise, and is not.
     EmptyPromise,
-    /// Whoever sits on a board with a voter slot is counted, whatever it remembers.
+    /// A board with a voter slot is counted whatever its storage id is.
     AmnesiacCounts,
     /// A voter forgets for whom it voted.
     VoteForgotten,
-    /// A board goes on with the copy that it has, whatever its epoch and tenure.
+    /// A board keeps running its copy whatever the epoch and the tenure are.
     EpochIgnored,
     /// A fence is accepted while promises run.
     FenceAtOnce,
-    /// Replay protection compares sequence numbers, and not lives.
+    /// Replay protection compares sequence numbers, but not incarnations.
     CounterOnly,
     /// A voter accepts fences as soon as it has booted or its configuration has changed.
     NoQuietTime,
     /// A reform is carried out whatever others may remember.
     ReformUnasked,
-    /// A copy for which a hand-over was asked may have effects until the cluster state answers.
+    /// A copy may send output between the request for its hand-over and the decision.
     AskedRuns,
-    /// Who asked for a hand-over and changes its mind goes on at once, and not when the cluster state says so.
+    /// A source that withdraws its hand-over resumes the guest without waiting for the decision.
     RegretAtOnce,
-    /// A hand-over is agreed whichever move it was asked for.
+    /// A hand-over commits whichever migration it was requested for.
     HandUnnamed,
     /// A voter votes and acknowledges before its disk has what it says.
     AnswerBeforeDisk,
@@ -110,9 +110,9 @@ pub enum Mutation {
     OlderState,
     /// A journal's last record that was completed and is damaged counts as one that was not written to its end.
     DamageForgiven,
-    /// A standby is said to be ready before it has a checkpoint.
+    /// A standby is reported as ready before it has a checkpoint.
     BackedAtOnce,
-    /// An owner that gives a standby up lets output go at once, and not when the cluster state says so.
+    /// An owner that drops a standby releases output before that is committed.
     UnbackedAtOnce,
     /// A voter keeps its journal when it is told that the journal is behind.
     OldJournalKept,
@@ -142,20 +142,20 @@ pub enum Mutation {
     ReleaseUnconfirmed,
 }
 
-/// What a driver is to do, in this order.
+/// An action for the driver. Effects must be carried out in the order in which they are emitted.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect<'a> {
     /// Send a frame.
     Send {
-        /// To whom.
+        /// The recipient.
         to: Recipient,
         /// Its bytes.
         frame: &'a [u8],
     },
-    /// Make a journal record durable, after those before it, and say so with [`Node::persisted`]. Nothing else waits
-    /// for it.
+    /// Write a journal record after the earlier ones, and call [`Node::persisted`] when it is durable. Later effects
+    /// need not wait for it.
     Persist {
-        /// Where it belongs.
+        /// The record's position in the journal.
         place: Journal,
         /// Its bytes.
         record: &'a [u8],
@@ -166,12 +166,12 @@ pub enum Effect<'a> {
         guest: GuestId,
         /// In which ownership epoch.
         epoch: Epoch,
-        /// The move, in the epoch before, that brought the copy from which it goes on; none: it starts from its images.
-        /// Without that copy it is not started, and reported by [`Local::Gone`]. What a [file](MigrationId::of_file) is
-        /// to bring has yet to come, and is waited for.
+        /// The migration or standby of the previous epoch whose copy is to resume; `None` to boot from images. If that
+        /// copy is missing, report [`Local::Gone`]. The copy of a [restore](MigrationId::of_file) has yet to arrive,
+        /// and is waited for.
         arrived: Option<MigrationId>,
     },
-    /// Copy a running guest to another board, and report by [`Local::Ready`] or [`Local::Stays`] how that ends.
+    /// Start a live migration, and report its end by [`Local::Ready`] or [`Local::Stays`].
     Move {
         /// Which.
         guest: GuestId,
@@ -181,11 +181,10 @@ pub enum Effect<'a> {
         id: MigrationId,
         /// The destination.
         to: BoardId,
-        /// How long the copy may be still for it, milliseconds; none: as the driver sees fit.
+        /// The longest allowed downtime in milliseconds; `None` leaves it to the driver.
         downtime: Option<u16>,
     },
-    /// A move is off: drop what was done for it, and let the copy go on if it was stopped for it. If it was given up
-    /// before, nothing is to be done.
+    /// Abort a migration, and resume the copy if it was paused for it. Nothing is to be done if it has already ended.
     Abandon {
         /// Which.
         guest: GuestId,
@@ -194,8 +193,7 @@ pub enum Effect<'a> {
         /// Which move.
         id: MigrationId,
     },
-    /// Keep a copy of a running guest up to date on another board, its standby, and report by [`Local::Backed`] and
-    /// [`Local::Unbacked`] how that goes.
+    /// Start sending a guest's checkpoints to a standby, and report by [`Local::Backed`] and [`Local::Unbacked`].
     Protect {
         /// Which.
         guest: GuestId,
@@ -203,12 +201,12 @@ pub enum Effect<'a> {
         epoch: Epoch,
         /// By which order.
         id: MigrationId,
-        /// The standby.
+        /// The standby's board.
         to: BoardId,
-        /// How much of the guest is to be left if this board is lost.
+        /// The protection mode.
         wanted: Protection,
     },
-    /// A guest has that standby no longer: nothing waits for it from here on.
+    /// Stop sending checkpoints, and release the output that waits for this standby.
     Unprotect {
         /// Which.
         guest: GuestId,
@@ -217,24 +215,24 @@ pub enum Effect<'a> {
         /// By which order it was one.
         id: MigrationId,
     },
-    /// A copy that was stopped for its hand-over stays the guest, in another epoch. It stays stopped until
-    /// [`Effect::Resume`]. If it has ended meanwhile, [`Local::Gone`] says so in the new epoch.
+    /// The hand-over was decided for the source: move the paused copy to a new epoch. It stays paused until
+    /// [`Effect::Resume`]. If it has ended meanwhile, report [`Local::Gone`] in the new epoch.
     Renew {
         /// Which.
         guest: GuestId,
-        /// In which ownership epoch it was.
+        /// The old ownership epoch.
         from: Epoch,
-        /// In which it is from here on.
+        /// The new ownership epoch.
         to: Epoch,
     },
-    /// Stop a copy's processors; it may go on later.
+    /// Pause a copy's vCPUs, because the lease has expired.
     Freeze {
         /// Which.
         guest: GuestId,
         /// In which ownership epoch.
         epoch: Epoch,
     },
-    /// Let a frozen copy go on; one that is stopped for its hand-over goes on when its move is over.
+    /// Resume a frozen copy. One that is paused for its hand-over resumes when its migration ends.
     Resume {
         /// Which.
         guest: GuestId,
@@ -255,14 +253,14 @@ pub enum Effect<'a> {
         /// Its VLAN.
         vlan: Option<u16>,
     },
-    /// Somebody who was authenticated sent this beside the protocol ([`crate::service`]).
+    /// Handle an authenticated [service message](crate::service).
     Parcel {
-        /// Who.
+        /// The sender.
         from: Party,
-        /// What.
+        /// The encoded message.
         bytes: &'a [u8],
     },
-    /// A command that came through [`Node::command`] has its outcome.
+    /// The outcome of an operation that was submitted through [`Node::command`].
     Answer {
         /// Which.
         id: RequestId,
@@ -271,20 +269,20 @@ pub enum Effect<'a> {
     },
 }
 
-/// Where a journal record belongs.
+/// The position of a journal record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Journal {
-    /// Behind the last.
+    /// After the last record.
     Append,
-    /// At the start of a new journal, beside the old one.
+    /// At the start of a new journal. The old one stays valid for now.
     Begin,
-    /// Behind the last of the new journal, which replaces the old one when this record is durable.
+    /// After the last record of the new journal, which replaces the old one when this record is durable.
     Complete,
 }
 
-/// Takes effects.
+/// Receives a node's effects.
 pub trait Sink {
-    /// One more effect.
+    /// Carries out one effect.
     fn emit(&mut self, effect: Effect<'_>);
 }
 
@@ -294,17 +292,17 @@ impl<F: FnMut(Effect<'_>)> Sink for F {
     }
 }
 
-/// What happened to this board's copies of guests.
+/// An event that the driver reports about one of this board's copies of guests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Local {
-    /// A copy runs.
+    /// The copy has started.
     Started {
         /// Which.
         guest: GuestId,
         /// In which epoch.
         epoch: Epoch,
     },
-    /// There is no copy any more: destroyed, never started, or ended by itself.
+    /// The copy no longer exists: it was destroyed, failed to start, or ended by itself.
     Gone {
         /// Which.
         guest: GuestId,
@@ -313,8 +311,8 @@ pub enum Local {
         /// Why.
         reason: Reason,
     },
-    /// A copy is stopped, and the destination of its move has all of it: the cluster state is to say which of the two
-    /// is the guest. Until it has, this one must not go on, whatever its driver learns.
+    /// A migration is ready for its hand-over: the copy is paused, and the destination has all of it. The driver must
+    /// not resume it until a committed entry says which of the two copies continues.
     Ready {
         /// Which.
         guest: GuestId,
@@ -323,8 +321,8 @@ pub enum Local {
         /// Which move.
         id: MigrationId,
     },
-    /// A move is given up. Before [`Local::Ready`], the copy runs on; after it, the cluster state is asked to leave the
-    /// guest here, and decides.
+    /// A migration was aborted. Before [`Local::Ready`] the copy keeps running. After it, the node asks to keep the
+    /// guest, and the log decides.
     Stays {
         /// Which.
         guest: GuestId,
@@ -335,7 +333,7 @@ pub enum Local {
         /// Why.
         reason: Reason,
     },
-    /// The standby of a copy can go on, and will be able to until [`Effect::Unprotect`], whatever leaves this one.
+    /// The standby is ready. Until [`Effect::Unprotect`] it can take over, whatever output this copy has released.
     Backed {
         /// Which.
         guest: GuestId,
@@ -344,7 +342,7 @@ pub enum Local {
         /// By which order.
         id: MigrationId,
     },
-    /// A standby is given up. What waits for it goes on waiting until [`Effect::Unprotect`].
+    /// The standby has failed. Output that waits for it must keep waiting until [`Effect::Unprotect`].
     Unbacked {
         /// Which copy's.
         guest: GuestId,

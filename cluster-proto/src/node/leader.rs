@@ -1,4 +1,10 @@
-//! What a leader does: watches the boards, fences the lost, lets boards and voters in, and gives guests to boards.
+//! The leader's decisions: fencing lost boards, admitting boards, and placing guests.
+//!
+//! A failover takes three steps here. The leader finds a board lost and says so in its heartbeat, so that voters stop
+//! renewing the board's [lease](crate::lease). When its own promise to the board has expired, it proposes a fence,
+//! which takes the board's guests away. Once that is applied, it proposes a new owner for each guest that has none.
+//!
+//! Every decision is only a proposal for the log, and is checked again when it is applied.
 
 use super::guest_copy::is_board_failure;
 use super::{Node, Sink};
@@ -12,7 +18,7 @@ use crate::wire::message::{HandOver, JoinRequest, Report, Role};
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Everything that is due now.
+    /// Does the leader's work if it is due: once per heartbeat interval, and whenever one of its inputs has changed.
     pub(super) fn poll_leader(&mut self, out: &mut dyn Sink) {
         if self.now < self.lead_at {
             return;
@@ -25,7 +31,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.poll_membership(out);
             self.propose_timing(out);
             self.watch_reachability(away, out);
-            // One step at a time: a decision is taken on a cluster state that has all earlier ones in it.
+            // Decide one thing at a time, on a cluster state that includes all earlier decisions.
             if self.cluster_state.index == self.log.last() && !self.log.is_full() {
                 self.place_guests(away, out);
                 self.timestamp_events(out);
@@ -36,22 +42,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.lead_at = self.lead_at.max(Micros(self.now.0 + 1));
     }
 
-    /// Wants fenced who is lost, and fences whom no promise protects any more. Returns who is disarmed and away: such a
-    /// board keeps its guests, and gets no others.
+    /// Marks lost boards for fencing, and proposes each fence once this voter's promise to the board has expired.
+    ///
+    /// Returns the lost boards that are *disarmed*, which means that an operator has turned their failover off. They
+    /// keep their guests, and get no new ones.
     fn fence_lost_boards(&mut self, out: &mut dyn Sink) -> BoardSet {
         let mut away = BoardSet(0);
         for at in 0..B {
             // B is at most 64.
             let board = BoardId(at as u8);
             let mut reason = self.loss_reason(board);
-            // One that has forgotten its guests has none to keep.
+            // A disarmed board that has rebooted has no guests left to keep, so it is fenced anyway.
             if self.is_disarmed(board) && reason != Some(Reason::Rebooted) {
                 away.set(board, reason.is_some());
                 reason = None;
             }
             let wanted = reason.is_some();
             if wanted && !self.to_fence.has(board) {
-                // Say so at once, so that promises end everywhere at the same time.
+                // Send a heartbeat at once, so that all voters stop promising at the same time.
                 self.heartbeat_at = self.heartbeat_at.min(self.now);
             }
             self.to_fence.set(board, wanted);
@@ -82,7 +90,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.cluster_state.disarmed || entry.is_some_and(|entry| entry.disarmed)
     }
 
-    /// Why `board`, which is in, is lost to the cluster, if it is.
+    /// Why `board` must be fenced; `None` if it is healthy or has not joined.
     fn loss_reason(&mut self, board: BoardId) -> Option<Reason> {
         let entry = self.cluster_state.board(board)?;
         if entry.tenure.0 == 0 {
@@ -101,24 +109,23 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return Some(Reason::Rebooted);
         }
         if peer.status.is_some() && peer.version() < self.cluster_state.terms.version {
-            // It is not told any more what it is to do.
+            // Its release is too old for this cluster state, so it gets no more log entries.
             return Some(Reason::Silent);
         }
         let unmet =
             self.now.since(self.led_since) < self.quorum_timeout() && peer.incarnation.0 == 0;
         if unmet && !self.is_disarmed(board) {
-            // A leader that has only just met its peers waits for this one to speak, before it fences it.
+            // A new leader has no session with this board yet, and gives it time to make contact.
             return None;
         }
-        // Only what it says about its present tenure counts: before that it could have no lease.
+        // Only a status from the current tenure counts, since the board could have no lease before it joined.
         let present = peer
             .status
             .as_ref()
             .filter(|status| status.tenure == tenure);
         let leaseless = present.map_or(0, |status| u64::from(status.leaseless_ms));
         let heard_here = peer.detector.is_alive(self.now);
-        // Voters that have restarted promise only once they follow a leader, so the time before this one does not
-        // count.
+        // Restarted voters promise only once they follow a leader, so the time before this leadership does not count.
         let leaseless = Span::millis(leaseless).min(self.now.since(self.led_since));
         if heard_here && leaseless > self.timing.scaled(LEASELESS_TIMEOUT) {
             return Some(Reason::Leaseless);
@@ -128,7 +135,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let listens_until = self.woke_at.after(self.timing.scaled(DETECT_MIN));
         if self.now < listens_until {
-            // Whoever has just slept has heard nobody, and that says nothing of them.
+            // This leader has just resumed from a pause, so its peers' silence proves nothing yet.
             self.lead_at = self.lead_at.min(listens_until);
             return None;
         }
@@ -136,7 +143,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (heard < self.config.majority()).then_some(Reason::Silent)
     }
 
-    /// How many voters hear `board`, itself among them if it votes.
+    /// How many voters receive the heartbeats of `board`. If it is a voter and any other hears it, it counts too.
     fn voters_hearing(&self, board: BoardId, heard_here: bool) -> usize {
         let hears = |voter: BoardId| {
             if voter == self.board {
@@ -160,6 +167,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         heard + usize::from(heard > 0 && self.config.members().any(|slot| slot.1 == board))
     }
 
+    /// Proposes a new tenure for a board that asks to join.
     pub(super) fn on_join(&mut self, board: BoardId, join: &JoinRequest, out: &mut dyn Sink) {
         if !self.leads() || join.era != self.era {
             return;
@@ -169,7 +177,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         };
         if board != self.board && peer.version() < version {
-            // It would not know what it is to do.
+            // Its release is too old to apply the log.
             return;
         }
         let incarnation = if board == self.board {
@@ -194,6 +202,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
+    /// Proposes an owner's report about its guest, unless the report is stale.
     pub(super) fn on_report(&mut self, report: &Report, out: &mut dyn Sink) {
         if !self.leads() || report.era != self.era {
             return;
@@ -217,6 +226,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
+    /// Proposes the entry that decides whether a migration's source or its destination continues the guest.
     pub(super) fn on_hand_over(&mut self, question: &HandOver, out: &mut dyn Sink) {
         if !self.leads() || question.era != self.era {
             return;
@@ -246,7 +256,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether the log already has that log entry waiting.
+    /// True if the same command is already in the log, waiting to be applied.
     pub(super) fn is_pending(&self, command: &Command) -> bool {
         let mut index = self.log.last();
         while index > self.cluster_state.index {
@@ -262,9 +272,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         false
     }
 
-    /// Takes the most important step towards every guest being where it should be.
+    /// Proposes the most urgent step: placing a guest, else evacuating a drained board, else assigning a standby.
+    /// `away` are the boards that are lost but not fenced.
     fn place_guests(&mut self, away: BoardSet, out: &mut dyn Sink) {
-        // Where guests are that is cut off from their network, they stay; others are not sent there.
+        // A board that is cut off from the guests' network keeps its guests, but gets no new ones.
         let wants = self.cpu_demand;
         let avoid = PlacementHints {
             away: away | self.cut_off(),
@@ -283,8 +294,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// The next owner to be named, or guest to be displaced for one: highest priority first. A board that is being
-    /// cleared for one guest takes no other of lower priority, or the two would displace each other for ever.
+    /// The command that gives the next waiting guest an owner, or preempts another guest for it; highest priority
+    /// first. A board that is being cleared for one guest takes none of lower priority, or the preemption would never
+    /// end.
     fn next_placement(&mut self, avoid: PlacementHints<'_>) -> Option<Command> {
         let mut cleared = BoardSet(0);
         let mut last = None;
@@ -329,7 +341,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         None
     }
 
-    /// The guest that should run and has no owner and comes after `last`, by falling priority, then by rising number.
+    /// The next guest after `last` that should run but has no owner, by descending priority and then ascending slot.
     fn next_waiting(&self, last: Option<(u8, GuestId)>) -> Option<(u8, GuestId)> {
         let waits =
             |guest: &Guest| guest.phase == Phase::Unowned && guest.wanted == Wanted::Running;
@@ -343,8 +355,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .max_by_key(|&(priority, id)| (priority, core::cmp::Reverse(id)))
     }
 
-    /// Whether a guest that failed so often may be tried again now. One that lost its place by no fault of its own
-    /// waits for nothing.
+    /// True if the backoff after a guest's failures has passed. There is none if the guest only lost its board.
     fn may_restart(&mut self, id: GuestId) -> bool {
         let guest = self.cluster_state.guest(id);
         let guest = guest.filter(|guest| !is_board_failure(guest.reason));
@@ -353,14 +364,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.is_due(until)
     }
 
-    /// Whether a guest whose moves were given up so often may be moved now.
+    /// True if the backoff after a guest's aborted migrations has passed.
     fn may_migrate(&mut self, id: GuestId) -> bool {
         let stays = self.cluster_state.guest(id).map_or(0, |guest| guest.stays);
         let until = self.migration_backoff[id.at()].until(stays, self.now);
         self.is_due(until)
     }
 
-    /// Whether a pause is over; if not, looks again when it is.
+    /// True if `until` has passed. Otherwise schedules a poll for that time.
     pub(super) fn is_due(&mut self, until: Micros) -> bool {
         if self.now < until {
             self.lead_at = self.lead_at.min(until);
@@ -368,8 +379,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.now >= until
     }
 
-    /// The next guest that should leave a drained board, one after another. One whose board is away leaves when that is
-    /// back, and nobody waits for it.
+    /// The command that takes the next guest off a drained board. Guests leave one at a time. One whose board is `away`
+    /// leaves when the board is back, and does not hold up the others.
     fn next_evacuation(&mut self, away: BoardSet, avoid: PlacementHints<'_>) -> Option<Command> {
         let drains = |guest: &Guest| match &guest.moving {
             Some(order) => order.reason == Reason::Drained,
@@ -387,8 +398,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (0..G).find_map(|at| self.evacuation(GuestId(at as u16), away, avoid))
     }
 
-    /// How a guest leaves its board, if that is drained: while it runs, or, where that cannot be, to be started
-    /// elsewhere.
+    /// The command that takes a guest off its board, if that is drained: a live migration if possible, or else a stop
+    /// so that it restarts elsewhere.
     fn evacuation(
         &mut self,
         id: GuestId,
@@ -423,7 +434,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether this board leads and its cluster state has everything that was decided; then its view is the cluster's.
+    /// True if this board is the leader and has applied its whole log, so that its cluster state is the newest.
     #[must_use]
     pub fn is_settled_leader(&self) -> bool {
         self.leads() && self.role == Role::Leader && self.cluster_state.index == self.log.last()

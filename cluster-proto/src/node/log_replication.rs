@@ -1,5 +1,7 @@
-//! The log: proposed by a leader, taken by followers, agreed by majorities, applied by everybody; and snapshots for
-//! whom it is too long ago.
+//! Raft's log replication: AppendEntries on both sides, the commit rule, and applying committed entries.
+//!
+//! Two rules go beyond Raft. A follower does not append a fence while its [promise](crate::lease) to that board is
+//! running, and tells the leader how long to wait. And a voter does not count towards the entry that admits it.
 
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Span, Tenure, Term};
@@ -13,10 +15,9 @@ use crate::wire::message::{AppendHead, AppendResponse, Message, Role, read_entri
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// As leader, puts a log entry into its log. Returns whether there was room. It is sent by
-    /// [`Self::broadcast_append`].
+    /// As leader, appends a command to the log; [`Self::broadcast_append`] sends it. Returns false if the log is full.
     pub(super) fn propose(&mut self, command: Command, out: &mut dyn Sink) -> bool {
-        // The last places are kept for what begins a term, without which nothing of the former ones could be agreed.
+        // The last quarter is reserved for new terms' no-op entries, without which earlier entries could not commit.
         let waiting = self.log.last().0 - self.cluster_state.index.0;
         let reserved = !matches!(command, Command::Begin {}) && waiting >= (L - L / 4) as u64;
         let entry = Entry {
@@ -31,7 +32,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         true
     }
 
-    /// Puts an entry behind the last of the log, with what follows from its being there.
+    /// Appends and persists an entry. Fences, memberships and timings have effects before they commit, which start
+    /// here.
     fn append_entry(
         &mut self,
         entry: Entry,
@@ -41,7 +43,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.log.compact(self.cluster_state.index);
         }
         if self.log.last().next().0 - self.journaled_commit.0 >= L as u64 {
-            // A log that is read back must not hold more than this one can.
+            // Replaying the journal must never yield more uncommitted entries than the log can hold.
             self.persist_commit(out);
         }
         if let Command::Fence { board, .. } = &entry.decree {
@@ -67,7 +69,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Ok(index)
     }
 
-    /// A configuration is in force as soon as it is in the log.
+    /// Puts a membership into force. As in Raft, that happens when it is appended, not when it commits.
     fn adopt_membership(
         &mut self,
         index: Index,
@@ -79,13 +81,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.config = membership;
         self.config_at = index;
         self.newcomer = Some(board);
-        // Promises that others gave under the former configuration are not to be outvoted by this one.
+        // A majority of the new membership must not override promises that others gave under the old one.
         self.hold_fences();
-        // It would not have been proposed before the one before it was agreed.
+        // A leader proposes a membership change only after the previous one has committed.
         self.commit_to(previous, out);
     }
 
-    /// As leader, sends to everybody what it lacks.
+    /// As leader, sends every peer the entries that it lacks.
     pub(super) fn broadcast_append(&mut self, out: &mut dyn Sink) {
         for at in 0..B {
             // B is at most 64.
@@ -96,19 +98,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Says at once who leads.
+    /// Sends a heartbeat and the first entries of the term at once.
     pub(super) fn announce_leadership(&mut self, out: &mut dyn Sink) {
         self.heartbeat_at = self.now;
         self.send_heartbeat(out);
         self.broadcast_append(out);
     }
 
-    /// Sends `board` what it lacks, if it is time.
+    /// Sends `board` new entries, a retransmission, the commit index or a snapshot page, whichever is due.
     fn replicate_to(&mut self, board: BoardId, out: &mut dyn Sink) {
         let (now, last, base, commit) = (self.now, self.log.last(), self.log.base(), self.commit);
         let peer = &mut self.peers[board.at()];
         if peer.status.is_none() || peer.version() < self.cluster_state.terms.version {
-            // It would take in what it knows, and miss the rest.
+            // An older release would apply the entries that it knows, and miss the rest.
             return;
         }
         let said = peer
@@ -117,10 +119,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .map(|it| (it.era, it.memory, it.commit));
         let known = said.map_or(commit, |it| it.2);
         let progress = &mut peer.progress;
-        // One whose disk has failed has another memory, and is asked what it has with that.
+        // A follower whose disk has failed has a new storage id, and its log must be probed again.
         let is_another = said.is_some_and(|it| it.0 == self.era && it.1 != progress.storage_id);
         if (known < commit || is_another) && now.since(progress.sent_at) >= APPEND_RETRY {
-            // It says itself that it did not hear what is agreed.
+            // Its heartbeat shows that it has missed the commit index.
             let known = if is_another { Index(0) } else { known };
             progress.sent_commit = progress.sent_commit.min(known);
         }
@@ -182,13 +184,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let progress = &mut self.peers[board.at()].progress;
         if previous < progress.next {
-            // While an earlier entry has no answer, what follows it does not put off that it is sent again.
+            // Later entries must not postpone the retransmission of an earlier one that is unacknowledged.
             progress.sent_at = self.now;
         }
         (progress.sent, progress.sent_commit) = (sent, self.commit);
         self.send_board(board, &Message::Append(head, to.bytes()), out);
     }
 
+    /// Handles AppendEntries.
     pub(super) fn on_append(
         &mut self,
         board: BoardId,
@@ -204,7 +207,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let previous_fits = match self.log.term_at(head.previous) {
             Some(term) => term == head.previous_term,
-            // What is behind the log's beginning was agreed, and so is the leader's too.
+            // Compacted entries are committed, so they match the leader's.
             None => head.previous < self.log.base(),
         };
         if !previous_fits {
@@ -225,7 +228,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.acknowledge(hold, out);
     }
 
-    /// Whether a leader's entry of `term` at `index` differs from the one that is committed here.
+    /// True if the leader's entry of `term` at `index` differs from the one that is committed here.
     fn contradicts_commit(&self, index: Index, term: Term) -> bool {
         // Terms never fall along a log, so no compacted entry is of a later term than the log's base.
         let is_later_than_base = || self.log.term_at(self.log.base()) < Some(term);
@@ -233,15 +236,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         index <= self.commit && own.map_or_else(is_later_than_base, |own| own != term)
     }
 
-    /// The leader has another history under the same era, which takes an old journal that nobody noticed. This board
-    /// starts again from the leader's, since it could never follow with its own.
+    /// Discards this board's state, with which it could never follow the leader. Two histories in one era can only come
+    /// from an outdated journal that went undetected.
     fn leave_contradicted(&mut self, out: &mut dyn Sink) {
         self.counters.contradictions += 1;
         self.drop_journal(out);
     }
 
-    /// Takes what is new of an append's entries, up to a fence that has to wait. Returns how far the log is the
-    /// leader's, and the wait; `None` if an entry contradicts a committed one.
+    /// Appends the new entries, stopping at a fence that must wait. Returns up to where the log matches the leader's,
+    /// and how long that fence must wait; `None` if an entry contradicts a committed one.
     fn append_entries(
         &mut self,
         head: &AppendHead,
@@ -261,7 +264,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             if index <= self.log.last() {
                 self.truncate_from(index, out);
             }
-            // One that is agreed without this voter breaks no promise of this voter.
+            // A fence that has committed without this voter breaks none of its promises.
             if let Command::Fence { board, tenure, .. } = &entry.decree
                 && index > head.commit
                 && let Some(hold) = self.fence_delay(*board, *tenure)
@@ -278,7 +281,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Some((matched, Span(0)))
     }
 
-    /// How long this voter has to refuse a fence of `board`, if it has to.
+    /// How much longer this voter's promises forbid a fence of `board`; `None` if they allow it.
     pub(super) fn fence_delay(&self, board: BoardId, tenure: Tenure) -> Option<Span> {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::FenceAtOnce) {
@@ -288,7 +291,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (tenure.0 != 0 && wait.0 > 0).then_some(wait)
     }
 
-    /// Drops entries that a newer leader replaces, with what followed from them.
+    /// Drops the entries that a newer leader replaces, and undoes their early effects.
     fn truncate_from(&mut self, index: Index, out: &mut dyn Sink) {
         self.counters.truncated += 1;
         self.log.truncate(index);
@@ -297,7 +300,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.persist_truncation(index, out);
     }
 
-    /// The configuration in force: the newest in the log, or else the cluster state's.
+    /// Recomputes the membership in force: the newest in the log, or else the applied one.
     pub(super) fn find_config(&mut self) {
         let newest = self.log.newest_membership(self.cluster_state.seats_at);
         let (at, membership) =
@@ -345,7 +348,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.send_board(board, &Message::Appended(reply), out);
     }
 
-    /// Follows the sender of an append or a page, if that is the leader. Returns whether the message is to be taken in.
+    /// Follows the sender of entries or of a snapshot page, unless it is stale. Returns false if the message must be
+    /// dropped.
     pub(super) fn accept_leader(
         &mut self,
         board: BoardId,
@@ -362,7 +366,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         if term > self.term || self.leader != Some(board) {
             if term == self.term && self.role == Role::Leader {
-                // Two leaders in one term: this cannot be; if it is, the one that notices steps down.
+                // Two leaders in one term should be impossible. If it happens anyway, the one that notices steps down.
                 self.counters.contradictions += 1;
             }
             self.become_follower(term, Some(board), out);
@@ -417,7 +421,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.advance_commit(out);
     }
 
-    /// As leader, finds what a majority has, and agrees to it.
+    /// As leader, commits the newest entry of its term that a quorum has.
     pub(super) fn advance_commit(&mut self, out: &mut dyn Sink) {
         loop {
             let mut index = self.log.last();
@@ -434,8 +438,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether enough voters have the log up to `index`. What lets a newcomer in needs a majority of the others; what
-    /// follows it, one with the newcomer.
+    /// True if enough voters have the log up to `index`. The entry that admits a voter needs a majority of the others.
+    /// Later entries also need a majority of the new membership.
     fn has_quorum(&self, index: Index) -> bool {
         let uncounted = self.uncounted();
         let by_others = uncounted.is_none() || self.majority_has(index, uncounted);
@@ -444,8 +448,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         by_others && by_all
     }
 
-    /// Whoever is not counted in its own admission, while this leader's proposal of it is not agreed. A later leader
-    /// counts it like everybody, since the voter slot was emptied before without it.
+    /// The voter whose admission this leader has proposed and not yet committed. A later leader counts it like any
+    /// other, since its slot was vacated earlier without its help.
     pub(super) fn uncounted(&self) -> Option<BoardId> {
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::AmnesiacCounts) {
@@ -456,7 +460,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.newcomer.filter(|_| pending)
     }
 
-    /// Whether a majority of the members other than `uncounted` have the log up to `index`.
+    /// True if a majority of the voters other than `uncounted` have the log up to `index`.
     fn majority_has(&self, index: Index, uncounted: Option<BoardId>) -> bool {
         let has = |board: BoardId, storage_id: crate::ids::StorageId| {
             if board == self.board {
@@ -485,7 +489,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         holders > members / 2
     }
 
-    /// Everything up to `index` is agreed: applies it.
+    /// Raises the commit index to `index`, applies the entries, and compacts the log.
     pub(super) fn commit_to(&mut self, index: Index, out: &mut dyn Sink) {
         let index = index.min(self.log.last());
         if index <= self.commit {
@@ -520,13 +524,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             );
         }
         if self.cluster_state.seats_at > membership_at {
-            // Whoever reads this back waits for the voters that there are.
+            // After a reboot, recovery must know which voters to wait for.
             self.persist_commit(out);
         }
         self.persist_commit_if_due(out);
     }
 
-    /// What follows from a cluster state that has moved.
+    /// Updates what is derived from the cluster state: pending fences, the timing, and this board's tenure.
     pub(super) fn after_apply(&mut self) {
         if !self.pending_fences.is_empty() {
             self.find_fences();

@@ -1,16 +1,26 @@
-//! The whole protocol of one board as one state machine. Time, frames, local events and commands go in; effects come
-//! out.
+//! One board's part of the protocol as a state machine: Raft, leases, and the supervision of the board's guests.
 //!
-//! Read [`Setup`] and [`Effect`] first, then the inputs ([`Node::boot`], [`Node::tick`], [`Node::receive`],
-//! [`Node::local`], [`Node::command`]). The parts behind them, in the order in which a cluster comes to life: `session`
-//! (who lives now), `keys` (under which key), `bootstrap` (the first agreement) and `reform` and `auto_reform` (a new
-//! one, by order or by itself), `election`, `log_replication` (the log), `beat` (heartbeats, promises), `unicast`
-//! (where there is no multicast), `paths` (boards with two networks), `guests` (this board's copies of guests),
-//! `migration` (copies that move while they run), `replicas` and `readiness` (their volumes), `standbys` (their copies
-//! on other boards), `lead` (what a leader does), `seats` (who votes), `timestamps` (when things happened), `pace` (how
-//! patient the cluster is), `requests` (operators' commands), `operators` (their sessions), `journal` (memory that
-//! survives), `stable` (what waits for it), `durable` and `recovery` (a journal that is older than it should be),
-//! `services` (announcers and back ends), `spreading` (soft anti-affinity).
+//! The *driver*, normally an [`Agent`](crate::agent::Agent), calls [`Node::boot`] with a [`Setup`], and then feeds the
+//! node through [`Node::tick`], [`Node::receive`], [`Node::local`] and [`Node::command`]. The node answers with
+//! [`Effect`]s. This file holds the state and those entry points; each submodule adds the methods for one concern.
+//!
+//! A failover passes through these, in this order:
+//!
+//! - `heartbeat`: heartbeats, promises, and the renewal of this board's lease.
+//! - `election`: Raft's leader election, with pre-vote.
+//! - `leader`: fences lost boards and places guests.
+//! - `log_replication`, `snapshot`: Raft's AppendEntries and InstallSnapshot.
+//! - `guests`, `guest_copy`: start, freeze and destroy this board's copies of guests.
+//!
+//! The others, by subject:
+//!
+//! - Transport: `session` and `operators` (replay protection), `keys` (key rotation), `unicast` (networks without
+//!   multicast), `paths` (boards with two NICs).
+//! - Forming a cluster: `bootstrap`, `membership`, and after a majority has lost its state `reform` and `auto_reform`.
+//! - Persistence: `journal`, `stable` (what waits for the disk), `durable` and `recovery` (outdated journals).
+//! - Guests: `migration`, `standbys`, `replicas` and `readiness` (volumes), `services`, `balancing`, `spreading` (soft
+//!   anti-affinity).
+//! - Operators: `requests` (their commands), `timing` (the length of a lease), `timestamps` (the times of events).
 
 mod auto_reform;
 mod balancing;
@@ -79,7 +89,7 @@ use services::ServiceState;
 use stable::Stable;
 use state::{BootstrapState, Forwarding, IncomingSnapshot, Peer, VoteTally};
 
-/// The state machine of one board: `B` boards, `G` guests, `D` volumes, `L` log entries.
+/// The state machine of one board, with capacity for `B` boards, `G` guests, `D` volumes and `L` log entries.
 #[derive(Clone, Hash)]
 pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usize> {
     keys: Keys<A>,
@@ -88,25 +98,27 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     sequence: u64,
     random: Random,
     capacity: Capacity,
+    /// A digest of the initial cluster state. It is equal on boards that were packed from the same configuration.
     manifest: u64,
-    /// The checksum of the whole first cluster state.
+    /// The checksum of the whole initial cluster state, including what `manifest` leaves out for older releases.
     initial_checksum: u64,
-    /// The edition of the description in its package, what that calls this board, and whether it is a witness there.
+    /// The edition (revision number) of the configuration in this board's package.
     edition: u32,
+    /// This board's name in its package, and whether it is a witness.
     identity: (Name, bool),
-    /// Who votes by its package, and whom that names.
+    /// The voters according to this board's package.
     configured_membership: Membership,
     configured_boards: BoardSet,
     /// The other boards on the cluster's own link, if this board is on it.
     links: BoardSet,
-    /// Whether what it draws may be no random numbers.
+    /// True if the board has no source of randomness. Its storage id could repeat, so it gets none and never votes.
     lacks_entropy: bool,
-    /// When it asked last to be made known.
+    /// When this board last asked to be added to a cluster that does not know it.
     introduced_at: Micros,
     journaled: bool,
     heartbeat: Span,
     drift_ppm: u32,
-    /// How patient its package says that the cluster is to be, and how patient it is.
+    /// The timing in this board's package, which may differ from the one in force.
     configured_timing: Timing,
     timing: Timing,
     promise_span: Span,
@@ -114,19 +126,19 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     mutation: Option<Mutation>,
 
     booted_at: Micros,
-    /// When every promise of a former life has run out.
+    /// When all promises that this board may have given before its reboot have expired.
     old_promises_end: Micros,
     now: Micros,
     storage_id: StorageId,
     era: Era,
     newest_generation: u32,
-    /// Whether the cluster state is still the manifest's.
+    /// True while the cluster state is still the one built from the package.
     has_initial_state: bool,
     bootstrap: BootstrapState,
-    /// Since when nothing but [`RETURN_PAUSE`](crate::limits::RETURN_PAUSE) keeps it from returning.
+    /// Since when only [`RETURN_PAUSE`](crate::limits::RETURN_PAUSE) delays an automatic reform.
     returns_since: Option<Micros>,
     era_heard: Micros,
-    /// Another history whose leader is heard: since when, and when last.
+    /// Another era whose leader is heard, with the first and the last time that it was.
     foreign_era: (Era, Micros, Micros),
 
     term: Term,
@@ -134,45 +146,46 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     role: Role,
     leader: Option<BoardId>,
     leader_heard: Micros,
-    /// Who would vote for this board in the next term,
+    /// The pre-votes for this board for the next term.
     pre_votes: VoteTally,
-    /// and who has voted for it in the present one, if it stood.
+    /// The votes for this board in the current term.
     votes: VoteTally,
     election_at: Micros,
-    /// The first entry of the own term, while leading.
+    /// As leader: the index of the first entry of its term.
     term_start: Index,
     led_since: Micros,
-    /// When it last went on after a pause in which it could hear nobody.
+    /// When this board last resumed after a pause during which it could receive nothing.
     woke_at: Micros,
-    /// When it last knew of no voter that reaches more boards, while leading.
+    /// As leader: when it last knew of no voter that reaches more boards.
     best_connected_at: Micros,
-    /// The newest event that is not dated yet, and since when it is known, while leading.
+    /// As leader: the newest event without a timestamp, and when it was first seen.
     undated: (Index, Micros),
-    /// A moment of this board's clock, and how late it was then: milliseconds since 1970 (UTC).
+    /// A reading of this board's clock, and the Unix time in milliseconds at that moment.
     wall_clock: Option<(Micros, u64)>,
-    /// Up to where the log is known to be the present leader's, while following.
+    /// As follower: up to where the log is known to match the current leader's.
     verified: Index,
 
     log: Log<L>,
     commit: Index,
+    /// The membership in force: the newest in the log, committed or not. `config_at` is its index.
     config: Membership,
     config_at: Index,
-    /// Who is not counted in what commits the newest configuration.
+    /// The board whose slot the newest membership changed. It does not count towards committing that change.
     newcomer: Option<BoardId>,
     cluster_state: ClusterState<B, G, D>,
-    /// While leading, the cluster state that is being sent; else the one that is being received.
+    /// The snapshot that is being sent (as leader) or received (as follower).
     staging: ClusterState<B, G, D>,
     incoming_snapshot: IncomingSnapshot,
-    /// The snapshot in `staging` that is being sent; zero: none.
+    /// The index of the snapshot in `staging` that is being sent; zero for none.
     outgoing_snapshot: Index,
-    /// Sectors that the journal may have grown by since it was begun.
+    /// An upper bound on the sectors appended to the journal since its snapshot.
     journal_growth: u32,
     stable: Stable,
-    /// Which commit the journal knows.
+    /// The commit index that was last written to the journal.
     journaled_commit: Index,
-    /// Whether the journal was read back, and is to be begun anew.
+    /// True if the journal was replayed, and must be rewritten before anything is appended.
     rewrite: bool,
-    /// Set while a journal that was read back is not yet known to be current.
+    /// Set while a replayed journal is not yet known to be current.
     recovery: Option<Recovery>,
     announced: Announced<B>,
 
@@ -181,19 +194,23 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     forwards: heapless::Vec<Forwarding, { crate::limits::FORWARDS }>,
 
     promises: Promises<B>,
+    /// The boards with a fence in the log that is not applied yet. They get no new promises.
     pending_fences: BoardSet,
+    /// The boards that the leader intends to fence. They get no new promises either.
     to_fence: BoardSet,
-    /// What guests want of the cores, thousandths of one, as far as this board's driver knows.
+    /// Each guest's CPU demand in thousandths of a core, as reported by the driver.
     cpu_demand: [Option<u16>; G],
     lease: Lease,
     leaseless_since: Micros,
     froze_at: Micros,
+    /// When a leader last confirmed that the cluster state here is current. Frozen guests resume only once this is
+    /// later than `froze_at`.
     confirmed: Micros,
     copies: [GuestCopy; G],
-    /// Since when a guest waits for a replica of its volumes that may have more than those that are there.
+    /// Since when each guest has waited for an absent replica that may be newer than the available ones.
     replica_wait_since: [Micros; G],
     volumes: OwnVolumes,
-    /// The in-sync sets for which copies here ask.
+    /// The changes of in-sync sets that this board has requested for its guests.
     set_requests: heapless::Vec<replicas::SetRequest, { crate::limits::BOARD_REPLICAS }>,
     backoff: [Backoff; G],
     migration_backoff: [Backoff; G],
@@ -202,9 +219,9 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
 
     heartbeat_at: Micros,
     lead_at: Micros,
-    /// Whether something changed that the agent or the leader should look at.
+    /// True if this board's copies of guests must be reconciled with the cluster state.
     dirty: bool,
-    /// When the leader is next told of standbys. Guests' output may wait for that, so it does not wait for a heartbeat.
+    /// When to report on standbys next. Guests' output may wait for that report, so it does not wait for a heartbeat.
     standbys_at: Option<Micros>,
     counters: Counters,
 }
@@ -214,7 +231,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 {
     const FITS: () = assert!(B <= crate::limits::BOARDS_MAX && G < 0xFFFF && D < 0xFFFF && L >= 8);
 
-    /// A node that has not booted. It is a constant, so that it can be a static and is never built on a stack.
+    /// A node that has not booted. This is `const` so that a node can be a static, and is never built on a stack.
     #[must_use]
     pub const fn new() -> Self {
         let () = Self::FITS;
@@ -310,9 +327,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Begins a life. `first` makes the first cluster state, with its voter slots vacant, from the package's manifest;
-    /// it is called on an empty one. By that cluster state's checksum boards see that they were packed alike.
-    /// A voter with a journal calls [`Node::replay_journal`] next, for every record.
+    /// Starts a new incarnation.
+    ///
+    /// `first` fills an empty cluster state from the package's manifest, leaving the voter slots vacant. Boards compare
+    /// the checksum of the result to see that they have the same configuration. A voter with a journal must call
+    /// [`Node::replay_journal`] next.
     pub fn boot(
         &mut self,
         setup: &Setup,
@@ -370,29 +389,29 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let former = setup.former_pace.max(setup.pace).lease();
         self.old_promises_end = now.after(promise_span(former, setup.drift_ppm));
         self.hold_fences_until(self.old_promises_end);
-        // Boards that boot together do not all speak at once.
+        // A random delay keeps boards that boot together from sending their heartbeats at the same time.
         self.heartbeat_at = now.after(Span(self.random.below(self.heartbeat.0 / 2)));
     }
 
-    /// A memory by that name; none for a board whose names may repeat.
+    /// Makes a storage id of a random number, or the null id if this board's random numbers may repeat.
     fn storage_id_from(&self, name: u64) -> StorageId {
         StorageId(if self.lacks_entropy { 0 } else { name })
     }
 
-    /// A memory of nothing, by a name that nobody had.
+    /// A storage id that was never used.
     fn new_storage_id(&mut self) -> StorageId {
         let name = self.random.nonzero();
         self.storage_id_from(name)
     }
 
-    /// Drops everything that is replicated, and goes on as a newcomer with the memory `storage_id`.
+    /// Drops the log and the cluster state, and continues as a new node with the given storage id.
     fn reset_replicated_state(&mut self, storage_id: StorageId) {
         self.has_initial_state = false;
         self.cluster_state.clear();
         self.leave_era(storage_id);
     }
 
-    /// The same, with its cluster state as it is.
+    /// Drops the log, the term and the lease, but keeps the cluster state.
     fn leave_era(&mut self, storage_id: StorageId) {
         self.storage_id = storage_id;
         self.era = Era::BLANK;
@@ -441,8 +460,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.mutation == Some(mutation)
     }
 
-    /// Accepts no fence for as long as a promise may last that this voter does not know of, or that was given under
-    /// another configuration.
+    /// Refuses all fences for the length of a promise. That covers promises that this voter does not know of, or that
+    /// were given under another membership.
     fn hold_fences(&mut self) {
         self.hold_fences_until(self.now.after(self.promise_span));
     }
@@ -455,21 +474,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.promises.hold_all(until);
     }
 
-    /// Takes the time in. A clock never goes back; if it does, it stands.
+    /// Runs before every input. Time never goes back: an earlier `now` leaves the clock as it is.
     fn advance_clock(&mut self, now: Micros, out: &mut dyn Sink) {
         if now.since(self.now).0 > 2 * self.heartbeat.0 {
             self.woke_at = now;
         }
         self.now = self.now.max(now);
         if self.rewrite || self.journal_growth > crate::limits::JOURNAL_GROWTH {
-            // One that was read back may end in a torn record, behind which nothing may be written.
+            // A replayed journal may end in a torn record, after which nothing may be appended.
             self.rewrite = false;
             self.persist_snapshot(out);
         }
         self.freeze_if_leaseless(out);
     }
 
-    /// Time has passed. To be called at [`Node::deadline`], or more often.
+    /// Runs the timers. Call it at [`Node::deadline`], or more often.
     pub fn tick(&mut self, now: Micros, out: &mut dyn Sink) {
         self.advance_clock(now, out);
         self.poll_bootstrap(out);
@@ -482,13 +501,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// A datagram came. What it is not allowed to do, it does not do; [`Node::counters`] says why. Returns whether it
-    /// was authentic and fresh.
+    /// Handles a datagram, and returns true if it was authentic and fresh. [`Node::counters`] records why one was not.
     pub fn receive(&mut self, now: Micros, datagram: &[u8], out: &mut dyn Sink) -> bool {
         self.receive_by(Path::Network, now, datagram, out)
     }
 
-    /// Which boards have a card on the cluster's own link, by the package. Until this is said, none has.
+    /// Sets which boards have a second NIC on the cluster's own link. By default none has.
     pub fn expect_links(&mut self, boards: BoardSet) {
         self.links = match boards.has(self.board) {
             true => boards.without(self.board),
@@ -510,7 +528,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         })
     }
 
-    /// The same, of a board with two networks: by which it came.
+    /// Like [`Node::receive`], for a board with two networks. `path` is the one on which the datagram arrived.
     pub fn receive_by(
         &mut self,
         path: Path,
@@ -526,7 +544,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         accepted
     }
 
-    /// Something happened to one of this board's copies.
+    /// Handles the driver's report about one of this board's copies of guests.
     pub fn local(&mut self, now: Micros, event: Local, out: &mut dyn Sink) {
         self.advance_clock(now, out);
         match event {
@@ -566,8 +584,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// An operator's command from this board itself. Its outcome comes as [`Effect::Answer`], unless nobody can say
-    /// whether it will be carried out.
+    /// Submits an operation from this board itself. The outcome is emitted as [`Effect::Answer`], unless it remains
+    /// unknown whether the operation will commit.
     pub fn command(
         &mut self,
         now: Micros,
@@ -580,18 +598,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// Sends bytes beside the protocol to a board, or to an operator who has a session. One who has none challenges,
-    /// and the bytes are lost.
+    /// Sends an encoded [service message](crate::service) to a board or an operator. A receiver without a session drops
+    /// it and replies with a challenge.
     ///
     /// # Panics
-    /// If they are more than [`MAX_BODY`](crate::wire::frame::MAX_BODY).
+    /// If it is longer than [`MAX_BODY`](crate::wire::frame::MAX_BODY).
     pub fn send_service_message(&mut self, to: Party, bytes: &[u8], out: &mut dyn Sink) {
         assert!(bytes.len() <= crate::wire::frame::MAX_BODY);
         self.send(Recipient::One(to), &Message::Parcel(bytes), out);
     }
 
-    /// Orders a new founding around this board, from this board itself. `lost` are voters that are off and of whose
-    /// memory nothing is left: the operator vouches for it, and every other voter has to be heard. The outcome comes as
+    /// Requests a reform: a new era that starts from this board's state. The operator vouches that the voters in `lost`
+    /// are off and have lost their state; all other voters must be reachable. The outcome is emitted as
     /// [`Effect::Answer`].
     pub fn reform(&mut self, now: Micros, id: RequestId, lost: BoardSet, out: &mut dyn Sink) {
         self.advance_clock(now, out);
@@ -599,7 +617,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
-    /// Does what follows from the input that was just taken in.
+    /// Runs after every input, and does the work that the input has made due.
     fn finish_input(&mut self, out: &mut dyn Sink) {
         if self.role == Role::Leader {
             self.poll_leader(out);
@@ -613,7 +631,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Leave for the copy of `guest` to have effects, if this board may give it now.
+    /// The permit for this board's copy of `guest` to send output, if the copy runs and the lease holds.
     #[must_use]
     pub fn permit(&self, guest: GuestId, now: Micros) -> Option<Grant> {
         let copy = self.copies.get(guest.at())?;
@@ -649,6 +667,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         !self.era.is_blank() && self.config.votes(self.board, self.storage_id)
     }
 
+    /// The leader, if that is another board.
     fn report_to(&self) -> Option<BoardId> {
         if self.role == Role::Leader {
             None
@@ -657,6 +676,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
+    /// Queues a report to the leader about this board's copy of `guest`, unless `epoch` is stale.
     fn queue_observation(&mut self, guest: GuestId, epoch: Epoch, seen: CopyReport) {
         if let Some(copy) = self.copies.get_mut(guest.at())
             && copy.epoch == epoch

@@ -1,5 +1,5 @@
-//! Copies that other boards keep up to date with guests here: the driver is told, what it reports is passed on, and the
-//! leader names who keeps them.
+//! Standbys of protected guests. The owner starts and stops its driver's checkpoints as the cluster state demands, and
+//! reports on them; the leader assigns the standbys.
 
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MigrationId};
@@ -8,13 +8,13 @@ use crate::placement::{choose_standby, displaces_standby};
 use crate::state::types::{Command, Observation, ProtectionState, Reason, Standby};
 use crate::wire::auth::Authenticator;
 
-/// The version of the protocol from which on boards know of standbys.
+/// The first protocol version with standbys.
 const MIN_VERSION: u8 = 6;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
-    /// Tells the driver that a copy's standby is over, once the cluster state says so.
+    /// Tells the driver to stop checkpointing once the cluster state no longer has that standby.
     pub(super) fn end_standby(
         &mut self,
         id: GuestId,
@@ -33,7 +33,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Tells the driver of a new standby, once the copy runs.
+    /// Tells the driver to start checkpointing to a newly assigned standby, once the guest runs.
     pub(super) fn begin_standby(
         &mut self,
         id: GuestId,
@@ -59,7 +59,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// The driver has news of a copy's standby. One that it has given up stays so.
+    /// Records that a standby is ready or has failed. A failure is final.
     pub(super) fn on_standby_event(
         &mut self,
         (guest, epoch, id): (GuestId, Epoch, MigrationId),
@@ -76,7 +76,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Tells the leader what it does not know yet of a copy's standby, until the cluster state shows it.
+    /// Repeats the pending report about a standby to the leader until the cluster state reflects it.
     pub(super) fn report_standby(&mut self, guest: GuestId, is_due: bool, out: &mut dyn Sink) {
         let copy = &self.copies[guest.at()];
         let standby = self.cluster_state.protection_state(guest).backup;
@@ -86,7 +86,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let seen = match copy.standby_report {
             Some(Ok(())) if !ready => Observation::Backed { id },
-            // An owner without a lease may be the one that is cut off. Then the standby is about to be needed.
+            // An owner without a lease may be the one that is cut off, in which case the standby is about to be needed.
             Some(Err(reason)) if !copy.frozen => Observation::Unbacked { id, reason },
             _ => return,
         };
@@ -96,8 +96,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// Whether a guest is about to go on at its standby, since this leader wants its board fenced. Nothing is to take
-    /// that standby away.
+    /// True if a guest is about to fail over to its standby, because this leader intends to fence its owner. Nothing
+    /// may drop that standby now.
     pub(super) fn needs_standby(&self, id: GuestId) -> bool {
         let is_ready = self
             .cluster_state
@@ -108,7 +108,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         is_ready && guest.is_some_and(|it| self.to_fence.has(it.owner))
     }
 
-    /// Whether guest `id` would take the room of such a standby on `board`.
+    /// True if placing guest `id` on `board` could evict a standby that is about to be needed.
     pub(super) fn endangers_standby(&self, id: GuestId, board: BoardId) -> bool {
         self.cluster_state
             .standbys_on(board)
@@ -116,7 +116,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && displaces_standby(&self.cluster_state, id, board)
     }
 
-    /// The next standby that is to be named, or given up because its board is drained and another can take its place.
+    /// The next command that assigns a standby, or drops one whose board is drained if another board can replace it.
     pub(super) fn next_standby(&mut self, away: BoardSet) -> Option<Command> {
         let away = away | self.to_fence;
         // G is a small capacity, far below 65,536.
@@ -146,7 +146,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             });
         }
         let lapses = match protection.lapse {
-            // That one has not failed.
+            // A drained standby has not failed, so there is no backoff.
             Reason::Drained => 0,
             _ => protection.lapses,
         };

@@ -1,4 +1,4 @@
-//! The parts of a node's state that are no modules of their own, and the windows through which others see a node.
+//! The smaller parts of a node's state, and its read-only accessors.
 
 use super::keys::KeyAge;
 use super::paths::PathHistories;
@@ -42,20 +42,20 @@ impl Random {
     }
 }
 
-/// How far a follower's log is known to be the leader's.
+/// The leader's record of one follower's log: Raft's nextIndex and matchIndex, and retransmission.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Progress {
     pub next: Index,
     pub matched: Index,
-    /// Whose memory acknowledged `matched`.
+    /// The storage id that acknowledged `matched`.
     pub storage_id: StorageId,
     /// The newest entry that was sent; no more is sent before an answer or a timeout.
     pub sent: Index,
     /// Since when an answer is due.
     pub sent_at: Micros,
-    /// Not before this: the follower holds the next entry back.
+    /// The next entry is a fence that the follower refuses until this time.
     pub hold_until: Micros,
-    /// Which commit it was told.
+    /// The commit index that it was last sent.
     pub sent_commit: Index,
     /// The page of the snapshot that it needs next.
     pub page: Option<Cursor>,
@@ -91,13 +91,13 @@ pub(super) struct Peer {
     pub hello_at: Micros,
     pub detector: Detector,
     pub status: Option<Status>,
-    /// The newest stamp that is backed by a promise.
+    /// True if this voter has promised for the peer's newest heartbeat.
     pub promised: bool,
-    /// Whom it hears.
+    /// The boards whose heartbeats it receives.
     pub hears: BoardSet,
-    /// Whom of them by the cluster's own link alone.
+    /// Those of them that it hears only on the cluster's own link.
     pub by_link: BoardSet,
-    /// The newest own stamp that it has returned.
+    /// The newest stamp of this board that it has echoed.
     pub echoed: Micros,
     pub unicast: Unicast,
     pub progress: Progress,
@@ -132,7 +132,7 @@ impl Peer {
         volumes: VolumeReport::READY,
     };
 
-    /// One of which nothing is known, in a cluster of that pace.
+    /// A peer that has not been heard yet.
     pub fn new(timing: Timing) -> Self {
         Self {
             detector: Detector::new(timing),
@@ -157,27 +157,27 @@ pub(super) struct Forwarding {
     pub operator: Option<u8>,
     pub since: Micros,
     pub sent_at: Micros,
-    /// A leader was given it, or has it in its log: it may be agreed whatever this board hears.
+    /// True once a leader may have it, so that it may commit without this board learning of it.
     pub forwarded: bool,
 }
 
-/// A founding that this voter noted or proposes, or a reform that is under way.
+/// A bootstrap that this voter has accepted or proposed, or a reform in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BootstrapState {
     pub accepted: Option<(Era, Membership)>,
-    /// Whether it begins with the cluster state of this board's package.
+    /// True if it starts from the initial state of this board's package.
     pub is_own_cluster_state: bool,
-    /// When one was last noted by a board that comes before this one.
+    /// When this board last accepted the proposal of a board that takes precedence.
     pub yielded_at: Option<Micros>,
-    /// Who has noted it too, if it is this board's own.
+    /// The voters that have accepted this board's own proposal.
     pub acks: BoardSet,
     pub reform: Option<Reform>,
 }
 
-/// A reform that is under way.
+/// A reform in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Reform {
-    /// Who ordered it; nobody when the cluster returns by itself.
+    /// The operator's request; `None` for an automatic reform.
     pub request: Option<ReformRequest>,
     /// Who is off and remembers nothing, as the operator vouches.
     pub lost: BoardSet,
@@ -220,7 +220,7 @@ impl IncomingSnapshot {
     };
 }
 
-/// Votes, or promises of them, by voter slot.
+/// Votes or pre-votes, by voter slot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct VoteTally {
     pub granted: [StorageId; crate::limits::VOTER_SLOTS],
@@ -231,7 +231,7 @@ impl VoteTally {
         granted: [StorageId(0); crate::limits::VOTER_SLOTS],
     };
 
-    /// Whether the votes are a majority of `membership`.
+    /// True if a majority of the voters have granted theirs.
     pub fn wins(&self, membership: &Membership) -> bool {
         let given = membership
             .members()
@@ -255,20 +255,20 @@ pub struct Counters {
     pub stranger: u64,
     /// Frames for somebody else, or from nobody.
     pub address: u64,
-    /// Frames of another life under this board's own number: another board has its package, or somebody repeats what a
-    /// former life has sent.
+    /// Frames of another incarnation with this board's number: a second board has the same package, or old frames are
+    /// replayed.
     pub twin: u64,
     /// Frames with a wrong tag.
     pub forged: u64,
-    /// Frames of a life with which there is no session.
+    /// Frames of an incarnation with which there is no session.
     pub unknown_life: u64,
     /// Frames that were accepted before, or are too old to tell.
     pub replayed: u64,
-    /// Frames that had come by the other network already.
+    /// Duplicates of frames that had arrived on the other network.
     pub twice: u64,
     /// Authentic frames whose body is no message.
     pub malformed: u64,
-    /// Heartbeats that were sent to one board, since the group did not reach it.
+    /// Heartbeats that were sent by unicast, because multicast did not reach a board.
     pub copies: u64,
     /// Elections that this board won.
     pub elected: u64,
@@ -332,7 +332,7 @@ impl Counters {
 /// A peer as seen from here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerView {
-    /// Its life, zero when there is no session.
+    /// Its incarnation; zero without a session.
     pub incarnation: Incarnation,
     /// Whether its heartbeats arrive.
     pub heard: bool,
@@ -340,7 +340,7 @@ pub struct PeerView {
     pub hears_us: bool,
     /// The newest version of the protocol that it says it could speak; zero when it has said nothing yet.
     pub speaks: u8,
-    /// How long its silence would be tolerated.
+    /// The failure detector's current timeout for it.
     pub patience: Span,
 }
 
@@ -365,19 +365,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.manifest
     }
 
-    /// This life.
+    /// This boot's incarnation.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// This memory.
+    /// The id of this node's persistent state.
     #[must_use]
     pub fn storage_id(&self) -> StorageId {
         self.storage_id
     }
 
-    /// The era; blank before a founding.
+    /// The era; blank before the cluster is bootstrapped.
     #[must_use]
     pub fn era(&self) -> Era {
         self.era
@@ -389,7 +389,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.term
     }
 
-    /// The part in it.
+    /// The Raft role.
     #[must_use]
     pub fn role(&self) -> Role {
         self.role
@@ -401,13 +401,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.leader
     }
 
-    /// How far log entries are known to be agreed.
+    /// The commit index.
     #[must_use]
     pub fn commit(&self) -> Index {
         self.commit
     }
 
-    /// The newest configuration in its log.
+    /// The newest membership in the log.
     #[must_use]
     pub fn config(&self) -> &Membership {
         &self.config
@@ -446,19 +446,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         })
     }
 
-    /// Whether this board is a leader that a majority still follows, and what it decreed in its term is agreed.
+    /// True if this board is the leader, and has committed an entry of its term.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.role == Role::Leader && self.commit >= self.term_start
     }
 
-    /// Term and place of the last entry of its log: what votes compare.
+    /// The term and the index of the last log entry, which elections compare.
     #[must_use]
     pub fn log_end(&self) -> (Term, Index) {
         (self.log.last_term(), self.log.last())
     }
 
-    /// Whether this board has a voter slot, by the newest configuration in its log.
+    /// True if this board is a voter in the newest membership in its log.
     #[must_use]
     pub fn votes(&self) -> bool {
         self.may_vote()
@@ -470,8 +470,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.bootstrap.reform.is_some()
     }
 
-    /// The newest version that this board knows and everybody does who is heard or is in: what came later is not said
-    /// to anybody.
+    /// The newest protocol version that all live or joined boards know. Nothing newer is sent.
     #[must_use]
     pub fn common_version(&self) -> u8 {
         let counts = |(at, peer): &(usize, &Peer)| {
@@ -481,7 +480,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let counted = self.peers.iter().enumerate().filter(counts);
         let lowest = counted.map(|(_, peer)| peer.version()).min();
-        // Who does not know what the cluster state has already is not waited for.
+        // A board that is too old for the cluster state does not hold the version back.
         lowest
             .unwrap_or(NEWEST)
             .max(self.cluster_state.terms.version)

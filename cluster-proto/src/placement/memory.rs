@@ -1,18 +1,17 @@
-//! What a board's guests and their images take of its memory.
+//! Accounts for the memory that guests and their images take on a board.
 //!
-//! Images of a board's package lie beside the memory that it has for guests; others are fetched into that, and stay
-//! while a guest there needs them. A copy that a board keeps for others makes room when that is needed, and is not
-//! counted, unless it is the only one.
+//! The images in a board's package lie outside its guest memory. Other images are fetched into it, and stay while a
+//! guest there needs them. A spare copy of an image can be evicted, so it counts only if it is the cluster's last.
 
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::SERVICE_MEMORY_MIB;
 use crate::state::ClusterState;
 use crate::state::records::Digest;
 
-/// Guests by their place.
+/// A set of guests, by slot.
 pub(super) type Guests<const G: usize> = [bool; G];
 
-/// Those that need room on a board: its own, and those that are being moved there.
+/// The guests that are on `board` or migrating to it.
 pub(super) fn guests_on<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     board: BoardId,
@@ -24,7 +23,7 @@ pub(super) fn guests_on<const B: usize, const G: usize, const D: usize>(
     guests
 }
 
-/// The one of them with which guest `id` is not to share a board, if there is one.
+/// A guest on `board`, or migrating to it, that is in the same anti-affinity set as guest `id`.
 pub(crate) fn anti_affinity_conflict<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -36,7 +35,7 @@ pub(crate) fn anti_affinity_conflict<const B: usize, const G: usize, const D: us
     other.map(|other| other.0)
 }
 
-/// What is counted of a board's memory.
+/// What counts as used memory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Accounting {
     /// Guests and the images that they need.
@@ -45,7 +44,7 @@ pub(super) enum Accounting {
     Guests,
 }
 
-/// Memory that these guests take of a board when they are there, in MiB, with what services take of every board.
+/// The memory in MiB that `board` would use with these guests, including the services' connection tables.
 pub(super) fn used_mib<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     board: BoardId,
@@ -67,7 +66,7 @@ pub(super) fn used_mib<const B: usize, const G: usize, const D: usize>(
     })
 }
 
-/// Memory that a board takes for images while these guests are there, in MiB.
+/// The memory in MiB that `board` would use for images with these guests.
 fn images_mib<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     board: BoardId,
@@ -90,7 +89,7 @@ fn images_mib<const B: usize, const G: usize, const D: usize>(
     taken.fold(0, |sum, (_, mib)| sum.saturating_add(mib))
 }
 
-/// What a board has left for guests, in MiB.
+/// The free guest memory of `board`, in MiB.
 #[must_use]
 pub fn free_mib<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,

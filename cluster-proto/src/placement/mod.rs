@@ -1,4 +1,8 @@
-//! Where a guest should run: a pure function of the cluster state, with its explanation as a value.
+//! Chooses the board on which a guest should run, as a pure function of the cluster state.
+//!
+//! [`verdict`] filters: it says whether a guest fits on a board, or why not. [`choose`] ranks the boards that pass, and
+//! falls back to preempting guests of lower priority. The `_live` and `_in_class` variants are for a guest that keeps
+//! its memory, and so needs a compatible CPU. [`why`] returns the same reasoning for `hearth why`.
 
 use crate::contention::{SLIGHT, contention_by};
 use crate::ids::{BoardId, BoardSet, GuestId};
@@ -23,56 +27,56 @@ pub(crate) use spare::{fits_instead_of, fits_somewhere};
 pub use spread::{Crowding, crowding, is_more_crowded, less_crowded_board, unwanted_neighbours};
 pub use standbys::{choose_standby, displaces_standby, free_mib_as_standby, is_overfull};
 
-/// Guests go on on fewer cores than they have vCPUs where nobody is in who is older than this version.
+/// The first protocol version in which a guest may migrate to a board with fewer cores than it has vCPUs.
 pub const SHARED_SINCE: u8 = 6;
-/// From then on all boards count images, too.
+/// The first protocol version in which all boards count the memory of images.
 const IMAGES_SINCE: u8 = 6;
 
-/// What a guest is taken to want of the cores that nobody has seen running, thousandths of one: enough to keep it from
-/// a busy board.
+/// The CPU demand assumed for a guest that has never been measured, in thousandths of a core. It is enough to keep the
+/// guest off a busy board.
 const DEFAULT_DEMAND: u32 = 200;
 
-/// What keeps a guest from a board, or does not.
+/// Whether a guest fits on a board, or the first reason why not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verdict {
     /// There is no such board.
     Absent,
-    /// It only votes.
+    /// The board is a witness, which only votes.
     Witness,
-    /// It is out: fenced, or never let in.
+    /// The board was fenced, or has never joined.
     Out,
-    /// Guests are to leave it.
+    /// The board is being drained.
     Drained,
-    /// The operator does not allow it.
+    /// The board is not among the guest's allowed boards.
     NotAllowed,
-    /// A local volume of the guest lies on that other board.
+    /// A local volume pins the guest to this other board.
     VolumeOn(BoardId),
-    /// No replica of the guest's volumes is there that has all that was written; these boards have one.
+    /// The board has no in-sync replica of the guest's volumes; these boards have one.
     NoReplica(BoardSet),
-    /// It is of another class than the guest's, which differs in that.
+    /// The board's hardware differs in this way from what the running guest has seen.
     Class(Incompatibility),
-    /// It has fewer cores than the guest has vCPUs, and the guest is to go on there as it is: boards of version 5,
-    /// which may still be in, know no such move.
+    /// The board has fewer cores than the running guest has vCPUs, and the cluster may still have boards of version 5,
+    /// which refuse such a migration.
     Cores {
-        /// What the guest needs.
+        /// The guest's vCPUs.
         need: u16,
-        /// What the board has.
+        /// The board's cores.
         has: u16,
     },
-    /// That guest is to be kept apart from this one.
+    /// Anti-affinity: this other guest is on the board.
     Apart(GuestId),
-    /// It has as many guests as a board can run ([`BOARD_GUESTS`]).
+    /// The board already has [`BOARD_GUESTS`] guests.
     Full,
-    /// It has too little memory left.
+    /// The board has too little free memory.
     Memory {
         /// What the guest and the images that come with it need, in MiB.
         need: u32,
-        /// What is left, in MiB.
+        /// The free memory, in MiB.
         left: u32,
     },
-    /// It would do, and would have so much memory left, in MiB.
+    /// The guest fits.
     Fits {
-        /// Memory left after it, in MiB.
+        /// The memory that would remain free, in MiB.
         left: u32,
     },
 }
@@ -80,9 +84,9 @@ pub enum Verdict {
 /// Where a guest should run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Choice {
-    /// There.
+    /// On this board.
     Board(BoardId),
-    /// There, once this guest of lower priority has left.
+    /// On this board, after preempting this guest of lower priority.
     Displace(BoardId, GuestId),
     /// Nowhere; [`verdict`] says why, for each board.
     Nowhere,
@@ -91,32 +95,31 @@ pub enum Choice {
 /// Why a guest is where it is, and what keeps it from being elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation<const B: usize> {
-    /// What the operator wants of it.
+    /// The desired state.
     pub wanted: Wanted,
-    /// How far it is.
+    /// The lifecycle phase.
     pub phase: Phase,
-    /// On whose board, if it has an owner.
+    /// The owner.
     pub owner: Option<BoardId>,
-    /// Why it last changed its place.
+    /// Why the guest last got or lost an owner.
     pub reason: Reason,
-    /// How often it failed since it last ran for long; it is tried again after a pause that grows with it.
+    /// Its failures since it last ran steadily. The backoff before a restart grows with them.
     pub failures: u8,
-    /// The move under way, if there is one.
+    /// The live migration in flight.
     pub moving: Option<Migration>,
-    /// How many moves were given up since it last changed its place; the next one is tried after a pause that grows
-    /// with it.
+    /// The migrations that were aborted since it got this owner. The backoff before the next grows with them.
     pub stays: u8,
-    /// Why the last of them was given up.
+    /// Why the last migration was aborted.
     pub stay: Reason,
     /// Where it would go now, if it had no owner.
     pub choice: Choice,
-    /// What keeps it from each board, by number.
+    /// The verdict for each board, by number.
     pub verdicts: [Verdict; B],
     /// The first board whose loss the others could not absorb, if there is one (N+1).
     pub no_spare_for: Option<BoardId>,
 }
 
-/// The whole explanation for guest `id`, if there is such a guest.
+/// Explains the placement of guest `id`; `None` if there is no such guest.
 #[must_use]
 pub fn why<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -139,7 +142,7 @@ pub fn why<const B: usize, const G: usize, const D: usize>(
     })
 }
 
-/// How many guests other than `id` need a place on `board`.
+/// How many guests other than `id` are on `board` or migrating to it.
 fn others_on<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -148,7 +151,7 @@ fn others_on<const B: usize, const G: usize, const D: usize>(
     state.bound_to(board).filter(|other| other.0 != id).count()
 }
 
-/// The board on which a local volume holds `guest`, if one does.
+/// The board to which a local volume pins `guest`.
 #[must_use]
 pub fn pinned_by_volume<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -165,7 +168,7 @@ pub fn pinned_by_volume<const B: usize, const G: usize, const D: usize>(
         .map(|volume| volume.board)
 }
 
-/// Whether a guest's volumes lie on boards' disks.
+/// True if a guest has local or replicated volumes.
 #[must_use]
 pub fn has_disk_volumes<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -174,7 +177,7 @@ pub fn has_disk_volumes<const B: usize, const G: usize, const D: usize>(
     pinned_by_volume(state, guest).is_some() || state.replicas(guest).is_some()
 }
 
-/// What keeps `id` from `board`, leaving room and company aside.
+/// Checks the constraints that do not depend on other guests, and that preemption therefore cannot lift.
 fn hard_constraint<'a, const B: usize, const G: usize, const D: usize>(
     state: &'a ClusterState<B, G, D>,
     id: GuestId,
@@ -204,8 +207,7 @@ fn hard_constraint<'a, const B: usize, const G: usize, const D: usize>(
     Ok(entry)
 }
 
-/// How many vCPUs guest `id` has and how many cores `board` has, if those are fewer: there the guest's own vCPUs share
-/// cores, and it is slower than it could be.
+/// The guest's vCPUs and the board's cores, if the cores are fewer. The guest's vCPUs would then slow each other down.
 #[must_use]
 pub fn shares_cores<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -217,8 +219,7 @@ pub fn shares_cores<const B: usize, const G: usize, const D: usize>(
     (need > has).then_some((need, has))
 }
 
-/// What keeps guest `id` from `board`, or how well it would fit. The guest's own present place is not counted against
-/// it.
+/// Whether guest `id` fits on `board`. What the guest already occupies there counts as free.
 #[must_use]
 pub fn verdict<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -228,7 +229,7 @@ pub fn verdict<const B: usize, const G: usize, const D: usize>(
     evaluate(state, id, board, Accounting::All)
 }
 
-/// What all boards count.
+/// The memory accounting that every board of this cluster implements.
 fn agreed_accounting<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
 ) -> Accounting {
@@ -272,9 +273,8 @@ fn evaluate<const B: usize, const G: usize, const D: usize>(
     }
 }
 
-/// Where guest `id` should run: the best board into which it fits; else the one on which displacing guests of lower
-/// priority makes room, with the first of them to go. After a board that could not start it, the next that fits, by
-/// number.
+/// Chooses the best board on which guest `id` fits, or else one on which preemption makes it fit. After a failed start,
+/// the boards that fit are tried in turn.
 #[must_use]
 pub fn choose<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -283,26 +283,25 @@ pub fn choose<const B: usize, const G: usize, const D: usize>(
     choose_except(state, id, PlacementHints::NOTHING)
 }
 
-/// What a leader knows beyond the cluster state of where a guest had better not go. Boards that decide by the cluster
-/// state what all have to agree on know [nothing](Self::NOTHING).
+/// What the leader knows beyond the cluster state. A choice made while applying an entry must be the same on all
+/// boards, and so uses [`Self::NOTHING`].
 #[derive(Clone, Copy, Debug)]
 pub struct PlacementHints<'a> {
-    /// To these boards not at all.
+    /// The boards that must not be chosen.
     pub away: BoardSet,
-    /// What guests want of the cores, by place, thousandths of one: to a board where they would wait for each other a
-    /// guest goes only if no other does.
+    /// Each guest's CPU demand by slot, in thousandths of a core. A board on which guests would compete for cores is a
+    /// last resort.
     pub wants: &'a [Option<u16>],
 }
 
 impl PlacementHints<'_> {
-    /// Nothing is known.
+    /// No hints.
     pub const NOTHING: Self = Self {
         away: BoardSet(0),
         wants: &[],
     };
 
-    /// How much longer guests would wait for cores on `board` with guest `id` there, thousandths of a core; zero if
-    /// hardly.
+    /// How much CPU contention guest `id` would add on `board`, in thousandths of a core; zero if it is negligible.
     fn added_contention<const B: usize, const G: usize, const D: usize>(
         self,
         state: &ClusterState<B, G, D>,
@@ -319,7 +318,7 @@ impl PlacementHints<'_> {
     }
 }
 
-/// As [`choose`] says, but avoiding some boards.
+/// Like [`choose`], with the leader's hints.
 #[must_use]
 pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -334,7 +333,7 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
             guest.reason,
             Reason::StartFailed | Reason::NoImage | Reason::OldVolumes | Reason::NoVolume
         );
-        // An operator who touches it, or describes it anew, has it begin anew.
+        // An operator's command or update resets `failures`, and so ends the rotation.
         could_not && guest.phase == Phase::Unowned && guest.failures > 0
     };
     let failed = state.guest(id).filter(failed).map(|guest| guest.owner);
@@ -346,8 +345,8 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     })
 }
 
-/// Whether a guest has replicated volumes of which nobody knows yet which board has the newest: then the one is to be
-/// tried first where they began.
+/// True if the guest's replicated volumes have no in-sync set yet, and were created on another board. That board should
+/// be tried first.
 fn begins_elsewhere<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -357,11 +356,8 @@ fn begins_elsewhere<const B: usize, const G: usize, const D: usize>(
     replicas.is_some_and(|it| it.in_sync.is_empty() && it.first != board)
 }
 
-/// Of the boards that fit and are not `away`, one on which no standby has to give way, then one that has a core for
-/// each vCPU, if there is one, then one on which all caps can be kept, then the least [crowded](crowding), then one
-/// where guests do not wait for cores, or the least, then one that has the guest's images, then the one that would have
-/// the most memory left, then the lowest number: a guest with too little of the cores is better off than one that does
-/// not run. If one has just `failed`, the next by number instead: so each has its turn before that one is tried again.
+/// The board with the best [`Rank`] among those that fit and that the hints allow. If a board has just `failed`, the
+/// next by number is taken instead, so that all others are tried before it is again.
 fn best_board<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -394,10 +390,10 @@ fn best_board<const B: usize, const G: usize, const D: usize>(
     fits.min_by_key(rank).map(|(board, _)| board)
 }
 
-/// What keeps guest `id` from going on on `board` as a copy from a board of that class, or how well it would fit: as
-/// [`verdict`] says, and such a guest cannot leave its class. Every board decides by this when it applies an order, so
-/// all must come to the same: boards of version 5 take no guest on fewer cores than it has vCPUs, and do not count
-/// images.
+/// Like [`verdict`], for a guest that resumes from a board of `class` and needs compatible hardware.
+///
+/// Every board evaluates this when it applies a command, and all must agree. So while version 5 may be present, its
+/// rules hold: no more vCPUs than cores, and images are not counted.
 #[must_use]
 pub fn verdict_in_class<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -419,7 +415,7 @@ pub fn verdict_in_class<const B: usize, const G: usize, const D: usize>(
     difference.map_or(verdict, Verdict::Class)
 }
 
-/// What keeps guest `id` from going on on `board` as it is now, or how well it would fit.
+/// Like [`verdict`], for a live migration or a standby of guest `id`.
 #[must_use]
 pub fn verdict_live<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -438,8 +434,8 @@ pub fn verdict_live<const B: usize, const G: usize, const D: usize>(
     }
 }
 
-/// Where guest `id` should go on, if it is to leave its board while it runs: the best other board that can take it so;
-/// after one that would not take it, the next that fits, by number. Nobody is displaced for that.
+/// Chooses the destination of a live migration. After a destination has failed, the boards that fit are tried in turn.
+/// No guest is preempted.
 #[must_use]
 pub fn choose_live<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -448,7 +444,7 @@ pub fn choose_live<const B: usize, const G: usize, const D: usize>(
     choose_live_except(state, id, PlacementHints::NOTHING)
 }
 
-/// As [`choose_live`] says, but avoiding some boards.
+/// Like [`choose_live`], with the leader's hints.
 #[must_use]
 pub fn choose_live_except<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -463,8 +459,7 @@ pub fn choose_live_except<const B: usize, const G: usize, const D: usize>(
     best_board(state, id, judged, (hints, failed), agreed_accounting(state))
 }
 
-/// The board that would not take guest `id`, or fell silent, if that is why its last move was given up; as far as the
-/// cluster state's events go back.
+/// The destination of the guest's last migration, if it refused or was lost, and the event is still recorded.
 fn refused_by<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -478,8 +473,8 @@ fn refused_by<const B: usize, const G: usize, const D: usize>(
     last.filter(|_| refused)?.board
 }
 
-/// Where guest `id`, which has no owner, should go on as it was saved on a board of that class: there, if a board is
-/// named and can take it, or on the best board of that class. Nobody is displaced for that.
+/// Chooses the board on which to restore a guest that was saved on a board of `class`. If `to` is given, only that
+/// board is considered. No guest is preempted.
 #[must_use]
 pub fn choose_in_class<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -500,7 +495,7 @@ pub fn choose_in_class<const B: usize, const G: usize, const D: usize>(
     )
 }
 
-/// Whether guest `id` could run where it is not now: on a board other than `from`, without displacing anybody.
+/// True if guest `id` fits on a board other than `from` without preemption.
 #[must_use]
 pub fn fits_elsewhere<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -522,7 +517,7 @@ pub fn awaits_first_use<const B: usize, const G: usize, const D: usize>(
         && state.replicas(id).is_some_and(|it| it.in_sync.is_empty())
 }
 
-/// Whether guest `id` could run on a board that is not one of `away`, without displacing anybody.
+/// True if guest `id` fits on a board outside `away` without preemption.
 #[must_use]
 pub fn fits_except<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,

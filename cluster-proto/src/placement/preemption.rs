@@ -1,4 +1,4 @@
-//! Whose place a guest of higher priority takes.
+//! Preemption: chooses the guests of lower priority that must stop so that a more important one fits.
 
 use super::memory::{Accounting, Guests, guests_on, used_mib};
 use super::{hard_constraint, others_on, shares_cores};
@@ -7,8 +7,8 @@ use crate::limits::BOARD_GUESTS;
 use crate::state::ClusterState;
 use crate::state::records::{Board, Guest};
 
-/// The board on which the fewest guests of lower priority would have to go, with cores enough if there are several, and
-/// the one of them with the lowest priority. A guest that is kept apart counts as one that must go.
+/// The board on which the fewest guests must be preempted for guest `id`, and the first of them. Ties go to a board
+/// with a core for each vCPU. A guest that conflicts by anti-affinity must always leave.
 pub(super) fn displace<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -31,8 +31,8 @@ pub(super) fn displace<const B: usize, const G: usize, const D: usize>(
     best.map(|(_, board, first)| (board, first))
 }
 
-/// How many guests must leave `board` for `guest`, lowest priority first, and the first of them. Nothing if that is not
-/// enough.
+/// How many guests must leave `board`, lowest priority first, and the first of them; `None` if `guest` would still not
+/// fit.
 fn victims<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     id: GuestId,
@@ -43,7 +43,7 @@ fn victims<const B: usize, const G: usize, const D: usize>(
     let must = |other: &Guest| guest.spec.apart != 0 && other.spec.apart == guest.spec.apart;
     let lower = |other: &Guest| other.spec.priority < guest.spec.priority;
     let others = || state.owned_by(board).filter(move |other| other.0 != id);
-    // One that is still on its way cannot be told to leave.
+    // A guest that is still migrating to the board cannot be told to leave it.
     let arrives = |other: &Guest| other.owner != board;
     let mut bound = state.bound_to(board).filter(|other| other.0 != id);
     if bound.any(|(_, _, other)| must(other) && (!lower(other) || arrives(other))) {

@@ -1,4 +1,4 @@
-//! Where the copies of protected guests are kept. They have the room that guests leave.
+//! Places the standbys of protected guests. Standbys only get the memory that running guests leave free.
 
 use super::memory::{Accounting, guests_on, used_mib};
 use super::{Verdict, verdict_live};
@@ -6,8 +6,8 @@ use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::{BOARD_GUESTS, BOARD_STANDBYS};
 use crate::state::ClusterState;
 
-/// What a board has left, in MiB, beside its guests, the copies that it keeps, one `more`, and the images of all these;
-/// none if they do not fit.
+/// The free memory of `board` in MiB with its guests, its standbys, one `more` guest, and all their images; `None` if
+/// they do not fit.
 pub(super) fn free_mib_with_standbys<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     board: BoardId,
@@ -23,7 +23,7 @@ pub(super) fn free_mib_with_standbys<const B: usize, const G: usize, const D: us
     left.filter(|_| count <= BOARD_GUESTS)
 }
 
-/// Whether a board has too little room for its guests beside the copies that it keeps of others'.
+/// True if the guests and the standbys on `board` do not fit together.
 #[must_use]
 pub fn is_overfull<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -32,7 +32,7 @@ pub fn is_overfull<const B: usize, const G: usize, const D: usize>(
     free_mib_with_standbys(state, board, None).is_none()
 }
 
-/// Whether another guest would lose its standby if guest `id` came to `board`.
+/// True if placing guest `id` on `board` would evict another guest's standby.
 #[must_use]
 pub fn displaces_standby<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -46,8 +46,8 @@ pub fn displaces_standby<const B: usize, const G: usize, const D: usize>(
         && (kept().any(is_apart) || free_mib_with_standbys(state, board, Some(id)).is_none())
 }
 
-/// What a board would have left, in MiB, if it kept a copy of guest `id`; none if it cannot. The guest must be able to
-/// go on there as it is, so its replicated volumes must be in step there.
+/// The free memory of `board` in MiB if it were the standby of guest `id`; `None` if it cannot be. The guest must be
+/// able to resume there, so its replicated volumes must be in sync there.
 #[must_use]
 pub fn free_mib_as_standby<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -65,8 +65,8 @@ pub fn free_mib_as_standby<const B: usize, const G: usize, const D: usize>(
     may.then(|| free_mib_with_standbys(state, board, Some(id)))?
 }
 
-/// The board that is to be the standby of guest `id`: of those that can, the one with the most memory left. After one
-/// that was given up, the next by number.
+/// Chooses the eligible board with the most free memory as the standby of guest `id`. After a standby was dropped, the
+/// boards are tried in turn.
 #[must_use]
 pub fn choose_standby<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,

@@ -1,5 +1,10 @@
-//! How a log entry changes the cluster state. Every log entry is checked against the state that it meets, since between
-//! its proposal and its turn others may have come; one that no longer fits changes nothing.
+//! Applies committed log entries to the cluster state. Every board does this, and must get the same result.
+//!
+//! Other entries may commit between a command's proposal and its turn. So each command names what it expects, usually a
+//! guest's epoch or a board's tenure, and changes nothing if that is stale.
+//!
+//! A failover is three commands: `Fence` takes the guest from its board, `Place` gives it a new owner and epoch, and
+//! `Observe` records that it runs there.
 
 use super::ClusterState;
 use super::command::{Command, Entry, Observation};
@@ -13,20 +18,19 @@ use super::updates::GuestUpdate;
 use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, Tenure};
 use crate::limits;
 
-/// The largest guest, in MiB, and the most vCPUs of one.
+/// The largest memory of a guest, in MiB.
 const GUEST_MIB_MAX: u32 = 1 << 20;
 const GUEST_VCPUS_MAX: u16 = 64;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Applies the entry that stands at `index`, which must be the next. Returns the outcome if it is an operator's
-    /// command.
+    /// Applies the entry at `index`, which must be the next one. Returns the outcome if it is an operator's command.
     pub fn apply(&mut self, index: Index, entry: &Entry) -> Option<(RequestId, Outcome)> {
         debug_assert_eq!(index, self.index.next());
         self.index = index;
         self.term = entry.term;
         let answer = self.apply_command(index, entry);
         self.promote_successors();
-        // These come often, and change nothing that a standby, a service or a group needs.
+        // These two are frequent, and affect no standby, service or group.
         if !matches!(entry.decree, Command::Clock { .. } | Command::Cap { .. }) {
             self.reconcile();
             self.drop_unusable_standbys();
@@ -68,7 +72,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let seated = membership
                     .storage_id(*board)
                     .is_some_and(|memory| memory.0 != 0);
-                // A voter slot that came or went by order is no memory that was lost.
+                // If the number of slots changes, an operator added or removed a voter. Otherwise a voter lost its
+                // state.
                 let kept = membership.iter().count() == self.seats.iter().count();
                 self.seats = *membership;
                 self.seats_at = index;
@@ -143,7 +148,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     Some(answered) => answered.outcome.clone(),
                     None => {
                         let outcome = self.apply_operation(operation);
-                        // Boards say again what they hold, and are not to displace what operators are answered.
+                        // Boards repeat `HoldImage` as needed, and it must not push operators' outcomes out of the
+                        // ring.
                         if !matches!(operation, Operation::HoldImage { .. }) {
                             self.answers.push(CompletedRequest {
                                 id: id.clone(),
@@ -159,8 +165,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         None
     }
 
-    /// Whether that life of a board may be let in: it is out, and this life either never was in, or knows that its last
-    /// tenure ended (and so has destroyed what it ran).
+    /// True if `board` may begin a new tenure. It must have none, and must either have rebooted or have applied its
+    /// last fence, and so destroyed its guests. `after` is the last index that it has applied.
     #[must_use]
     pub fn may_join(&self, board: BoardId, incarnation: Incarnation, after: Index) -> bool {
         self.board(board).is_some_and(|entry| {
@@ -170,7 +176,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         })
     }
 
-    /// Names the owner of a guest that has none, under the next epoch.
+    /// Gives an unowned guest to `board`, in the next ownership epoch.
     fn assign_owner(
         &mut self,
         id: GuestId,
@@ -198,6 +204,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.record_event(EventKind::Owned, reason, board, Some(id));
     }
 
+    /// Marks a guest as leaving, so that its owner destroys its copy and reports that.
     pub(super) fn retire(&mut self, id: GuestId, epoch: Epoch, reason: Reason) {
         let Some(slot) = self.guests.get_mut(id.at()) else {
             return;
@@ -214,6 +221,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
+    /// Applies an owner's report about its copy of a guest.
     fn apply_observation(&mut self, id: GuestId, epoch: Epoch, seen: &Observation) {
         let Some(slot) = self.guests.get_mut(id.at()) else {
             return;
@@ -229,14 +237,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Observation::Running {} => {
                 if guest.phase == Phase::Starting {
                     guest.phase = Phase::Running;
-                    // What was restored is wanted from here on: it fails over like any other.
+                    // From now on a restored guest should run, and fails over like any other.
                     if matches!(guest.origin, Origin::Restored { .. }) {
                         guest.wanted = Wanted::Running;
                     }
                     self.record_event(EventKind::Ran, Reason::None, owner, Some(id));
                 }
             }
-            // The standby has failed, and not the guest: it starts anew at once, as after any loss of its board.
+            // The standby has failed rather than the guest, so the guest reboots without a backoff, as after any loss
+            // of its board.
             Observation::Gone { reason }
                 if guest.is_taken_over() && !matches!(reason, Reason::Crashed | Reason::Hung) =>
             {
@@ -274,8 +283,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
+    /// Applies an operator's command.
     fn apply_operation(&mut self, operation: &Operation) -> Outcome {
-        // Whoever does not know this order has another cluster state from here on.
+        // A release that does not know this operation would diverge from here on, so it is shut out.
         self.terms.version = self.terms.version.max(operation.version());
         let result = match operation {
             Operation::CreateGuest { spec } => self.create_guest(spec).inspect(|slot| {
@@ -411,10 +421,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(NO_NUMBER)
     }
 
-    /// Adds a guest; also how a manifest's guests come into the first cluster state.
+    /// Adds a guest, and returns its slot. The initial state is built with this too.
     ///
     /// # Errors
-    /// `Invalid` for a size out of range, `Taken` for a known name, `Capacity` when every place is taken.
+    /// `Invalid` for a size out of range, `Taken` if the name is in use, `Capacity` if no slot is free.
     pub fn create_guest(&mut self, spec: &GuestSpec) -> Result<u16, Denied> {
         if spec.name.is_empty()
             || !(1..=GUEST_MIB_MAX).contains(&spec.memory_mib)
@@ -438,6 +448,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(at as u16)
     }
 
+    /// Changes a guest's CPU weight or cap. An explicit cap turns automatic caps off.
     fn scale(&mut self, id: GuestId, weight: Option<u16>, cap: Option<u16>) -> Result<u16, Denied> {
         let slot = self.guests.get_mut(id.at()).ok_or(Denied::Unknown)?;
         let guest = slot.guest.as_mut().ok_or(Denied::Unknown)?;
@@ -470,6 +481,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
+    /// Sets a guest's desired state, and resets its backoffs.
     pub(super) fn set_wanted(
         &mut self,
         id: GuestId,

@@ -1,4 +1,4 @@
-//! The steps of the cluster state, and what owners report.
+//! The commands in the Raft log, and the reports of guests' owners that some of them carry.
 
 use super::membership::Membership;
 use super::operation::Operation;
@@ -10,35 +10,35 @@ use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, MigrationId, Tenur
 use crate::wire::codec::{Full, Wire, Writer, record, tagged};
 
 tagged! {
-    /// What an owner saw of its copy.
+    /// An owner's report about its copy of a guest.
     Observation {
-        /// It runs.
+        /// The copy has started.
         0 => Running {},
-        /// There is no copy any more.
+        /// The copy no longer exists.
         1 => Gone {
             /// Why.
             reason: Reason,
         },
-        /// It gave a move up before it asked for the hand-over, and the copy runs on.
+        /// A migration was aborted before its hand-over was requested, and the copy keeps running.
         2 => Stays {
             /// Which move.
             id: MigrationId,
             /// Why.
             reason: Reason,
         },
-        /// It has run for long: what failed before no longer counts.
+        /// The copy has run long enough for its earlier failures to be forgotten.
         3 => Steady {},
-        /// Its replicated volumes are in step on other boards than before. Known since version 6.
+        /// The in-sync set of the guest's volumes changes. Since version 6.
         4 => Replicated {
-            /// What changes.
+            /// The new set.
             change: SetChange,
         },
-        /// The guest can go on at its standby from here on. This and what follows is known since version 6.
+        /// The standby is ready to take over. Since version 6.
         5 => Backed {
             /// By which order.
             id: MigrationId,
         },
-        /// Its standby is given up.
+        /// The standby has failed. Since version 6.
         6 => Unbacked {
             /// By which order it was one.
             id: MigrationId,
@@ -49,40 +49,40 @@ tagged! {
 }
 
 tagged! {
-    /// One step of the cluster state. Each says what it expects, and does nothing when that does not hold.
+    /// A command in the log. Each names the state that it expects, and does nothing if that has changed.
     Command {
-        /// The first of a term.
+        /// Raft's no-op entry, with which a leader begins its term.
         0 => Begin {},
-        /// Who votes from here on.
+        /// A membership change.
         1 => Configure {
-            /// The voter slots.
+            /// The new membership.
             seats: Membership,
-            /// Where the configuration before this one stands, which is committed.
+            /// The index of the previous membership, which is committed.
             previous: Index,
-            /// Whose voter slot is vacated or taken.
+            /// The board whose voter slot is vacated or filled.
             board: BoardId,
         },
-        /// Lets a board in. Its tenure is this log entry's index.
+        /// Lets a board own guests. This entry's index becomes its tenure.
         2 => Join {
             /// Which.
             board: BoardId,
-            /// Which life of it.
+            /// The board's incarnation.
             incarnation: Incarnation,
-            /// How far that life knew the cluster state.
+            /// The last index that the board had applied when it asked.
             after: Index,
-            /// What it has.
+            /// The memory and cores that it offers.
             capacity: Capacity,
         },
-        /// Ends a tenure.
+        /// Ends a board's tenure, and takes its guests away.
         3 => Fence {
             /// Whose.
             board: BoardId,
-            /// Which.
+            /// The tenure that ends.
             tenure: Tenure,
             /// Why.
             reason: Reason,
         },
-        /// Names an owner; the ownership epoch grows by one.
+        /// Gives a guest an owner, and increments its ownership epoch.
         4 => Place {
             /// Which guest.
             guest: GuestId,
@@ -95,7 +95,7 @@ tagged! {
             /// Why.
             reason: Reason,
         },
-        /// Asks the owner to destroy its copy, so that the guest may go elsewhere.
+        /// Has the owner destroy its copy, so that the guest can be placed elsewhere.
         5 => Retire {
             /// Which guest.
             guest: GuestId,
@@ -104,23 +104,23 @@ tagged! {
             /// Why.
             reason: Reason,
         },
-        /// What the owner saw.
+        /// Records an owner's report.
         6 => Observe {
             /// Which guest.
             guest: GuestId,
             /// In which epoch.
             epoch: Epoch,
-            /// What.
+            /// The report.
             seen: Observation,
         },
-        /// What an operator ordered.
+        /// An operator's command.
         7 => Operate {
             /// Which command.
             id: RequestId,
             /// What.
             operation: Operation,
         },
-        /// Has a guest's owner move it to another board while it runs.
+        /// Starts a live migration.
         8 => Send {
             /// Which guest.
             guest: GuestId,
@@ -133,33 +133,34 @@ tagged! {
             /// Why.
             reason: Reason,
         },
-        /// Says which of two copies is the guest from here on: the owner has stopped its own, and asks. Whatever it
-        /// says, the ownership epoch grows by one, so that of two questions the first decides.
+        /// The hand-over of a migration: decides which copy continues, after the source has paused its own. The epoch
+        /// is incremented either way, so only the first of two requests counts.
         9 => Hand {
             /// Which guest.
             guest: GuestId,
             /// The epoch before.
             epoch: Epoch,
-            /// The move of which the destination has all; none: the owner wants to keep the guest.
+            /// The migration that the destination has received completely; `None` if the source wants to keep the
+            /// guest.
             complete: Option<MigrationId>,
             /// Why the owner wants to keep it.
             reason: Reason,
         },
-        /// Says how late it is. Known since version 6.
+        /// Records the time of day, as the timestamp of the events before it. Since version 6.
         10 => Clock {
             /// Milliseconds since 1970 (UTC).
             at: u64,
         },
-        /// Says how patient the cluster is. Known since version 6.
+        /// Sets the cluster's timing. Since version 6.
         11 => Pace {
-            /// How long a lease is, milliseconds.
+            /// The length of a lease, in milliseconds.
             lease_ms: u16,
-            /// For how long a lease voters promise, milliseconds.
+            /// The length of lease that promises must cover, in milliseconds.
             promise_ms: u16,
         },
-        /// Has a cluster that was just founded balance itself. Known since version 6.
+        /// Turns automatic balancing on in a new cluster. Since version 6.
         12 => Balance {},
-        /// Has a guest's owner move it to a board where it has more of the cores. Known since version 6.
+        /// Rebalances: starts a live migration to a board with more free CPU time. Since version 6.
         13 => Relieve {
             /// Which guest.
             guest: GuestId,
@@ -171,10 +172,10 @@ tagged! {
             tenure: Tenure,
             /// Why.
             reason: Reason,
-            /// How things were.
+            /// The load that caused it.
             strain: Overload,
         },
-        /// Gives a guest the cap that it needs. Known since version 6.
+        /// Adjusts a guest's CPU cap to its demand. Since version 6.
         14 => Cap {
             /// Which guest.
             guest: GuestId,
@@ -183,18 +184,18 @@ tagged! {
             /// Percent of one core, all its vCPUs together.
             cap: u16,
         },
-        /// Has a guest's owner keep a copy of it on another board. Known since version 6.
+        /// Assigns a standby to a protected guest. Since version 6.
         15 => Back {
             /// Which guest.
             guest: GuestId,
             /// In which epoch.
             epoch: Epoch,
-            /// Which board.
+            /// The standby's board.
             to: BoardId,
             /// In which of its tenures.
             tenure: Tenure,
         },
-        /// Gives up a guest's standby. Known since version 6.
+        /// Drops a guest's standby. Since version 6.
         16 => Unback {
             /// Which guest's.
             guest: GuestId,
@@ -212,21 +213,21 @@ tagged! {
 }
 
 record! {
-    /// A log entry in its place in the log.
+    /// A log entry.
     Entry {
         /// The term of the leader who proposed it.
         term: Term,
-        /// What.
+        /// The log command.
         decree: Command,
     }
 }
 
 impl Entry {
-    /// Writes it for whoever knows `version`. What such a board does not know, and can do without, it gets as a log
-    /// entry that changes nothing: so its vote counts for whatever stands in the log.
+    /// Encodes the entry for a board of protocol `version`. A command that the board neither knows nor needs becomes a
+    /// no-op, so that the board can still acknowledge the entry.
     ///
     /// # Errors
-    /// [`Full`] when it does not fit.
+    /// [`Full`] if it does not fit.
     pub fn put_for(&self, version: u8, to: &mut Writer<'_>) -> Result<(), Full> {
         match &self.decree {
             Command::Clock { .. } | Command::Balance {} if version < 6 => {

@@ -1,4 +1,4 @@
-//! What the cluster state remembers of what happened.
+//! The history of recent events that the cluster state keeps for operators.
 
 use super::ClusterState;
 use super::records::{Name, Reason, Wanted};
@@ -7,19 +7,19 @@ use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice};
 use crate::wire::frame::VERSION_6;
 
 choice! {
-    /// What happened. An operator's order has a kind of its own, unless what follows from it at once tells as much: a
-    /// move, and a guest that goes on from a file. A guest's volumes are noted with the guest, and images not at all:
-    /// they would push out what is worth remembering.
+    /// The kind of an event. An operator's command has its own kind, except for migrations and restores, whose first
+    /// effect says as much. Volumes are recorded with their guest, and images not at all, since they would push out
+    /// more useful events.
     EventKind {
-        /// A cluster was founded.
+        /// The cluster was bootstrapped.
         Founded = 0,
-        /// A board was let in.
+        /// A board joined.
         Joined = 1,
-        /// A board's tenure was ended.
+        /// A board was fenced.
         Fenced = 2,
-        /// A voter slot was emptied.
+        /// A voter slot was vacated.
         Vacated = 3,
-        /// A voter slot was given to a memory.
+        /// A voter slot was filled.
         Seated = 4,
         /// A guest was given an owner.
         Owned = 5,
@@ -31,11 +31,11 @@ choice! {
         Left = 8,
         /// An operator gave a guest another share of its board.
         Scaled = 9,
-        /// A guest is to be moved to a board while it runs.
+        /// A live migration began.
         Moving = 10,
-        /// A guest was handed over to a board, which goes on with the copy that arrived.
+        /// A live migration was handed over to its destination.
         Handed = 11,
-        /// A move was given up, and the guest stays with its owner.
+        /// A live migration was aborted.
         Stayed = 12,
         /// An operator made a guest.
         Created = 13,
@@ -59,34 +59,34 @@ choice! {
         Admitted = 22,
         /// A board or witness was removed.
         Dismissed = 23,
-        /// An operator described a guest anew.
+        /// An operator updated a guest's configuration.
         Revised = 24,
         /// A guest that had ended was replaced by what an operator had described for it.
         Replaced = 25,
-        /// An operator had another edition of the description carried out.
+        /// An operator applied another edition of the configuration.
         Described = 26,
-        /// An operator has guests leave boards by themselves that are short of cores.
+        /// An operator turned automatic balancing on.
         Balancing = 27,
-        /// An operator has guests stay where they are.
+        /// An operator turned automatic balancing off.
         Unbalancing = 28,
-        /// A guest's replicated volumes are in step on a board.
+        /// A replica joined a guest's in-sync set.
         InStep = 29,
-        /// A guest goes on without the replica of its volumes on a board.
+        /// A replica left a guest's in-sync set.
         OutOfStep = 30,
-        /// An operator has a guest go on from the replica on a board, whatever others may have.
+        /// An operator declared a replica current, even if others are newer.
         Forced = 31,
         /// An operator has a guest's replicated volumes kept on a board, instead of another one.
         Relocated = 32,
-        /// An operator wants a guest to outlive its board.
+        /// An operator turned a guest's protection on.
         Protected = 33,
-        /// An operator does not want that any more.
+        /// An operator turned a guest's protection off.
         Unprotected = 34,
-        /// A guest can go on at a board, its standby, if its own is lost.
+        /// A guest's standby became ready.
         Backed = 35,
-        /// A guest's standby was given up. Directly before `Left` it says that the guest's memory is lost: with a
-        /// fence's reason there was no standby to go on, with `StartFailed` the standby could not.
+        /// A guest's standby was dropped. Directly before `Left` it means that the guest's memory is lost: with a
+        /// fence's reason no standby was ready, and with `StartFailed` the standby could not resume it.
         Unbacked = 36,
-        /// A guest whose board was lost goes on at its standby.
+        /// A guest failed over to its standby.
         Continued = 37,
         /// A board gets a copy of a guest's volumes by itself, since one is lost.
         Rebuilding = 38,
@@ -166,9 +166,9 @@ impl EventKind {
 /// One line of the cluster state's event log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Event {
-    /// The log entry that made it happen.
+    /// The log index of the entry that caused it.
     pub index: Index,
-    /// What.
+    /// The kind of event.
     pub what: EventKind,
     /// Why.
     pub reason: Reason,

@@ -1,4 +1,7 @@
-//! The end of a board's tenure, and what becomes of its guests.
+//! Applies a fence, the log entry that ends a board's tenure and takes its guests away.
+//!
+//! Voters accept a fence only after their promises to the board have expired. So when it is applied, the board's
+//! [lease](crate::lease) is over, its guests can send no output, and they may safely start elsewhere.
 
 use super::events::EventKind;
 use super::records::{Guest, Phase, Reason};
@@ -6,6 +9,10 @@ use super::{ClusterState, GuestEntry};
 use crate::ids::{BoardId, GuestId, Tenure};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// Fences `board`, unless `tenure` is stale.
+    ///
+    /// Each of its guests fails over to its standby if one is ready, and otherwise becomes unowned, for the leader to
+    /// place. The board also loses its service addresses, the standbys that it holds, and the migrations to it.
     pub(super) fn fence(&mut self, board: BoardId, tenure: Tenure, reason: Reason) {
         let index = self.index;
         let Some(Some(entry)) = self.boards.get_mut(board.at()) else {
@@ -47,8 +54,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Makes this the first cluster state of a reformed cluster around `keeper`: every other board is out, and what it
-    /// owned has no owner.
+    /// Turns this into the first state of a new era, after a majority has lost its state. Every board but `keeper`,
+    /// from which the cluster is rebuilt, is fenced.
     pub fn reform(&mut self, keeper: BoardId) {
         for at in 0..B {
             // B is at most 64.

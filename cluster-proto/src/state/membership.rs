@@ -1,25 +1,25 @@
-//! Who votes.
+//! Raft's membership: the set of voters.
 
 use crate::ids::{BoardId, BoardSet, StorageId};
 use crate::limits::VOTER_SLOTS;
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
-/// Who votes: a memory for each voter slot that is taken. Voter slots belong to boards.
+/// The voter slots. Each belongs to a board, and is either vacant or filled by one [`StorageId`] of that board.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
-    /// Board and memory; a zero memory is a vacant voter slot, and `count` says how many there are.
+    /// The first `count` are in use. A zero storage id marks a vacant slot.
     slots: [(BoardId, StorageId); VOTER_SLOTS],
     count: u8,
 }
 
 impl Membership {
-    /// No voter slot at all.
+    /// No slots.
     pub const NONE: Self = Self {
         slots: [(BoardId(0), StorageId(0)); VOTER_SLOTS],
         count: 0,
     };
 
-    /// Adds a vacant voter slot for `board`. Returns whether there was room.
+    /// Adds a vacant slot for `board`. Returns false if there are too many.
     pub fn add(&mut self, board: BoardId) -> bool {
         match self.slots.get_mut(usize::from(self.count)) {
             Some(slot) => {
@@ -31,7 +31,7 @@ impl Membership {
         }
     }
 
-    /// All voter slots, vacant ones with a zero memory.
+    /// All slots with their positions. Vacant ones have a zero storage id.
     pub fn iter(&self) -> impl Iterator<Item = (usize, BoardId, StorageId)> + '_ {
         self.slots
             .iter()
@@ -40,18 +40,18 @@ impl Membership {
             .map(|(slot, &(board, storage_id))| (slot, board, storage_id))
     }
 
-    /// The voter slots that are taken.
+    /// The filled slots.
     pub fn members(&self) -> impl Iterator<Item = (usize, BoardId, StorageId)> + '_ {
         self.iter().filter(|(_, _, storage_id)| storage_id.0 != 0)
     }
 
-    /// The boards that have a voter slot, taken or vacant.
+    /// The boards that have a slot, filled or vacant.
     #[must_use]
     pub fn boards(&self) -> BoardSet {
         self.iter().map(|slot| slot.1).collect()
     }
 
-    /// How many voter slots are taken.
+    /// The number of filled slots.
     #[must_use]
     pub fn taken(&self) -> usize {
         self.members().count()
@@ -63,25 +63,25 @@ impl Membership {
         self.taken() / 2 + 1
     }
 
-    /// The memory that holds the voter slot of `board`, zero if vacant; nothing if the board has no voter slot.
+    /// The storage id in the slot of `board`, zero if it is vacant; `None` if the board has no slot.
     #[must_use]
     pub fn storage_id(&self, board: BoardId) -> Option<StorageId> {
         self.iter().find(|slot| slot.1 == board).map(|slot| slot.2)
     }
 
-    /// Whether `storage_id` of `board` votes.
+    /// True if `board` is a voter with this storage id.
     #[must_use]
     pub fn votes(&self, board: BoardId, storage_id: StorageId) -> bool {
         storage_id.0 != 0 && self.storage_id(board) == Some(storage_id)
     }
 
-    /// The voter slot of `board`.
+    /// The position of the slot of `board`.
     #[must_use]
     pub fn slot_of(&self, board: BoardId) -> Option<usize> {
         self.iter().find(|slot| slot.1 == board).map(|slot| slot.0)
     }
 
-    /// The same without the voter slot of `board`.
+    /// This membership without the slot of `board`.
     #[must_use]
     pub fn without(&self, board: BoardId) -> Self {
         let mut rest = Self::NONE;
@@ -93,7 +93,7 @@ impl Membership {
         rest
     }
 
-    /// The same with another memory (zero: vacant) in the voter slot of `board`.
+    /// This membership with another storage id in the slot of `board`. Zero vacates it.
     #[must_use]
     pub fn with(mut self, board: BoardId, storage_id: StorageId) -> Self {
         for slot in self

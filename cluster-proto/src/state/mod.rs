@@ -1,11 +1,12 @@
-//! The replicated state: boards, guests, volumes, images, events, and who votes.
+//! The cluster state, which is Raft's replicated state machine: boards, guests and their owners, volumes, images,
+//! services and the membership.
 //!
-//! [`types`] and [`terms`] say what there is and [`class`] what tells boards apart, [`command`] in which steps it
-//! changes, [`apply`] how each changes it, [`events`] what it remembers of that and [`timestamps`] when it was,
-//! [`page`] how it travels. The cluster state is a pure function of its first state and the log entries; it knows no
-//! clock.
+//! It is a pure function of the initial state and the committed log, and never reads a clock. Start with [`types`] for
+//! its records, [`command`] for the log's commands, and [`apply`] for how they change it. `apply` dispatches to one
+//! file per subject, such as `fence`, `migration` and `protection`. After each entry, `reconcile` updates what is
+//! derived for services and groups.
 //!
-//! After every log entry, `reconcile` brings the `backends` and `announcers` of `services`, and `groups`, up to date.
+//! [`events`] and [`timestamps`] keep a history for operators. [`page`] encodes the state for snapshots.
 
 mod addresses;
 mod announcers;
@@ -56,12 +57,12 @@ use services::Service;
 use settings::{ClusterSettings, GuestExtensions};
 use timestamps::LogTimestamp;
 
-/// A guest's place. The epoch outlives the guest, so that a place used again never repeats one.
+/// A slot in the table of guests. The epoch outlives the guest, so a reused slot never repeats one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct GuestEntry {
     /// The newest ownership epoch.
     pub epoch: Epoch,
-    /// The guest, if the place is taken.
+    /// The guest, if the slot is in use.
     pub guest: Option<Guest>,
 }
 
@@ -69,33 +70,33 @@ pub struct GuestEntry {
 /// images, `D` volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
-    /// The newest log entry in it.
+    /// The index of the last applied entry.
     pub index: Index,
-    /// That log entry's term.
+    /// That entry's term.
     pub term: Term,
-    /// Who votes, as far as it is applied.
+    /// The applied membership: the voters.
     pub seats: Membership,
-    /// Where that was decreed.
+    /// The log index of that membership.
     pub seats_at: Index,
     /// Whether failover is off everywhere.
     pub disarmed: bool,
     /// The boards, by number; numbers may be unused.
     pub boards: [Option<Board>; B],
-    /// The guests, by place.
+    /// The guests, by slot.
     pub guests: [GuestEntry; G],
-    /// The volumes, by place.
+    /// The volumes, by slot.
     pub volumes: [Option<Volume>; D],
     /// The images.
     pub images: Images<G>,
-    /// What happened, the oldest overwritten first.
+    /// The most recent events.
     pub events: Ring<Event, EVENTS>,
-    /// Which commands were carried out.
+    /// The outcomes of recent operations, so that a retried one is not applied twice.
     pub answers: Ring<CompletedRequest, ANSWERS>,
-    /// When things happened. Boards that know version 5 only have none.
+    /// The timestamps of events. Boards of version 5 have none.
     pub marks: Ring<LogTimestamp, EVENTS>,
-    /// What all boards have to know.
+    /// The cluster's settings.
     pub terms: ClusterSettings,
-    /// What guests have beyond their descriptions, by place.
+    /// The guests' extensions (devices, replicas, protection), by slot.
     pub outfits: [GuestExtensions; G],
     /// Guests' addresses, managers and soft anti-affinity, by slot.
     pub options: [GuestOptions; G],
@@ -107,20 +108,20 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub unreachable: BoardSet,
     /// The groups, by slot.
     pub groups: [Option<Group>; GROUPS],
-    /// Which deliberate fault to make with replicated volumes: no part of what is agreed.
+    /// A deliberate fault for tests of replicated volumes. It is not replicated.
     pub fault: Fault,
 }
 
-/// The newest `N` of a sequence.
+/// A ring buffer of the newest `N` items.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ring<T, const N: usize> {
     items: Vec<T, N>,
-    /// Where the oldest stands once it is full.
+    /// The position of the oldest item once the ring is full.
     oldest: usize,
 }
 
 impl<T, const N: usize> Ring<T, N> {
-    /// None yet.
+    /// An empty ring.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -129,7 +130,7 @@ impl<T, const N: usize> Ring<T, N> {
         }
     }
 
-    /// Adds one, in the place of the oldest when there is no other.
+    /// Adds an item, overwriting the oldest if the ring is full.
     pub fn push(&mut self, item: T) {
         if let Err(item) = self.items.push(item)
             && let Some(slot) = self.items.get_mut(self.oldest)
@@ -204,7 +205,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Empties it where it stands, without a second copy on the stack.
+    /// Empties the state in place, without a second copy on the stack.
     pub fn clear(&mut self) {
         self.index = Index(0);
         self.term = Term(0);
@@ -241,7 +242,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.guests.get(guest.at())?.guest.as_ref()
     }
 
-    /// The newest ownership epoch of the place `guest`.
+    /// The newest ownership epoch of the slot `guest`.
     #[must_use]
     pub fn epoch(&self, guest: GuestId) -> Epoch {
         self.guests
@@ -249,7 +250,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .map_or(Epoch(0), |slot| slot.epoch)
     }
 
-    /// The tenure of `board`; zero while it is out.
+    /// The tenure of `board`; zero if it has not joined, or was fenced.
     #[must_use]
     pub fn tenure(&self, board: BoardId) -> Tenure {
         self.board(board).map_or(Tenure(0), |board| board.tenure)
@@ -270,7 +271,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.boards().map(|it| it.0).collect()
     }
 
-    /// The guests, with their places and epochs.
+    /// The guests, with their slots and epochs.
     pub fn guests(&self) -> impl Iterator<Item = (GuestId, Epoch, &Guest)> {
         // G is a small capacity, far below 65,536.
         self.guests
@@ -285,7 +286,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .filter(move |(_, _, guest)| guest.phase != Phase::Unowned && guest.owner == board)
     }
 
-    /// The guests that need room on `board`: those that it owns and those that are being moved there.
+    /// The guests that need memory on `board`: those that it owns, and those that are migrating to it.
     pub fn bound_to(&self, board: BoardId) -> impl Iterator<Item = (GuestId, Epoch, &Guest)> {
         self.guests().filter(move |(_, _, guest)| {
             let arrives = guest.moving.as_ref().is_some_and(|order| order.to == board);
@@ -293,7 +294,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         })
     }
 
-    /// What became of a command, if it is remembered.
+    /// The outcome of an operation, if it is recent enough.
     #[must_use]
     pub fn answer(&self, id: &RequestId) -> Option<&CompletedRequest> {
         self.answers

@@ -1,4 +1,4 @@
-//! What operators may order.
+//! The commands that operators can submit to the log.
 
 use super::addresses::NicAddresses;
 use super::class::Class;
@@ -14,7 +14,7 @@ use crate::wire::codec::tagged;
 use crate::wire::frame::{SERVICES_SINCE, VERSION};
 
 tagged! {
-    /// What an operator may order.
+    /// An operator's command.
     Operation {
         /// A new guest.
         0 => CreateGuest {
@@ -26,11 +26,11 @@ tagged! {
             /// Which.
             guest: GuestId,
         },
-        /// To run or not to run.
+        /// Sets a guest's desired state.
         2 => Want {
             /// Which guest.
             guest: GuestId,
-            /// What.
+            /// The desired state.
             wanted: Wanted,
         },
         /// Destroys the guest's copy and starts it afresh.
@@ -38,26 +38,25 @@ tagged! {
             /// Which guest.
             guest: GuestId,
         },
-        /// Guests are to leave a board, or may come back.
+        /// Starts or ends the draining of a board.
         4 => Drain {
             /// Which board.
             board: BoardId,
-            /// Leave or come back.
+            /// True to move its guests away, false to allow guests again.
             on: bool,
-            /// How long each may be still for it, milliseconds, in the range of an order to move one; none: as boards
-            /// see fit.
+            /// The longest downtime of each migration, as in [`Operation::Migrate`].
             downtime: Option<u16>,
         },
-        /// No failover from this board, or again.
+        /// Turns failover off or on for one board.
         5 => Disarm {
             /// Which board.
             board: BoardId,
-            /// No failover, or again.
+            /// True turns failover off.
             on: bool,
         },
-        /// No failover at all, or again.
+        /// Turns failover off or on for all boards.
         6 => DisarmAll {
-            /// No failover, or again.
+            /// True turns failover off.
             on: bool,
         },
         /// A new volume for a guest that does not run.
@@ -72,7 +71,7 @@ tagged! {
         },
         /// A board has an image now, or no longer.
         9 => HoldImage {
-            /// Which.
+            /// The image's digest.
             digest: Digest,
             /// Its size in bytes.
             size: u64,
@@ -81,22 +80,22 @@ tagged! {
             /// Whether it has it.
             holds: bool,
         },
-        /// Moves a running guest to another board while it runs.
+        /// Starts a live migration.
         10 => Migrate {
             /// Which guest.
             guest: GuestId,
-            /// Where to; none: to the board that suits it best.
+            /// The destination; `None` for the best board.
             to: Option<BoardId>,
-            /// How long it may be still for that, milliseconds ([`DOWNTIME_MS_MIN`](crate::limits::DOWNTIME_MS_MIN) to
-            /// [`DOWNTIME_MS_MAX`](crate::limits::DOWNTIME_MS_MAX)); none: as its board sees fit.
+            /// The longest downtime in milliseconds, from [`DOWNTIME_MS_MIN`](crate::limits::DOWNTIME_MS_MIN) to
+            /// [`DOWNTIME_MS_MAX`](crate::limits::DOWNTIME_MS_MAX); `None` for the default.
             downtime: Option<u16>,
         },
-        /// Ends a guest's move; the guest stays.
+        /// Cancels a live migration.
         11 => CancelMove {
             /// Which guest.
             guest: GuestId,
         },
-        /// Gives a guest more or less of its board; what is none stays as it is.
+        /// Changes a guest's CPU weight or cap. `None` leaves a value as it is.
         12 => Scale {
             /// Which guest.
             guest: GuestId,
@@ -105,19 +104,19 @@ tagged! {
             /// Percent of one core at the most; zero for as much as there is.
             cap: Option<u16>,
         },
-        /// Has a stopped guest go on from a file, which the operator's tool brings to its new owner.
+        /// Restores a stopped guest from a file, which the tool uploads to the new owner.
         13 => Restore {
             /// Which guest.
             guest: GuestId,
-            /// The name under which the file comes ([`MigrationId::of_file`]).
+            /// The id of the upload ([`MigrationId::of_file`]).
             id: MigrationId,
-            /// The class of the board from which it was saved: it goes on on no other.
+            /// The class of the board on which it was saved. The new owner must be compatible.
             class: Class,
             /// Where; none: on the board that suits it best.
             to: Option<BoardId>,
         },
-        /// Makes a board or witness known, or gives it another name. A board orders that for itself, too. This and what
-        /// follows is known since version 6.
+        /// Adds or renames a board or witness. A board also submits this for itself. This and the following exist since
+        /// version 6.
         14 => Admit {
             /// Its number.
             board: BoardId,
@@ -133,7 +132,7 @@ tagged! {
             /// Which.
             board: BoardId,
         },
-        /// Changes what can change while a guest runs.
+        /// Updates the settings that can change while a guest runs.
         16 => Revise {
             /// Which guest.
             guest: GuestId,
@@ -141,75 +140,74 @@ tagged! {
             name: Name,
             /// Higher goes first, and may displace lower.
             priority: u8,
-            /// Guests of one group other than zero never share a board.
+            /// Its anti-affinity set; zero for none.
             apart: u8,
             /// The boards that it may run on; empty for all.
             allowed: BoardSet,
-            /// Whether its description wants it to run. That counts as an order where it said otherwise before.
+            /// The configured desired state. It takes effect only if it differs from the one configured before.
             wanted: Wanted,
-            /// Whether the cluster leaves it on a board that is short of cores.
+            /// True exempts the guest from automatic balancing.
             stay: bool,
         },
-        /// Says what a guest that does not run has beyond its description.
+        /// Sets the device spec of a guest that does not run.
         17 => Equip {
             /// Which guest.
             guest: GuestId,
-            /// What.
+            /// The device spec.
             gear: DeviceSpec,
         },
-        /// Has another guest, which does not run, take a guest's place when that has ended next.
+        /// Names a stopped guest as the successor that replaces this one when it next stops.
         18 => Replace {
             /// Which guest.
             guest: GuestId,
-            /// By which.
+            /// The successor.
             by: GuestId,
-            /// Whether to end it for that.
+            /// True stops the guest now.
             now: bool,
         },
-        /// Takes note of the edition of the description that is carried out from here on.
+        /// Records which edition of the configuration is being applied.
         19 => Follow {
             /// Its number.
             edition: u32,
         },
-        /// Has guests leave boards that are short of cores by themselves, or no longer.
+        /// Turns automatic balancing on or off.
         20 => Balance {
-            /// Whether.
+            /// True turns it on.
             on: bool,
         },
-        /// Has a guest's cap follow its need, or no longer: then it stays as it is.
+        /// Makes a guest's CPU cap follow its demand, or fixes it at its current value.
         21 => Limit {
             /// Which guest.
             guest: GuestId,
-            /// Between what.
+            /// The range of the cap; `None` fixes it.
             limits: Option<CapLimits>,
         },
-        /// Has a guest that does not run go on from the replica of its volumes on one board, whatever others may have.
+        /// Declares one replica of a stopped guest's volumes current, even if others are newer.
         22 => Force {
             /// Which guest.
             guest: GuestId,
             /// On whose disk.
             board: BoardId,
         },
-        /// Has a guest's replicated volumes kept on these boards: a replica that is on another one now is given up, and
-        /// one on a new board brought up to date.
+        /// Sets the boards of a guest's replicas. Replicas elsewhere are dropped, and new ones are resynced.
         23 => Relocate {
             /// Which guest's.
             guest: GuestId,
-            /// Where.
+            /// The boards.
             boards: BoardSet,
         },
-        /// Says what is to be left of a guest's memory when its board is lost.
+        /// Sets a guest's protection mode.
         24 => Protect {
             /// Which guest's.
             guest: GuestId,
-            /// What.
+            /// The mode.
             wanted: Protection,
         },
-        /// Says how a guest's replicated volumes are kept.
+        /// Sets the replication policy of a guest's volumes.
         25 => SetRules {
             /// Which guest's.
             guest: GuestId,
-            /// How.
+            /// The policy.
             rules: ReplicaRules,
         },
         /// A board says that it cannot keep its copy of a guest's volumes, or that it can again.
@@ -230,14 +228,14 @@ tagged! {
             /// Which board.
             board: BoardId,
         },
-        /// Has the local volumes of a guest that runs kept on another board, too.
+        /// Converts a running guest's local volumes to replicated ones.
         28 => Replicate {
             /// Which guest's.
             guest: GuestId,
-            /// Where.
+            /// The board of the new replica.
             to: BoardId,
         },
-        /// Has the replicated volumes of a guest that runs kept on its board alone.
+        /// Converts a running guest's replicated volumes to local ones.
         29 => Localize {
             /// Which guest's.
             guest: GuestId,
@@ -314,7 +312,7 @@ tagged! {
 }
 
 impl Operation {
-    /// What may change of a guest while it runs becomes as `spec` has it, and whether it is to `stay`.
+    /// The command that updates a running guest to `spec`, as far as possible. `stay` exempts it from balancing.
     #[must_use]
     pub fn revise(guest: GuestId, spec: GuestSpec, stay: bool) -> Self {
         Self::Revise {

@@ -1,5 +1,5 @@
-//! Guests of which another board keeps a copy, their standby, so that they go on there when their own board is lost
-//! (`docs/concepts/protection.md`).
+//! The replicated state of protected guests. Such a guest sends checkpoints of its memory to a *standby* on another
+//! board, and resumes there when its owner is fenced.
 
 use super::ClusterState;
 use super::events::EventKind;
@@ -11,19 +11,19 @@ use crate::wire::codec::{choice, record};
 use crate::wire::frame::VERSION_6;
 
 choice! {
-    /// What is left of a guest's memory when its board is lost.
+    /// How much of a guest's memory survives the loss of its board.
     Protection {
-        /// Nothing: the guest starts anew elsewhere.
+        /// Nothing: the guest reboots elsewhere.
         None = 0,
-        /// What it was some seconds ago.
+        /// A snapshot that is a few seconds old.
         Snapshot = 1,
-        /// All that led to anything that was heard of it.
+        /// Everything that led to any output that the guest has released.
         Memory = 2,
     }
 }
 
 impl Protection {
-    /// Whether a guest that goes on at its standby finds a volume of that kind as its memory expects it.
+    /// True if a volume of this kind is consistent with the guest's memory after a failover to the standby.
     #[must_use]
     pub fn allows(self, kind: VolumeKind) -> bool {
         match kind {
@@ -35,16 +35,15 @@ impl Protection {
 }
 
 record! {
-    /// The board that keeps a copy of a guest.
+    /// The board that receives a guest's checkpoints.
     Standby {
-        /// By which order. It is named like a move.
+        /// The log index of the entry that assigned it.
         id: MigrationId,
         /// Which board.
         board: BoardId,
         /// In which of its tenures.
         tenure: Tenure,
-        /// Whether the guest can go on there: the copy is whole, and from then on its owner sees to it that it stays of
-        /// use.
+        /// True once it has a complete checkpoint and can take over. From then on the owner keeps it usable.
         ready: bool,
     }
 }
@@ -52,24 +51,24 @@ record! {
 impl Copy for Standby {}
 
 record! {
-    /// What is agreed of a guest's protection.
+    /// The replicated state of a guest's protection.
     ProtectionState {
-        /// What its operator wants.
+        /// The mode that the operator has chosen.
         wanted: Protection,
-        /// Its standby; only while it runs and does not move.
+        /// The standby. A guest has one only while it runs and is not migrating.
         backup: Option<Standby>,
-        /// How many standbys were given up in a row. The count ends when one is ready or its board is fenced, when the
-        /// guest stops or moves, and when an operator touches this.
+        /// How many standbys were dropped in a row. It is reset when one becomes ready or its board is fenced, when the
+        /// guest stops or migrates, and when an operator sets the mode.
         lapses: u8,
-        /// Why the last one was given up.
+        /// Why the last standby was dropped.
         lapse: Reason,
-        /// On which board it was: the others have their turn before that one is asked again.
+        /// The board of that standby. All others are tried before it is chosen again.
         lapsed_on: Option<BoardId>,
     }
 }
 
 impl ProtectionState {
-    /// That of a guest that is not protected.
+    /// The state of an unprotected guest.
     pub const NONE: Self = Self {
         wanted: Protection::None,
         backup: None,
@@ -78,7 +77,7 @@ impl ProtectionState {
         lapsed_on: None,
     };
 
-    /// Has that standby from here on, and forgets those that were given up.
+    /// Sets the standby, and forgets the dropped ones.
     pub(super) fn reset(&mut self, standby: Option<Standby>) {
         *self = Self {
             wanted: self.wanted,
@@ -89,12 +88,12 @@ impl ProtectionState {
 }
 
 impl Guest {
-    /// Whether it runs and does not move: only such a guest has a standby.
+    /// True if the guest runs and is not migrating.
     pub(crate) fn is_settled(&self) -> bool {
         self.phase == Phase::Running && self.moving.is_none()
     }
 
-    /// Whether a fence has given it to its standby, which has not started it yet.
+    /// True if a fence has given the guest to its standby, which has not resumed it yet.
     pub(super) fn is_taken_over(&self) -> bool {
         self.phase == Phase::Starting
             && matches!(self.origin, Origin::Arrived { .. })
@@ -106,7 +105,7 @@ impl Guest {
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// What is agreed of a guest's protection.
+    /// The state of a guest's protection.
     #[must_use]
     pub fn protection_state(&self, id: GuestId) -> &ProtectionState {
         self.outfits
@@ -114,7 +113,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .map_or(&ProtectionState::NONE, |it| &it.shelter)
     }
 
-    /// Guests whose standby a board is.
+    /// The guests whose standby is on `board`.
     pub fn standbys_on(&self, board: BoardId) -> impl Iterator<Item = GuestId> {
         let is_there = move |id: &GuestId| {
             let standby = self.protection_state(*id).backup;
@@ -124,20 +123,20 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         (0..G).map(|at| GuestId(at as u16)).filter(is_there)
     }
 
-    /// Whether a guest is to outlive its board.
+    /// True if the operator wants the guest to have a standby.
     #[must_use]
     pub fn is_protected(&self, id: GuestId) -> bool {
         self.protection_state(id).wanted != Protection::None
     }
 
-    /// Whether a guest's volumes allow it to be protected in that way.
+    /// True if all of a guest's volumes allow that protection mode.
     #[must_use]
     pub fn volumes_allow(&self, id: GuestId, wanted: Protection) -> bool {
         let mut volumes = self.volumes.iter().flatten();
         volumes.all(|it| it.guest != id || wanted.allows(it.kind))
     }
 
-    /// Whether a guest's protection allows it a volume of that kind, and the protection that it inherits as a
+    /// True if a volume of this kind suits the guest's protection mode, and the mode that it will inherit as a
     /// successor.
     pub(super) fn protection_allows(&self, id: GuestId, kind: VolumeKind) -> bool {
         let mut former = self.outfits.iter().filter(|it| it.successor == Some(id));
@@ -145,11 +144,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             && former.all(|it| it.shelter.wanted.allows(kind))
     }
 
-    /// Says what is to be left of a guest's memory when its board is lost.
+    /// Sets a guest's protection mode.
     ///
     /// # Errors
-    /// `LocalVolume` if its volumes, or its successor's, and its memory would not be of one moment
-    /// ([`Protection::allows`]).
+    /// `LocalVolume` if one of its volumes, or of its successor's, rules the mode out ([`Protection::allows`]).
     pub(super) fn protect(&mut self, id: GuestId, wanted: Protection) -> Result<u16, Denied> {
         self.guest(id).ok_or(Denied::Unknown)?;
         let allows = |guest| self.volumes_allow(guest, wanted);
@@ -171,7 +169,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Names a guest's standby, if the guest still needs one and that board can be it.
+    /// Assigns a standby, if the guest still needs one and the board can still hold it.
     pub(super) fn assign_standby(
         &mut self,
         id: GuestId,
@@ -197,7 +195,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         });
     }
 
-    /// The guest can go on at its standby from here on.
+    /// Records that a standby can take over from now on.
     pub(super) fn mark_standby_ready(&mut self, id: GuestId, order: MigrationId) {
         let protection = &mut self.outfits[id.at()].shelter;
         if let Some(standby) = protection.backup.filter(|it| it.id == order && !it.ready) {
@@ -209,7 +207,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// A guest's standby is given up, if it still is that one.
+    /// Drops a guest's standby, unless it has been replaced already.
     pub(super) fn drop_standby(&mut self, id: GuestId, order: MigrationId, reason: Reason) {
         let Some(extensions) = self.outfits.get_mut(id.at()) else {
             return;
@@ -223,8 +221,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.record_event(EventKind::Unbacked, reason, standby.board, Some(id));
     }
 
-    /// A board is fenced. If it was the guest's standby, the next is named without a pause, also where the owner
-    /// noticed the loss first.
+    /// Drops a guest's standby if it is on the fenced `board`. The next one is assigned without a backoff, even if the
+    /// owner reported the loss before the fence.
     pub(super) fn lose_standby(&mut self, id: GuestId, board: BoardId) {
         if let Some(standby) = self
             .protection_state(id)
@@ -239,11 +237,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Gives a guest whose owner is lost to its standby; whether it has one that can go on.
+    /// Makes the standby the owner of a guest whose board was fenced. Returns false if no standby can take over.
     pub(super) fn fail_over_to_standby(&mut self, id: GuestId, reason: Reason) -> bool {
         let standby = self.protection_state(id).backup.filter(|it| it.ready);
         let standby = standby.filter(|it| self.tenure(it.board) == it.tenure);
-        // The cluster state of a reform may lack the log entry by which the owner went on without that standby.
+        // After a reform, the state may lack the entry that let the owner continue without this standby.
         let Some(standby) = standby.filter(|_| reason != Reason::Reformed) else {
             return false;
         };
@@ -263,7 +261,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         true
     }
 
-    /// Takes away each standby at which its guest could not go on, in the log entry that made it so.
+    /// Drops every standby that could no longer take over, as part of the entry that caused it.
     pub(super) fn drop_unusable_standbys(&mut self) {
         let mut keepers = BoardSet(0);
         for at in 0..G {
@@ -289,11 +287,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Why a guest could not go on at its standby, memory aside.
+    /// Why a standby could not take over, apart from a lack of memory.
     fn standby_obstacle(&self, id: GuestId, guest: &Guest, standby: Standby) -> Option<Reason> {
         let (board, allowed) = (standby.board, guest.spec.allowed);
         if self.tenure(board) != standby.tenure {
-            // A board that is dismissed leaves without a fence.
+            // A board that is removed from the cluster leaves without a fence.
             Some(Reason::DestinationLost)
         } else if !self.in_sync(id).has(board) && !self.fault.is(Mutation::BackupOutOfStep) {
             Some(Reason::OldVolumes)
@@ -304,7 +302,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Gives up standbys on a board until its guests have room, those of the lowest priority first.
+    /// Drops standbys from `board`, lowest priority first, until its guests fit.
     fn evict_standbys(&mut self, board: BoardId) {
         while is_overfull(self, board) {
             let priority = |id: &GuestId| self.guest(*id).map(|it| it.spec.priority);

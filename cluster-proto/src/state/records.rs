@@ -1,4 +1,4 @@
-//! Boards, guests, volumes and what became of operators' commands, as the cluster state has them.
+//! The cluster state's records of boards, guests, volumes, and the outcomes of operators' commands.
 
 use heapless::String;
 
@@ -17,13 +17,13 @@ pub type Digest = [u8; 32];
 pub const NO_IMAGE: Digest = [0; 32];
 
 record! {
-    /// What a board has for guests.
+    /// What a board offers to guests.
     Capacity {
         /// Memory in MiB.
         memory_mib: u32,
         /// Cores.
         cores: u16,
-        /// What its guests find there, and do not leave while they run.
+        /// The hardware that its guests see. A running guest can only move to a compatible class.
         class: Class,
     }
 }
@@ -52,25 +52,25 @@ record! {
         votes: bool,
         /// Whether it only votes, and runs no guest.
         witness: bool,
-        /// Whether guests are to leave it.
+        /// True if its guests are to be moved away.
         drained: bool,
-        /// How long a guest may be still that leaves it because it is drained, milliseconds; none: as boards see fit.
+        /// The longest downtime of a migration that drains it, in milliseconds; `None` for the default.
         downtime: Option<u16>,
-        /// Whether nobody takes its guests over while it is away (maintenance).
+        /// True if its failover is turned off for maintenance, so that it keeps its guests while it is unreachable.
         disarmed: bool,
-        /// Its life, the last that was let in.
+        /// The incarnation that joined last.
         incarnation: Incarnation,
-        /// Its present tenure; zero while it is out.
+        /// Its current tenure; zero if it has not joined, or was fenced.
         tenure: Tenure,
-        /// Where its last tenure was ended.
+        /// The log index of its last fence.
         fenced_at: Index,
-        /// What it said that it has, when it was let in.
+        /// The capacity that it reported when it joined.
         capacity: Capacity,
     }
 }
 
 impl Board {
-    /// One that was never in, and says what it has when it is let in.
+    /// A board that has never joined, and whose capacity is not known yet.
     #[must_use]
     pub const fn new(name: Name, votes: bool, witness: bool) -> Self {
         Self {
@@ -89,7 +89,7 @@ impl Board {
 }
 
 choice! {
-    /// What the operator wants of a guest.
+    /// A guest's desired state.
     Wanted {
         /// To run.
         Running = 0,
@@ -99,7 +99,7 @@ choice! {
 }
 
 choice! {
-    /// How far a guest's present owner is.
+    /// A guest's lifecycle phase in its current epoch.
     Phase {
         /// It has no owner.
         Unowned = 0,
@@ -123,11 +123,11 @@ record! {
         vcpus: u16,
         /// Higher goes first, and may displace lower.
         priority: u8,
-        /// Guests of one group other than zero never share a board.
+        /// Its anti-affinity set. Guests with the same number other than zero never share a board.
         apart: u8,
         /// The boards that it may run on; empty for all.
         allowed: BoardSet,
-        /// Whether it is started in the beginning.
+        /// Its initial desired state.
         wanted: Wanted,
         /// The MAC address of its first network card; zeros for none.
         mac: [u8; 6],
@@ -161,28 +161,28 @@ impl GuestSpec {
 }
 
 tagged! {
-    /// How the present owner came by its copy in the present epoch.
+    /// Where the owner's copy comes from in the current epoch.
     Origin {
-        /// It starts the guest from its images.
+        /// The guest boots from its images.
         0 => Fresh {},
-        /// The owner before handed it over; it goes on from the copy that this move brought.
+        /// The guest resumes from a live migration, or from its standby's checkpoint.
         1 => Arrived {
-            /// Which move.
+            /// The id of that migration or standby.
             id: MigrationId,
         },
-        /// The same owner had it in the epoch before, asked for a hand-over, and was told to keep it.
+        /// The guest stayed with its source when a migration's hand-over was decided.
         2 => Kept {},
-        /// An operator's tool brings it from a file, once this board is the owner; it goes on from that. Until it runs
-        /// it is wanted stopped, so that whatever fails leaves it stopped.
+        /// The guest resumes from a file that a tool uploads to the owner. Its desired state is stopped until it runs,
+        /// so any failure leaves it stopped.
         3 => Restored {
-            /// Under which name the file comes.
+            /// The id of the upload.
             id: MigrationId,
         },
     }
 }
 
 record! {
-    /// A move under way: the guest's owner copies it to another board while it runs.
+    /// A live migration in flight.
     Migration {
         /// Which move.
         id: MigrationId,
@@ -192,18 +192,17 @@ record! {
         tenure: Tenure,
         /// Why.
         reason: Reason,
-        /// How long the guest may be still for it, milliseconds; none: as its board sees fit.
+        /// The longest allowed downtime in milliseconds; `None` for the default.
         downtime: Option<u16>,
     }
 }
 
 record! {
-    /// What a guest may have of its board's cores.
+    /// A guest's share of its board's CPU time.
     Share {
-        /// How much each of its vCPUs counts beside others that want a core: 1 to
-        /// [`WEIGHT_MAX`](crate::limits::WEIGHT_MAX).
+        /// The scheduling weight of each vCPU: 1 to [`WEIGHT_MAX`](crate::limits::WEIGHT_MAX).
         weight: u16,
-        /// Percent of one core that it has at the most, all its vCPUs together; zero for as much as there is.
+        /// The cap on all its vCPUs together, in percent of one core; zero for none.
         cap: u16,
     }
 }
@@ -211,7 +210,7 @@ record! {
 impl Copy for Share {}
 
 impl Share {
-    /// That of a guest of which the operator has said nothing.
+    /// The share of a guest that configures none.
     pub const DEFAULT: Self = Self {
         weight: 100,
         cap: 0,
@@ -221,30 +220,30 @@ impl Share {
 record! {
     /// A guest.
     Guest {
-        /// What the operator described.
+        /// Its configuration.
         spec: GuestSpec,
-        /// What of its board it may have.
+        /// Its share of CPU time.
         share: Share,
-        /// What the operator wants now.
+        /// Its desired state.
         wanted: Wanted,
-        /// How far its owner is.
+        /// Its lifecycle phase.
         phase: Phase,
-        /// On whose board it is; meaningless when `phase` is `Unowned`.
+        /// Its board; meaningless when `phase` is `Unowned`.
         owner: BoardId,
-        /// In which tenure of the owner.
+        /// The owner's tenure in which it was assigned.
         tenure: Tenure,
         /// How often it failed since it last ran for [`STEADY`](crate::limits::STEADY), or since the operator touched
         /// it.
         failures: u8,
-        /// Why it last changed its place.
+        /// Why it last got or lost an owner.
         reason: Reason,
-        /// How its owner came by it.
+        /// Where the owner's copy comes from.
         origin: Origin,
-        /// The move under way, if there is one; only while it runs.
+        /// The live migration in flight.
         moving: Option<Migration>,
-        /// How many moves were given up since it last changed its place, or since the operator touched it.
+        /// How many migrations were aborted since it got this owner, or since an operator's last command for it.
         stays: u8,
-        /// Why the last of them was given up.
+        /// Why the last migration was aborted.
         stay: Reason,
     }
 }
@@ -276,7 +275,7 @@ choice! {
         Local = 0,
         /// They are made from the image at every start.
         Ephemeral = 1,
-        /// They are kept in step on two boards. Known since version 6.
+        /// They are kept in sync on several boards. Since version 6.
         Replicated = 2,
     }
 }
@@ -310,7 +309,7 @@ choice! {
         Silent = 2,
         /// The board itself says that it has no lease.
         Leaseless = 3,
-        /// The board lives again and has forgotten.
+        /// The board has rebooted, and lost its guests.
         Rebooted = 4,
         /// The cluster was reformed without it.
         Reformed = 5,
@@ -332,13 +331,13 @@ choice! {
         DestinationRefused = 13,
         /// The destination is no longer in the cluster, or no longer answers.
         DestinationLost = 14,
-        /// Its board cannot move guests while they run.
+        /// Its board does not support live migration.
         CannotMove = 15,
-        /// An operator has it go on from a file.
+        /// An operator restores it from a file.
         Restored = 16,
         /// What was to come from a file did not come whole, or was not taken.
         NotRestored = 17,
-        /// Its board could not move it just then: it was frozen or being copied for something else, or memory was
+        /// Its board could not migrate it just then: it was frozen or being copied for something else, or memory was
         /// short.
         Busy = 18,
         /// An image that it starts from could not be had: no board that answers has it, or its own has no room for it.
@@ -383,11 +382,11 @@ choice! {
         NoLeader = 5,
         /// A value is out of its range.
         Invalid = 6,
-        /// A majority remembers, or a leader speaks: a reform is not needed.
+        /// No reform is needed: there is a leader, or a majority still has its state.
         NotAlone = 7,
-        /// Another board remembers more: a reform belongs there.
+        /// Another board has a newer state, and the reform must start there.
         Behind = 8,
-        /// A voter is neither heard nor said to be lost: nobody knows what it remembers.
+        /// A voter is neither reachable nor declared lost, so it may have a newer state.
         Unaccounted = 9,
         /// It does not run, or not yet.
         NotRunning = 10,
@@ -397,13 +396,13 @@ choice! {
         NoBoard = 12,
         /// It is on that board.
         AlreadyThere = 13,
-        /// It is being moved to another board.
+        /// It is being migrated.
         Moving = 14,
-        /// It is not being moved.
+        /// It is not being migrated.
         NotMoving = 15,
-        /// A board of the cluster is of a release that does not know this order.
+        /// A board runs a release that does not know this command.
         OldRelease = 16,
-        /// A newer edition of the description was carried out already.
+        /// A newer edition of the configuration has been applied.
         Outdated = 17,
         /// Nobody would be left that has all of its data.
         NoData = 18,
@@ -418,15 +417,15 @@ choice! {
     }
 }
 
-/// The place in an [`Outcome`] that concerns no guest and no volume.
+/// The `number` of an [`Outcome`] that concerns no guest or volume.
 pub const NO_NUMBER: u16 = u16::MAX;
 
 tagged! {
     /// What became of an operator's command.
     Outcome {
-        /// It is agreed, and concerns this guest or volume.
+        /// The command has committed and succeeded.
         0 => Done {
-            /// The place of the guest or volume, or [`NO_NUMBER`].
+            /// The slot of the guest or volume, or [`NO_NUMBER`].
             number: u16,
         },
         /// It changed nothing.

@@ -1,8 +1,7 @@
-//! What the cluster state knows since version 6: which edition of its description the cluster follows, and of each
-//! guest what a manifest says beyond [`GuestSpec`](super::records::GuestSpec).
+//! The cluster's settings, and the guests' extensions beyond [`GuestSpec`](super::records::GuestSpec).
 //!
-//! A cluster state in which an operator has used any of it is none for boards of version 5: they stay outside until
-//! they know it, too ([`ClusterSettings::version`]).
+//! Both came with protocol version 6. Once an operator uses them, boards of version 5 cannot join until they are
+//! upgraded ([`ClusterSettings::version`]).
 
 use heapless::{String, Vec};
 
@@ -19,7 +18,7 @@ use crate::wire::codec::record;
 use crate::wire::frame::{VERSION, VERSION_6};
 
 record! {
-    /// What all boards have to know.
+    /// The settings of the whole cluster.
     ClusterSettings {
         /// The oldest version that knows everything in this cluster state.
         version: u8,
@@ -27,16 +26,16 @@ record! {
         edition: u32,
         /// How long a lease is, milliseconds.
         lease_ms: u16,
-        /// For how long a lease voters promise, milliseconds: the same, or longer while boards may still have longer
-        /// ones.
+        /// The length of lease that promises cover, in milliseconds. It exceeds `lease_ms` while longer leases may
+        /// still run.
         promise_ms: u16,
-        /// Whether guests leave boards that are short of cores by themselves.
+        /// True if automatic balancing is on.
         balances: bool,
     }
 }
 
 impl ClusterSettings {
-    /// Those of a cluster of which nothing new was asked.
+    /// The defaults, which version 5 implies.
     pub const FIRST: Self = Self {
         version: VERSION,
         edition: 0,
@@ -45,7 +44,7 @@ impl ClusterSettings {
         balances: false,
     };
 
-    /// Those of a cluster that begins at that pace.
+    /// The settings of a new cluster with this timing.
     #[must_use]
     pub fn first(pace: Timing) -> Self {
         let ms = pace.milliseconds();
@@ -62,7 +61,7 @@ impl ClusterSettings {
         }
     }
 
-    /// How patient the cluster is.
+    /// The cluster's timing.
     #[must_use]
     pub fn timing(&self) -> Timing {
         Timing::new(self.lease_ms).unwrap_or(Timing::DEFAULT)
@@ -82,23 +81,23 @@ record! {
 }
 
 record! {
-    /// What a guest has beyond its description in the cluster state.
+    /// A guest's devices.
     DeviceSpec {
         /// Whether it has a virtio console besides its PL011.
         virtio_console: bool,
         /// Whether it has a source of random numbers.
         entropy: bool,
-        /// The MAC addresses of its network cards behind the first.
+        /// The MAC addresses of its NICs after the first.
         cards: Vec<[u8; 6], { MAX_NICS - 1 }, u8>,
         /// Its disks, in the order of its volumes.
         disks: Vec<DiskSpec, MAX_DISKS, u8>,
-        /// What its network cards may do beyond the usual, in their order; none: nothing.
+        /// The rules of its NICs, in order; empty if all have the defaults.
         rules: Vec<NicRules, MAX_NICS>,
     }
 }
 
 impl DeviceSpec {
-    /// That of a guest without disks of which nothing is said.
+    /// The default devices of a guest without disks.
     pub const PLAIN: Self = Self {
         virtio_console: false,
         entropy: true,
@@ -109,7 +108,7 @@ impl DeviceSpec {
 }
 
 record! {
-    /// Between what a guest's cap follows its need, percent of one core.
+    /// The range in which a guest's CPU cap follows its demand, in percent of one core.
     CapLimits {
         /// Its cap is never lower.
         least: u16,
@@ -121,7 +120,7 @@ record! {
 impl Copy for CapLimits {}
 
 record! {
-    /// Why the cluster had a guest leave a board.
+    /// The load for which the balancer migrated a guest away from a board.
     Overload {
         /// Which board.
         board: BoardId,
@@ -133,24 +132,23 @@ record! {
 }
 
 record! {
-    /// What is known of a guest's place since version 6.
+    /// What the cluster state records about a guest since version 6.
     GuestExtensions {
-        /// What the guest has beyond its description; none: as its package says, or as guests have it of which nothing
-        /// is said.
+        /// Its device spec; `None` means that of its package, or the default.
         gear: Option<DeviceSpec>,
-        /// The guest that takes its place when it has ended next.
+        /// The guest that replaces it when it next stops.
         successor: Option<GuestId>,
-        /// Between what its cap follows its need; none: it has the cap that an operator gave it.
+        /// The range of its automatic CPU cap; `None` if the cap is fixed.
         limits: Option<CapLimits>,
-        /// What the cluster last had it leave a board for.
+        /// The overload for which it was last rebalanced.
         strain: Option<Overload>,
-        /// Whether the cluster leaves it on a board that is short of cores.
+        /// True if it is exempt from automatic balancing.
         stay: bool,
-        /// What is agreed of its replicated volumes.
+        /// The state of its replicated volumes.
         replicas: Replicas,
-        /// The log entries by which it was last to be moved, the oldest first.
+        /// The log indexes of its last migrations, oldest first.
         moves: Vec<Index, MIGRATIONS_PER_DAY>,
-        /// What is agreed of its protection.
+        /// Its protection state.
         shelter: ProtectionState,
         /// The board that its description names for its local volumes, if they have moved to another one.
         described_home: Option<BoardId>,
@@ -158,7 +156,7 @@ record! {
 }
 
 impl GuestExtensions {
-    /// That of a guest of which nothing more is known.
+    /// No extensions.
     pub const NONE: Self = Self {
         gear: None,
         successor: None,
@@ -173,26 +171,25 @@ impl GuestExtensions {
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// What a guest has beyond its description, if the cluster state knows.
+    /// A guest's device spec, if the cluster state has one.
     #[must_use]
     pub fn device_spec(&self, id: GuestId) -> Option<&DeviceSpec> {
         self.outfits.get(id.at())?.gear.as_ref()
     }
 
-    /// Between what a guest's cap follows its need, if it does.
+    /// The range of a guest's automatic CPU cap.
     #[must_use]
     pub fn limits(&self, id: GuestId) -> Option<CapLimits> {
         self.outfits.get(id.at())?.limits
     }
 
-    /// Whether a guest is to stay on a board that is short of cores, and goes elsewhere only when an operator or a
-    /// failure wants it.
+    /// True if a guest is exempt from automatic balancing.
     #[must_use]
     pub fn is_to_stay(&self, id: GuestId) -> bool {
         self.outfits.get(id.at()).is_some_and(|it| it.stay)
     }
 
-    /// The log entries by which a guest was last to be moved, the oldest first.
+    /// The log indexes of a guest's last migrations, oldest first.
     pub fn migrations_of(&self, id: GuestId) -> impl Iterator<Item = Index> {
         let extensions = self.outfits.get(id.at());
         extensions.into_iter().flat_map(|it| &it.moves).copied()

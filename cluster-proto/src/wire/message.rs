@@ -1,5 +1,5 @@
-//! The messages. What repeats within one (peers of a heartbeat, entries of an append) stays bytes that were checked for
-//! their length, and is read one by one.
+//! The protocol's messages. Lists within one (a heartbeat's echoes, an append's entries) stay encoded, and are decoded
+//! one item at a time.
 
 use crate::ids::{
     BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Index, Micros, MigrationId, Span,
@@ -12,7 +12,7 @@ use crate::state::types::{
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, tagged};
 
 record! {
-    /// Asks the receiver to prove that it lives now, or proves it.
+    /// The challenge and response that open a session.
     Hello {
         /// To be returned; zero: nothing is asked.
         challenge: u64,
@@ -22,11 +22,11 @@ record! {
 }
 
 choice! {
-    /// A voter's part in its term.
+    /// A node's Raft role.
     Role {
         /// Follows a leader, or waits for one.
         Follower = 0,
-        /// Asks whether an election would succeed.
+        /// A pre-candidate, which collects pre-votes.
         Asking = 1,
         /// Stands for election.
         Candidate = 2,
@@ -36,28 +36,28 @@ choice! {
 }
 
 record! {
-    /// What a board says about itself at every interval.
+    /// A board's status, sent in every heartbeat.
     Status {
         /// The newest version of the protocol that it could speak; it speaks the one of its frames. So a cluster in the
         /// middle of an update is seen.
         speaks: u8,
         /// Its era.
         era: Era,
-        /// Its memory.
+        /// Its storage id.
         memory: StorageId,
         /// Its term.
         term: Term,
-        /// Its part in it.
+        /// Its role.
         role: Role,
         /// Whom it follows.
         leader: Option<BoardId>,
-        /// How far it knows log entries to be agreed.
+        /// Its commit index.
         commit: Index,
-        /// How far its log goes.
+        /// The index of its last log entry.
         last: Index,
-        /// In which term the end of its log was proposed.
+        /// The term of its last log entry.
         last_term: Term,
-        /// Whether it has a voter slot, by the newest configuration in its log.
+        /// True if it is a voter in the newest membership in its log.
         votes: bool,
         /// Whether a reform around it was ordered and is still to come.
         reforming: bool,
@@ -67,9 +67,9 @@ record! {
         stamp: Micros,
         /// For how long it has had no lease, in milliseconds; zero while it has one.
         leaseless_ms: u16,
-        /// Where the newest configuration in its log stands; its promises count under it.
+        /// The index of the newest membership in its log, under which its promises count.
         config_at: Index,
-        /// Whom a leader wants fenced.
+        /// The boards that a leader intends to fence. Voters stop promising to them.
         unwanted: BoardSet,
         /// A digest of the package's manifest.
         manifest: u64,
@@ -107,10 +107,10 @@ impl Paths {
     }
 }
 
-/// What a board says about one peer.
+/// A board's acknowledgement of one peer's newest heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Echo {
-    /// Whom.
+    /// The peer.
     pub board: BoardId,
     /// Whether heartbeats of it arrive as they should.
     pub heard: bool,
@@ -120,7 +120,7 @@ pub struct Echo {
     pub unicast: bool,
     /// By which networks they come.
     pub paths: Paths,
-    /// Which life of it.
+    /// The peer's incarnation.
     pub incarnation: Incarnation,
     /// The stamp of its newest heartbeat.
     pub stamp: Micros,
@@ -159,39 +159,39 @@ impl Wire for Echo {
 }
 
 record! {
-    /// Asks for a vote.
+    /// Raft's RequestVote.
     RequestVote {
         /// In which history.
         era: Era,
         /// For which term.
         term: Term,
-        /// Only whether it would be given.
+        /// True for a pre-vote.
         before: bool,
-        /// Where its log ends.
+        /// The index of the candidate's last log entry.
         last: Index,
-        /// In which term that was proposed.
+        /// The term of that entry.
         last_term: Term,
     }
 }
 
 record! {
-    /// Answers [`Ask`].
+    /// Answers [`RequestVote`].
     VoteResponse {
         /// In which history.
         era: Era,
         /// The term that was asked for, or a newer one that the voter knows.
         term: Term,
-        /// Whether it was only asked whether it would be given.
+        /// True for a pre-vote.
         before: bool,
         /// Whether it is given.
         granted: bool,
-        /// The voter's memory.
+        /// The voter's storage id.
         memory: StorageId,
     }
 }
 
 record! {
-    /// The head of an append; the entries follow it.
+    /// The header of Raft's AppendEntries. The entries follow it.
     AppendHead {
         /// In which history.
         era: Era,
@@ -201,7 +201,7 @@ record! {
         previous: Index,
         /// Its term.
         previous_term: Term,
-        /// How far the leader knows log entries to be agreed.
+        /// The leader's commit index.
         commit: Index,
         /// How many entries follow.
         count: u8,
@@ -215,11 +215,11 @@ record! {
         era: Era,
         /// The follower's term.
         term: Term,
-        /// The follower's memory.
+        /// The follower's storage id.
         memory: StorageId,
         /// How far its log is that leader's; when `fits` is false, how far it could be at most.
         matched: Index,
-        /// Whether the entry before the first one was there.
+        /// Raft's success flag: true if the follower has the previous entry.
         fits: bool,
         /// How long until it may take the next entry, a fence; zero: nothing holds it.
         hold: Span,
@@ -259,11 +259,11 @@ record! {
 }
 
 record! {
-    /// Proposes a new history to blank voters.
+    /// Proposes a new era to voters that have no state.
     Bootstrap {
-        /// Its name.
+        /// The new era.
         era: Era,
-        /// Who votes.
+        /// Its first membership.
         seats: Membership,
         /// The digest of the manifest that its first cluster state is made from.
         manifest: u64,
@@ -271,7 +271,7 @@ record! {
 }
 
 record! {
-    /// [`Found`], to voters whose package may be another edition's. Known since version 6.
+    /// A [`Bootstrap`] for voters whose package may be of another edition. Since version 6.
     BootstrapProposal {
         /// What is proposed.
         found: Bootstrap,
@@ -283,23 +283,23 @@ record! {
 }
 
 record! {
-    /// Answers [`Found`] and [`Propose`]: noted.
+    /// Accepts a [`Bootstrap`] or a [`BootstrapProposal`].
     BootstrapAck {
-        /// Which.
+        /// The accepted era.
         era: Era,
-        /// The voter's memory.
+        /// The voter's storage id.
         memory: StorageId,
     }
 }
 
 record! {
-    /// Asks the leader to be let in.
+    /// Asks the leader for a new tenure.
     JoinRequest {
         /// In which history.
         era: Era,
-        /// How far this board knows the cluster state.
+        /// The last index that the board has applied.
         after: Index,
-        /// What it has.
+        /// The memory and cores that it offers.
         capacity: Capacity,
     }
 }
@@ -319,8 +319,7 @@ record! {
 }
 
 record! {
-    /// Asks the leader which of two copies is the guest from here on. The sender's own copy is stopped until the
-    /// cluster state has answered.
+    /// Asks the leader to decide a migration's hand-over. The sender's copy is paused until the decision commits.
     HandOver {
         /// In which history.
         era: Era,
@@ -328,7 +327,7 @@ record! {
         guest: GuestId,
         /// In which epoch.
         epoch: Epoch,
-        /// The move of which the destination has all; none: the sender wants to keep the guest.
+        /// The migration that the destination has received completely; `None` if the sender wants to keep the guest.
         complete: Option<MigrationId>,
         /// Why it wants to keep it.
         reason: Reason,
@@ -348,18 +347,18 @@ record! {
 tagged! {
     /// What an operator asks of a board.
     Request {
-        /// To have something agreed.
+        /// Submits a command to the log.
         0 => Order {
             /// Which command.
             id: RequestId,
             /// What.
             operation: Operation,
         },
-        /// To found anew around that board. For when the memory of a majority is gone.
+        /// Starts a new era from that board's state, after a majority has lost its own.
         1 => Reform {
             /// Which command.
             id: RequestId,
-            /// Voters that are off and of whose memory nothing is left: the operator vouches for it.
+            /// The voters that are off and have lost their state, as the operator vouches.
             lost: BoardSet,
         },
         /// To show its cluster state, from a cursor on.
@@ -434,8 +433,7 @@ pub enum Message<'a> {
     Shown(PageHead, &'a [u8]),
     /// To an operator: the board's status, and the echoes' bytes.
     Peers(Status, &'a [u8]),
-    /// Bytes that the node carries and does not look into: what boards and tools tell one another beside the protocol
-    /// ([`crate::service`]).
+    /// An encoded [service message](crate::service), which the node carries without decoding it.
     Parcel(&'a [u8]),
 }
 
