@@ -1,19 +1,18 @@
-//! What stands for a chunk in its frame's tag.
+//! A fast keyed hash that represents a chunk in its frame's tag.
 //!
-//! Sending a guest is mostly a tag for each chunk, made and checked in software. So a chunk's bytes are not given to
-//! the pseudo-random function that makes the tag, but a digest of them: NH with words of 64 bits, a universal hash
-//! function that costs a multiplication for 16 bytes (Black et al., *UMAC: Fast and Secure Message Authentication*,
-//! CRYPTO 1999; with this size of words in VMAC, draft-krovetz-vmac-01). Two given chunks of one length have the same
-//! digest with a probability of 2^-64 at most, over the secret. A digest leaves the board only through the
-//! pseudo-random function, together with the chunk's number and length, so that nobody learns of the secret by looking
-//! at tags.
+//! Computing tags in software is most of the cost of a stream. So the pseudo-random function that makes the tag gets a
+//! digest instead of the chunk: NH with 64-bit words, a universal hash that costs one multiplication per 16 bytes
+//! (Black et al., *UMAC: Fast and Secure Message Authentication*, CRYPTO 1999; with this word size in VMAC,
+//! draft-krovetz-vmac-01). Two given chunks of equal length collide with a probability of at most 2^-64 over the choice
+//! of the secret. A digest leaves the board only through the pseudo-random function, together with the chunk's number
+//! and length, so tags reveal nothing about the secret.
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::CHUNK;
 use crate::wire::auth::digest_words;
 
-/// Words of the secret: one for each of a chunk.
+/// The secret has one word for each word of a chunk.
 const WORDS: usize = CHUNK / size_of::<u64>();
 const _: () = assert!(CHUNK.is_multiple_of(size_of::<[u64; 2]>()));
 
@@ -22,7 +21,7 @@ const _: () = assert!(CHUNK.is_multiple_of(size_of::<[u64; 2]>()));
 pub struct Digest([[u64; 2]; WORDS / 2]);
 
 impl Digest {
-    /// That of the cluster with this key.
+    /// Derives the secret from the cluster key.
     #[must_use]
     pub fn new(key: &[u8; 32]) -> Self {
         let mut secret = [[0; 2]; WORDS / 2];
@@ -46,7 +45,7 @@ impl Digest {
         };
         let mut last = [0_u64; 2];
         last.as_mut_bytes()[..rest.len()].copy_from_slice(rest);
-        // Four at a time: a loop's own instructions are as many as a product's.
+        // Unrolled four times, since the loop's overhead is as large as one product.
         let (fours, rest_of_pairs) = pairs.as_chunks::<4>();
         let (secrets, _) = self.0.as_chunks::<4>();
         let mut sum = 0;
@@ -66,7 +65,7 @@ impl Digest {
         }
     }
 
-    /// The same of bytes that do not lie where words do.
+    /// The slow path, for bytes that are not aligned to a word.
     #[cold]
     fn of_copy(&self, bytes: &[u8]) -> u128 {
         let mut copy = [0_u64; WORDS];

@@ -1,4 +1,4 @@
-//! A frame of the stream.
+//! The wire format of a stream's frames, and their authentication.
 //!
 //! ```text
 //!  0      1      2        4         8       16       24        28       30     32              length - 16
@@ -6,79 +6,94 @@
 //! │ 3    │ kind │ guest  │ cluster │ epoch │ move   │ number  │ length │ part │ body          │ tag  │
 //! └──────┴──────┴────────┴─────────┴───────┴────────┴─────────┴────────┴──────┴───────────────┴──────┘
 //! ```
-//! Little-endian; `length` is the body's. Kind 0 is a chunk: `number` is its own, the body its bytes. Kind 2 is a
-//! [part](Part) of one: `part` is which, from 0 on, and how many there are (a byte each; 0 in other frames). Kind 1 is
-//! what the receiver says: `number` is the first chunk that has not come, the body has the bits of those behind it (16
-//! bytes) and the verdict (one: 0 going, 1 whole, from 2 on a [refusal](super::Refusal)). Kind 3 is what else it says,
-//! at most [`MAX_REPLY`] bytes. The tag is over the header and the body's [digest](super::digest), under a key that is
-//! derived from the cluster's for this move ([`migration_key`]): a frame of another move, or of another life, is
-//! nobody's. A stream [within a board](StreamKey::local) has zeros there.
+//! Numbers are little-endian, and `length` is that of the body. The kinds are:
+//!
+//! - 0, a chunk: `number` is the chunk's, and the body holds its bytes.
+//! - 1, an [`Ack`]: `number` is the first undelivered chunk. The body holds 16 bytes of bitmap, and one of status (0
+//!   going, 1 whole, from 2 on a [refusal](super::Refusal)).
+//! - 2, a [`Fragment`] of a chunk: `part` holds its index and the count, a byte each. It is zero in other frames.
+//! - 3, a reply of at most [`MAX_REPLY`] bytes: a credit, or a message from a replication follower.
+//!
+//! The tag covers the header and the body's [digest](super::digest). Its key is derived from the cluster key for this
+//! stream alone ([`migration_key`]), so frames of other streams and eras are rejected. A [local](StreamKey::local)
+//! stream's tags are zero.
 
 use super::digest::Digest;
 use super::{Ack, CHUNK, ReceiverStatus};
 use crate::ids::{Epoch, Era, GuestId, MigrationId};
 use crate::wire::auth::{IncarnationKey, TAG, is_tag, migration_key, tag};
 
-/// The format's number.
+/// The version of the format.
 const VERSION: u8 = 3;
-/// Bytes before the body.
+/// The length of the header, in bytes.
 const HEADER: usize = 32;
-/// Bytes of what the receiver says.
+/// The length of an ack's body.
 const ACK_BYTES: usize = 17;
-/// Bytes that a receiver says beyond what has come, at most.
+/// The longest body of a reply, in bytes.
 pub const MAX_REPLY: usize = 272;
-/// Bytes of a frame, at most.
+/// The longest frame, in bytes.
 pub const MAX_FRAME: usize = HEADER + CHUNK + TAG;
 
-/// Chunks' lengths of bytes for which one digest stands, at most.
+/// The longest input of [`StreamKey::digest`], in chunks.
 const MAX_DIGEST_CHUNKS: usize = 3;
 
-/// Which move a stream is of.
+/// Identifies a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamId {
-    /// Whose.
+    /// The guest whose state the stream carries.
     pub guest: GuestId,
-    /// The ownership epoch in which the guest moves.
+    /// The guest's ownership epoch.
     pub epoch: Epoch,
-    /// The move.
+    /// The migration, standby assignment, file transfer or replication stream.
     pub id: MigrationId,
 }
 
-/// Which part of a chunk: each but the last has [`SHORT`](super::SHORT) bytes.
+impl StreamId {
+    /// Takes the place of the guest in the id of an image's stream.
+    pub(crate) const NO_GUEST: GuestId = GuestId(u16::MAX);
+
+    /// Whether the stream carries an image. Its frames go to the agent.
+    #[must_use]
+    pub const fn is_image(&self) -> bool {
+        self.guest.0 == Self::NO_GUEST.0
+    }
+}
+
+/// The position of a fragment in its chunk. All but the last have [`SAFE_CHUNK`](super::SAFE_CHUNK) bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fragment {
-    /// Its place, from 0 on.
+    /// The index, from 0.
     pub index: u8,
-    /// How many there are.
+    /// The number of fragments in the chunk.
     pub count: u8,
 }
 
-/// What a frame is.
+/// The contents of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Body<'a> {
     /// A chunk.
     Chunk {
-        /// Which.
+        /// The chunk's position in the stream, from 0.
         number: u32,
-        /// What it holds.
+        /// The payload.
         bytes: &'a [u8],
     },
-    /// A part of a chunk that does not pass whole.
+    /// A fragment of a chunk that is too long for the path.
     Part {
-        /// Of which chunk.
+        /// The chunk's number.
         number: u32,
-        /// Which part.
+        /// The fragment's position in the chunk.
         part: Fragment,
-        /// What it holds.
+        /// The payload.
         bytes: &'a [u8],
     },
-    /// What the receiver says.
+    /// An acknowledgement.
     Seen(Ack),
-    /// What else it says, for what is made of the chunks.
+    /// A reply: any other message from the receiver. It is not retransmitted.
     Word(&'a [u8]),
 }
 
-/// What a cluster's streams have in common.
+/// The key material from which the keys of a cluster's streams are derived.
 #[derive(Clone)]
 pub struct StreamSecret {
     key: [u8; 32],
@@ -87,7 +102,7 @@ pub struct StreamSecret {
 }
 
 impl StreamSecret {
-    /// That of the cluster with this key and [tag](crate::wire::auth::cluster_tag).
+    /// Derives the secret from the cluster's key and [tag](crate::wire::auth::cluster_tag).
     #[must_use]
     pub fn new(key: &[u8; 32], cluster: u32) -> Self {
         Self {
@@ -97,7 +112,7 @@ impl StreamSecret {
         }
     }
 
-    /// The key of a move in an era, or, in [none](Era::BLANK), of a guest's way to or from a file.
+    /// Derives a stream's key. Saves, restores and images belong to no era, and use [`Era::BLANK`].
     #[must_use]
     pub fn stream(&self, era: Era, name: StreamId) -> StreamKey {
         StreamKey {
@@ -111,12 +126,12 @@ impl StreamSecret {
     }
 }
 
-/// What makes the frames of one stream authentic.
+/// Encodes, authenticates and decodes the frames of one stream.
 #[derive(Clone)]
 pub struct StreamKey {
     name: StreamId,
     cluster: u32,
-    /// None if that is the way by which they come.
+    /// `None` for a local stream.
     secret: Option<(IncarnationKey, Digest)>,
 }
 
@@ -126,8 +141,8 @@ impl core::fmt::Debug for StreamKey {
     }
 }
 
-/// Which move a frame claims to be of, and which chunk to be, if it is one and not what the receiver says: to find who
-/// may look closely. None if it is no frame.
+/// Reads a header without authenticating it, to route the frame. Returns the stream's id, with the chunk's number if
+/// the frame goes from sender to receiver, or `None` if the bytes are not a stream's frame.
 #[must_use]
 pub fn peek(frame: &[u8]) -> Option<(StreamId, Option<u32>)> {
     let (header, _) = frame.split_first_chunk::<HEADER>()?;
@@ -150,8 +165,8 @@ fn number(header: &[u8; HEADER], at: usize) -> u64 {
 }
 
 impl StreamKey {
-    /// That of a stream that never leaves its board. Its frames have no tags: whoever takes them is to know that the
-    /// board sent them.
+    /// The key of a stream that never leaves its board. Its frames have no tags, so the caller must never pass it a
+    /// frame from the network.
     #[must_use]
     pub const fn local(name: StreamId) -> Self {
         Self {
@@ -167,7 +182,7 @@ impl StreamKey {
         self.secret.is_none()
     }
 
-    /// What stands for bytes that both ends have: two that differ have the same with a probability of 2^-64.
+    /// A keyed hash by which both ends compare a block. Different blocks collide with a probability of 2^-64.
     #[must_use]
     pub fn digest(&self, bytes: &[u8]) -> u64 {
         let Some((key, digest)) = &self.secret else {
@@ -182,16 +197,16 @@ impl StreamKey {
         u64::from_le_bytes([a, b, c, d, e, f, g, h])
     }
 
-    /// Which move it is for.
+    /// The stream's id.
     #[must_use]
     pub fn name(&self) -> StreamId {
         self.name
     }
 
-    /// Writes a frame to the beginning of `to`; its length.
+    /// Encodes a frame at the start of `to`, and returns its length.
     ///
     /// # Panics
-    /// If a chunk is longer than [`CHUNK`].
+    /// If a chunk is longer than [`CHUNK`], or a reply longer than [`MAX_REPLY`].
     pub fn write(&self, body: &Body<'_>, to: &mut [u8; MAX_FRAME]) -> usize {
         let (header, rest) = to.split_first_chunk_mut::<HEADER>().expect("room for one");
         header[30..].fill(0);
@@ -237,7 +252,7 @@ impl StreamKey {
         HEADER + length + TAG
     }
 
-    /// Reads a frame of this stream. None if it is another's, forged or damaged.
+    /// Authenticates and decodes a frame. Returns `None` if it is forged, damaged or from another stream.
     #[must_use]
     pub fn read<'a>(&self, frame: &'a [u8]) -> Option<Body<'a>> {
         let (covered, its) = frame.split_last_chunk::<TAG>()?;
@@ -284,7 +299,7 @@ impl StreamKey {
     }
 }
 
-/// What a frame's tag is over.
+/// The bytes that a frame's tag covers.
 fn signed(digest: &Digest, header: &[u8; HEADER], body: &[u8]) -> [u8; HEADER + 16] {
     let mut signed = [0; HEADER + 16];
     signed[..HEADER].copy_from_slice(header);

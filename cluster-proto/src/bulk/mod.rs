@@ -1,42 +1,57 @@
-//! The bulk stream: what a guest that moves is sent by, from board to board, or between a board and a tool that has it
-//! in a file, beside the protocol's own frames.
+//! The bulk stream: a reliable, ordered, authenticated stream over UDP (`docs/internals/streams.md`).
 //!
-//! - [`frame`]: a frame of the stream, authentic under a key that only this move has.
-//! - [`digest`]: what stands for a chunk in its tag.
-//! - [`SendWindow`], [`ReceiveWindow`]: its two ends. They know neither what is sent nor how time passes: chunks of
-//!   bytes go in at one end and come out at the other in order, once each, whatever datagrams do in between.
+//! It carries live migrations, checkpoints, saves, restores and images. It does no I/O, reads no clock, allocates
+//! nothing, and does not know what its bytes mean. In reading order:
 //!
-//! **It yields.** A heartbeat must not wait behind it. So at most a window of chunks is on its way, and the window
-//! follows the delay that the stream itself causes (in the manner of LEDBAT, RFC 6817): it grows while a round trip is
-//! about as short as the shortest, and shrinks when one is longer by more than [`TARGET_DELAY`].
+//! - [`Source`], [`Sink`] and [`Transport`] are what a user of the stream provides.
+//! - [`Sender`] and [`Receiver`] are its two ends. Credits let a slow sink hold the sender back.
+//! - [`SendWindow`] does retransmission, congestion control and path probing, and [`ReceiveWindow`] restores the order.
+//!   Volume replication uses these two directly.
+//! - [`frame`] is the wire format, and [`digest`] the hash that makes a frame cheap to authenticate.
+//!
+//! ```
+//! use cluster_proto::bulk::{Chunk, Receiver, Sender, frame::Body};
+//! use cluster_proto::ids::Micros;
+//!
+//! let now = Micros(0);
+//! let mut sender = Sender::new([Chunk::EMPTY; 4], now);
+//! let mut receiver = Receiver::new([Chunk::EMPTY; 4], now);
+//! let (mut source, mut received) = (&b"hello"[..], Vec::new());
+//! let mut sink = |chunk: &[u8]| std::io::Write::write_all(&mut received, chunk);
+//! let mut wire = |body: &Body| receiver.on_frame(now, body, &mut sink).unwrap();
+//! sender.poll(now, &mut source, &mut wire).unwrap();
+//! receiver.poll(now, &mut |body: &Body| sender.on_frame(now, body));
+//! assert!(sender.is_all_acked() && received == b"hello");
+//! ```
 
-//! **It finds what the way carries.** Nobody says how long packets may be, and what is too long may vanish without a
-//! word. So a chunk that is longer than all that have come goes alone. If the other end answers and has not got it, it
-//! goes again in [parts](frame::Fragment), and the next one is tried at the next of [`PROBE_LENGTHS`]. If long chunks
-//! vanish later, those on their way go in parts, too, and the search begins anew. Parts have their chunk's number, so
-//! that one that was only late comes once.
-
+mod credit;
 pub mod digest;
 pub mod frame;
+mod io;
 mod receive_window;
+mod receiver;
 mod send_window;
+mod sender;
 #[cfg(test)]
 mod tests;
 
+pub use io::{Sink, Source, Transport};
 pub use receive_window::ReceiveWindow;
+pub use receiver::Receiver;
 pub use send_window::SendWindow;
+pub use sender::{Sender, SenderStats, Sent};
 
 use crate::ids::{Micros, Span};
 use frame::Fragment;
 
-/// Bytes of a chunk, at most: with its frame a datagram of an Ethernet's.
+/// The largest chunk, in bytes. Its frame fills an Ethernet packet.
 pub const CHUNK: usize = 1_424;
-/// Bytes of an IPv4 packet that are no chunk's.
+/// The bytes that the IPv4 header, the UDP header and the frame add to a chunk.
 const PACKET_OVERHEAD: usize = 28 + frame::MAX_FRAME - CHUNK;
-/// Bytes of a chunk, or of a part of one, that pass everywhere.
+/// The largest chunk or fragment that passes every network, in bytes.
 pub const SAFE_CHUNK: usize = 496;
-/// Lengths of chunks that are tried: what packets of 1,500, 1,400 and 1,280 bytes hold, and of 576, which every network
-/// carries (RFC 791, section 3.1).
+/// The chunk lengths that path probing tries. They fit packets of 1,500, 1,400 and 1,280 bytes, and of 576, which every
+/// network carries (RFC 791, section 3.1).
 const PROBE_LENGTHS: [usize; 4] = [
     CHUNK,
     1_400 - PACKET_OVERHEAD,
@@ -44,37 +59,38 @@ const PROBE_LENGTHS: [usize; 4] = [
     SAFE_CHUNK,
 ];
 const _: () = assert!(CHUNK + PACKET_OVERHEAD <= 1_500 && SAFE_CHUNK + PACKET_OVERHEAD <= 576);
-/// Parts of a chunk, at most.
+/// The most fragments that a chunk is split into.
 const MAX_FRAGMENTS: u8 = CHUNK.div_ceil(SAFE_CHUNK) as u8;
-/// Chunks that either end keeps, at most: as many as lie in 128 KiB.
+/// The most chunks that either end buffers: as many as fit into 128 KiB.
 pub const MAX_RING: usize = 88;
 const _: () = assert!(MAX_RING * size_of::<Chunk>() <= 128 << 10);
-/// What the stream may add to a round trip before it sends less at once.
+/// The queueing delay that a stream may cause before its window shrinks.
 pub const TARGET_DELAY: Span = Span::millis(10);
-/// Chunks that may be on their way however long a round trip takes, once the other end has answered.
+/// The smallest window, in chunks, once the receiver has answered.
 pub const MIN_WINDOW: u32 = 16;
+/// The most chunks that one step sends or receives. Each costs about 2,700 instructions, and heartbeats wait meanwhile.
+pub const BATCH: usize = 16;
 
-/// A chunk that an end keeps: on its way, or come before its turn.
+/// One slot of a ring: an unacknowledged chunk at the sender, or an undelivered one at the receiver.
 #[derive(Clone, Copy, Debug)]
 pub struct Chunk {
     bytes: [u8; CHUNK],
     length: u16,
-    /// When it was sent last, and the time before that, which is the same if it was sent once.
+    /// The time of the transmission before the last. It equals `sent_at` if the ack will yield a round-trip sample.
     previously_sent_at: Micros,
     sent_at: Micros,
-    /// It has come to the other end.
+    /// True if the receiver has reported the chunk.
     is_acked: bool,
-    /// How often something that was sent later came first.
+    /// How many acks have reported a later chunk without this one.
     overtaken: u8,
-    /// How often it was sent whole and has not come, though the other end has answered since, and nothing else that is
-    /// long has come.
+    /// How often the chunk was lost while the receiver was answering and no other long chunk got through.
     probe_losses: u8,
-    /// Of one that goes in parts: that it does (any bit); of one that comes so: which have come, a bit each.
+    /// At the sender, non-zero if the chunk is sent in fragments. At the receiver, a bit for each fragment received.
     fragments: u8,
 }
 
 impl Chunk {
-    /// Room for one.
+    /// An unused slot. It is all zeros, so a static ring takes no space in a board's image.
     pub const EMPTY: Self = Self {
         bytes: [0; CHUNK],
         length: 0,
@@ -95,7 +111,7 @@ impl Chunk {
         self.fragments = 0;
     }
 
-    /// A part has come; whether the chunk is whole now.
+    /// Stores a fragment, unless it is malformed. Returns true if that completes the chunk.
     fn put_fragment(&mut self, part: Fragment, bytes: &[u8]) -> bool {
         if part.count > MAX_FRAGMENTS || part.index >= part.count {
             return false;
@@ -127,49 +143,49 @@ impl Chunk {
     }
 }
 
-/// What the receiving end says of what it has.
+/// A cumulative and selective acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// All chunks below this number have come.
+    /// All chunks below this number have been delivered.
     pub next: u32,
-    /// Which have come of those behind it: bit 0 is chunk `next + 1`.
+    /// The later chunks that the receiver has buffered: bit 0 is chunk `next + 1`.
     pub beyond: u128,
-    /// How the receiver stands to it all.
+    /// The receiver's status.
     pub verdict: ReceiverStatus,
 }
 
-/// How the receiver stands to what it is sent.
+/// Whether the receiver wants more of the stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReceiverStatus {
-    /// It is for more.
+    /// The receiver expects more chunks.
     #[default]
     Going,
-    /// It has all that it needs.
+    /// The receiver has everything that it needs.
     Whole,
-    /// It will not take it.
+    /// The receiver has ended the stream early.
     Refused(Refusal),
 }
 
-/// Why the receiver will not take it.
+/// Why a receiver refuses a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// It waits for no such guest, or not any more.
+    /// The receiver does not expect this stream, or no longer does.
     Unawaited = 0,
-    /// It has no room for the guest, or cannot make one of that description.
+    /// The receiver has no capacity for the guest, or cannot create one with that configuration.
     NoRoom = 1,
-    /// Its interrupt controller is another, or tells other priorities apart.
+    /// The receiver's interrupt controller has a different version or number of priority bits.
     Interrupts = 2,
-    /// Its counter runs at another speed.
+    /// The receiver's counter has a different frequency.
     Counter = 3,
-    /// Its processor is another.
+    /// The receiver has a different processor.
     Processor = 4,
-    /// The guest has more memory than was made for it.
+    /// The guest has more memory than the receiver has allocated for it.
     Memory = 5,
-    /// What comes is no record of a guest, or a damaged one.
+    /// The stream is not a valid guest record.
     Record = 6,
-    /// It is the record of a guest with other vCPUs, devices or images.
+    /// The record belongs to a guest with different vCPUs, devices or images.
     Other = 7,
-    /// The receiver has called it off, or the sender was silent for too long.
+    /// The receiver has cancelled the transfer, or the sender has timed out.
     CalledOff = 8,
 }
 
@@ -191,27 +207,27 @@ impl core::fmt::Display for Refusal {
     }
 }
 
-/// What a board tells a tool behind the record of a guest that it has saved, as the stream's last chunk.
+/// The last chunk of a save, which follows the guest's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SaveSummary {
-    /// How long the guest was still, microseconds.
+    /// How long the guest was paused, in microseconds.
     pub still_us: u32,
-    /// How many rounds it was copied in while it ran.
+    /// The number of pre-copy rounds.
     pub rounds: u32,
 }
 
 impl SaveSummary {
-    /// Its bytes.
+    /// The encoded length.
     pub const BYTES: usize = 8;
 
-    /// As bytes, little-endian.
+    /// Encodes both fields, little-endian.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let (still, rounds) = (u64::from(self.still_us), u64::from(self.rounds));
         (still | rounds << 32).to_le_bytes()
     }
 
-    /// From a chunk; none if it is no such.
+    /// Decodes a chunk. Returns `None` if it has the wrong length.
     #[must_use]
     pub fn from_bytes(chunk: &[u8]) -> Option<Self> {
         let both = u64::from_le_bytes(chunk.try_into().ok()?);
@@ -237,7 +253,7 @@ impl Refusal {
 }
 
 impl ReceiverStatus {
-    /// Verdicts from this number on are refusals.
+    /// The code of the first refusal.
     const REFUSED: u8 = 2;
 
     fn to_byte(self) -> u8 {

@@ -1,127 +1,137 @@
-//! The receiving end.
+//! The receive window: it reassembles fragments, drops duplicates and puts chunks back in order.
 
 use super::frame::{Body, Fragment};
-use super::{Ack, Chunk, MAX_RING, ReceiverStatus};
+use super::{Ack, Chunk, MAX_RING, ReceiverStatus, Sink};
 
-/// What comes in. `R` keeps chunks that came before their turn.
+const _: () = assert!(MAX_RING <= u128::BITS as usize);
+
+/// The chunks that have arrived and cannot be delivered yet. `R` is the ring that holds them.
 pub struct ReceiveWindow<R> {
     ring: R,
-    /// The first chunk that has not come.
+    /// The first chunk that has not been delivered.
     next: u32,
-    /// Those that have come behind it: bit 0 is chunk `next + 1`.
-    beyond: u128,
+    /// Bit `n` is set if chunk `next + n` is in the ring. Bit 0 stays set only while the sink is full.
+    buffered: u128,
 }
 
 impl<R> ReceiveWindow<R> {
-    /// What the other end is told.
+    /// The ack that describes the window.
     pub fn ack(&self, status: ReceiverStatus) -> Ack {
         Ack {
             next: self.next,
-            beyond: self.beyond,
+            beyond: self.buffered >> 1,
             verdict: status,
         }
+    }
+
+    pub(super) fn into_ring(self) -> R {
+        self.ring
     }
 }
 
 impl<R: AsMut<[Chunk]>> ReceiveWindow<R> {
-    /// Nothing has come.
+    /// An empty window. The ring may have served another stream before.
     ///
     /// # Panics
-    /// If `ring` has no chunk, or more than [`MAX_RING`].
+    /// If `ring` is empty or longer than [`MAX_RING`].
     pub fn new(mut ring: R) -> Self {
         assert!((1..=MAX_RING).contains(&ring.as_mut().len()));
+        for chunk in ring.as_mut() {
+            chunk.fragments = 0;
+        }
         Self {
             ring,
             next: 0,
-            beyond: 0,
+            buffered: 0,
         }
     }
 
-    /// A frame has come: a chunk, or a part of one. As [`receive_chunk`](Self::receive_chunk).
+    /// Handles a chunk or a fragment, and calls `deliver` with every chunk that is now in order.
     ///
     /// # Errors
-    /// As there.
+    /// Those of `deliver`. The stream cannot continue after one.
     pub fn receive<E>(
         &mut self,
         body: &Body<'_>,
-        deliver: impl FnMut(&[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
-        match *body {
-            Body::Chunk { number, bytes } => self.receive_chunk(number, bytes, deliver),
-            Body::Part {
-                number,
-                part,
-                bytes,
-            } => self.receive_fragment(number, part, bytes, deliver),
-            Body::Seen(_) | Body::Word(_) => Ok(()),
-        }
-    }
-
-    fn receive_fragment<E>(
-        &mut self,
-        number: u32,
-        part: Fragment,
-        bytes: &[u8],
         mut deliver: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let ring = self.ring.as_mut();
-        let ahead = number.checked_sub(self.next).map(|ahead| ahead as usize);
-        let Some(ahead) = ahead.filter(|ahead| *ahead < ring.len()) else {
-            return Ok(());
-        };
-        let is_here = ahead > 0 && self.beyond >> (ahead - 1) & 1 != 0;
-        let chunk = &mut ring[number as usize % ring.len()];
-        if is_here || !chunk.put_fragment(part, bytes) {
-            return Ok(());
-        }
-        chunk.fragments = 0;
-        if ahead > 0 {
-            self.beyond |= 1 << (ahead - 1);
-            return Ok(());
-        }
-        deliver(chunk.bytes())?;
-        self.advance(deliver)
+        self.receive_into(body, &mut deliver)
     }
 
-    /// A chunk has come. Gives `deliver` what its turn has come for, in order.
+    /// Like [`receive`](Self::receive), for a whole chunk.
     ///
     /// # Errors
-    /// What `deliver` says; the stream is of no use any more.
+    /// Those of `deliver`.
     pub fn receive_chunk<E>(
         &mut self,
         number: u32,
         bytes: &[u8],
-        mut deliver: impl FnMut(&[u8]) -> Result<(), E>,
+        deliver: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let ring = self.ring.as_mut();
-        let Some(ahead) = number.checked_sub(self.next) else {
-            return Ok(());
-        };
-        if ahead as usize >= ring.len() {
-            return Ok(());
-        }
-        if ahead > 0 {
-            ring[number as usize % ring.len()].put(bytes, &[]);
-            self.beyond |= 1 << (ahead - 1);
-            return Ok(());
-        }
-        // Parts of it may have come before.
-        ring[number as usize % ring.len()].fragments = 0;
-        deliver(bytes)?;
-        self.advance(deliver)
+        self.receive(&Body::Chunk { number, bytes }, deliver)
     }
 
-    /// The chunk whose turn it was was delivered: so are those behind it that are here.
-    fn advance<E>(&mut self, mut deliver: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        let ring = self.ring.as_mut();
-        loop {
-            self.next += 1;
-            let is_here = self.beyond & 1 != 0;
-            self.beyond >>= 1;
-            if !is_here {
-                return Ok(());
+    /// Like [`receive`](Self::receive), but keeps the chunks for which `sink` has no capacity.
+    pub(super) fn receive_into<S: Sink>(
+        &mut self,
+        body: &Body<'_>,
+        sink: &mut S,
+    ) -> Result<(), S::Error> {
+        match *body {
+            Body::Chunk { number, bytes } if number == self.next && sink.capacity() != Some(0) => {
+                // Fragments of this chunk may have arrived earlier.
+                self.slot(number).fragments = 0;
+                sink.write(bytes)?;
+                self.advance();
             }
-            deliver(ring[self.next as usize % ring.len()].bytes())?;
+            Body::Chunk { number, bytes } => {
+                if let Some(bit) = self.missing_bit(number) {
+                    self.slot(number).put(bytes, &[]);
+                    self.buffered |= bit;
+                }
+            }
+            Body::Part {
+                number,
+                part,
+                bytes,
+            } => self.buffer_fragment(number, part, bytes),
+            Body::Seen(_) | Body::Word(_) => {}
         }
+        self.drain(sink)
+    }
+
+    /// Delivers buffered chunks up to the first gap, or until `sink` is full.
+    pub(super) fn drain<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
+        while self.buffered & 1 != 0 && sink.capacity() != Some(0) {
+            sink.write(self.slot(self.next).bytes())?;
+            self.advance();
+        }
+        Ok(())
+    }
+
+    fn buffer_fragment(&mut self, number: u32, fragment: Fragment, bytes: &[u8]) {
+        if let Some(bit) = self.missing_bit(number)
+            && self.slot(number).put_fragment(fragment, bytes)
+        {
+            self.slot(number).fragments = 0;
+            self.buffered |= bit;
+        }
+    }
+
+    /// The chunk's bit in `buffered`, unless the chunk is a duplicate or lies beyond the ring.
+    fn missing_bit(&mut self, number: u32) -> Option<u128> {
+        let ahead = number.checked_sub(self.next)? as usize;
+        let bit = (ahead < self.ring.as_mut().len()).then(|| 1 << ahead)?;
+        (self.buffered & bit == 0).then_some(bit)
+    }
+
+    fn slot(&mut self, number: u32) -> &mut Chunk {
+        let ring = self.ring.as_mut();
+        &mut ring[number as usize % ring.len()]
+    }
+
+    fn advance(&mut self) {
+        self.next += 1;
+        self.buffered >>= 1;
     }
 }

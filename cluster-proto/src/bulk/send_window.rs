@@ -1,4 +1,12 @@
-//! The sending end.
+//! The send window: retransmission, congestion control and path probing.
+//!
+//! **Congestion control.** Heartbeats must not queue behind a stream, so the window follows delay, like LEDBAT (RFC
+//! 6817). It grows while the round trip stays within [`TARGET_DELAY`] of the shortest one, and shrinks otherwise.
+//!
+//! **Path probing.** A path may drop long packets silently. A chunk that is longer than any acknowledged one is
+//! therefore sent alone, as a probe. If the receiver answers but does not get it, it is sent again in
+//! [fragments](Fragment), and later chunks use the next of [`PROBE_LENGTHS`]. The same happens if the path narrows
+//! later.
 
 use super::frame::{Body, Fragment};
 use super::{
@@ -7,52 +15,52 @@ use super::{
 };
 use crate::ids::{Micros, Span};
 
-/// So often something that was sent later has come before a chunk that is taken for lost.
+/// A chunk counts as lost once this many acks have reported later chunks without it.
 const REORDER_THRESHOLD: u8 = 3;
-/// So often a long chunk has gone and not come, though the other end answered, before the way is taken not to carry it.
+/// A chunk counts as too long for the path after this many losses during which the receiver kept answering.
 const MAX_PROBE_LOSSES: u8 = 2;
-/// How long the other end may take to answer, beyond two round trips, before a chunk is taken for lost.
+/// What the retransmission timeout adds to two round trips.
 const GRACE: Span = Span::millis(10);
-/// A round trip until one was measured.
+/// The round-trip time that is assumed before the first sample.
 const INITIAL_ROUND_TRIP: Span = Span::millis(20);
-/// How often the wait doubles while nothing is heard.
+/// How often the retransmission timeout doubles while the receiver is silent.
 const MAX_BACKOFF: u32 = 4;
 
-/// What goes out. `R` keeps what may have to be sent again.
+/// The chunks in flight. `R` is the ring that holds them for retransmission.
 pub struct SendWindow<R> {
     ring: R,
-    /// The first chunk that has not come, as far as is known.
+    /// The first chunk that no cumulative ack has covered.
     first: u32,
-    /// The next to be sent.
+    /// The number of the next new chunk.
     next: u32,
-    /// Chunks that may be on their way.
+    /// The congestion window, in chunks.
     window: u32,
-    /// The shortest round trip so far, and what they take lately.
+    /// The shortest round trip so far. `round_trip` is the smoothed one.
     shortest: Option<Span>,
     round_trip: Span,
     backoff: u32,
-    /// When the window was made smaller.
+    /// When the window last shrank.
     shrunk_at: Micros,
-    /// When the other end was heard last.
+    /// When the last ack arrived.
     heard_at: Micros,
-    /// When something that was sent last turned out to have come, or was sent while nothing was on its way.
+    /// When a chunk was last newly acknowledged, or sent into an empty window.
     progress_at: Micros,
-    /// How long chunks are to be, and what has come whole is as long, or [`SAFE_CHUNK`].
+    /// The length of new chunks. `proven_length` is the longest that the path is known to carry.
     length: usize,
     proven_length: usize,
-    /// A chunk that is longer than that: nothing is sent behind it before it is known whether it comes.
+    /// A chunk in flight that exceeds `proven_length`. Nothing follows it until it is acknowledged.
     probe: Option<u32>,
-    /// When that long chunk was sent which was sent last of those that have come.
+    /// The latest send time of any long chunk that has arrived unfragmented.
     long_chunk_sent_at: Micros,
-    /// The other end is to be asked what has come.
+    /// True if an ack has to be requested, to tell a dropped probe from a dead receiver.
     wants_ack: bool,
     status: ReceiverStatus,
-    /// Chunks that were sent again.
+    /// The number of chunks that were sent again.
     retransmissions: u64,
 }
 
 impl Chunk {
-    /// Whether it is taken for lost, where the other end may take so long to answer.
+    /// True if the chunk has been overtaken too often, or has not been acknowledged within `timeout`.
     fn is_lost(&self, now: Micros, timeout: Span) -> bool {
         !self.is_acked
             && (self.overtaken >= REORDER_THRESHOLD || now.since(self.sent_at) >= timeout)
@@ -60,17 +68,17 @@ impl Chunk {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
-    /// A stream that begins now.
+    /// An empty window.
     ///
     /// # Panics
-    /// If `ring` has no chunk, or more than [`MAX_RING`].
+    /// If `ring` is empty or longer than [`MAX_RING`].
     pub fn new(ring: R, now: Micros) -> Self {
         assert!((1..=MAX_RING).contains(&ring.as_ref().len()));
         Self {
             ring,
             first: 0,
             next: 0,
-            // The first chunk asks whether anybody is there.
+            // Only one chunk is sent until the receiver has accepted the stream.
             window: 1,
             shortest: None,
             round_trip: INITIAL_ROUND_TRIP,
@@ -100,12 +108,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         self.probe.is_none() && self.next - self.first < self.window.min(capacity)
     }
 
-    /// Whether all that was sent has come.
+    /// Whether every chunk sent so far has been acknowledged.
     pub fn is_all_acked(&self) -> bool {
         self.first == self.next
     }
 
-    /// The first chunk that has not come, as far as is known.
+    /// The first chunk that no cumulative ack has covered.
     pub fn first_missing(&self) -> u32 {
         self.first
     }
@@ -115,8 +123,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         self.next
     }
 
-    /// When the other end was heard last. One that says that it is there, and gets nothing of what it is sent, is not
-    /// heard.
+    /// When the receiver last showed that the stream is alive. While chunks are in flight, only an ack that reports
+    /// progress counts, so that a path which carries nothing but acks times out.
     pub fn last_heard(&self) -> Micros {
         if self.first > 0 && !self.is_all_acked() {
             return self.heard_at.min(self.progress_at);
@@ -124,38 +132,38 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         self.heard_at
     }
 
-    /// How many bytes the next chunk is to have, if there are so many.
+    /// The most bytes that the next chunk should have.
     pub fn chunk_length(&self) -> usize {
         self.length
     }
 
-    /// How it stands to what it was sent, as last heard.
+    /// The receiver's status, as last reported.
     pub fn status(&self) -> ReceiverStatus {
         self.status
     }
 
-    /// What a round trip takes lately, and how many chunks were sent again.
+    /// The smoothed round-trip time, and the number of retransmissions.
     pub fn report(&self) -> (Span, u64) {
         (self.round_trip, self.retransmissions)
     }
 
-    /// The shortest that a round trip has taken, once one has ended.
+    /// The shortest round-trip time, once one has been measured.
     pub fn shortest(&self) -> Option<Span> {
         self.shortest
     }
 
-    /// The next chunk: its number. It is to be sent now.
+    /// Adds a chunk and returns its number. The caller sends its [frames](Self::frames) at once.
     ///
     /// # Panics
-    /// If there is [no room](Self::can_send), or it is longer than [`CHUNK`].
+    /// If the window is [full](Self::can_send), or the chunk is longer than [`CHUNK`].
     pub fn push(&mut self, now: Micros, bytes: &[u8]) -> u32 {
         self.push_both(now, bytes, &[])
     }
 
-    /// As [`push`](Self::push), of what lies in two places.
+    /// Like [`push`](Self::push), for the concatenation of two slices.
     ///
     /// # Panics
-    /// As there.
+    /// As for `push`.
     pub fn push_both(&mut self, now: Micros, head: &[u8], rest: &[u8]) -> u32 {
         let length = head.len() + rest.len();
         assert!(self.can_send() && length <= CHUNK);
@@ -174,7 +182,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         number
     }
 
-    /// The frames by which a chunk goes: one, or its parts. One that has come goes empty: it only asks.
+    /// The frame of a chunk, or its fragments. An acknowledged chunk is sent empty, as a request for an ack.
     pub fn frames(&self, number: u32) -> impl Iterator<Item = Body<'_>> {
         let ring = self.ring.as_ref();
         let chunk = &ring[number as usize % ring.len()];
@@ -184,7 +192,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
             chunk.bytes()
         };
         let is_whole = chunk.fragments == 0 || bytes.is_empty();
-        // A chunk has few parts.
+        // A chunk has at most `MAX_FRAGMENTS`.
         let count = if is_whole {
             1
         } else {
@@ -203,7 +211,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         })
     }
 
-    /// The other end was heard. What cannot be is passed over: it has not come from this stream.
+    /// Handles an ack. One that covers chunks which were never sent is ignored.
     pub fn on_ack(&mut self, now: Micros, ack: &Ack) {
         if ack.next > self.next {
             return;
@@ -213,7 +221,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         if self.status == ReceiverStatus::Going {
             self.status = ack.verdict;
         }
-        // Old news: it tells nothing of chunks.
+        // A later ack has overtaken this one.
         if ack.next < self.first {
             return;
         }
@@ -249,12 +257,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
                 chunk.overtaken = chunk.overtaken.saturating_add(1);
             }
         }
-        // Of a chunk that was sent twice it is not known which one came.
+        // Karn's rule: the ack of a retransmitted chunk is ambiguous, and yields no sample.
         if before == sent {
             self.measure(now, now.since(sent));
         } else if is_whole && self.shortest.is_none() {
-            // None has come yet that was sent once: the way may be slower than was guessed, and who goes on sending
-            // twice fills it.
+            // There is no sample yet. The path may be slower than assumed, and sending everything twice would congest
+            // it.
             let longer = Span(2 * self.round_trip.0).min(now.since(before));
             self.round_trip = self.round_trip.max(longer);
         }
@@ -265,7 +273,21 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         }
     }
 
-    /// What the stream adds to a round trip.
+    /// Restarts the timers of the chunks in flight. Time spent waiting for a full sink is neither a loss, nor a round
+    /// trip, nor a sign that the path is narrow.
+    pub(super) fn restart_timers(&mut self, now: Micros) {
+        (self.heard_at, self.progress_at) = (now, now);
+        for number in self.first..self.next {
+            let chunk = self.chunk(number);
+            (chunk.sent_at, chunk.overtaken, chunk.probe_losses) = (now, 0, 0);
+        }
+    }
+
+    pub(super) fn into_ring(self) -> R {
+        self.ring
+    }
+
+    /// The queueing delay that the stream causes.
     fn delay(&self) -> Span {
         let shortest = self.shortest.unwrap_or(self.round_trip);
         Span(self.round_trip.0.saturating_sub(shortest.0))
@@ -291,8 +313,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         Span((2 * self.round_trip.0 + GRACE.0) << self.backoff)
     }
 
-    /// Whether the way seems to have lost a chunk. The first one also goes again while the other end says that it
-    /// cannot take it yet.
+    /// Whether the path seems to have lost a chunk. The first chunk does not count while the receiver answers that it
+    /// is not ready for it.
     pub fn has_lost(&self, now: Micros) -> bool {
         let (ring, timeout) = (self.ring.as_ref(), self.timeout());
         let mut unacked = (self.first..self.next).map(|number| &ring[number as usize % ring.len()]);
@@ -300,7 +322,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         unacked.any(|chunk| chunk.is_lost(now, timeout) && !is_answered(chunk))
     }
 
-    /// A chunk that is taken for lost, and to be sent again now.
+    /// The next chunk whose [frames](Self::frames) the caller has to send again: a lost one, or an acknowledged one as
+    /// a request for an ack.
     pub fn next_lost(&mut self, now: Micros) -> Option<u32> {
         let timeout = self.timeout();
         for number in self.first..self.next {
@@ -324,7 +347,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         self.first.checked_sub(1).filter(|_| wants_ack)
     }
 
-    /// A chunk is taken for lost: is it too long for the way?
+    /// Decides whether a lost chunk is too long for the path. If so, fragments it and shortens later chunks.
     fn check_path(&mut self, number: u32) {
         let (heard, long_chunk_sent_at) = (self.heard_at, self.long_chunk_sent_at);
         let chunk = self.chunk(number);
@@ -344,19 +367,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         if !is_missed {
             return;
         }
-        // Under its own number: it may still be on its way, and its bytes are to come once.
+        // Fragments keep the chunk's number, so that a chunk which was only delayed is still delivered once.
         self.chunk(number).fragments = 1;
         let shorter = PROBE_LENGTHS.into_iter().find(|shorter| *shorter < length);
         self.length = self.length.min(shorter.unwrap_or(SAFE_CHUNK));
         self.proven_length = SAFE_CHUNK;
     }
 
-    /// The last chunk, to be sent again so that the other end says how it stands.
+    /// The newest chunk. Sending it again makes the receiver answer.
     pub fn last(&self) -> Option<u32> {
         self.next.checked_sub(1)
     }
 
-    /// When [`next_lost`](Self::next_lost) may have one.
+    /// When [`next_lost`](Self::next_lost) may next return a chunk.
     pub fn deadline(&self) -> Micros {
         if self.wants_ack {
             return Micros(0);

@@ -1,5 +1,7 @@
 //! Both ends, with a wire between them that does its worst.
 
+mod ends;
+
 use std::collections::BinaryHeap;
 use std::vec::Vec;
 
