@@ -1,9 +1,9 @@
 //! What other replicas' disks may lack, so that only that is compared when their boards are back.
 //!
-//! All ends note which regions are written. From time to time the owner has all disks flushed: a **turn**. When it has
-//! ended, only what was written since it began may be lacking. The owner begins the next one when its disk and those of
-//! all members are done with the last, so a member knows by a turn what these have, too, and can take the owner's
-//! place.
+//! All ends note which regions are written. From time to time the owner has all disks flushed: a **barrier**. When it
+//! has ended, only what was written since it began may be lacking. The owner begins the next one when its disk and
+//! those of all members are done with the last, so a member knows by a barrier what these have, too, and can take the
+//! owner's place.
 //!
 //! That holds because the owner's disk gets a write only when all members have it. Another member may have got more
 //! than this one: it names that itself ([`Tail`](super::word::Tail)).
@@ -19,7 +19,7 @@ use crate::manifest::MAX_DISKS;
 const MAX_REGIONS: u64 = 1 << 20;
 /// The least that a region has.
 const MIN_REGION_SECTORS: u64 = (SEGMENT / SECTOR) as u64;
-/// Turns in one stream after which the other end knows what the owner's disk may lack.
+/// Barriers in one stream after which the other end knows what the owner's disk may lack.
 const KNOWN_AFTER: u8 = 2;
 
 /// How the volumes are divided.
@@ -71,11 +71,11 @@ impl Regions {
 /// bit for each region.
 pub struct Changes<M> {
     regions: Regions,
-    /// Written since the last turn began.
+    /// Written since the last barrier began.
     newer: M,
     /// For each of the owner's peers, by its place.
     older: [Older<M>; PEERS],
-    /// Nothing was written since the last turn began.
+    /// Nothing was written since the last barrier began.
     is_clean: bool,
     /// How many there were in this stream, as the other end counts them.
     barriers: u8,
@@ -83,14 +83,14 @@ pub struct Changes<M> {
     ahead: BoardSet,
 }
 
-/// What was written before the last turn began, and is not known to be on one replica's disk.
+/// What was written before the last barrier began, and is not known to be on one replica's disk.
 struct Older<M> {
     map: M,
     /// Other regions are the same on that disk.
     is_known: bool,
     /// The name of that replica.
     of: u32,
-    /// The [turn number](super::intents) that its disk has at least.
+    /// The [barrier number](super::intents) that its disk has at least.
     barrier_number: u32,
 }
 
@@ -160,7 +160,7 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
         self.is_clean = false;
     }
 
-    /// Whether nothing was written since the last turn began.
+    /// Whether nothing was written since the last barrier began.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.is_clean
@@ -171,7 +171,7 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
         self.older[at].of = name;
     }
 
-    /// The owner begins a turn.
+    /// The owner begins a barrier.
     pub fn begin_barrier(&mut self) {
         for older in &mut self.older {
             for (older, newer) in older.map.as_mut().iter_mut().zip(self.newer.as_ref()) {
@@ -182,13 +182,13 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
         self.is_clean = true;
     }
 
-    /// This disk and that of the peer in that place have what was written before the turn.
+    /// This disk and that of the peer in that place have what was written before the barrier.
     pub fn end_barrier(&mut self, at: usize) {
         self.older[at].map.as_mut().fill(0);
         self.older[at].is_known = true;
     }
 
-    /// Another end hears that a turn begins: the one before has ended.
+    /// Another end hears that a barrier begins: the one before has ended.
     pub fn on_barrier(&mut self) {
         self.barriers = self.barriers.saturating_add(1);
         for older in &mut self.older {
@@ -198,12 +198,12 @@ impl<M: AsRef<[u64]> + AsMut<[u64]>> Changes<M> {
         self.newer.as_mut().fill(0);
     }
 
-    /// The disk of the replica in that place has completed the turn with this number.
+    /// The disk of the replica in that place has completed the barrier with this number.
     pub(super) fn expect_barrier_number(&mut self, at: usize, barrier_number: u32) {
         self.older[at].barrier_number = barrier_number;
     }
 
-    /// Whether a disk with this turn number lacks a turn that the replica in that place had completed.
+    /// Whether a disk with this barrier number lacks a barrier that the replica in that place had completed.
     pub(super) fn has_gone_back(&self, at: usize, barrier_number: u32) -> bool {
         barrier_number < self.older[at].barrier_number
     }

@@ -1,4 +1,4 @@
-//! Copies are compared while they are in step, because somebody wants to know: disks forget, and nobody reads another
+//! Copies are compared while they are in sync, because somebody wants to know: disks forget, and nobody reads another
 //! copy before it is needed. The owner's is compared with one after another.
 
 use super::owner::{Owner, RequestKind};
@@ -29,7 +29,7 @@ record! {
         differing_on: BoardSet,
         /// Pieces of 64 KiB, at most, with a lost block that the owner's disk could not read.
         unreadable: u32,
-        /// It has ended early, since the copies are no longer in step.
+        /// It has ended early, since the copies are no longer in sync.
         is_broken: bool,
     }
 }
@@ -87,9 +87,9 @@ impl Comparing {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has all copies that are in step compared while the guest writes, and what differs mended where a checksum shows
+    /// Has all copies that are in sync compared while the guest writes, and what differs mended where a checksum shows
     /// this copy to be right; also where there is none, if that is wanted. How far that is. Who asks again gives the
-    /// same number. Of two who ask at the same time both hear of the first one's. None: no other copy is in step.
+    /// same number. Of two who ask at the same time both hear of the first one's. None: no other copy is in sync.
     pub fn compare(&mut self, id: u64, repairs: bool) -> Option<Comparison> {
         if let Some(view) = &mut self.comparing {
             if view.report.is_in_flight() && view.id != id {
@@ -143,7 +143,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// It goes on there with the peer in that place; behind the last volume it has ended.
-    pub(super) fn compare_from(&mut self, at: usize, (volume, next): (u8, u64)) {
+    pub(super) fn compare_from(&mut self, at: usize, volume: u8, next: u64) {
         let stream = self.peers[at].stream.as_ref();
         if stream.is_some_and(|it| it.progress != Progress::InSync) {
             return self.advance(at, Progress::Resyncing { volume, next });
@@ -209,7 +209,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// That board's copy is in step no more.
+    /// That board's copy is in sync no more.
     pub(super) fn abort_comparison(&mut self, board: BoardId) {
         if let Some(comparing) = &mut self.comparing {
             comparing.report.is_broken |= comparing.left.has(board);

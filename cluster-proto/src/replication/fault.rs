@@ -25,13 +25,13 @@ pub enum Mutation {
     RebootedIsSound,
     /// The owner's disk gets a write before the other replica has it.
     OwnDiskFirst,
-    /// What is to be compared is forgotten when a turn begins, and not when it has ended.
+    /// What is to be compared is forgotten when a barrier begins, and not when it has ended.
     TurnEndsAtOnce,
     /// The cluster state carries out a change of a set that has changed since.
     GenerationIgnored,
     /// The only replica that has everything can be given up.
     LastGivenUp,
-    /// A guest that moves is handed over to a board whose replica is not in step.
+    /// A guest that moves is handed over to a board whose replica is not in sync.
     HandedToAny,
     /// A board stays a guest's standby when its replica has left the set.
     BackupOutOfStep,
@@ -57,9 +57,9 @@ pub enum Mutation {
     RepairFromAnyCopy,
     /// Any disk in a member's board may repair a block whose checksum is unsettled.
     RepairFromSwappedDisk,
-    /// A replica that returns with an old turn number is compared only where the volumes have changed lately.
+    /// A replica that returns with an old barrier number is compared only where the volumes have changed lately.
     ReturningBarrierIgnored,
-    /// A guest starts on a restarted board although another member has a later turn number.
+    /// A guest starts on a restarted board although another member has a later barrier number.
     OwnBarrierIgnored,
     /// A guest starts on a member whose mark is from before the last confirmed round.
     StaleMarkCounts,

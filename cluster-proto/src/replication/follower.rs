@@ -1,7 +1,8 @@
-//! The board that has a replica and does not run the guest: it writes what the owner sends, in the owner's order.
+//! The follower: the replication engine on a board that holds a replica and does not run the guest.
 //!
-//! What has come and is not on the disk yet outlives the stream that brought it, and is written before anything else is
-//! done with the volumes.
+//! It decodes the owner's [records](super::record) into a request queue, and applies them to its disk in the owner's
+//! order. A write is acknowledged as soon as it is in memory. The queue therefore outlives the stream that filled it,
+//! and has to drain before the volumes are used for anything else.
 
 use heapless::{Deque, Vec};
 
@@ -17,87 +18,86 @@ use crate::ids::{BoardId, Incarnation};
 use crate::manifest::MAX_DISKS;
 use crate::wire::codec::{Malformed, whole};
 
-/// Whether the board `own`, which has heard `newest` last, may take the stream `name` in its place: that is meant for
-/// it, and no older one that somebody sends again.
+/// Whether board `own` may switch from the stream `newest` to the stream `name`. The new stream has to be addressed to
+/// this board, and must not be a replay of an older one.
 #[must_use]
 pub fn may_follow(own: BoardId, name: StreamId, newest: Option<StreamId>) -> bool {
     name.id.is_addressed_to(own)
         && newest.is_none_or(|it| (name.epoch, name.id) > (it.epoch, it.id))
 }
 
-/// Frames of one record after which the owner is told what has come.
+/// Within a long record, an ack is sent after this many frames.
 const ACK_EVERY: u8 = 8;
 
-/// What an entry of the order is.
+/// What a queued request does.
 #[derive(Clone, Copy, Debug)]
 enum RequestKind {
-    /// Sectors to be written, of which so many bytes have come.
+    /// A write, of which `received` bytes have arrived.
     Write { received: usize },
-    /// Everything before is to be made durable. If that begins a turn, it has the turn's number.
+    /// A flush of all earlier requests. It has a barrier number if it starts a [barrier](super::changes).
     Flush {
         number: u64,
         barrier_number: Option<u32>,
     },
-    /// Sectors to be compared. The digests lie behind the room for them.
+    /// A comparison. In the ring buffer, the owner's digests follow the space for the sectors.
     Compare { number: u64 },
-    /// What the disk is to say; whether the owner counts it, since it came by the present stream.
+    /// A metadata write. It `counts` towards the status only if it came by the current stream.
     Mark {
         metadata: ReplicaMetadata,
         counts: bool,
     },
-    /// Sectors to be read for the owner.
+    /// A read of sectors that the owner needs for a repair.
     Fetch { number: u64 },
     /// A block that is to get this checksum. It is read only to keep its place among the writes.
     Lost { checksum: u32 },
 }
 
-/// The replica, without the stream.
+/// The state of the replica, which outlives any one stream.
 struct ReplicaState {
     queue: RequestQueue<RequestKind>,
     incarnation: Incarnation,
-    /// Whose stream it is.
+    /// The board that sends the current stream.
     owner: BoardId,
-    /// The sectors of each volume.
+    /// The size of each volume, in sectors.
     sizes: Vec<u64, MAX_DISKS>,
     has_hello: bool,
-    /// The newest entry lacks some of its bytes; where the replica stands when it has them.
+    /// True while the newest write lacks some of its data. Once it is complete, the replica is at `next_position`.
     is_partial: bool,
     next_position: Option<Position>,
     position: Position,
-    /// The disk has not written something: the replica is of no use any more.
+    /// True if the disk has failed a write, which makes the replica unusable.
     has_failed: bool,
     was_resynced: bool,
-    /// It is being brought up to date, by what has come.
+    /// True between the metadata records that start and end a resync.
     is_resyncing: bool,
-    /// Its [`Tail`], and whether that is whole. An owner has no more writes under way than that holds.
+    /// The most recent writes (see [`Tail`]), valid if `has_tail`. No owner has more writes in flight than this holds.
     tail: Deque<SectorRange, ENTRIES>,
     has_tail: bool,
     metadata: ReplicaMetadata,
     status: FollowerStatus,
-    /// What follows the word, if the owner understands it.
+    /// The extension of the status, if the owner understands it.
     extension: Option<Extension>,
-    /// The number of the last turn that has begun in this stream.
+    /// The number of the last barrier that has begun in this stream.
     last_barrier_number: u32,
-    /// The flush of the turn whose checksums are being saved.
+    /// The flush of the barrier whose checksums are being saved.
     saving: Option<u64>,
-    /// The owner is to be told the word again: it has changed, or the owner asks.
+    /// True if the status has changed, or the owner has asked for it.
     is_status_due: bool,
-    /// What was read for the owner and is not sent yet: the number of its question, and the bytes; none of them if the
-    /// disk has failed to.
+    /// The unsent answer to a fetch: its number, and the data, which is empty if the block is damaged.
     fetched: Option<(u64, Vec<u8, BLOCK>)>,
 }
 
-/// A board's replica of the volumes of a guest that runs elsewhere. `R` keeps chunks that came before their turn.
+/// Maintains the replica of a guest that runs on another board. `R` is the ring for chunks that arrive out of order.
 pub struct Follower<R> {
     incoming: Option<ReceiveWindow<R>>,
-    /// Frames that have come since the owner was told last.
+    /// The number of frames received since the last ack.
     unacked_frames: u8,
     replica: ReplicaState,
 }
 
 impl<R: AsMut<[Chunk]>> Follower<R> {
-    /// The replica on a disk whose volumes have these sectors, and which says `metadata`, in the life `own` of its
-    /// board. Where it stands is known if it was followed or owned before.
+    /// Creates the follower for volumes with these `sizes`, in sectors. `own` is this board's incarnation. The
+    /// `position` is known only if this incarnation has followed or owned the replica before.
     #[must_use]
     pub fn new(
         own: Incarnation,
@@ -133,32 +133,32 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         }
     }
 
-    /// Which deliberate fault to make.
+    /// Selects a deliberate fault, for the simulator.
     pub fn mutate(&mut self, fault: Fault) {
         self.replica.queue.fault = fault;
     }
 
-    /// Another stream begins, of the board `owner`, whose chunks `ring` keeps; what the one before brought is written
-    /// all the same.
+    /// Switches to a new stream from `owner`. Complete writes from the previous stream still reach the disk.
     pub fn begin(&mut self, owner: BoardId, ring: R) {
         self.replica.owner = owner;
         self.incoming = Some(ReceiveWindow::new(ring));
         self.replica.begin();
     }
 
-    /// Nothing more comes.
+    /// Closes the stream. Complete writes still reach the disk.
     pub fn end(&mut self) {
         self.incoming = None;
         self.replica.begin();
     }
 
-    /// Whether a frame may be [taken](Self::receive) now: all that it may complete finds room.
+    /// Whether [`receive`](Self::receive) may be called: the queue has space for all records that one frame can
+    /// release.
     #[must_use]
     pub fn can_accept(&self) -> bool {
         self.replica.queue.free_entries() > MAX_RING && self.replica.queue.used() <= RING / 2
     }
 
-    /// A frame has come.
+    /// Handles an authenticated frame from the owner.
     pub fn receive(&mut self, board: &mut impl Board, body: &Body<'_>) {
         let replica = &mut self.replica;
         if let Some(incoming) = &mut self.incoming {
@@ -168,15 +168,15 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 (replica.status.standing, replica.is_status_due) =
                     (FollowerHealth::Malformed, true);
             }
-            // What has come before is sent again by one who waits for a word.
+            // The owner asks for the status by sending a duplicate.
             replica.is_status_due |= incoming.ack(ReceiverStatus::Going) == before;
             self.unacked_frames = self.unacked_frames.saturating_add(1);
         }
         self.poll(board);
     }
 
-    /// Whether the owner is to be told something now: a record is whole, a chunk lacks, or it has waited for long
-    /// enough.
+    /// Whether to answer now: the status is due, a record is complete, a chunk is missing, or enough frames have
+    /// arrived.
     #[must_use]
     pub fn is_ack_due(&self) -> bool {
         let ack = self
@@ -188,7 +188,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         self.replica.is_status_due || self.unacked_frames > 0 && is_due
     }
 
-    /// What the owner is told: which chunks have come, and the rest if that is news.
+    /// Returns the ack to send, and the status if that is due.
     pub fn take_ack(&mut self) -> Option<(Ack, Option<&FollowerStatus>)> {
         let ack = self.incoming.as_mut()?.ack(ReceiverStatus::Going);
         self.unacked_frames = 0;
@@ -196,7 +196,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         Some((ack, Some(&self.replica.status).filter(|_| is_status_due)))
     }
 
-    /// Sends the owner all that is due: what was read for it, which chunks have come, and the word with its extension.
+    /// Sends the owner whatever is due: fetched data, an ack, and the status.
     pub fn answer(&mut self, send: &mut dyn FnMut(&Body<'_>)) {
         self.send_fetched(send);
         let extension = self.replica.extension;
@@ -212,14 +212,14 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         }
     }
 
-    /// Sends what was read for the owner, once.
+    /// Sends fetched data once. The owner asks again if it gets lost.
     pub fn send_fetched(&mut self, send: &mut dyn FnMut(&Body<'_>)) {
         let Some((number, bytes)) = &self.replica.fetched else {
             return;
         };
         let (slices, _) = bytes.as_chunks::<SLICE>();
         let mut buffer = [0; MAX_REPLY];
-        // A block has few.
+        // A block has far fewer than 256 slices.
         for index in 0..slices.len().max(1) as u8 {
             let (number, bytes) = (*number, slices.get(usize::from(index)));
             send(&Body::Word(
@@ -234,48 +234,48 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         self.replica.fetched = None;
     }
 
-    /// Gives the disk what it may have. To be called again when that has room.
+    /// Submits the requests that are ready. Call it again when the disk's queue has space.
     pub fn poll(&mut self, board: &mut impl Board) {
         self.replica.poll(board);
     }
 
-    /// The disk is done with a request. `key` is the stream's.
+    /// Handles the completion of a disk request. `key` is the stream's, and is used for block digests.
     pub fn complete(&mut self, board: &mut impl Board, key: &StreamKey, tag: Tag, succeeded: bool) {
         self.replica.complete(board, key, tag, succeeded);
         self.poll(board);
     }
 
-    /// The disk does nothing any more: what it had has failed.
+    /// Handles the loss of this board's disk: all its requests fail.
     pub fn lose_disk(&mut self) {
         self.replica.queue.fail();
         self.replica.fail();
     }
 
-    /// Whether the disk has everything that has come.
+    /// Whether the disk has finished all received requests.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         self.replica.queue.is_empty()
     }
 
-    /// Which write it has last.
+    /// The last write that this replica has received.
     #[must_use]
     pub fn position(&self) -> Position {
         self.replica.position
     }
 
-    /// Whether the disk has failed to write something, so that the replica is of no use any more.
+    /// Whether the disk has failed a write, which makes the replica unusable.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.replica.has_failed
     }
 
-    /// Whether it has been brought up to date as a whole since it is one.
+    /// Whether a resync has completed since this follower was created.
     #[must_use]
     pub fn was_resynced(&self) -> bool {
         self.replica.was_resynced
     }
 
-    /// Whether the owner has been let in.
+    /// Whether a stream is open, and its `Hello` has been accepted.
     #[must_use]
     pub fn is_followed(&self) -> bool {
         self.incoming.is_some() && self.replica.has_hello
@@ -284,22 +284,22 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
 
 impl ReplicaState {
     fn begin(&mut self) {
-        // What has left the tail may not have been mended.
+        // An interrupted resync may have removed ranges from the tail without repairing them.
         self.has_tail &= !self.is_resyncing;
         (self.has_hello, self.is_resyncing, self.fetched) = (false, false, None);
         (self.extension, self.last_barrier_number, self.saving) = (None, 0, None);
         if core::mem::take(&mut self.is_partial)
             && let Some(entry) = self.queue.iter_mut().last()
         {
-            // It is not to be written, and this replica has not got what it stands for.
+            // The incomplete write is dropped, so the replica's position becomes unknown.
             entry.disk = DiskState::Done;
-            // A block that was to be mended stands for nothing.
+            // A repair has no position, so dropping it changes nothing.
             if self.next_position.take().is_some() {
                 self.position = Position::UNKNOWN;
             }
         }
         for entry in self.queue.iter_mut() {
-            // Nobody waits for the answer any more.
+            // Requests from the previous stream must not show up in the new stream's status.
             match &mut entry.part {
                 RequestKind::Flush {
                     number,
@@ -327,7 +327,7 @@ impl ReplicaState {
         };
     }
 
-    /// Takes the next chunk of the stream.
+    /// Decodes the next chunk, which either starts a record or continues a write.
     fn receive(&mut self, board: &mut impl Board, chunk: &[u8]) -> Result<(), Malformed> {
         if self.status.standing != FollowerHealth::Ready {
             return Ok(());
@@ -345,7 +345,7 @@ impl ReplicaState {
             let Record::Hello { incarnation, .. } = record else {
                 return Err(Malformed::Range);
             };
-            // What is known of the owner's disk begins with this stream.
+            // Tracking of what the owner's disk may lack starts over with each stream.
             board.changes().follow(self.owner);
             let intents = board
                 .intents()
@@ -364,7 +364,7 @@ impl ReplicaState {
                 if let Some(intents) = board.intents() {
                     intents.expect_write(&run);
                 }
-                // One that is brought up to date joins the set only when all members have what it has.
+                // A resyncing replica needs no tail: it joins the set only when all members have what it has.
                 if position.is_some() && !self.is_resyncing {
                     if self.tail.is_full() {
                         self.tail.pop_front();
@@ -442,7 +442,7 @@ impl ReplicaState {
         }
     }
 
-    /// A turn begins, so the one before has ended on the disks of all members.
+    /// A barrier begins, so the one before has ended on the disks of all members.
     fn on_barrier(&mut self, board: &mut impl Board, barrier_number: u32) {
         let ended = core::mem::replace(&mut self.last_barrier_number, barrier_number);
         board.changes().on_barrier();
@@ -479,7 +479,7 @@ impl ReplicaState {
         Ok(entry.at)
     }
 
-    /// Takes more of the newest entry's bytes.
+    /// Appends data to the newest write.
     fn fill(&mut self, board: &mut impl Board, bytes: &[u8]) -> Result<(), Malformed> {
         let entry = self.queue.iter_mut().last().ok_or(Malformed::Range)?;
         let RequestKind::Write { received } = &mut entry.part else {
@@ -539,8 +539,8 @@ impl ReplicaState {
         }
     }
 
-    /// The replica lacks something: it is none until it has been brought up to date, whoever asks. Nothing that comes
-    /// behind makes it durable or gives it a name.
+    /// Marks the replica as unusable until it is resynced. Queued flushes and metadata writes are dropped, since they
+    /// would vouch for incomplete data.
     fn fail(&mut self) {
         (self.status.standing, self.has_failed) = (FollowerHealth::DiskFailed, true);
         (self.position, self.metadata) = (Position::UNKNOWN, ReplicaMetadata::NONE);
@@ -567,7 +567,8 @@ impl ReplicaState {
             return self.fail();
         }
         let (run, at) = (entry.run, entry.at);
-        // Where the checksums have no room now, the entry is read again: the disk takes it when they have.
+        // If a checksum is not in memory yet, the read is queued again. The disk accepts it once the checksum is
+        // loaded.
         match entry.part {
             RequestKind::Write { .. } => {}
             RequestKind::Flush {
@@ -586,7 +587,7 @@ impl ReplicaState {
             },
             RequestKind::Mark { metadata, counts } => {
                 self.status.marked = self.status.marked.saturating_add(counts.into());
-                // While it is compared it has no name.
+                // A replica has no identity during a resync, so getting one marks the end.
                 self.was_resynced |= self.metadata.name == 0 && metadata.name != 0;
                 self.metadata = metadata;
             }
@@ -600,7 +601,7 @@ impl ReplicaState {
                 self.fetched = Vec::from_slice(read).ok().map(|bytes| (number, bytes));
             }
             RequestKind::Compare { number } => {
-                // What the disk cannot read may be written anew.
+                // Unreadable blocks count as different, so that the owner rewrites them.
                 let differ = match succeeded {
                     true => differing_blocks(board, key, run, at),
                     false => run.all_blocks(),
@@ -614,8 +615,7 @@ impl ReplicaState {
                     let damaged = damaged_blocks(board, run, at, succeeded).unwrap_or(0);
                     each_block(damaged).for_each(|it| board.report(run.block(it), Damage::Found));
                 }
-                // There are no more comparisons at once than answers that are kept: of the one that was given first the
-                // owner has heard.
+                // No more comparisons are in flight than results are kept, so the owner has seen the oldest one.
                 self.status.compared.rotate_right(1);
                 self.status.compared[0] = Differing {
                     number,
@@ -626,7 +626,7 @@ impl ReplicaState {
     }
 }
 
-/// The blocks at `at` whose digests are not those that the owner sent, which lie behind them.
+/// The blocks at offset `at` that do not match the owner's digests, which follow them in the ring buffer.
 fn differing_blocks(board: &mut impl Board, key: &StreamKey, run: SectorRange, at: usize) -> u16 {
     let read = run.bytes();
     let all = &*board.memory(at, read + read.div_ceil(BLOCK) * DIGEST);

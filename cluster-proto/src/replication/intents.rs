@@ -2,12 +2,12 @@
 //!
 //! Checksums reach the disk seconds after their blocks. To tell a stale checksum from a rotten block, the volumes are
 //! divided into [`REGIONS`] regions, and a region's bit is on the disk before anything is written there. The bit is
-//! cleared once a [turn](super::changes) has made the region's data and checksums durable. Regions whose bits are set
-//! when the board starts are *unsettled* until they have been compared with another replica. Everywhere else, a block
-//! that fails its checksum is damaged.
+//! cleared once a [barrier](super::changes) has made the region's data and checksums durable. Regions whose bits are
+//! set when the board starts are *unsettled* until they have been compared with another replica. Everywhere else, a
+//! block that fails its checksum is damaged.
 //!
-//! Each turn also leaves its number on the disk. A disk that was put back from an image, or that has kept
-//! none of its writes, gives itself away by an old turn number.
+//! Each barrier also leaves its number on the disk. A disk that was put back from an image, or that has kept
+//! none of its writes, gives itself away by an old barrier number.
 
 use core::task::Poll;
 
@@ -33,7 +33,7 @@ const TRACKED: u32 = 1 << 25;
 pub struct IntentRecord {
     /// The regions whose checksums may be stale, one bit each.
     regions: u64,
-    /// The number of the last turn that the disk has completed, or 0 if that is not known.
+    /// The number of the last barrier that the disk has completed, or 0 if that is not known.
     barrier_number: u32,
     /// Identifies the places and sizes of the volumes for which `regions` was computed.
     layout: u32,
@@ -81,7 +81,7 @@ impl IntentRecord {
     }
 }
 
-/// How far the current turn is on this disk.
+/// How far the current barrier is on this disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Done,
@@ -94,14 +94,15 @@ enum Step {
     },
     RecordDue,
     WritingRecord,
-    /// The record could not be written, so the turn's checksums may not be durable.
+    /// The record could not be written, so the barrier's checksums may not be durable.
     Failed,
 }
 
-/// The write-intent bitmap and the turn number of one replica. It outlives the board's roles as owner and follower.
+/// The write-intent bitmap and the barrier number of one replica. It outlives the board's roles as owner and follower.
 ///
-/// The engine drives the turns. The board asks [`may_write`](Self::may_write) before each write, writes checksums when
-/// [`take_save_request`](Self::take_save_request) says so, and writes the mark when a [record is due](Self::is_due).
+/// The engine drives the barriers. The board asks [`may_write`](Self::may_write) before each write, writes checksums
+/// when [`take_save_request`](Self::take_save_request) says so, and writes the mark when a [record is
+/// due](Self::is_due).
 #[derive(Clone, Debug)]
 pub struct WriteIntents {
     /// Where each volume begins if all are laid end to end, in sectors.
@@ -111,20 +112,20 @@ pub struct WriteIntents {
     layout: u32,
     /// Regions whose checksums may be stale even in memory.
     unsettled: u64,
-    /// Regions written since the current turn began.
+    /// Regions written since the current barrier began.
     written: u64,
     /// Regions written before it began, whose checksums it saves.
     saving: u64,
-    /// Regions that the last turn saved. They stay set for one more turn, so that a busy region is never cleared.
+    /// Regions that the last barrier saved. They stay set for one more barrier, so that a busy region is never cleared.
     lingering: u64,
     barrier_number: u32,
     is_tracked: bool,
-    /// The guest was left to a replica with a later turn number since the last turn.
+    /// The guest was left to a replica with a later barrier number since the last barrier.
     has_deferred: bool,
     step: Step,
     on_disk: IntentRecord,
     in_flight: Option<IntentRecord>,
-    /// The last record could not be written. It is not tried again until a write or a turn needs it.
+    /// The last record could not be written. It is not tried again until a write or a barrier needs it.
     has_failed: bool,
 }
 
@@ -227,7 +228,7 @@ impl WriteIntents {
         self.is_tracked = false;
     }
 
-    /// The number of the last turn that this disk has completed, or 0 if that is not known.
+    /// The number of the last barrier that this disk has completed, or 0 if that is not known.
     #[must_use]
     pub fn barrier_number(&self) -> u32 {
         self.barrier_number
@@ -238,41 +239,42 @@ impl WriteIntents {
         self.has_deferred = true;
     }
 
-    /// The latest turn number of another member beside which a guest may start here. A power cut during a turn leaves
-    /// good disks one turn apart, and the later one may be unable to run the guest, so it is preferred only once.
+    /// The latest barrier number of another member beside which a guest may start here. A power cut during a barrier
+    /// leaves good disks one barrier apart, and the later one may be unable to run the guest, so it is preferred only
+    /// once.
     pub(super) fn tolerated_barrier_number(&self) -> u32 {
         self.barrier_number.saturating_add(self.has_deferred.into())
     }
 
-    /// Whether another turn would clear bits on the disk.
+    /// Whether another barrier would clear bits on the disk.
     pub(super) fn wants_barrier(&self) -> bool {
         (self.written | self.saving | self.lingering) & !self.unsettled != 0
     }
 
-    /// A turn begins. Its flush follows every write that was submitted so far.
+    /// A barrier begins. Its flush follows every write that was submitted so far.
     pub(super) fn begin_barrier(&mut self) {
         self.saving |= core::mem::take(&mut self.written);
         self.step = Step::Flushing;
     }
 
-    /// The turn's flush is done. An owner of an earlier release numbers no turns, and gives 0.
+    /// The barrier's flush is done. An owner of an earlier release numbers no barriers, and gives 0.
     pub(super) fn flushed(&mut self, barrier_number: u32) {
         if self.step == Step::Flushing {
             self.step = Step::ChecksumsDue { barrier_number };
         }
     }
 
-    /// Whether the turn's checksums and number are durable.
+    /// Whether the barrier's checksums and number are durable.
     pub(super) fn is_barrier_done(&self) -> bool {
         self.step == Step::Done
     }
 
-    /// Whether they never will be. Other members must not hear of another turn then: they would forget its changes.
+    /// Whether they never will be. Other members must not hear of another barrier then: they would forget its changes.
     pub(super) fn has_barrier_failed(&self) -> bool {
         self.step == Step::Failed
     }
 
-    /// Returns true once for each turn: the board is to write every checksum that has changed until now.
+    /// Returns true once for each barrier: the board is to write every checksum that has changed until now.
     pub fn take_save_request(&mut self) -> bool {
         let Step::ChecksumsDue { barrier_number } = self.step else {
             return false;

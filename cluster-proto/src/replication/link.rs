@@ -1,4 +1,5 @@
-//! The owner's end of the stream to another replica: records in chunks, and what of them has come.
+//! The owner's end of the stream to one follower. It cuts [records](super::record) into chunks, and reports each record
+//! when all its chunks have been acknowledged.
 
 use heapless::Deque;
 
@@ -9,24 +10,24 @@ use crate::bulk::frame::Body;
 use crate::bulk::{Ack, Chunk, SAFE_CHUNK, SendWindow};
 use crate::ids::{Incarnation, Micros, Span};
 
-/// Chunks that one turn makes, with their tags.
+/// The most chunks that one poll sends.
 const BATCH: usize = 16;
-/// The number of a chunk with which a stream is over, and another one begins.
+/// A stream is replaced by a new one at this chunk number.
 const LAST_CHUNK: u32 = 1 << 31;
-/// How often the other end is asked how it stands, when it has all and has yet to answer.
+/// How often the follower is asked for its status while no chunk is in flight.
 const STATUS_INTERVAL: Span = Span::millis(10);
-/// The longest payload that goes with its head.
+/// The longest payload that is copied along with its header instead of being read from the ring buffer.
 const MAX_INLINE: usize = BLOCKS * super::record::DIGEST;
 const _: () = assert!(HEAD + MAX_INLINE <= SAFE_CHUNK);
 
-/// What a record belongs to.
+/// Which request a record was sent for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordOrigin {
-    /// The entry with that number.
+    /// The queue entry with this number.
     Entry(u64),
-    /// What the entry with that number found to differ; whether it is the last of that.
+    /// Blocks that the comparison with this number found to differ, and whether they are its last.
     Repair(u64, bool),
-    /// Nothing in the order.
+    /// A record that has no entry in the queue.
     Other,
 }
 
@@ -34,25 +35,25 @@ pub(super) enum RecordOrigin {
 struct Sending {
     head: [u8; HEAD + MAX_INLINE],
     length: usize,
-    /// Where the rest of it is in the ring, and how much is left.
+    /// The offset of the unsent payload in the ring buffer. `left` is its length.
     at: usize,
     left: usize,
     has_begun: bool,
     origin: RecordOrigin,
 }
 
-/// The stream to a life of another replica's board.
+/// The stream to one incarnation of a follower.
 pub(super) struct Link<R> {
     pub to: Incarnation,
     window: SendWindow<R>,
     sending: Option<Sending>,
-    /// What is on its way, with the number of its first chunk.
+    /// The unacknowledged records, each with the number of its first chunk.
     sent: Deque<(u32, RecordOrigin), { ENTRIES + BLOCKS }>,
     status_requested_at: Micros,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
-    /// A stream that begins now, to volumes with so many sectors.
+    /// Opens a stream, and starts its `Hello` with the volumes' `sizes`, in sectors.
     pub fn new(ring: R, now: Micros, to: Incarnation, sizes: &[u64]) -> Self {
         let mut link = Self {
             to,
@@ -68,7 +69,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         }
         let hello = Record::Hello {
             incarnation: to,
-            // A guest has a few disks.
+            // A guest has at most `MAX_DISKS` volumes.
             volumes: sizes.len() as u8,
         };
         link.begin(&hello, &payload[..bytes], 0, RecordOrigin::Other);
@@ -76,12 +77,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         link
     }
 
-    /// Whether it has to end before its chunks run out of numbers.
+    /// Whether the stream has to be replaced before its chunk numbers wrap.
     pub fn is_exhausted(&self) -> bool {
         self.window.next() >= LAST_CHUNK
     }
 
-    /// Whether all has come that was sent.
+    /// Whether every chunk sent so far has been acknowledged.
     pub fn is_all_acked(&self) -> bool {
         self.window.is_all_acked()
     }
@@ -91,7 +92,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         self.sending.is_none() && !self.sent.is_full()
     }
 
-    /// Begins a record: its payload is `inline`, or as many bytes of the ring's memory as its head says, from `at` on.
+    /// Starts a record. Its payload is either `inline`, or in the ring buffer at offset `at`.
     pub fn begin(&mut self, record: &Record, inline: &[u8], at: usize, origin: RecordOrigin) {
         debug_assert!(self.is_free());
         let mut head = [0; HEAD + MAX_INLINE];
@@ -114,8 +115,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         }
     }
 
-    /// Sends what is lost, and more of the record that has begun; how many chunks there may still be in this turn, of
-    /// so many.
+    /// Sends up to `budget` chunks of the current record, and returns the remaining budget.
     pub fn send(
         &mut self,
         now: Micros,
@@ -151,13 +151,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         budget
     }
 
-    /// Whether the way seems to have lost something.
+    /// Whether the network path seems to have lost a chunk.
     pub fn has_lost(&self, now: Micros) -> bool {
         self.window.has_lost(now)
     }
 
-    /// Sends again what is taken for lost, and asks the other end if it has been silent for long. How many chunks there
-    /// may still be in this turn.
+    /// Retransmits lost chunks, and asks an idle follower for its status. Returns how many more chunks this poll may
+    /// send.
     pub fn retransmit(&mut self, now: Micros, send: &mut dyn FnMut(&Body<'_>)) -> usize {
         let mut budget = BATCH;
         while budget > 0
@@ -175,12 +175,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         budget
     }
 
-    /// The other end has said which chunks have come.
+    /// Handles an ack from the follower.
     pub fn on_ack(&mut self, now: Micros, ack: &Ack) {
         self.window.on_ack(now, ack);
     }
 
-    /// The next thing of which all has come.
+    /// Removes and returns the oldest record, if all its chunks have been acknowledged.
     pub fn next_acked(&mut self) -> Option<RecordOrigin> {
         let mut records = self.sent.iter();
         let (_, origin) = *records.next()?;
@@ -196,7 +196,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         Some(origin)
     }
 
-    /// When it has to send again, or to ask.
+    /// When the next retransmission is due, or the next status request if the owner `awaits_status`.
     pub fn deadline(&self, awaits_status: bool) -> Micros {
         let ask_at = if awaits_status && self.window.is_all_acked() {
             self.status_requested_at.after(STATUS_INTERVAL)

@@ -81,7 +81,7 @@ impl ClusterView<'_> {
 pub enum OwnerError {
     /// Another replica has more.
     Older,
-    /// The disk is not the one that was in step.
+    /// The disk is not the one that was in sync.
     Lost,
     /// The disk has failed.
     DiskFailed,
@@ -89,7 +89,7 @@ pub enum OwnerError {
 
 impl ReplicaMetadata {
     /// Whether a guest could ever get its volumes on the board whose disk says this. While the cluster state does not
-    /// know who is in step, a copy without a name counts on the first board only.
+    /// know who is in sync, a copy without a name counts on the first board only.
     #[must_use]
     pub fn may_count(&self, set: &Replicas, board: BoardId) -> bool {
         self.name != 0 || !set.in_sync.is_empty() || set.first == board
@@ -118,7 +118,7 @@ pub(super) struct SetMembership {
     /// Boards whose streams are to end, since too much of its own volumes could not be read, or a piece could not be
     /// written.
     pub given_up: BoardSet,
-    /// In which generation all replicas were found in step, with their disks saying so. Nothing is to be decided until
+    /// In which generation all replicas were found in sync, with their disks saying so. Nothing is to be decided until
     /// that changes, or a stream ends.
     pub stable_in: Option<(u32, ReplicaRules)>,
     rounds: Rounds,
@@ -151,7 +151,7 @@ impl SetMembership {
         }
     }
 
-    /// A turn begins. If the guest `has_written` since the last one, a [confirmation](super::staleness) may be due.
+    /// A barrier begins. If the guest `has_written` since the last one, a [confirmation](super::staleness) may be due.
     pub fn count_barrier(&mut self, has_written: bool) {
         if has_written {
             self.rounds.count_barrier();
@@ -272,8 +272,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 return;
             }
         }
-        let is_own_life = own.incarnation == self.setup.incarnation;
-        let others = self.check_members(now, view, (metadata, is_own_life), board);
+        let is_same_incarnation = own.incarnation == self.setup.incarnation;
+        let others = self.check_members(now, view, metadata, is_same_incarnation, board);
         if others.is_ahead && self.membership.proposed.is_none() {
             return self.defer(board);
         }
@@ -296,7 +296,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
         standing.lacks_copies =
             set.in_sync.len() < set.rules.min_copies.into() && !fault.is(Mutation::TooFewCopies);
-        if others.any_out_of_sync || !is_own_life {
+        if others.any_out_of_sync || !is_same_incarnation {
             // Without a guest that uses them nothing happens to the volumes, and any member is as good.
             if standing.is_wanted && !others.may_answer {
                 standing.is_open |= fault.is(Mutation::OpensUnasked);
@@ -328,7 +328,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 .board
                 .is_some_and(|it| !metadata.members.has(it))
             {
-                self.resync_peer(at, now, (set, have_grown), board);
+                self.resync_peer(at, now, set, have_grown, board);
             }
         }
     }
@@ -394,13 +394,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         streams.map(|it| it.board).collect()
     }
 
-    /// Finds out how the other members stand, and has their disks say what `metadata` does. None is in step with a
+    /// Finds out how the other members stand, and has their disks say what `metadata` does. None is in sync with a
     /// board that has restarted.
     fn check_members(
         &mut self,
         now: Micros,
         view: &ClusterView<'_>,
-        (metadata, is_own_life): (ReplicaMetadata, bool),
+        metadata: ReplicaMetadata,
+        is_same_incarnation: bool,
         board: &mut impl Board,
     ) -> Members {
         let (set, mut members) = (view.replicas, Members::default());
@@ -410,7 +411,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             .unwrap_or(now)
             .max(self.membership.began);
         // After a restart only another member can tell that this disk has gone back in time, so it gets longer.
-        let limit = match is_own_life {
+        let limit = match is_same_incarnation {
             true => HELLO_TIMEOUT,
             false => HELLO_TIMEOUT.max(self.membership.timeout),
         };
@@ -423,8 +424,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             board.changes().belong_to(at, replica.name);
             self.membership.can_fail_over |=
                 view.incarnation_of(replica.board) == Some(replica.incarnation);
-            let is_in_sync = is_own_life && self.is_in_sync(at, replica, set, board);
-            members.is_ahead |= !is_own_life && self.is_behind(at, replica, set);
+            let is_in_sync = is_same_incarnation && self.is_in_sync(at, replica, set, board);
+            members.is_ahead |= !is_same_incarnation && self.is_behind(at, replica, set);
             let peer = &mut self.peers[at];
             if let Some(stream) = peer.stream.as_mut().filter(|_| is_in_sync) {
                 let name = replica.name;
@@ -433,9 +434,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 members.in_sync.extend([*replica]);
             } else {
                 let is_heard = peer.stream.as_ref().is_some_and(|it| it.status.is_some());
-                // After a restart any member that is there has to show its turn number.
-                let is_replicated = (peer.connect_to)
-                    .is_some_and(|incarnation| !is_own_life || incarnation == replica.incarnation);
+                // After a restart any member that is there has to show its barrier number.
+                let is_replicated = (peer.connect_to).is_some_and(|incarnation| {
+                    !is_same_incarnation || incarnation == replica.incarnation
+                });
                 members.may_answer |= is_replicated && !is_heard && !is_late;
                 (members.any_out_of_sync, members.lacks_metadata) = (true, true);
             }
@@ -523,7 +525,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         &mut self,
         at: usize,
         now: Micros,
-        (set, have_grown): (&Replicas, bool),
+        set: &Replicas,
+        have_grown: bool,
         board: &mut impl Board,
     ) {
         let Some(stream) = &mut self.peers[at].stream else {

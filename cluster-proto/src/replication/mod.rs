@@ -1,20 +1,27 @@
-//! A guest's volumes on the disks of two or three boards, in step (`docs/concepts/replication.md`).
+//! Synchronous replication of a guest's volumes to the disks of two or three boards.
 //!
-//! - [`queue`]: writes in their order, in a ring of memory, and which of them may be under way at the same time.
-//! - [`record`]: what the owner sends, and [`status`] what another board says.
-//! - [`changes`]: which parts of the volumes another replica may lack.
-//! - [`owner`]: the board that runs the guest. [`peer`] is what it has of each other board, and [`link`] its end of the
-//!   stream there; [`membership`] what it makes of the cluster state, and [`newest`] of the disks' marks;
-//!   [`write_path`] how writes go their way, [`resync`] how a replica is brought up to date, [`comparison`] how
-//!   replicas are compared, and [`read_repair`] how what cannot be read is fetched.
-//! - [`follower`]: each other board.
-//! - [`intents`]: which checksums can be trusted after a power cut. [`repair`] verifies and repairs what the owner
-//!   reads, and `staleness` recognises a disk that has gone back in time.
+//! The board that runs the guest is the *owner*, and each other board with a replica is a *follower*. The [cluster
+//! state](crate::state) records which replicas form the *in-sync set*. Neither end touches a disk, a network or a
+//! clock: a [`Board`] does that, and reports completions.
 //!
-//! [`fault`] has the deliberate faults that the simulator has to find.
+//! A guest's write takes this path:
 //!
-//! Neither end touches a disk, a network or a clock: a [`Board`] does, and says when it is done. Which replicas are in
-//! step is agreed in the [cluster state](crate::ledger).
+//! 1. [`owner`] copies it into the request [`queue`].
+//! 2. `write_path` sends it to each `peer` as a [`record`], over that peer's `link`.
+//! 3. [`follower`] copies it into its own queue, acknowledges it, and writes it to its disk.
+//! 4. Once all in-sync followers have acknowledged it, the owner writes it to its own disk and completes it.
+//!
+//! A flush completes when all those disks have flushed, which followers report in their [`status`].
+//!
+//! The other modules keep the replicas equal across failures:
+//!
+//! - `membership` decides which followers a write waits for, and `newest` finds the newest replica when the cluster
+//!   state does not know it.
+//! - [`changes`] is the dirty bitmap. A *barrier*, a periodic flush of all replicas, clears it.
+//! - `resync` brings a replica back in sync, and [`comparison`] verifies replicas on request.
+//! - [`intents`] knows which checksums can be trusted after a power cut. [`repair`] and [`read_repair`] replace damaged
+//!   blocks, and `staleness` recognises a disk that has gone back in time.
+//! - [`fault`] has the deliberate faults that the simulator has to find.
 
 pub mod changes;
 pub mod comparison;
@@ -47,20 +54,20 @@ use intents::WriteIntents;
 use queue::SectorRange;
 pub use resync::ResyncStats;
 
-/// Other boards with a replica, at most.
+/// The most followers that an owner can have.
 pub const PEERS: usize = REPLICAS - 1;
-/// Bytes of a volume that are written, or compared, as one, at most.
+/// The largest single write or comparison, in bytes.
 pub const SEGMENT: usize = 64 << 10;
-/// Bytes of a block: the least that is compared.
+/// The unit of checksums and comparisons, in bytes.
 pub const BLOCK: usize = 4 << 10;
-/// Bytes of a sector.
+/// The size of a sector, in bytes.
 pub const SECTOR: usize = 512;
-/// Blocks of a piece.
+/// The number of blocks in a segment.
 pub const BLOCKS: usize = SEGMENT / BLOCK;
 const _: () = assert!(BLOCKS <= u16::BITS as usize);
-/// Bytes of memory that either end has for what is under way.
+/// The size of the ring buffer in which each end keeps the data of its queued requests, in bytes.
 pub const RING: usize = 1 << 20;
-/// Pieces that are compared at the same time.
+/// The most segments that are compared with one follower at a time.
 pub const MAX_COMPARISONS: usize = 4;
 
 /// The checksum of a block that has none.
@@ -75,43 +82,43 @@ pub enum Operation {
     Write,
 }
 
-/// A request to the board's disk, until it has been answered.
+/// Identifies a disk request until it completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag(pub u32);
 
 impl Tag {
-    /// That of what an end does for itself, and not for an entry of its order.
+    /// The tag of the owner's own metadata write, which is not in the request queue.
     const OWN: Self = Self(1 << 31);
 }
 
-/// The board, as either end has it.
+/// The disk and the memory that a board provides to an owner or a follower.
 pub trait Board {
-    /// Memory for a map of the volumes' regions.
+    /// Storage for one dirty bitmap.
     type Map: AsRef<[u64]> + AsMut<[u64]>;
 
-    /// What is known of how other replicas' disks differ.
+    /// The regions in which other replicas may differ from this one.
     fn changes(&mut self) -> &mut Changes<Self::Map>;
 
-    /// So many bytes of the ring's memory, which the disk does not have.
+    /// Borrows `bytes` of the ring buffer at offset `at`. No disk request may be using them.
     fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8];
 
-    /// Has the disk read or write sectors; the memory is the disk's until it has answered. False: it takes nothing more
-    /// now.
+    /// Starts a transfer between the disk and the ring buffer at offset `at`. The disk owns that memory until the
+    /// request completes. Returns false if the disk's queue is full.
     fn submit(&mut self, tag: Tag, operation: Operation, run: SectorRange, at: usize) -> bool;
 
-    /// Has the disk make durable what it has written. False: it takes nothing more now.
+    /// Starts a flush of all completed writes. Returns false if the disk's queue is full.
     fn flush(&mut self, tag: Tag) -> bool;
 
-    /// Has a mark written to the disk, and made durable. False: it takes nothing more now.
+    /// Starts writing and flushing the replica's metadata. Returns false if the disk's queue is full.
     fn write_mark(&mut self, tag: Tag, metadata: &ReplicaMetadata) -> bool;
 
-    /// The sectors that were read to the memory at `at` are to be as they are: the disk's checksums of them, if it has
-    /// any, are taken anew. False: not now.
+    /// Accepts the sectors that were read to offset `at` as correct, and recomputes their checksums. Returns false if
+    /// that has to be retried later.
     fn accept(&mut self, _run: SectorRange, _at: usize) -> bool {
         true
     }
 
-    /// What the disk's checksums say of the blocks that were read there. None: not now.
+    /// Checks the blocks that were read to offset `at` against their checksums. `None` means retry later.
     fn verify(&mut self, _run: SectorRange, _at: usize) -> Option<Verified> {
         Some(Verified::default())
     }
@@ -144,21 +151,21 @@ pub enum Damage {
     Repaired,
 }
 
-/// Blocks of a piece, a bit each. Those without a checksum are neither.
+/// The result of verifying a segment, one bit per block. A block without a checksum is in neither set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
-    /// They are as they were written.
+    /// The blocks that match their checksums.
     pub right: u16,
-    /// They are not, unless their checksums are old.
+    /// The blocks that are damaged, or whose checksums are stale.
     pub wrong: u16,
 }
 
 record! {
-    /// What stands on a disk of the replica there.
+    /// What a disk records about the replica that it holds.
     ReplicaMetadata {
-        /// The random name of the replica. Zero: it was never in step, or is being brought up to date.
+        /// The replica's random identity. It is zero if the replica has never been in sync, or is being resynced.
         name: u32,
-        /// The newest generation of the in-sync set that it knows.
+        /// The newest generation of the in-sync set that the replica knows.
         generation: u32,
         /// The members of that set.
         members: BoardSet,
@@ -168,10 +175,10 @@ record! {
 impl Copy for ReplicaMetadata {}
 
 impl ReplicaMetadata {
-    /// Bytes of one, as it is sent and stands on a disk.
+    /// The encoded length, on the wire and on disk.
     pub const BYTES: usize = 16;
 
-    /// That of a volume that has never been a replica.
+    /// The metadata of a volume that has never been a replica.
     pub const NONE: Self = Self {
         name: 0,
         generation: 0,
@@ -180,11 +187,11 @@ impl ReplicaMetadata {
 }
 
 record! {
-    /// Which write a replica has last, of all in their order. Two that have the same have the same bytes.
+    /// Identifies the last write that a replica has received. Replicas at the same position hold the same data.
     Position {
-        /// The epoch of the owner that wrote it. Zero: it is not known.
+        /// The epoch of the owner that issued the write, or zero if the position is unknown.
         epoch: Epoch,
-        /// Its number.
+        /// The write's number in that owner's queue.
         number: u64,
     }
 }
@@ -192,13 +199,13 @@ record! {
 impl Copy for Position {}
 
 impl Position {
-    /// That of a replica whose board has just started.
+    /// The position of a replica whose board has just booted.
     pub const UNKNOWN: Self = Self {
         epoch: Epoch(0),
         number: 0,
     };
 
-    /// Whether both are known to have the same bytes.
+    /// Whether both positions are known and equal.
     #[must_use]
     pub fn matches(&self, other: &Self) -> bool {
         self.epoch.0 != 0 && self == other

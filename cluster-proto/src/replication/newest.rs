@@ -1,4 +1,4 @@
-//! The cluster state does not know who is in step, before the first use or after a reform: the
+//! The cluster state does not know who is in sync, before the first use or after a reform: the
 //! [marks](super::ReplicaMetadata) on the disks have to say it.
 //!
 //! Nothing is acknowledged without a member before the disks of all who stay say so, and nobody is let in before the
@@ -39,7 +39,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             true => its.generation > own.generation,
             false => its.generation >= own.generation,
         };
-        // Within a generation only the turn numbers tell that this disk has gone back in time.
+        // Within a generation only the barrier numbers tell that this disk has gone back in time.
         let fellow_is_ahead = self.streams().any(|stream| {
             let its = stream.status.as_ref().map(|status| status.mark);
             let is_member = |its: ReplicaMetadata| its.name != 0 && its.members.has(stream.board);

@@ -1,5 +1,8 @@
-//! The board that runs the guest: its writes reach its own disk and the other replicas in one order, and are answered
-//! when all have them that must.
+//! The owner: the replication engine on the board that runs the guest.
+//!
+//! It puts the guest's writes and flushes into one queue, so that all replicas apply them in the same order. This file
+//! has its state and its inputs: guest requests, disk completions and frames from followers. [`Owner::poll`] acts on
+//! them, mostly through `write_path`.
 
 use heapless::{Deque, Vec};
 
@@ -22,48 +25,49 @@ use crate::state::types::{Replica, SetChange};
 
 pub use super::membership::{ClusterView, OwnerError, PeerBoard, PeerBoards};
 
-/// How frames leave: to which board, under which key.
+/// Sends a frame to a board, under the key of the stream to that board.
 pub type Send<'a> = dyn FnMut(BoardId, &StreamKey, &Body<'_>) + 'a;
 
-/// What an entry of the order is.
+/// What a queued request does.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum RequestKind {
-    /// Sectors that the guest writes, or that are `is_repair` with what they should have had.
+    /// A write by the guest, or one that repairs sectors with data from another replica.
     Write { token: u32, is_repair: bool },
-    /// What the guest, or this end, wants durable.
+    /// A flush. It has no `token` if the owner has issued it for itself.
     Flush {
         token: Option<u32>,
         position: Position,
     },
-    /// Sectors that are compared `with` a replica's; which blocks are still to be sent, once it is known which differ.
+    /// A comparison of a segment `with` one follower. Once the follower has answered, `differing` has a bit for each
+    /// block that still has to be sent. `own` is the result of verifying the owner's copy.
     Compare {
         with: BoardId,
         differing: Option<u16>,
         is_finished: bool,
         own: Inspection,
-        /// Lost blocks of which the replica has been told.
+        /// The unrecoverable blocks that have been reported to the follower.
         lost_reported: u16,
     },
     /// A block that is read, verified and repaired for the guest.
     Read { token: u32, own: Inspection },
-    /// What another board's disk is to say.
+    /// Metadata for a follower to write.
     Mark(ReplicaMetadata),
 }
 
-/// An entry, as this end has it.
+/// The owner's state of one entry in the request queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Request {
     pub kind: RequestKind,
-    /// Nobody waits for it any more.
+    /// True if the request has been completed, or if nobody expects a completion.
     pub is_completed: bool,
-    /// The boards to whose streams it is yet to be copied.
+    /// The followers to which the request still has to be sent.
     pub unsent_to: BoardSet,
-    /// Those that have it: a write in their memory, a flush done.
+    /// The followers that have acknowledged it: a write when it is in their memory, a flush when it is done.
     pub acked_by: BoardSet,
 }
 
 impl Request {
-    /// Whether it is a comparison that has not ended.
+    /// Whether this is an unfinished comparison.
     pub fn is_comparing(&self) -> bool {
         matches!(
             self.kind,
@@ -74,76 +78,76 @@ impl Request {
         )
     }
 
-    /// Whether it reads sectors, and keeps later writes away from them for now.
+    /// Whether this request reads sectors, and later writes to them have to wait for it.
     pub fn holds_sectors(&self) -> bool {
         self.is_comparing() || matches!(self.kind, RequestKind::Read { .. }) && !self.is_completed
     }
 
-    /// Whether it is one with that board.
+    /// Whether this is an unfinished comparison with `board`.
     pub fn compares_with(&self, board: BoardId) -> bool {
         matches!(self.kind, RequestKind::Compare { with, is_finished: false, .. } if with == board)
     }
 }
 
-/// What an owner begins with.
+/// The initial state of an owner.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     /// This board.
     pub board: BoardId,
-    /// Its life.
+    /// This board's incarnation.
     pub incarnation: Incarnation,
     /// The ownership epoch.
     pub epoch: Epoch,
-    /// What its disk says.
+    /// The replica metadata on this board's disk.
     pub mark: ReplicaMetadata,
-    /// Which write it has last.
+    /// The last write that this board's replica has received.
     pub position: Position,
-    /// A random name, if its replica has none.
+    /// A random identity for the replica, in case it has none.
     pub name: u32,
-    /// Whether its disk has failed before to write what it should have.
+    /// Whether this board's disk has already failed a write to the replica.
     pub has_failed: bool,
 }
 
-/// The volumes of a guest that runs here. `R` keeps what may have to be sent again.
+/// Replicates the volumes of a guest that runs on this board. `R` is the retransmission ring of a stream.
 pub struct Owner<R> {
     pub(super) setup: Setup,
     pub(super) sizes: Vec<u64, MAX_DISKS>,
     pub(super) queue: RequestQueue<Request>,
-    /// A board keeps its place for as long as it is to have a replica.
+    /// A follower keeps its index for as long as it is assigned a replica.
     pub(super) peers: [Peer<R>; PEERS],
     pub(super) position: Position,
     pub(super) metadata: ReplicaMetadata,
-    /// A mark that the disk is to have: it has not begun, or has.
+    /// Metadata that has to be written to this board's disk, and whether that write has been submitted.
     pub(super) pending_metadata: Option<(ReplicaMetadata, bool)>,
     pub(super) membership: SetMembership,
-    /// The newest flush that all have done who were waited for.
+    /// The number of the newest flush that all required replicas have completed.
     pub(super) confirmed: u64,
-    /// The [turn](super::changes) that is under way, and when the last one began.
+    /// The [barrier](super::changes) in flight.
     pub(super) barrier: Option<Barrier>,
     pub(super) barrier_started_at: Micros,
-    /// There may be more to compare at once.
+    /// True if a comparison has used up its budget for one poll, and can continue at once.
     pub(super) poll_again: bool,
-    /// The last turn has found no room for entries of its own.
+    /// True if the last poll found no space in the queue for the owner's own requests.
     pub(super) needs_queue_space: bool,
     pub(super) done: Deque<(u32, bool), ENTRIES>,
     pub(super) is_closed: bool,
     pub(super) comparing: Option<Comparing>,
-    /// What is fetched from another replica, and how often something was.
+    /// The block that is being fetched from a follower for a repair. `fetches` numbers these requests.
     pub(super) fetch: Option<Fetch>,
     pub(super) fetches: u64,
     pub(super) repair: Option<Repair>,
     /// There may be entries that have yet to be verified.
     pub(super) needs_inspection: bool,
-    /// Verified reads that have not been answered.
+    /// The number of verified reads in flight.
     pub(super) reads: u32,
-    /// The disk's [turn number](super::intents) when this owner took its first step.
+    /// The disk's [barrier number](super::intents) at this owner's first poll.
     pub(super) barrier_number_at_start: Option<u32>,
-    /// A member with a later turn number than this has more than this board.
+    /// An in-sync replica with a higher barrier number than this has newer data than this board.
     pub(super) tolerated_barrier_number: u32,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// The volumes, of so many sectors each.
+    /// Creates the owner of volumes with these `sizes`, in sectors.
     #[must_use]
     pub fn new(setup: Setup, sizes: &[u64], now: Micros) -> Self {
         Self {
@@ -173,7 +177,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Which deliberate fault to make.
+    /// Selects a deliberate fault, for the simulator.
     pub fn mutate(&mut self, fault: Fault) {
         self.queue.fault = fault;
     }
@@ -182,27 +186,28 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.peers.iter().filter_map(|it| it.stream.as_ref())
     }
 
-    /// The place of a board among the peers.
+    /// The index of `board` in `peers`.
     pub(super) fn peer_index(&self, board: BoardId) -> Option<usize> {
         self.peers.iter().position(|it| it.board == Some(board))
     }
 
-    /// The boards with a stream whose replicas are that far.
+    /// The connected followers whose resync progress satisfies `predicate`.
     pub(super) fn peers_where(&self, predicate: fn(Progress) -> bool) -> BoardSet {
         let streams = self.streams().filter(|it| predicate(it.progress));
         streams.map(|it| it.board).collect()
     }
 
-    /// The other replicas that have everything that this one has, and get everything that is written.
+    /// The followers that have all of the owner's data, and receive every write.
     #[must_use]
     pub fn in_sync(&self) -> BoardSet {
         self.peers_where(|it| it == Progress::InSync)
     }
 
-    /// Whether the guest may read, and write a piece, now. Who asks before the volumes are open wants them to be.
+    /// Whether the guest may now read, flush, or write up to a [`SEGMENT`]. The first call asks for the volumes to be
+    /// opened.
     pub fn can_accept(&mut self) -> bool {
         self.membership.is_wanted = true;
-        // While replicas are compared, a part of the memory is for that.
+        // During a comparison, part of the queue is reserved for it.
         let compares = self.streams().any(|it| self.compared_next(it).is_some());
         let (most, least) = match compares || self.needs_queue_space {
             true => (RING / 2, ENTRIES / 4),
@@ -213,11 +218,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         is_open && is_within_share && self.queue.has_space(SEGMENT)
     }
 
-    /// Takes a write of at most a [`SEGMENT`]; `fill` puts its bytes in their place. [`next_done`](Self::next_done)
-    /// answers it by `token`.
+    /// Queues a write of at most a [`SEGMENT`]. `fill` copies its data into the ring buffer.
+    /// [`next_done`](Self::next_done) returns `token` when it has completed.
     ///
     /// # Panics
-    /// If there is no [room](Self::has_room).
+    /// If the queue is full; see [`can_accept`](Self::can_accept).
     pub fn write(
         &mut self,
         board: &mut impl Board,
@@ -240,16 +245,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
     }
 
-    /// Takes a wish that all writes which were answered be durable.
+    /// Queues a flush, which makes all completed writes durable on all in-sync replicas.
     ///
     /// # Panics
-    /// If there is no [room](Self::has_room).
+    /// If the queue is full; see [`can_accept`](Self::can_accept).
     pub fn flush(&mut self, token: u32) {
         let pushed = self.push_flush(Some(token));
         assert!(pushed.is_some(), "who flushes has asked for room");
     }
 
-    /// An entry for all replicas that get what is written.
+    /// A request for all followers that are in sync or being resynced.
     fn new_request(&self, part: RequestKind) -> Request {
         Request {
             kind: part,
@@ -265,7 +270,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         Some(self.queue.push(SectorRange::NONE, 0, item)?.number)
     }
 
-    /// Adds an entry for one board, for which nobody waits; whether there was room.
+    /// Queues a request for one follower, without a completion. Returns false if the queue is full.
     pub(super) fn push_for(&mut self, board: BoardId, run: SectorRange, part: RequestKind) -> bool {
         let item = Request {
             kind: part,
@@ -282,7 +287,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         true
     }
 
-    /// Whether these sectors are being written: whoever reads them waits, or could see what another replica never gets.
+    /// Whether a pending write overlaps these sectors. A read of them has to wait, or the guest could see data that
+    /// another replica never gets.
     #[must_use]
     pub fn overlaps_pending_write(&self, run: &SectorRange) -> bool {
         let is_write = |entry: &Entry<Request>| {
@@ -291,8 +297,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.queue.overlaps(run, is_write)
     }
 
-    /// The next write or flush that has ended, and whether it went well. What ends while there are too few copies is
-    /// told when there are enough again: the new one has it then.
+    /// Returns the token of the next completed write or flush, and whether it succeeded.
+    ///
+    /// Completions are held back while there are fewer replicas than the configured minimum. By the time there are
+    /// enough again, the new replica has the data.
     pub fn next_done(&mut self) -> Option<(u32, bool)> {
         let is_short = self.membership.lacks_copies;
         if is_short && !self.is_closed {
@@ -302,7 +310,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         Some((token, succeeded && !is_short))
     }
 
-    /// The disk is done with a request.
+    /// Handles the completion of a request to this board's disk.
     pub fn complete(&mut self, tag: Tag, succeeded: bool) {
         if tag == Tag::OWN {
             if let Some((metadata, true)) = self.pending_metadata.take() {
@@ -318,14 +326,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         };
         match &mut entry.part.kind {
-            // The block is repaired, or lost.
+            // `repair` handles failed reads.
             RequestKind::Compare { .. } | RequestKind::Read { .. } => {}
-            // The guest goes on elsewhere, where all of it is.
+            // The guest fails over to a board with a complete replica.
             _ if self.membership.can_fail_over => {
                 self.membership.error = Some(OwnerError::DiskFailed)
             }
-            // It hears of the failure. What differs now may have been compared already, and this replica has not what
-            // it stands for.
+            // The guest gets the error. Resyncs start over, since they may have passed these sectors already, and this
+            // replica no longer matches its position.
             _ => {
                 self.membership.given_up = self.peers_where(|_| true);
                 self.position = Position::UNKNOWN;
@@ -333,27 +341,28 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// The disk does nothing any more: what it had has failed.
+    /// Handles the loss of this board's disk: all its requests fail.
     pub fn lose_disk(&mut self) {
         self.queue.fail();
         self.pending_metadata = None;
         self.membership.error = Some(OwnerError::DiskFailed);
     }
 
-    /// The place of a board to which a stream is wanted, and to which life of it.
+    /// The peer index and the incarnation of `to`, if a stream to it has to be opened.
     fn wanted_link(&self, to: BoardId) -> Option<(usize, Incarnation)> {
         let at = self.peer_index(to).filter(|_| !self.is_closed)?;
         let peer = &self.peers[at];
         Some((at, peer.connect_to.filter(|_| peer.stream.is_none())?))
     }
 
-    /// Whether a stream to that board is wanted.
+    /// Whether the caller should [`connect`](Self::connect) to this board.
     #[must_use]
     pub fn wants_link(&self, to: BoardId) -> bool {
         self.wanted_link(to).is_some()
     }
 
-    /// A stream begins to a board for which it was [wanted](Self::wants_link). No other has its key. `name` is random.
+    /// Opens a stream to a board, if one is [wanted](Self::wants_link). `key` must be unique to this stream. `name` is
+    /// a random identity that the follower's replica gets after a resync.
     pub fn connect(&mut self, to: BoardId, (key, ring): (StreamKey, R), now: Micros, name: u32) {
         if let Some((at, incarnation)) = self.wanted_link(to) {
             let link = Link::new(ring, now, incarnation, &self.sizes);
@@ -361,14 +370,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Whether the way to that board seems to have lost something.
+    /// Whether the network path to this board seems to have lost a chunk.
     #[must_use]
     pub fn has_lost(&self, to: BoardId, now: Micros) -> bool {
         let mut streams = self.streams();
         streams.any(|it| it.board == to && it.link.has_lost(now))
     }
 
-    /// A frame has come that claims to be an answer in the stream of that name.
+    /// Authenticates and handles a follower's frame whose header names the stream `name`.
     pub fn receive(&mut self, now: Micros, name: StreamId, frame: &[u8]) {
         let stream = self.streams().find(|it| it.key.name() == name);
         if let Some((from, body)) = stream.and_then(|it| Some((it.board, it.key.read(frame)?))) {
@@ -376,7 +385,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Something authentic has come from a board.
+    /// Handles an authenticated frame from a follower: an ack, a status or fetched data.
     pub fn on_frame(&mut self, now: Micros, from: BoardId, body: &Body<'_>) {
         let Some(at) = self.peer_index(from) else {
             return;
@@ -401,7 +410,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Words may overtake one another.
+    /// Handles a follower's status. Statuses can arrive out of order, so counters only move forward.
     fn on_status(
         &mut self,
         now: Micros,
@@ -440,7 +449,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// The stream to the peer in that place ends. What its replica has not got it does not get by this one.
+    /// Closes the stream to peer `at`, and forgets what was still to be sent on it.
     pub(super) fn disconnect(&mut self, at: usize) {
         let peer = &mut self.peers[at];
         let Some(board) = peer.stream.as_ref().map(|it| it.board) else {
@@ -460,7 +469,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Goes on with everything. `view` is what the cluster state says now. When it has to be called again if nothing
+    /// Does all pending work, given the current `view` of the cluster state. Returns when to poll again if nothing else
     /// happens.
     pub fn poll(
         &mut self,
@@ -503,7 +512,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.deadline(now)
     }
 
-    /// Whether the board at the end of a stream has yet to answer something.
+    /// Whether the owner is waiting for any answer from this follower.
     pub(super) fn awaits(&self, stream: &Stream<R>) -> bool {
         let is_compared = |it: &Entry<Request>| it.part.compares_with(stream.board);
         let entries = self.queue.iter();
@@ -521,7 +530,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let mut next = self.membership.deadline(now);
         for peer in &self.peers {
             if let Some(stream) = &peer.stream {
-                // Writing checksums may take long, so it is asked about but does not count as a step that is owed.
+                // Saving checksums can be slow, so the follower is polled for it, but cannot time out over it.
                 let asks = self.awaits(stream) || !stream.has_saved(stream.barrier_sent);
                 next = next.min(stream.link.deadline(asks));
             } else if peer.retry_at > now {
@@ -531,8 +540,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         next
     }
 
-    /// The guest is gone: what it has under way is answered as soon as this board's disk is done with it, and nothing
-    /// more is taken.
+    /// Shuts down after the guest has stopped. No new requests are accepted, and pending ones complete as soon as this
+    /// board's disk has finished with them.
     pub fn close(&mut self) {
         if self.is_closed {
             return;
@@ -541,36 +550,36 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let is_write = matches!(entry.part.kind, RequestKind::Write { .. });
             let is_unreplicated = !entry.part.acked_by.covers(self.membership.required);
             if is_write && entry.disk == DiskState::Waits && is_unreplicated {
-                // Another replica may never have it, and this disk has not.
+                // A follower may never get this write, so it must not reach this disk either.
                 entry.disk = DiskState::Failed;
                 self.position = Position::UNKNOWN;
             }
-            // Nobody is left to take the answer.
+            // The guest no longer waits for its reads.
             entry.part.is_completed |= matches!(entry.part.kind, RequestKind::Read { .. });
         }
         (self.is_closed, self.reads) = (true, 0);
         (0..PEERS).for_each(|at| self.disconnect(at));
     }
 
-    /// Whether the disk has nothing more to do for it.
+    /// Whether no request is pending, so that the owner can be dropped.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         self.queue.is_empty() && self.pending_metadata.is_none()
     }
 
-    /// Which write it has last.
+    /// The last write that this replica has received.
     #[must_use]
     pub fn position(&self) -> Position {
         self.position
     }
 
-    /// The change of the in-sync set for which it asks, if it does.
+    /// The change to the in-sync set that the caller should propose to the cluster, if any.
     #[must_use]
     pub fn proposed_change(&self) -> Option<&SetChange> {
         self.membership.proposed.as_ref()
     }
 
-    /// Whether the disk says that this replica is the only one of that generation.
+    /// Whether the metadata on disk names this replica as the only member in `generation`.
     #[must_use]
     pub fn is_alone(&self, generation: u32) -> bool {
         let alone = BoardSet::of(self.setup.board);
@@ -578,13 +587,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             && self.pending_metadata.is_none()
     }
 
-    /// How many writes and other things are under way, and how many bytes of memory they have.
+    /// The number of queued requests, and the bytes that they occupy in the ring buffer.
     #[must_use]
     pub fn in_flight(&self) -> (usize, usize) {
         (ENTRIES - self.queue.free_entries(), self.queue.used())
     }
 
-    /// Why the guest cannot go on here, if that is so.
+    /// The reason why the guest cannot continue on this board, if there is one.
     #[must_use]
     pub fn error(&self) -> Option<OwnerError> {
         self.membership.error
@@ -599,7 +608,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 }
 
-/// All of a record has reached a board.
+/// Notes that `board` has acknowledged every chunk of a record.
 fn note_acked(queue: &mut RequestQueue<Request>, board: BoardId, origin: RecordOrigin) {
     let is_early = queue.fault.is(Mutation::FlushAnsweredEarly);
     let (RecordOrigin::Entry(number) | RecordOrigin::Repair(number, true)) = origin else {

@@ -1,4 +1,4 @@
-//! Another board with a replica, as the owner has it: the stream there, and how far that replica is.
+//! What the owner knows about one follower: the stream to it, and how far its replica is in sync.
 
 use super::link::Link;
 use super::status::{Extension, FollowerStatus};
@@ -7,42 +7,43 @@ use crate::bulk::Chunk;
 use crate::bulk::frame::StreamKey;
 use crate::ids::{BoardId, Incarnation, Micros};
 
-/// How far a replica is brought up to date.
+/// The stages through which a follower gets in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// Not at all: nothing is sent to it.
+    /// The resync has not started, and no writes are sent.
     None,
-    /// So far it was compared: a volume, and the next sector of it.
+    /// The resync has reached sector `next` of `volume`.
     Resyncing { volume: u8, next: u64 },
-    /// It has everything, when it has done the flush of that number.
+    /// Everything has been compared. The follower is in sync once it has completed this flush.
     Flushing { flush: u64 },
-    /// It has everything that this board has.
+    /// The follower has all of the owner's data.
     InSync,
 }
 
-/// What is compared to bring a replica up to date.
+/// What a resync has to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     /// All of the volumes.
     All,
     /// What this board knows to have [changed](super::changes).
     Changes,
-    /// That, and the replica's [tail](super::status::Tail): it may have got more of a former owner than this board.
+    /// The changes and the follower's [tail](super::status::Tail), since it may have received more from a previous
+    /// owner than this board did.
     ChangesAndTail,
 }
 
-/// A place for another board.
+/// The slot for one follower.
 pub(super) struct Peer<R> {
-    /// None: the guest has fewer copies.
+    /// `None` if the slot is unused.
     pub board: Option<BoardId>,
     pub stream: Option<Stream<R>>,
-    /// To which life of the board a stream is wanted.
+    /// The incarnation of the follower to which a stream should be opened.
     pub connect_to: Option<Incarnation>,
-    /// From when on.
+    /// No stream is opened before this time.
     pub retry_at: Micros,
-    /// In which incarnation the board has shown every write that was flushed before this owner began.
+    /// The incarnation in which the follower has shown that it holds every write flushed before this owner started.
     pub recent_in: Option<Incarnation>,
-    /// The first name under which this owner found the board's replica in the set.
+    /// The identity that the follower's replica had when this owner first saw it in the in-sync set.
     pub member_name: Option<u32>,
 }
 
@@ -57,45 +58,45 @@ impl<R> Peer<R> {
     };
 }
 
-/// All that begins and ends with one stream to a board.
+/// The state that lasts for one stream to a follower.
 pub(super) struct Stream<R> {
     pub board: BoardId,
     pub link: Link<R>,
     pub key: StreamKey,
-    /// What the board has said last.
+    /// The follower's last status.
     pub status: Option<FollowerStatus>,
-    /// What followed that. A board of release `d9584c5` sends none.
+    /// The extension of that status. A board of release `d9584c5` sends none.
     pub extension: Option<Extension>,
-    /// A `Settle` is to be sent, for all of the volumes or for what had changed.
+    /// Set if a `Settle` record is due: true if it covers the whole volumes, false if only the changes.
     pub settle_due: Option<bool>,
-    /// The flush of the last turn whose checksums it is expected to save.
+    /// The flush of the last barrier that was sent, at which the follower has to save its checksums.
     pub barrier_sent: u64,
-    /// Lost blocks that its resync has met.
+    /// The number of unrecoverable blocks that the resync has met.
     pub lost: u32,
-    /// The random name that its replica gets when it joins the set.
+    /// The random identity that the replica gets when it joins the in-sync set.
     pub name: u32,
     pub progress: Progress,
     pub scope: Scope,
-    /// The next entry of the order that it is to get, and the one that is being copied to the link.
+    /// The number of the next queue entry to send. `copying` is the entry that the link is sending now.
     pub cursor: u64,
     pub copying: Option<u64>,
-    /// The newest flush that it was sent, and that it has done.
+    /// The number of the newest flush that was sent. `flushed` is the newest that the follower has completed.
     pub flush_sent: u64,
     pub flushed: u64,
-    /// The newest comparison that it was sent.
+    /// The number of the newest comparison that was sent.
     pub compare_sent: u64,
-    /// What its disk is to say, and whether that is yet to be sent.
+    /// The metadata that the follower's disk should have.
     pub metadata: ReplicaMetadata,
     pub is_metadata_due: bool,
-    /// How many marks it was sent, and how many of them its disk has.
+    /// The number of metadata records sent. `metadata_written` of them are durable.
     pub metadata_sent: u32,
     pub metadata_written: u32,
-    /// [Turns](super::changes) in which it has taken part.
+    /// The number of [barriers](super::changes) in which the follower has taken part.
     pub barriers: u32,
     pub began: Micros,
-    /// When it took its last step, or owed none.
+    /// When the follower last made progress or was idle. The replica timeout runs from here.
     pub progress_at: Micros,
-    /// Bytes that were compared to bring it up to date, and that had to be sent for that.
+    /// The bytes that the resync has compared, and the bytes that it has sent.
     pub resync_bytes: (u64, u64),
 }
 
@@ -129,13 +130,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         }
     }
 
-    /// Whether its replica had this name and this last write when the stream began.
+    /// Whether the replica was at `position` when the stream began, with an identity that the predicate accepts.
     pub fn started_at(&self, position: &Position, is_its: impl FnOnce(u32) -> bool) -> bool {
         let status = self.status.as_ref();
         status.is_some_and(|it| it.position.matches(position) && is_its(it.mark.name))
     }
 
-    /// Has its disk say that, ahead of whatever waits in the order; whether it does.
+    /// Has the follower write this metadata, ahead of all queued requests. Returns true once it is durable.
     pub fn ensure_metadata(&mut self, metadata: ReplicaMetadata) -> bool {
         if self.metadata != metadata {
             (self.metadata, self.is_metadata_due) = (metadata, true);
@@ -143,12 +144,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         !self.is_metadata_due && self.metadata_written >= self.metadata_sent
     }
 
-    /// Whether its checksums are durable as of the turn with that flush, or it keeps no account of them.
+    /// Whether the follower has saved its checksums for the barrier with this flush, or is of a release that does not
+    /// report that.
     pub fn has_saved(&self, flush: u64) -> bool {
         self.extension.is_none_or(|it| it.saved >= flush)
     }
 
-    /// Whether it has yet to answer something that it was sent, comparisons and fetches aside.
+    /// Whether the follower still has to answer something other than a comparison or a fetch.
     pub fn has_unacked(&self) -> bool {
         self.progress == Progress::None
             || !self.link.is_all_acked()

@@ -176,7 +176,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// As [`repair_sectors`](Self::repair_sectors), but what has come is written only if it is
-    /// [approved](Self::approve) before the next turn. Else `token` is answered as a write that has failed.
+    /// [approved](Self::approve) before the next poll. Else `token` is answered as a write that has failed.
     pub fn consult(&mut self, run: SectorRange, token: u32) -> RepairStart {
         self.fetch(run, token, false)
     }
@@ -219,7 +219,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.membership.can_fail_over
     }
 
-    /// What has come whole is a write that the replicas in step have already.
+    /// What has come whole is a write that the replicas in sync have already.
     pub(super) fn poll_read_repair(&mut self, board: &mut impl Board) {
         let Some(token) = self.fetch.as_ref().and_then(|it| it.token) else {
             return;

@@ -1,5 +1,5 @@
-//! What an owner sends: records, one behind another. Each begins with a chunk of its stream, and goes on in as many as
-//! it needs.
+//! The records that an owner sends to a follower. Each starts a new chunk of the stream, and a write continues in as
+//! many chunks as it needs.
 //!
 //! ```text
 //!  0      1        2   4         8       16       24      32
@@ -7,10 +7,11 @@
 //! │ kind │ volume │ 0 │ sectors │ first │ number │ epoch │ payload │
 //! └──────┴────────┴───┴─────────┴───────┴────────┴───────┴─────────┘
 //! ```
-//! Little-endian. What a kind has no use for is zero.
+//! Numbers are little-endian, and unused fields are zero.
 //!
-//! `Hello` and `Flush` have no use for `sectors`, and release `d9584c5` ignores the field there. It carries their
-//! [extension](Record::extension). An owner sends `Lost` and `Settle` only to a board that has answered the extension.
+//! `Hello` and `Flush` do not need `sectors`, and release `d9584c5` ignores the field there, so it carries their
+//! [extension](Record::extension). An owner sends `Lost` and `Settle` only to a follower that has answered the
+//! extension.
 
 use super::queue::SectorRange;
 use super::{BLOCK, Position, ReplicaMetadata};
@@ -18,55 +19,55 @@ use crate::ids::{Epoch, Incarnation};
 use crate::manifest::MAX_DISKS;
 use crate::wire::codec::{Malformed, Reader, Wire, Writer, whole};
 
-/// Bytes before the payload.
+/// The length of a record's header, in bytes.
 pub const HEAD: usize = 32;
-/// Bytes of a block's digest.
+/// The length of a block's digest, in bytes.
 pub const DIGEST: usize = 8;
 
-/// The extension of a `Hello`: the owner numbers its turns and understands an extended [word](super::word::Extension).
+/// The extension of a `Hello`: the owner numbers its barriers, and understands a status with an
+/// [extension](super::status::Extension).
 pub const EXTENDED: u32 = 1;
 
-/// A record's head.
+/// A record's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// The first: for which life of the other board this is, and how many volumes there are. Their sectors follow, 8
-    /// bytes for each.
+    /// Opens a stream. The payload is the size of each volume in sectors, 8 bytes each.
     Hello {
-        /// That life.
+        /// The incarnation of the follower for which the stream is meant.
         incarnation: Incarnation,
-        /// How many volumes.
+        /// The number of volumes.
         volumes: u8,
     },
-    /// Sectors to be written; they follow.
+    /// A write. The payload is its data.
     Write {
-        /// Where.
+        /// The sectors to write.
         run: SectorRange,
-        /// Which write it is; none if it only repairs.
+        /// The replica's position after this write, or `None` for a repair.
         position: Option<Position>,
     },
-    /// What came before is to be made durable. The other end then stands where the owner does.
+    /// Makes all earlier writes durable, and gives the follower the owner's position.
     Flush {
-        /// Its number, which grows.
+        /// The flush's number in the owner's queue.
         number: u64,
-        /// Where the owner stands.
+        /// The owner's position.
         position: Position,
-        /// A [turn](super::changes) begins.
+        /// Whether this flush starts a [barrier](super::changes).
         turns: bool,
     },
-    /// Sectors to be compared; the digests of their blocks follow.
+    /// Asks which blocks differ. The payload is the digest of each of the owner's blocks.
     Compare {
-        /// Its number, which grows.
+        /// The comparison's number in the owner's queue.
         number: u64,
-        /// Which.
+        /// The sectors to compare.
         run: SectorRange,
     },
-    /// What the disk is to say of its replica. It follows.
+    /// A metadata write. The payload is the [`ReplicaMetadata`].
     Mark,
-    /// Sectors that the owner wants to have, a block at most. They come as [slices](super::word::Slice).
+    /// Asks for at most one block, which the follower returns in [slices](super::status::Slice).
     Fetch {
-        /// Its number, which grows.
+        /// A number that grows with each fetch.
         number: u64,
-        /// Which.
+        /// The sectors to read.
         run: SectorRange,
     },
     /// No replica has the right bytes of a block. Whatever the disk holds there is to fail its checksum.
@@ -84,7 +85,7 @@ pub enum Record {
 }
 
 impl Record {
-    /// Bytes that follow it.
+    /// The length of the payload, in bytes.
     #[must_use]
     pub fn payload(&self) -> usize {
         match self {
@@ -96,7 +97,7 @@ impl Record {
         }
     }
 
-    /// As it is sent.
+    /// Encodes the header.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; HEAD] {
         let none = Position::UNKNOWN;
@@ -146,8 +147,8 @@ impl Record {
         bytes
     }
 
-    /// The extension in the `head` of a `Hello` ([`EXTENDED`] or 0) or of a `Flush` that begins a turn (its turn number
-    /// or 0).
+    /// The extension in the `head` of a `Hello` ([`EXTENDED`] or 0) or of a `Flush` that begins a barrier (its barrier
+    /// number or 0).
     #[must_use]
     pub fn extension(head: &[u8]) -> u32 {
         let field = head.get(4..).and_then(<[u8]>::first_chunk);
@@ -159,10 +160,10 @@ impl Record {
         head[4..8].copy_from_slice(&extension.to_le_bytes());
     }
 
-    /// Reads the head of a record.
+    /// Decodes a header.
     ///
     /// # Errors
-    /// [`Malformed`] if it is none, or of more than a [`PIECE`](super::PIECE) or [`MAX_DISKS`] volumes.
+    /// [`Malformed`] if it is invalid, or names more than a [`SEGMENT`](super::SEGMENT) or [`MAX_DISKS`] volumes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
         let [kind, volume, 0, 0] = from.array()? else {
@@ -211,7 +212,7 @@ impl Record {
 }
 
 impl ReplicaMetadata {
-    /// As it is sent, and stands on a disk.
+    /// Encodes the metadata, for the wire or the disk.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; _];
@@ -220,7 +221,7 @@ impl ReplicaMetadata {
         bytes
     }
 
-    /// The mark that `bytes` begins with, as a disk keeps it; more may follow.
+    /// Decodes the metadata at the start of `bytes`.
     #[must_use]
     pub fn read(bytes: &[u8]) -> Option<Self> {
         whole(bytes.first_chunk::<{ Self::BYTES }>()?).ok()

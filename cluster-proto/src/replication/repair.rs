@@ -337,7 +337,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 .memory(at, block.bytes())
                 .copy_from_slice(fetch.bytes());
         }
-        // The next turn flushes the block.
+        // The next barrier flushes the block.
         board.changes().note(&block);
         board.report(
             block,

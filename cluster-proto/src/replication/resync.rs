@@ -13,16 +13,16 @@ use super::{BLOCK, Board, MAX_COMPARISONS, RING, ReplicaMetadata, SECTOR, SEGMEN
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 
-/// How often a [turn](super::changes) begins while the guest writes.
+/// How often a [barrier](super::changes) begins while the guest writes.
 const BARRIER_EVERY: Span = Span::millis(5_000);
-/// How soon another turn follows once the guest has stopped writing. It clears the [write intents](super::intents).
+/// How soon another barrier follows once the guest has stopped writing. It clears the [write intents](super::intents).
 const CLEARING_BARRIER_AFTER: Span = Span::millis(1_000);
 /// Pieces at which one step looks for what may differ: some tens of microseconds.
 const SCAN_BUDGET: usize = 1_024;
-/// Turns of a stream that follow one another at once: then the other end knows what this disk may lack.
+/// Barriers of a stream that follow one another at once: then the other end knows what this disk may lack.
 const FIRST_BARRIERS: u32 = 2;
 
-/// A turn that is under way.
+/// A barrier that is under way.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Barrier {
     /// The number of its flush.
@@ -47,7 +47,7 @@ pub struct ResyncStats {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has everything flushed on all disks that are in step now and then, if something was written.
+    /// Has everything flushed on all disks that are in sync now and then, if something was written.
     pub(super) fn poll_barrier(&mut self, now: Micros, board: &mut impl Board) {
         // After a write that has failed a flush says nothing of it.
         if self.membership.error.is_some() {
@@ -69,7 +69,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
         let is_first =
             |it: &Stream<R>| it.progress == Progress::InSync && it.barriers < FIRST_BARRIERS;
-        // Before the volumes are open, a new turn number would hide that this disk is behind another one.
+        // Before the volumes are open, a new barrier number would hide that this disk is behind another one.
         let is_due =
             is_time && self.membership.is_open && !self.is_closed || self.streams().any(is_first);
         if !is_due || self.queue.free_entries() < ENTRIES / 4 {
@@ -103,7 +103,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// Ends the turn if all who take part have flushed it and saved its checksums. Returns whether it has ended.
+    /// Ends the barrier if all who take part have flushed it and saved its checksums. Returns whether it has ended.
     fn end_barrier(&mut self, barrier: Barrier, board: &mut impl Board) -> bool {
         let Some(flushed) = barrier.ended_by else {
             return false;
@@ -137,7 +137,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         true
     }
 
-    /// The stream to a board has ended. The turn goes on without it.
+    /// The stream to a board has ended. The barrier goes on without it.
     pub(super) fn leave_barrier(&mut self, board: BoardId) {
         if let Some(barrier) = &mut self.barrier {
             barrier.with.set(board, false);
@@ -149,7 +149,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     fn settle(&mut self, at: usize, is_whole: bool, board: &mut impl Board) {
         if let Some(stream) = &mut self.peers[at].stream {
             stream.settle_due = stream.extension.map(|_| is_whole);
-            // Turns follow at once, and save the corrected checksums.
+            // Barriers follow at once, and save the corrected checksums.
             stream.barriers = 0;
         }
         // The owner's own stale checksums are not in its map of changes.
@@ -217,7 +217,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// Has more of the volumes compared with the replica of the peer in that place, while that is due.
     pub(super) fn poll_comparison(&mut self, at: usize, board: &mut impl Board) {
-        // Most turns have nothing to compare, and need not look through the order.
+        // Most barriers have nothing to compare, and need not look through the order.
         let stream = self.peers[at].stream.as_ref();
         let Some((stream, mut place)) = stream.and_then(|it| Some((it, self.compared_next(it)?)))
         else {
@@ -264,7 +264,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 true => (volume, next),
                 false => (volume + 1, 0),
             };
-            self.compare_from(at, place);
+            self.compare_from(at, place.0, place.1);
         }
         self.poll_again = true;
     }

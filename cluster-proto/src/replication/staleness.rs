@@ -1,10 +1,10 @@
 //! Recognises a disk that is behind what the cluster knows it had: one that was put back from an image, or that has
 //! acknowledged writes and kept none. Its mark has the right name, so the name cannot tell.
 //!
-//! Other replicas know it by its [turn number](super::intents). The cluster state knows it by its generation, which is
-//! counted in *rounds* of [`ROUND`]. Changes of the set add one. When the disks of all members have a generation of the
-//! current round, the owner *confirms* that: it asks for the same set under the first generation of the next round. So
-//! a member whose mark is from before the last confirmed round is stale, whichever release applies the log.
+//! Other replicas know it by its [barrier number](super::intents). The cluster state knows it by its generation, which
+//! is counted in *rounds* of [`ROUND`]. Changes of the set add one. When the disks of all members have a generation of
+//! the current round, the owner *confirms* that: it asks for the same set under the first generation of the next round.
+//! So a member whose mark is from before the last confirmed round is stale, whichever release applies the log.
 
 use super::fault::Mutation;
 use super::owner::{Owner, OwnerError};
@@ -17,7 +17,7 @@ use crate::state::types::{Replica, Replicas};
 
 /// Generations in a round: far more than a member's mark can lag behind by changes of the set alone.
 const ROUND: u32 = 256;
-/// While the guest writes, a round is confirmed after this many turns: once a minute.
+/// While the guest writes, a round is confirmed after this many barriers: once a minute.
 const BARRIERS_PER_ROUND: u32 = 12;
 
 impl ReplicaMetadata {
@@ -38,7 +38,7 @@ impl ReplicaMetadata {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rounds {
     current: u32,
-    /// Turns with writes that have begun in it. Without any, an earlier state of a disk holds the same data.
+    /// Barriers with writes that have begun in it. Without any, an earlier state of a disk holds the same data.
     barriers: u32,
 }
 
@@ -104,7 +104,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return false;
         };
         let own = self.setup.mark;
-        // The board may have the disk of a member that was dropped within the last turn. After a reform no names are
+        // The board may have the disk of a member that was dropped within the last barrier. After a reform no names are
         // known, but such a disk still counts the dropped member in.
         let is_members_disk = match self.peers[at].member_name {
             _ if self.queue.fault.is(Mutation::RepairFromSwappedDisk) => true,
@@ -128,8 +128,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         })
     }
 
-    /// Whether the member in that place has completed a later turn than this disk. Then it is the better one to start
-    /// from.
+    /// Whether the member in that place has completed a later barrier than this disk. Then it is the better one to
+    /// start from.
     pub(super) fn is_behind(&self, at: usize, member: &Replica, set: &Replicas) -> bool {
         let Some(stream) = &self.peers[at].stream else {
             return false;
@@ -144,7 +144,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         knows_more || is_usable && self.has_later_barrier_number(stream)
     }
 
-    /// Whether the replica at the end of a stream has completed a later turn than this one had at the start.
+    /// Whether the replica at the end of a stream has completed a later barrier than this one had at the start.
     pub(super) fn has_later_barrier_number(&self, stream: &Stream<R>) -> bool {
         stream
             .extension

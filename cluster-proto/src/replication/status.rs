@@ -1,4 +1,6 @@
-//! What another board says of its replica. A later word has all that an earlier one had, so that none has to arrive.
+//! What a follower sends to the owner besides acks: its status, and slices of fetched blocks.
+//!
+//! A status is cumulative, so a lost one is covered by the next.
 
 use super::queue::SectorRange;
 use super::{MAX_COMPARISONS, Position, ReplicaMetadata};
@@ -6,25 +8,25 @@ use crate::bulk::frame::MAX_REPLY;
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, whole};
 
 choice! {
-    /// How the other board stands to what it is sent.
+    /// Whether a follower can apply what it is sent.
     FollowerHealth {
-        /// It takes it.
+        /// The follower applies the stream.
         Ready = 0,
-        /// It has no such volumes, or smaller ones.
+        /// The follower lacks the volumes, or they are too small.
         NoVolumes = 1,
-        /// Its disk has failed.
+        /// The follower's disk has failed.
         DiskFailed = 2,
-        /// What came was no record.
+        /// The follower has received an invalid record.
         Malformed = 3,
     }
 }
 
 record! {
-    /// Which blocks of a piece differ.
+    /// The result of comparing one segment.
     Differing {
-        /// The number of the comparison; zero: none.
+        /// The number of the comparison, or zero in an unused entry.
         number: u64,
-        /// A bit for each block.
+        /// A bit for each block that differs.
         blocks: u16,
     }
 }
@@ -38,15 +40,17 @@ impl Differing {
     };
 }
 
-/// The last writes that a replica has got. The owner that sent them may have been lost before the third replica had
-/// them, and if that is the next owner it does not know where to compare.
+/// The most recent writes that a follower has received.
+///
+/// With three replicas, an owner can fail after sending a write to only one follower. If the other follower becomes the
+/// owner, it learns from the tail which sectors to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// It does not know them: its board has restarted, say.
+    /// The follower does not know its recent writes, for example after a reboot.
     Unknown,
-    /// This is the first that was not compared yet.
+    /// The oldest write that has not been compared yet.
     Next(SectorRange),
-    /// All were.
+    /// All of them have been compared.
     Empty,
 }
 
@@ -79,57 +83,57 @@ impl Wire for Tail {
     }
 }
 
-/// What the other board says.
+/// The state of a follower's replica, and its progress in the current stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowerStatus {
-    /// Whether it takes what it is sent.
+    /// Whether the follower can apply the stream.
     pub standing: FollowerHealth,
-    /// Which write it had last when the stream began.
+    /// The replica's position when the stream began.
     pub position: Position,
-    /// What stood on its disk then.
+    /// The replica's metadata when the stream began.
     pub mark: ReplicaMetadata,
-    /// The last flush that is done.
+    /// The number of the last completed flush.
     pub flushed: u64,
-    /// How many marks of this stream its disk has.
+    /// The number of this stream's metadata writes that are durable.
     pub marked: u32,
-    /// What it had got last when the stream began, as far as that was not compared since.
+    /// The recent writes from before this stream that still have to be compared.
     pub tail: Tail,
-    /// The last comparisons.
+    /// The results of the latest comparisons, newest first.
     pub compared: [Differing; MAX_COMPARISONS],
 }
 
 record! {
-    /// What follows a word if the owner's `Hello` was [extended](super::record::EXTENDED).
+    /// Follows a status if the owner's `Hello` was [extended](super::record::EXTENDED).
     #[derive(Copy)]
     Extension {
-        /// The [turn number](super::intents) that the disk had when the stream began.
+        /// The [barrier number](super::intents) that the disk had when the stream began.
         barrier_number: u32,
-        /// The flush of the last turn whose checksums and turn number are durable.
+        /// The flush of the last barrier whose checksums and barrier number are durable.
         saved: u64,
     }
 }
 
-/// Bytes of a slice: two are a sector, and each passes any network whole.
+/// The length of a slice, in bytes: half a sector, which passes any network unfragmented.
 pub const SLICE: usize = 256;
-/// What a slice begins with, and no word does.
+/// The first byte of a slice. No status begins with it.
 const SLICE_KIND: u8 = 0xff;
-/// Bytes before those of a slice.
+/// The length of a slice's header, in bytes.
 const SLICE_HEAD: usize = 10;
 const _: () = assert!(SLICE_HEAD + SLICE <= MAX_REPLY);
 
 /// A part of the sectors that the owner has [asked for](super::record::Record::Fetch).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slice<'a> {
-    /// The number of the question.
+    /// The number of the fetch.
     pub number: u64,
-    /// Which part.
+    /// The index of this slice.
     pub index: u8,
-    /// None: the disk cannot read them.
+    /// The data, or `None` if the follower's copy is damaged.
     pub bytes: Option<&'a [u8; SLICE]>,
 }
 
 impl<'a> Slice<'a> {
-    /// As it is sent, in `buffer`.
+    /// Encodes the slice into `buffer`.
     pub fn to_bytes<'r>(&self, buffer: &'r mut [u8; MAX_REPLY]) -> &'r [u8] {
         let bytes = self.bytes.map_or(&[][..], |it| it);
         (buffer[0], buffer[1]) = (SLICE_KIND, self.index);
@@ -138,7 +142,7 @@ impl<'a> Slice<'a> {
         &buffer[..SLICE_HEAD + bytes.len()]
     }
 
-    /// Reads one; none if that is none.
+    /// Decodes a slice. Returns `None` if the bytes are something else.
     #[must_use]
     pub fn from_bytes(bytes: &'a [u8]) -> Option<Self> {
         let (&[SLICE_KIND, index, ref number @ ..], bytes) =
@@ -157,12 +161,12 @@ impl<'a> Slice<'a> {
     }
 }
 
-/// Bytes of a word.
+/// The encoded length of a status, without its extension.
 pub const STATUS_BYTES: usize = 1 + 16 + ReplicaMetadata::BYTES + 8 + 4 + 14 + MAX_COMPARISONS * 10;
 const _: () = assert!(STATUS_BYTES <= MAX_REPLY);
 
 impl FollowerStatus {
-    /// Before anything has come.
+    /// The status at the start of a stream.
     #[must_use]
     pub fn new(standing: FollowerHealth, position: Position, metadata: ReplicaMetadata) -> Self {
         Self {
@@ -176,7 +180,7 @@ impl FollowerStatus {
         }
     }
 
-    /// As it is sent.
+    /// Encodes the status.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; STATUS_BYTES] {
         let mut bytes = [0; STATUS_BYTES];
@@ -194,7 +198,7 @@ impl FollowerStatus {
         bytes
     }
 
-    /// As it is sent, in `buffer`, followed by its extension if it has one.
+    /// Encodes the status into `buffer`, followed by the extension if there is one.
     pub fn to_extended<'r>(
         &self,
         extension: Option<Extension>,
@@ -208,10 +212,10 @@ impl FollowerStatus {
         &buffer[..length]
     }
 
-    /// Reads a word and its extension, if it has one.
+    /// Decodes a status, and its extension if it has one.
     ///
     /// # Errors
-    /// [`Malformed`] if the bytes are neither.
+    /// [`Malformed`] if either is invalid.
     pub fn from_extended(bytes: &[u8]) -> Result<(Self, Option<Extension>), Malformed> {
         let (status, rest) = bytes
             .split_at_checked(STATUS_BYTES)
@@ -220,10 +224,10 @@ impl FollowerStatus {
         Ok((Self::from_bytes(status)?, extension.transpose()?))
     }
 
-    /// Reads a word.
+    /// Decodes a status without an extension.
     ///
     /// # Errors
-    /// [`Malformed`] if it is none.
+    /// [`Malformed`] if it is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
         let mut status = Self::new(

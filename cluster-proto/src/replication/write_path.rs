@@ -1,4 +1,7 @@
-//! What goes to the owner's disk, to the other replicas, and back to the guest.
+//! The three stages of a queued write on the owner: [`Owner::send_to_peer`] replicates it, [`Owner::submit_to_disk`]
+//! writes it locally once the in-sync followers have it, and [`Owner::complete_requests`] reports it to the guest.
+//!
+//! Tests for a [`Mutation`] select deliberate faults for the simulator. They are always false on a board.
 
 use core::task::Poll;
 
@@ -9,7 +12,7 @@ use super::peer::{Progress, Stream};
 use super::queue::{DiskState, Entry, RequestQueue, SectorRange};
 use super::record::{DIGEST, HEAD, Record};
 use super::repair::{VOID_CHECKSUM, accept, each_block};
-use super::resync::next_repair;
+use super::resync::{Barrier, next_repair};
 use super::{BLOCK, BLOCKS, Board, NO_CHECKSUM, Operation, Position, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::bulk::frame::Body;
@@ -17,7 +20,7 @@ use crate::ids::{BoardSet, Epoch, Micros};
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub(super) fn submit_to_disk(&mut self, board: &mut impl Board) {
-        // A flush makes everything before it durable.
+        // A flush is submitted only when all earlier writes have finished, since it has to cover them.
         for entry in self.queue.iter_mut() {
             match entry.part.kind {
                 RequestKind::Write { .. } if !entry.is_settled() => break,
@@ -29,7 +32,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 _ => {}
             }
         }
-        // What a member may never get is not on this disk either: so each knows where this one may differ.
+        // The owner writes to its disk only after every in-sync follower has the data. After a failover, each follower
+        // therefore knows where the old owner's disk can differ from its own.
         let fault = self.queue.fault;
         let is_early = fault.is(Mutation::OwnDiskFirst) || fault.is(Mutation::WriteAnsweredEarly);
         let waits = self.membership.required;
@@ -45,7 +49,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.queue.submit(board, operation, keeps);
     }
 
-    /// Sends what the peer in that place is to have: first what is urgent or was found to differ, then the order.
+    /// Sends one batch to peer `at`: retransmissions, then control records, then blocks that a comparison found to
+    /// differ, then queued requests.
     pub(super) fn send_to_peer(
         &mut self,
         at: usize,
@@ -79,25 +84,21 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 stream.link.begin(&record, &[], 0, RecordOrigin::Other);
             } else if let Some((record, at, origin)) = next_repair(&mut self.queue, to) {
                 if let (Progress::InSync, Record::Write { run, .. }) = (stream.progress, &record) {
-                    // The next turn has that disk flush it.
+                    // Marking the range dirty makes the next barrier flush it on the follower.
                     board.changes().note(run);
                 }
                 stream.resync_bytes.1 += (HEAD + record.payload()) as u64;
                 stream.link.begin(&record, &[], at, origin);
             } else {
                 let barrier = self.barrier.filter(|it| it.with.has(to));
-                let (epoch, barrier) = (
-                    self.setup.epoch,
-                    barrier.map(|it| (it.flush, it.barrier_number)),
-                );
-                if !stream.begin_next(&mut self.queue, (epoch, barrier), board) {
+                if !stream.begin_next(&mut self.queue, self.setup.epoch, barrier, board) {
                     return;
                 }
             }
         }
     }
 
-    /// Answers what has ended everywhere where it must.
+    /// Completes the writes and flushes that this disk has finished and all required followers have acknowledged.
     pub(super) fn complete_requests(&mut self) {
         let (waits, fault) = (self.membership.required, self.queue.fault);
         for entry in self.queue.iter_mut() {
@@ -118,7 +119,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                         Some(barrier) if is_there && entry.disk == DiskState::Done => {
                             barrier.ended_by = Some(entry.part.acked_by);
                         }
-                        // The disk has failed, and all streams end for that.
+                        // The disk has failed, which closes all streams.
                         Some(_) => self.barrier = None,
                         None => {}
                     }
@@ -138,7 +139,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 }
 
-/// Whether all have it who are waited for.
+/// Whether all required followers have acknowledged the request.
 fn is_replicated(item: &Request, waits: BoardSet, fault: Fault) -> bool {
     item.acked_by.covers(waits) || fault.is(Mutation::AnyCopySuffices) && !item.acked_by.is_empty()
 }
@@ -149,30 +150,31 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         (self.link).begin(&Record::Mark, &metadata.to_bytes(), 0, RecordOrigin::Other);
     }
 
-    /// Whether it understands `Lost`.
+    /// Whether the follower's release understands [`Record::Lost`].
     fn supports_lost_records(&self, queue: &RequestQueue<Request>) -> bool {
         self.extension.is_some() && !queue.fault.is(Mutation::LostBlockUntold)
     }
 
-    /// Begins to tell it that a block is lost. Returns false if the block's checksum is not in memory yet.
+    /// Starts a record that reports an unrecoverable block. Returns false if its checksum is not in memory yet.
     fn begin_lost(&mut self, run: SectorRange, board: &mut impl Board) -> bool {
         let checksum = match board.checksum(run) {
             Poll::Pending => return false,
             Poll::Ready(NO_CHECKSUM) => VOID_CHECKSUM,
             Poll::Ready(checksum) => checksum,
         };
-        // The next turn has it save that checksum.
+        // Marking the block dirty makes the follower save this checksum at the next barrier.
         board.changes().note(&run);
         (self.link).begin(&Record::Lost { run, checksum }, &[], 0, RecordOrigin::Other);
         true
     }
 
-    /// Begins the next entry that is owed to it, of an owner in `epoch`; `barrier` is the number of the flush that
-    /// begins a turn, and the turn's own. False: there is none, or it has to wait.
+    /// Starts the record for the next request that this follower has not been sent. `barrier` is the one in flight, if
+    /// the follower takes part in it. Returns false if there is no such request, or it has to wait.
     fn begin_next(
         &mut self,
         queue: &mut RequestQueue<Request>,
-        (epoch, barrier): (Epoch, Option<(u64, u32)>),
+        epoch: Epoch,
+        barrier: Option<Barrier>,
         board: &mut impl Board,
     ) -> bool {
         let to = self.board;
@@ -183,7 +185,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         let origin = RecordOrigin::Entry(number);
         match entry.part.kind {
             RequestKind::Write { is_repair, .. } => {
-                // What was compared and differs is still to be sent: this is newer, and must not overtake it.
+                // An earlier comparison may still send older data for these sectors, which would overwrite this write.
                 let holds = |it: &Entry<Request>| it.number < number && it.part.compares_with(to);
                 if !queue.fault.is(Mutation::ComparisonHoldsNothing) && queue.overlaps(&run, holds)
                 {
@@ -193,7 +195,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
                 (self.link).begin(&Record::Write { run, position }, &[], at, origin);
             }
             RequestKind::Flush { position, .. } => {
-                let barrier = barrier.filter(|it| it.0 == number);
+                let barrier = barrier.filter(|it| it.flush == number);
                 let record = Record::Flush {
                     number,
                     position,
@@ -201,7 +203,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
                 };
                 self.flush_sent = number;
                 self.link.begin(&record, &[], 0, origin);
-                if let Some((_, barrier_number)) = barrier {
+                if let Some(Barrier { barrier_number, .. }) = barrier {
                     self.barrier_sent = number;
                     self.link.extend(barrier_number);
                 }
