@@ -8,7 +8,8 @@
 //! through [`Agent::local`]. Most methods with a default answer queries from tools.
 
 use super::Provision;
-use super::peers::Destination;
+use super::peers::{Destination, Endpoint};
+use crate::bulk::frame::{Body, StreamKey};
 use crate::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use crate::node::Journal;
 use crate::replication::comparison::Comparison;
@@ -35,10 +36,41 @@ use crate::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacl
 #[cfg(doc)]
 use crate::{agent::Agent, node::Local};
 
+/// The other end of an image stream, with the endpoint at which it receives the cluster protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamPeer {
+    /// A board, which has a separate port for streams.
+    Board(Endpoint),
+    /// A tool, which has one socket for everything.
+    Tool(Endpoint),
+}
+
+impl StreamPeer {
+    /// Where the stream's frames go, if boards receive streams on `bulk_port`.
+    #[must_use]
+    pub fn endpoint(self, bulk_port: u16) -> Endpoint {
+        match self {
+            Self::Board(endpoint) => Endpoint {
+                port: bulk_port,
+                ..endpoint
+            },
+            Self::Tool(endpoint) => endpoint,
+        }
+    }
+}
+
 /// The network, the journal and the board's own diagnostics.
 pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B, G, D> {
     /// Sends a frame. One that cannot be sent may be dropped.
     fn send(&mut self, to: Destination, frame: &[u8]);
+
+    /// Sends a frame of an image stream from the bulk port. It is called only after [`Agent::enable_image_streams`].
+    fn send_stream(&mut self, _to: StreamPeer, _: &StreamKey, _: &Body<'_>) {}
+
+    /// How many chunks of a stream to this peer fit into the transmit queue now.
+    fn stream_capacity(&mut self, _to: StreamPeer) -> usize {
+        usize::MAX
+    }
 
     /// Reports that a peer does not answer. A board with two networks should send service messages to it on both for a
     /// while.

@@ -1,97 +1,151 @@
-//! Images that are not here: fetched for a guest that is to start, or taken from a tool that offers one; and given to
-//! others.
+//! Image transfer: a board downloads the images that it lacks, from another board or from a tool, and serves its own.
 //!
-//! One image is fetched for guests and one is taken from a tool at a time. What came is announced in the cluster state,
-//! which is a hint: a board that is said to hold an image and does not is passed over, and corrects that. Of what
-//! guests need, a second board fetches a copy before it is needed there, so that no image is lost with one board.
-//! [`retention`] has what is kept.
+//! A board runs one download from other boards and accepts one upload at a time. It announces what it holds in the
+//! cluster state. That is only a hint: a board that lacks an image it is listed for is skipped, and corrects the entry.
+//! A second board fetches a spare copy of every image that a guest needs, so that no image is lost with one board.
+//!
+//! This file decides what to download and from whom, and exchanges pieces, which every release understands. `streams`
+//! carries the bytes instead where both ends can, and `retention` decides which images a board keeps.
 
 mod retention;
+mod streams;
 
 use heapless::Vec;
 
 use super::{Agent, AgentHost};
 use crate::ids::{BoardId, BoardSet, GuestId, Micros, Span};
-use crate::service::fetch::{Fetch, State, TIMEOUT};
+use crate::node::Setup;
+use crate::service::fetch::{Fetch, State};
 use crate::service::{ImageRefusal, PIECE, ServiceMessage, WINDOW, piece_range};
 use crate::state::ClusterState;
 use crate::state::types::{Digest, Image};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
 use retention::RecentUploads;
+use streams::Streams;
+pub use streams::{STREAM_INBOX, StreamRings};
 
-/// How long a board that has not what the cluster state says is not asked for it again.
-const DENIED: Span = Span::millis(1_000);
-/// How many such answers are remembered.
-const DENIALS: usize = 16;
+/// How long a board that has denied having an image is not asked for it again.
+const DENIAL_LIFETIME: Span = Span::millis(1_000);
+/// How many denials are remembered.
+const MAX_DENIALS: usize = 16;
 
-/// An image on its way here, and from whom.
+/// Where a download comes from. There is at most one of each.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Board,
+    Tool,
+}
+
+impl Origin {
+    const ALL: [Self; 2] = [Self::Board, Self::Tool];
+}
+
+/// An image that this board is receiving.
 struct Download {
     fetch: Fetch,
     source: Party,
-    /// Boards that have it as the cluster state says, and were not tried in vain.
+    /// The other boards that are listed as holding the image, and have not been tried yet.
     untried: BoardSet,
-    /// Whether no guest waits for it here: then it makes way for one that a guest waits for.
-    spare: bool,
+    /// True if no guest on this board waits for the image. Such a download yields to one that a guest needs.
+    is_spare: bool,
 }
 
-/// What is on its way.
+/// A board's answer that it does not have an image.
+struct Denial {
+    board: BoardId,
+    digest: Digest,
+    until: Micros,
+}
+
+/// The agent's state for image transfer.
 pub(super) struct Images {
-    /// For a guest.
-    wanted: Option<Download>,
-    /// From a tool.
-    offered: Option<Download>,
-    /// When a piece last came.
+    /// Indexed by [`Origin`].
+    downloads: [Option<Download>; Origin::ALL.len()],
+    streams: Streams,
+    /// When any download last received data.
     progress_at: Micros,
-    /// Who does not have what, and until when that is believed; the oldest first.
-    denials: Vec<(BoardId, Digest, Micros), DENIALS>,
+    /// Oldest first.
+    denials: Vec<Denial, MAX_DENIALS>,
     uploads: RecentUploads,
-    /// When to look at the cluster state's images next, and at which.
-    next_scan: (Micros, usize),
+    /// When `retention` next checks an image of the cluster state, and that image's index.
+    scan_at: Micros,
+    scan_index: usize,
 }
 
 impl Images {
     pub(super) const fn new() -> Self {
         Self {
-            wanted: None,
-            offered: None,
+            downloads: [None, None],
+            streams: Streams::new(),
             progress_at: Micros(0),
             denials: Vec::new(),
             uploads: RecentUploads::NONE,
-            next_scan: (Micros(0), 0),
+            scan_at: Micros(0),
+            scan_index: 0,
         }
     }
 
-    pub(super) fn forget(&mut self) {
-        (self.wanted, self.offered) = (None, None);
+    /// Drops all transfers at the start of an incarnation.
+    pub(super) fn reset(&mut self, setup: &Setup) {
+        self.downloads = [None, None];
+        self.streams.reset(setup);
         self.denials.clear();
         self.uploads = RecentUploads::NONE;
     }
 
     pub(super) fn deadline(&self) -> Micros {
-        let due = |incoming: &Option<Download>| incoming.as_ref().map(|one| one.fetch.deadline());
-        let all = [due(&self.wanted), due(&self.offered)];
-        all.into_iter().flatten().min().unwrap_or(Micros(u64::MAX))
+        let mut due = self.streams.deadline();
+        for origin in Origin::ALL {
+            if let Some(download) = &self.downloads[origin as usize]
+                && !self.streams.is_flowing(origin)
+            {
+                due = due.min(download.fetch.deadline());
+            }
+        }
+        due
     }
 
-    /// A board has answered that it does not have an image.
-    fn deny(&mut self, board: BoardId, digest: &Digest, now: Micros) {
+    fn download(&mut self, origin: Origin) -> &mut Option<Download> {
+        &mut self.downloads[origin as usize]
+    }
+
+    /// The download of this image, if there is one.
+    fn find(&mut self, digest: &Digest) -> Option<(Origin, &mut Download)> {
+        Origin::ALL
+            .into_iter()
+            .zip(&mut self.downloads)
+            .find_map(|(origin, download)| {
+                Some((
+                    origin,
+                    download.as_mut().filter(|it| it.fetch.digest() == digest)?,
+                ))
+            })
+    }
+
+    fn deny(&mut self, board: BoardId, digest: Digest, now: Micros) {
         if self.denials.is_full() {
             self.denials.remove(0);
         }
-        let room = self.denials.push((board, *digest, now.after(DENIED)));
-        assert!(room.is_ok(), "the oldest made room");
+        let until = now.after(DENIAL_LIFETIME);
+        self.denials.extend([Denial {
+            board,
+            digest,
+            until,
+        }]);
     }
 
-    /// Whom it is of no use to ask for an image now.
+    /// The boards that have recently denied having this image.
     fn denied(&self, digest: &Digest, now: Micros) -> BoardSet {
-        let denials = self.denials.iter();
-        let denials = denials.filter(|(_, what, until)| what == digest && now < *until);
-        BoardSet(denials.fold(0, |all, (board, ..)| all | board.bit()))
+        let denials = self
+            .denials
+            .iter()
+            .filter(|it| it.digest == *digest && now < it.until);
+        denials.map(|it| it.board).collect()
     }
 }
 
-/// The first image that a guest needs and that is not here.
+/// The first image that `guest` needs and this board lacks.
 pub(super) fn first_missing<
     H: AgentHost<B, G, D>,
     const B: usize,
@@ -102,23 +156,25 @@ pub(super) fn first_missing<
     guest: GuestId,
     host: &H,
 ) -> Option<Digest> {
-    let missing = state
+    state
         .images_of(guest)
-        .find(|digest| !host.has_image(digest));
-    missing.copied()
+        .find(|digest| !host.has_image(digest))
+        .copied()
 }
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    /// An image of the cluster state.
     fn image_record(&self, digest: &Digest) -> Option<&Image> {
-        let mut all = self.node.cluster_state().images.iter();
-        all.find(|image| image.digest == *digest)
+        self.node
+            .cluster_state()
+            .images
+            .iter()
+            .find(|image| image.digest == *digest)
     }
 
-    /// Has an image sent for that a guest lacks which has waited since `since`. From when on it is to be counted now,
-    /// since something may have come; none if it waits in vain.
+    /// Requests an image for a guest that has been waiting `since` then. Returns the new start of the wait, which moves
+    /// forward while data arrives, or `None` if the guest should give up.
     pub(super) fn await_image<H: AgentHost<B, G, D>>(
         &mut self,
         digest: &Digest,
@@ -127,127 +183,111 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     ) -> Option<Micros> {
         let since = match self.want_image(digest, false, host) {
             Ok(()) => since.max(self.images.progress_at),
-            // Somebody may come who has it.
+            // A board that has the image may still appear.
             Err(ImageRefusal::Silent) => since,
             Err(_) => return None,
         };
         (self.now.since(since) < super::START_TIMEOUT).then_some(since)
     }
 
-    /// Sees to it that an image comes, now or after the one that is on its way.
+    /// Starts downloading an image, unless it has to wait for the current download. The caller asks again until the
+    /// image is here.
     ///
     /// # Errors
-    /// Why it will not; `Silent` if nobody is known who has it.
+    /// Why the image cannot be downloaded: `Silent` if no live board is known to have it.
     fn want_image<H: AgentHost<B, G, D>>(
         &mut self,
         digest: &Digest,
-        spare: bool,
+        is_spare: bool,
         host: &mut H,
     ) -> Result<(), ImageRefusal> {
-        for is_upload in [false, true] {
-            if let Some(one) = self.download(is_upload)
-                && one.fetch.digest() == digest
-            {
-                one.spare &= spare;
-                return Ok(());
-            }
+        if let Some((_, download)) = self.images.find(digest) {
+            download.is_spare &= is_spare;
+            return Ok(());
         }
-        let now = self.now;
-        let Some(image) = self.image_record(digest) else {
-            return Err(ImageRefusal::Silent);
-        };
+        let image = self.image_record(digest).ok_or(ImageRefusal::Silent)?;
         let length = u32::try_from(image.size).map_err(|_| ImageRefusal::Length)?;
-        let mut untried = image.held - self.images.denied(digest, now);
-        untried.set(self.node.board(), false);
-        let source = self.next_source(&mut untried).ok_or(ImageRefusal::Silent)?;
-        match &self.images.wanted {
-            Some(other) if other.spare && !spare => {
-                host.end_image(other.fetch.digest(), false);
-                self.images.wanted = None;
+        let holders = image.held - self.images.denied(digest, self.now);
+        let source = self.next_source(holders).ok_or(ImageRefusal::Silent)?;
+        match self.images.download(Origin::Board) {
+            Some(other) if other.is_spare && !is_spare => {
+                self.end_download(Origin::Board, Err(ImageRefusal::Busy), host)
             }
             Some(_) => return Ok(()),
             None => {}
         }
-        self.allocate_image((digest, length), spare, host)?;
-        self.images.wanted = Some(Download {
-            fetch: Fetch::new(*digest, length, now),
+        self.allocate_image(digest, length, is_spare, host)?;
+        *self.images.download(Origin::Board) = Some(Download {
+            fetch: Fetch::new(*digest, length, self.now),
             source: Party::Board(source),
-            untried,
-            spare,
+            untried: holders - BoardSet::of(source),
+            is_spare,
         });
         self.poll_images(host);
         Ok(())
     }
 
-    /// Takes the next board that lives out of those that were not tried.
-    fn next_source(&self, untried: &mut BoardSet) -> Option<BoardId> {
-        // B is at most 64.
+    /// The first live board among `candidates`, counting on from this one so that downloads spread over the sources.
+    fn next_source(&self, candidates: BoardSet) -> Option<BoardId> {
         let own = self.node.board().at();
-        let mut after = (1..B).map(|step| BoardId(((own + step) % B) as u8));
-        let lives = |board: &BoardId| {
-            let peer = self.node.peer(*board);
-            untried.has(*board) && peer.is_some_and(|peer| peer.heard)
-        };
-        let found = after.find(lives)?;
-        untried.set(found, false);
-        Some(found)
+        // B is at most 64.
+        let mut others = (1..B).map(|step| BoardId(((own + step) % B) as u8));
+        others.find(|&board| {
+            candidates.has(board) && self.node.peer(board).is_some_and(|peer| peer.heard)
+        })
     }
 
-    /// Asks for what is due, and gives up who is silent.
+    /// Sends the requests, chunks and acks that are due, and replaces silent sources.
     pub(super) fn poll_images<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
-        if let Some(mut incoming) = self.images.wanted.take() {
-            if incoming.fetch.is_stuck(self.now) {
-                match self.next_source(&mut incoming.untried) {
-                    Some(source) => {
-                        incoming.source = Party::Board(source);
-                        incoming.fetch.switch_source(self.now);
-                        self.images.wanted = Some(incoming);
-                    }
-                    None => host.end_image(incoming.fetch.digest(), false),
-                }
-            } else {
-                self.images.wanted = Some(incoming);
+        self.images.streams.poll(self.now, host);
+        for origin in Origin::ALL {
+            let Some(download) = self.images.download(origin) else {
+                continue;
+            };
+            if download.fetch.is_stuck(self.now) {
+                let untried = download.untried;
+                self.switch_source(origin, untried, host);
             }
-        }
-        if let Some(incoming) = self.images.offered.take() {
-            if incoming.fetch.is_stuck(self.now) {
-                let digest = *incoming.fetch.digest();
-                host.end_image(&digest, false);
-                let why = ImageRefusal::Silent;
-                self.send_message(
-                    incoming.source,
-                    &ServiceMessage::Refuse { digest, why },
-                    host,
-                );
-            } else {
-                self.images.offered = Some(incoming);
-            }
-        }
-        for is_upload in [false, true] {
-            let now = self.now;
-            let asked = self.download(is_upload).as_mut().and_then(|one| {
-                let again = one.fetch.is_retry_due(now);
-                let ask = one.fetch.ask(now)?;
-                Some((one.source, again, ask))
-            });
-            if let Some((source, again, ask)) = asked {
-                if again && let Some(at) = self.peers.find(Recipient::One(source)) {
-                    host.doubt_link(at);
-                }
-                self.send_message(source, &ask, host);
+            self.request_stream(origin, host);
+            if !self.images.streams.is_flowing(origin) {
+                self.request_pieces(origin, host);
             }
         }
     }
 
-    fn download(&mut self, is_upload: bool) -> &mut Option<Download> {
-        if is_upload {
-            &mut self.images.offered
-        } else {
-            &mut self.images.wanted
-        }
+    /// Continues a download from one of the `untried` boards, or gives it up.
+    fn switch_source<H: AgentHost<B, G, D>>(
+        &mut self,
+        origin: Origin,
+        untried: BoardSet,
+        host: &mut H,
+    ) {
+        let (Some(source), Some(download)) =
+            (self.next_source(untried), self.images.download(origin))
+        else {
+            return self.end_download(origin, Err(ImageRefusal::Silent), host);
+        };
+        download.source = Party::Board(source);
+        download.untried.set(source, false);
+        download.fetch.switch_source(self.now);
+        self.images.streams.close(origin, self.now, host);
     }
 
-    /// What concerns images.
+    fn request_pieces<H: AgentHost<B, G, D>>(&mut self, origin: Origin, host: &mut H) {
+        let Some(download) = self.images.download(origin) else {
+            return;
+        };
+        let (source, is_retry) = (download.source, download.fetch.is_retry_due(self.now));
+        let Some(request) = download.fetch.ask(self.now) else {
+            return;
+        };
+        if is_retry && let Some(destination) = self.peers.find(Recipient::One(source)) {
+            host.doubt_link(destination);
+        }
+        self.send_message(source, &request, host);
+    }
+
+    /// Handles the service messages of image transfer, and ignores all others.
     pub(super) fn on_image_message<H: AgentHost<B, G, D>>(
         &mut self,
         from: Party,
@@ -259,164 +299,161 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 digest,
                 first,
                 wanted,
-            } => self.send_pieces(from, &digest, first, wanted, host),
+            } => self.send_pieces(from, digest, first, wanted, host),
+            ServiceMessage::AskStream { request } => self.serve_stream(from, &request, host),
             ServiceMessage::Piece {
                 digest,
                 number,
                 bytes,
-            } => self.take_piece(from, &digest, number, bytes, host),
-            ServiceMessage::NotHere { digest } => {
-                // As if it had been silent for too long.
-                let long_ago = Micros(self.now.0.saturating_sub(TIMEOUT.0));
-                if let Some(one) = &mut self.images.wanted
-                    && let Party::Board(board) = from
-                    && one.source == from
-                    && *one.fetch.digest() == digest
+            } => {
+                if let Some((origin, download)) = self.images.find(&digest)
+                    && download.source == from
                 {
-                    one.fetch.switch_source(long_ago);
-                    self.images.deny(board, &digest, self.now);
+                    let state = download.fetch.take(number, bytes, self.now, host);
+                    self.on_download_progress(origin, &digest, state, host);
                 }
-                self.poll_images(host);
             }
-            ServiceMessage::Offer { digest, length } => self.on_offer(from, digest, length, host),
+            ServiceMessage::NotHere { digest } => {
+                if let Party::Board(board) = from
+                    && let Some((origin, download)) = self.images.find(&digest)
+                    && download.source == from
+                {
+                    let untried = download.untried;
+                    self.images.deny(board, digest, self.now);
+                    self.switch_source(origin, untried, host);
+                }
+            }
+            ServiceMessage::Offer { digest, length } if matches!(from, Party::Operator(_)) => {
+                let outcome = self.on_offer(from, digest, length, host);
+                self.answer_tool(from, digest, outcome, host);
+            }
             _ => {}
         }
     }
 
-    /// Gives pieces of an image that is here.
+    /// Answers a request for pieces. Bit `n` of `wanted` asks for piece `first + n`.
     fn send_pieces<H: AgentHost<B, G, D>>(
         &mut self,
         to: Party,
-        digest: &Digest,
+        digest: Digest,
         first: u32,
         wanted: u16,
         host: &mut H,
     ) {
-        let Some(length) = host.image_length(digest) else {
-            return self.send_message(to, &ServiceMessage::NotHere { digest: *digest }, host);
+        let Some(length) = host.image_length(&digest) else {
+            return self.send_message(to, &ServiceMessage::NotHere { digest }, host);
         };
-        let numbers = (0..WINDOW).filter(|bit| wanted >> bit & 1 != 0);
-        for number in numbers.filter_map(|bit| first.checked_add(bit)) {
-            let mut bytes = [0; PIECE];
-            let Some((from, size)) = piece_range(number, length) else {
+        let bits = (0..WINDOW).filter(|bit| wanted >> bit & 1 != 0);
+        for number in bits.filter_map(|bit| first.checked_add(bit)) {
+            let Some((offset, size)) = piece_range(number, length) else {
                 return;
             };
-            if !host.read(digest, from, &mut bytes[..size]) {
+            let bytes = &mut [0; PIECE][..size];
+            if !host.read(&digest, offset, bytes) {
                 return;
             }
-            let piece = ServiceMessage::Piece {
-                digest: *digest,
-                number,
-                bytes: &bytes[..size],
-            };
-            self.send_message(to, &piece, host);
+            self.send_message(
+                to,
+                &ServiceMessage::Piece {
+                    digest,
+                    number,
+                    bytes,
+                },
+                host,
+            );
         }
     }
 
-    fn take_piece<H: AgentHost<B, G, D>>(
+    /// Notes that a download has received data, and ends it if that was the last.
+    fn on_download_progress<H: AgentHost<B, G, D>>(
         &mut self,
-        from: Party,
-        digest: &Digest,
-        number: u32,
-        bytes: &[u8],
-        host: &mut H,
-    ) {
-        let now = self.now;
-        for is_upload in [false, true] {
-            let slot = self.download(is_upload);
-            let Some(one) = slot else { continue };
-            if one.source != from || one.fetch.digest() != digest {
-                continue;
-            }
-            let state = one.fetch.take(number, bytes, now, host);
-            if state != State::Going {
-                *slot = None;
-                self.finish_download(from, digest, state, host);
-            }
-            if is_upload {
-                self.images.uploads.note(digest, now);
-            }
-            self.images.progress_at = now;
-        }
-        self.poll_images(host);
-    }
-
-    /// An image came to its end.
-    fn finish_download<H: AgentHost<B, G, D>>(
-        &mut self,
-        from: Party,
+        origin: Origin,
         digest: &Digest,
         state: State,
         host: &mut H,
     ) {
-        let whole = state == State::Whole;
-        host.end_image(digest, whole);
-        if whole {
-            self.announce(digest, host);
+        self.images.progress_at = self.now;
+        if origin == Origin::Tool {
+            self.images.uploads.note(digest, self.now);
         }
-        if let Party::Operator(_) = from {
-            let length = host.image_length(digest).filter(|_| whole);
-            let answer = match length {
-                Some(bytes) => ServiceMessage::Have {
-                    digest: *digest,
-                    bytes,
-                },
-                None => ServiceMessage::Refuse {
-                    digest: *digest,
-                    why: ImageRefusal::Digest,
-                },
-            };
-            self.send_message(from, &answer, host);
+        match state {
+            State::Going => {}
+            State::Whole => self.end_download(origin, Ok(()), host),
+            State::Wrong => self.end_download(origin, Err(ImageRefusal::Digest), host),
         }
     }
 
-    /// A tool has an image to give.
+    /// Keeps or discards a download's image, and reports the outcome of an upload to its tool.
+    fn end_download<H: AgentHost<B, G, D>>(
+        &mut self,
+        origin: Origin,
+        outcome: Result<(), ImageRefusal>,
+        host: &mut H,
+    ) {
+        let Some(Download { fetch, source, .. }) = self.images.download(origin).take() else {
+            return;
+        };
+        self.images.streams.close(origin, self.now, host);
+        host.end_image(fetch.digest(), outcome.is_ok());
+        if outcome.is_ok() {
+            self.announce(fetch.digest(), host);
+        }
+        if origin == Origin::Tool {
+            self.answer_tool(
+                source,
+                *fetch.digest(),
+                outcome.map(|()| fetch.received()),
+                host,
+            );
+        }
+    }
+
+    /// Handles a tool's offer of an image, which it repeats until the upload has ended. Returns how many bytes of the
+    /// image are here.
     fn on_offer<H: AgentHost<B, G, D>>(
         &mut self,
         from: Party,
         digest: Digest,
         length: u32,
         host: &mut H,
-    ) {
-        if !matches!(from, Party::Operator(_)) {
-            return;
-        }
+    ) -> Result<u32, ImageRefusal> {
         self.images.uploads.note(&digest, self.now);
         if let Some(bytes) = host.image_length(&digest) {
-            // The first announcement may have been lost with a leader.
+            // The first announcement may have been lost in a change of leader.
             self.announce(&digest, host);
-            return self.send_message(from, &ServiceMessage::Have { digest, bytes }, host);
+            return Ok(bytes);
         }
-        if let Some(one) = &mut self.images.offered
-            && *one.fetch.digest() == digest
-        {
-            let bytes = one.fetch.received();
-            one.source = from;
-            return self.send_message(from, &ServiceMessage::Have { digest, bytes }, host);
-        }
-        if let Some(one) = &self.images.wanted
-            && *one.fetch.digest() == digest
-        {
-            // It comes from another board.
-            let bytes = one.fetch.received();
-            return self.send_message(from, &ServiceMessage::Have { digest, bytes }, host);
-        }
-        let outcome = match self.images.offered {
-            Some(_) => Err(ImageRefusal::Busy),
-            None => self.allocate_image((&digest, length), false, host),
-        };
-        match outcome {
-            Ok(()) => {
-                self.images.offered = Some(Download {
-                    fetch: Fetch::new(digest, length, self.now),
-                    source: from,
-                    untried: BoardSet(0),
-                    spare: false,
-                });
-                self.send_message(from, &ServiceMessage::Have { digest, bytes: 0 }, host);
-                self.poll_images(host);
+        if let Some((origin, download)) = self.images.find(&digest) {
+            if origin == Origin::Tool {
+                // A restarted tool continues its upload.
+                download.source = from;
             }
-            Err(why) => self.send_message(from, &ServiceMessage::Refuse { digest, why }, host),
+            return Ok(download.fetch.received());
         }
+        if self.images.download(Origin::Tool).is_some() {
+            return Err(ImageRefusal::Busy);
+        }
+        self.allocate_image(&digest, length, false, host)?;
+        *self.images.download(Origin::Tool) = Some(Download {
+            fetch: Fetch::new(digest, length, self.now),
+            source: from,
+            untried: BoardSet(0),
+            is_spare: false,
+        });
+        Ok(0)
+    }
+
+    fn answer_tool<H: AgentHost<B, G, D>>(
+        &mut self,
+        tool: Party,
+        digest: Digest,
+        received: Result<u32, ImageRefusal>,
+        host: &mut H,
+    ) {
+        let answer = match received {
+            Ok(bytes) => ServiceMessage::Have { digest, bytes },
+            Err(why) => ServiceMessage::Refuse { digest, why },
+        };
+        self.send_message(tool, &answer, host);
     }
 }

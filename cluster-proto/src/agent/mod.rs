@@ -57,7 +57,9 @@ use crate::wire::auth::Authenticator;
 use crate::wire::frame::{MAX_BODY, Party, Recipient};
 use balancing::BalancerState;
 use clock::Clock;
-pub use host::{AgentHost, ArrivalStatus, GuestHost, JournalLost, NoGuests, RestoreProgress};
+pub use host::{
+    AgentHost, ArrivalStatus, GuestHost, JournalLost, NoGuests, RestoreProgress, StreamPeer,
+};
 use images::Images;
 use load::Loads;
 use peers::{Destination, Endpoint, Linked, PeerTable};
@@ -292,7 +294,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         first: impl FnOnce(&mut ClusterState<B, G, D>),
     ) {
         self.peers.clear();
-        self.images.forget();
+        self.images.reset(setup);
         self.clock = Clock::new();
         self.loads = Loads::new();
         self.balancer = BalancerState::NEW;

@@ -319,6 +319,10 @@ impl<'a> ServiceMessage<'a> {
                 service.put(to)?;
                 to.put(report)
             }
+            Self::AskStream { request } => {
+                74u8.put(to)?;
+                request.put(to)
+            }
             Self::AskAddresses { guest } => {
                 72u8.put(to)?;
                 guest.put(to)
@@ -557,6 +561,9 @@ impl<'a> ServiceMessage<'a> {
             73 => Self::Addresses {
                 guest: Wire::get(from)?,
                 addresses: from.rest(),
+            },
+            74 => Self::AskStream {
+                request: Wire::get(from)?,
             },
             _ => return Err(Malformed::Range),
         };

@@ -1,7 +1,7 @@
-//! Pulling one image: a window of pieces at a time, asked for again until it is whole.
+//! The download of one image: how much has arrived, its running digest, and which pieces to request next.
 //!
-//! Pieces go to where they belong as they come, in any order; the digest is carried on window by window, so that no
-//! step is long. Time comes in, what to ask comes out; where the bytes are kept is [`Store`]'s to know.
+//! Bytes arrive in order from an [image stream](super::image_stream), or as a window of pieces in any order, and a
+//! download can switch between the two at any time. The digest is computed along the way, so that no step is long.
 
 use sha2::{Digest as _, Sha256};
 
@@ -9,60 +9,59 @@ use super::{PIECE, ServiceMessage, WINDOW, piece_range, pieces};
 use crate::ids::{Micros, Span};
 use crate::state::types::Digest;
 
-/// A window of which no piece has come for so long is asked for again.
+/// The missing pieces of a window are requested again after this much silence.
 const RETRY: Span = Span::millis(60);
-/// A source from which nothing has come for so long is given up.
+/// A source that sends nothing for this long is given up.
 pub const TIMEOUT: Span = Span::millis(1_500);
 
 /// Where images are kept.
 pub trait Store {
-    /// Puts bytes of an image that is being fetched to their place.
+    /// Stores bytes of an image that is being downloaded, at offset `from`.
     fn write(&mut self, digest: &Digest, from: u32, bytes: &[u8]);
 
-    /// All bytes of an image that is being fetched pass by here in their order, as they go into its digest: for a sum
-    /// of the store's own.
+    /// Is called with every byte of a download once and in order, so that the store can compute its own checksum.
     fn pass(&mut self, digest: &Digest, bytes: &[u8]) {
         let _ = (digest, bytes);
     }
 
-    /// Gets bytes of an image that is here whole or in part; false if they are not.
+    /// Reads from a complete or partial image. Returns false if the store does not have that range.
     fn read(&self, digest: &Digest, from: u32, to: &mut [u8]) -> bool;
 }
 
-/// How far a fetch is.
+/// The state of a download.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It goes on.
+    /// Bytes are still missing.
     Going,
-    /// All of it is there, and is what the digest names.
+    /// The image is complete, and matches its digest.
     Whole,
-    /// All of it is there, and is something else.
+    /// The bytes received are not the image.
     Wrong,
 }
 
-/// An image on its way here.
+/// The download of one image.
 #[derive(Clone)]
 pub struct Fetch {
     digest: Digest,
     length: u32,
-    /// The first piece of the window.
-    first: u32,
-    /// Which pieces of the window are still to come.
+    /// The number of bytes that are in `sum`. The window starts with the piece that holds the next byte.
+    hashed: u32,
+    /// A bit for each piece of the window that has not arrived.
     missing: u16,
     asked_at: Option<Micros>,
-    /// When something last came from the present source.
+    /// When data last arrived from the current source.
     heard_at: Micros,
     sum: Sha256,
 }
 
 impl Fetch {
-    /// Begins to fetch the image `digest` of `length` bytes, more than none.
+    /// Starts the download of an image of `length` bytes, which must not be zero.
     #[must_use]
     pub fn new(digest: Digest, length: u32, now: Micros) -> Self {
         let mut fetch = Self {
             digest,
             length,
-            first: 0,
+            hashed: 0,
             missing: 0,
             asked_at: None,
             heard_at: now,
@@ -72,19 +71,19 @@ impl Fetch {
         fetch
     }
 
-    /// Which image.
+    /// The image's digest.
     #[must_use]
     pub fn digest(&self) -> &Digest {
         &self.digest
     }
 
-    /// How many bytes of it are here and in order.
+    /// The number of bytes that have arrived without a gap.
     #[must_use]
     pub fn received(&self) -> u32 {
-        (self.first.saturating_mul(PIECE as u32)).min(self.length)
+        self.hashed
     }
 
-    /// Goes on with another source.
+    /// Restarts the timers for a new source.
     pub fn switch_source(&mut self, now: Micros) {
         (self.asked_at, self.heard_at) = (None, now);
     }
@@ -95,21 +94,21 @@ impl Fetch {
         now.since(self.heard_at) >= TIMEOUT
     }
 
-    /// When there is something to do if nothing comes.
+    /// When to request pieces again or give up the source, if nothing arrives.
     #[must_use]
     pub fn deadline(&self) -> Micros {
         let again = self.asked_at.map_or(Micros(0), |at| at.after(RETRY));
         again.min(self.heard_at.after(TIMEOUT))
     }
 
-    /// Whether it is to ask again now, for what it has asked for in vain.
+    /// Whether the last request has gone unanswered, and has to be repeated.
     #[must_use]
     pub fn is_retry_due(&self, now: Micros) -> bool {
         let is_late = |at| now.since(at) >= RETRY;
         self.missing != 0 && self.asked_at.is_some_and(is_late)
     }
 
-    /// What to ask the source now, if anything.
+    /// The request for pieces that is due, if any.
     pub fn ask(&mut self, now: Micros) -> Option<ServiceMessage<'static>> {
         let due = self.asked_at.is_none_or(|at| now.since(at) >= RETRY);
         if !due || self.missing == 0 {
@@ -118,12 +117,12 @@ impl Fetch {
         self.asked_at = Some(now);
         Some(ServiceMessage::Ask {
             digest: self.digest,
-            first: self.first,
+            first: self.first_piece(),
             wanted: self.missing,
         })
     }
 
-    /// A piece came. One that is not wanted, or not as long as it should be, is dropped.
+    /// Stores a piece. One that is not missing from the window, or has the wrong length, is ignored.
     pub fn take(
         &mut self,
         number: u32,
@@ -131,7 +130,7 @@ impl Fetch {
         now: Micros,
         store: &mut impl Store,
     ) -> State {
-        let index = number.wrapping_sub(self.first);
+        let index = number.wrapping_sub(self.first_piece());
         let range = piece_range(number, self.length);
         let Some((from, length)) = range.filter(|_| index < WINDOW) else {
             return State::Going;
@@ -139,7 +138,11 @@ impl Fetch {
         if length != bytes.len() || self.missing >> index & 1 == 0 {
             return State::Going;
         }
-        store.write(&self.digest, from, bytes);
+        store.write(
+            &self.digest,
+            from.max(self.hashed),
+            self.unhashed(from, bytes),
+        );
         self.missing &= !(1 << index);
         self.heard_at = now;
         if self.missing != 0 {
@@ -150,37 +153,75 @@ impl Fetch {
         self.finish_window(store)
     }
 
-    /// The window is complete: its bytes go into the sum, and the next one is opened.
-    fn finish_window(&mut self, store: &mut impl Store) -> State {
-        let mut bytes = [0; PIECE];
-        for number in self.first..self.first.saturating_add(WINDOW) {
-            let Some((from, length)) = piece_range(number, self.length) else {
-                break;
-            };
-            if !store.read(&self.digest, from, &mut bytes[..length]) {
-                return State::Wrong;
-            }
-            self.sum.update(&bytes[..length]);
-            store.pass(&self.digest, &bytes[..length]);
+    /// Stores a stream's bytes from `offset` on, skipping those that pieces have already brought.
+    pub(super) fn append(
+        &mut self,
+        offset: u32,
+        bytes: &[u8],
+        now: Micros,
+        store: &mut impl Store,
+    ) -> State {
+        if offset > self.hashed || bytes.len() > (self.length - offset) as usize {
+            return State::Wrong;
         }
-        self.first += WINDOW;
-        self.asked_at = None;
-        self.open_window();
-        if self.missing != 0 {
+        self.heard_at = now;
+        let new = self.unhashed(offset, bytes);
+        if new.is_empty() {
             return State::Going;
         }
+        store.write(&self.digest, self.hashed, new);
+        self.hash(new, store);
+        self.open_window()
+    }
+
+    /// The part of `bytes`, which start at `offset`, that may be stored. What the digest covers must never change.
+    fn unhashed<'a>(&self, offset: u32, bytes: &'a [u8]) -> &'a [u8] {
+        bytes
+            .get(self.hashed.saturating_sub(offset) as usize..)
+            .unwrap_or_default()
+    }
+
+    fn hash(&mut self, bytes: &[u8], store: &mut impl Store) {
+        self.sum.update(bytes);
+        store.pass(&self.digest, bytes);
+        self.hashed += bytes.len() as u32;
+    }
+
+    fn first_piece(&self) -> u32 {
+        self.hashed / PIECE as u32
+    }
+
+    /// Adds a complete window to the digest, and opens the next.
+    fn finish_window(&mut self, store: &mut impl Store) -> State {
+        let end = (self.first_piece() + WINDOW)
+            .saturating_mul(PIECE as u32)
+            .min(self.length);
+        let mut buffer = [0; PIECE];
+        while self.hashed < end {
+            let bytes = &mut buffer[..PIECE.min((end - self.hashed) as usize)];
+            if !store.read(&self.digest, self.hashed, bytes) {
+                return State::Wrong;
+            }
+            self.hash(bytes, store);
+        }
+        self.asked_at = None;
+        self.open_window()
+    }
+
+    /// Marks the pieces that follow the hashed bytes as missing, or checks the digest if there are none.
+    fn open_window(&mut self) -> State {
+        if self.hashed < self.length {
+            let count = (pieces(self.length) - self.first_piece()).min(WINDOW);
+            self.missing = ((1u32 << count) - 1) as u16;
+            return State::Going;
+        }
+        self.missing = 0;
         let found: Digest = self.sum.clone().finalize().into();
         if found == self.digest {
             State::Whole
         } else {
             State::Wrong
         }
-    }
-
-    /// All pieces of the window are to come.
-    fn open_window(&mut self) {
-        let left = pieces(self.length).saturating_sub(self.first).min(WINDOW);
-        self.missing = ((1u32 << left) - 1) as u16;
     }
 }
 
@@ -303,6 +344,34 @@ mod tests {
             );
         }
         assert_eq!(fetch.missing, 0b1_1111, "all are still to come");
+    }
+
+    #[test]
+    fn neither_a_piece_nor_a_stream_changes_bytes_that_are_hashed() {
+        let (source, digest) = image(PIECE);
+        let (now, mut here) = (Micros(0), Bytes(std::vec![0; PIECE]));
+        let mut fetch = Fetch::new(digest, PIECE as u32, now);
+        let mut changed = source.clone();
+        changed[..100].fill(0xee);
+        assert_eq!(
+            fetch.append(0, &source[..100], now, &mut here),
+            State::Going
+        );
+        assert_eq!(
+            fetch.append(0, &changed[..200], now, &mut here),
+            State::Going
+        );
+        assert_eq!(fetch.take(0, &changed, now, &mut here), State::Whole);
+        assert_eq!(here.0, source);
+    }
+
+    #[test]
+    fn a_stream_that_is_longer_than_the_image_is_rejected() {
+        let mut fetch = Fetch::new(image(10).1, 10, Micros(0));
+        assert_eq!(
+            fetch.append(0, &[0; 11], Micros(0), &mut Bytes(std::vec![0; 10])),
+            State::Wrong
+        );
     }
 
     #[test]

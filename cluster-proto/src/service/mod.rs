@@ -1,22 +1,17 @@
-//! What boards and tools tell one another beside the protocol: images, piece by piece, guests' consoles, how moves go
-//! ([`progress`]), and [`checkpoints`], what passes guests' network cards ([`cards`]), how busy boards and guests are
-//! ([`load`]), how warm boards are ([`health`]), which guests sleep or are [`silent`], whose disks are full
-//! ([`overlays`]), which [`volumes`] there are, which image a board runs and which one its [`sd_card`] is to have, and
-//! how late it is ([`time`]).
+//! Service messages: the requests and answers that boards and tools exchange outside the consensus protocol.
 //!
-//! None of it decides anything about the cluster. It travels as service messages ([`crate::node::Effect::Parcel`]) in
-//! the protocol's own frames, so whoever sends is authenticated, and nothing here is believed of a stranger. Nothing
-//! here is relied on to arrive: who wants something asks again.
+//! They decide nothing about the cluster. They travel in the protocol's frames ([`crate::node::Effect::Parcel`]), so
+//! their sender is authenticated. They may get lost, and the requester then asks again.
 //!
-//! **Images are pulled.** Who lacks an image asks for a window of pieces and gets them in any order ([`fetch::Fetch`]);
-//! the other side keeps nothing between two questions. A tool that has an image to give offers it, and is asked for it
-//! like a board. An image is there when the SHA-256 of all of it is its name.
-//!
-//! **Consoles are read from a position on**, counted in bytes since the guest's first, so that a lost answer loses
-//! nothing. So is a board's own [`log`]. Console [`input`] is acknowledged. [`alerts`] say what is wrong with a board.
-//!
-//! **A guest is saved** by a bulk stream ([`crate::bulk`]) of which only the beginning, and what became of it, is said
-//! here.
+//! - Images: a board [`fetch`]es one by pieces, or as an [`image_stream`]. A tool offers an image, and is then asked
+//!   for it like a board.
+//! - Consoles and a board's [`log`] are read from a byte position on, so a lost answer loses nothing. Console [`input`]
+//!   is acknowledged.
+//! - Saves: only the request and a refusal are service messages. The guest travels in a [bulk stream](crate::bulk).
+//! - Guests: migration [`progress`], [`checkpoints`], counters of [`nics`], [`silent`] guests, full [`overlays`], and
+//!   the [`balancing`] of services.
+//! - Disks: [`volumes`], their [`contents`], and [`damage`].
+//! - Boards: [`load`], [`health`], [`alerts`], the [`time`] of day, and upgrades of the [`sd_card`] under a [`seal`].
 
 pub mod alerts;
 pub mod balancing;
@@ -26,6 +21,7 @@ pub mod contents;
 pub mod damage;
 pub mod fetch;
 pub mod health;
+pub mod image_stream;
 pub mod input;
 pub mod load;
 pub mod log;
@@ -519,6 +515,11 @@ pub enum ServiceMessage<'a> {
         guest: GuestId,
         /// [`LearnedAddresses`](balancing::LearnedAddresses), encoded.
         addresses: &'a [u8],
+    },
+    /// From a board: asks for an image as a stream. The only answer is the stream itself.
+    AskStream {
+        /// The image, and the stream's parameters.
+        request: image_stream::StreamRequest,
     },
 }
 

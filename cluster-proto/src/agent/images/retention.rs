@@ -1,27 +1,27 @@
-//! Which images a board keeps, and what the cluster is told of them.
+//! Which images a board keeps, and how it announces them to the cluster.
 //!
-//! What no guest names any more is let go of, unless a tool has brought it a moment ago. A copy for guests of others
-//! stays while there is room.
+//! An image that no guest refers to is dropped, unless it has just been uploaded. A spare copy for guests on other
+//! boards stays as long as there is memory for it.
 
 use heapless::Vec;
 
 use super::super::{Agent, AgentHost};
+use super::Origin;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 use crate::limits::IMAGES_PER_GUEST;
 use crate::service::{IMAGE_MAX, ImageRefusal};
 use crate::state::types::{Digest, Operation, fetched_marker};
 use crate::wire::auth::Authenticator;
 
-/// Between two looks at the cluster state's images, of which each is at one.
+/// The interval at which the cluster state's images are checked, one at a time.
 const SCAN_INTERVAL: Span = Span::millis(100);
-/// What a tool has brought is kept for so long after it was last heard with an image: it may be about to have a guest
-/// made of it.
+/// How long uploads are kept after the last activity of a tool, which may be about to create a guest from them.
 const UPLOAD_GRACE: Span = Span::millis(10_000);
 
-/// Images that a tool has brought of late: those of a guest at the most.
+/// The most recent uploads: as many as one guest can have.
 pub(super) struct RecentUploads {
     images: Vec<Digest, IMAGES_PER_GUEST>,
-    /// When a tool was last heard with an image.
+    /// When a tool last offered or sent an image.
     at: Option<Micros>,
 }
 
@@ -31,7 +31,7 @@ impl RecentUploads {
         at: None,
     };
 
-    /// Whether guests may yet be made of what was brought.
+    /// Whether the grace period is still running.
     fn are_awaited(&self, now: Micros) -> bool {
         self.at.is_some_and(|at| now.since(at) < UPLOAD_GRACE)
     }
@@ -40,7 +40,7 @@ impl RecentUploads {
         self.are_awaited(now) && self.images.contains(digest)
     }
 
-    /// A tool has, or brings, an image.
+    /// Notes that a tool has offered this image or sent part of it.
     pub(super) fn note(&mut self, digest: &Digest, now: Micros) {
         if !self.are_awaited(now) {
             self.images.clear();
@@ -59,17 +59,17 @@ impl RecentUploads {
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
-    /// Looks at one of the cluster state's images: lets go of it if no guest needs it any more, corrects what is said
-    /// there of this board, and fetches it if this board is to keep a copy for guests of others.
+    /// Checks the next image of the cluster state: drops it if no guest needs it, corrects this board's entry, and
+    /// downloads it if this board should keep the spare copy.
     pub(in crate::agent) fn scan_next_image<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
-        let (due, at) = self.images.next_scan;
+        let (due, at) = (self.images.scan_at, self.images.scan_index);
         let (state, board) = (self.node.cluster_state(), self.node.board());
         if self.now < due || state.tenure(board).0 == 0 || self.node.leader().is_none() {
             return;
         }
         let found = state.images.get(at).map(|image| image.digest);
         let next = if found.is_some() { at + 1 } else { 0 };
-        self.images.next_scan = (self.now.after(SCAN_INTERVAL), next);
+        (self.images.scan_at, self.images.scan_index) = (self.now.after(SCAN_INTERVAL), next);
         let Some(digest) = found else {
             return;
         };
@@ -81,20 +81,21 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.announce(&digest, host);
         let state = self.node.cluster_state();
-        if self.images.wanted.is_none()
+        if self.images.download(Origin::Board).is_none()
             && !host.has_image(&digest)
             && state.next_holder(&digest) == Some(board)
         {
-            // If it cannot be had now, there is another look.
+            // After a failure, the next scan tries again.
             let _ = self.want_image(&digest, true, host);
         }
     }
 
-    /// Has room made for an image, at the cost of those that no guest needs any more; and unless it is `spare` itself,
-    /// at that of copies for guests of others.
+    /// Allocates memory for an image. If necessary it evicts unused images, and then spare copies unless the new image
+    /// is a `spare` itself.
     pub(super) fn allocate_image<H: AgentHost<B, G, D>>(
         &mut self,
-        (digest, length): (&Digest, u32),
+        digest: &Digest,
+        length: u32,
         spare: bool,
         host: &mut H,
     ) -> Result<(), ImageRefusal> {
@@ -119,14 +120,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Err(ImageRefusal::NoRoom)
     }
 
-    /// Has it agreed whether this board holds an image, and whether it took memory for it, if the cluster state says
-    /// otherwise.
+    /// Corrects the cluster state's record of whether this board holds an image, and whether that takes guest memory.
     pub(super) fn announce<H: AgentHost<B, G, D>>(&mut self, digest: &Digest, host: &mut H) {
         let (board, length) = (self.node.board(), host.image_length(digest));
         let known = self
             .image_record(digest)
             .map_or(BoardSet(0), |image| image.held);
-        // In this order, so that nobody takes it for one of the package meanwhile.
+        // In this order, so that a downloaded image never looks like part of the boot package.
         let notes = [
             (fetched_marker(board), host.is_fetched(digest)),
             (board, length.is_some()),
@@ -134,14 +134,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         for (board, holds) in notes {
             if known.has(board) != holds {
                 let size = length.map_or(0, u64::from);
-                self.note_held((digest, size), board, holds, host);
+                self.note_held(digest, size, board, holds, host);
             }
         }
     }
 
     fn note_held<H: AgentHost<B, G, D>>(
         &mut self,
-        (digest, size): (&Digest, u64),
+        digest: &Digest,
+        size: u64,
         board: BoardId,
         holds: bool,
         host: &mut H,
