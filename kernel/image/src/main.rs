@@ -44,6 +44,7 @@ mod guests;
 mod health;
 mod host;
 mod housekeeping;
+mod image_streams;
 mod images;
 mod interrupts;
 mod journal;

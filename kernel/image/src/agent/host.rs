@@ -4,6 +4,7 @@ use cluster_proto::agent::Provision;
 use cluster_proto::agent::peers::Destination;
 use cluster_proto::agent::{self, JournalLost, RestoreProgress};
 use cluster_proto::bulk::frame::StreamId;
+use cluster_proto::bulk::frame::{Body, StreamKey};
 use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES, WEIGHT_MAX};
@@ -44,6 +45,7 @@ use crate::boot::image;
 use crate::clock::ticks_at;
 use crate::guests::{self, GuestEvent};
 use crate::migration::{events, inbox, progress};
+use crate::net::datagram::{BULK_PORT, FrameBuffer};
 use crate::protection::stats;
 use crate::run_queue;
 use crate::upgrade::{self, SealedImage};
@@ -139,6 +141,16 @@ impl<H> Store for AgentHost<'_, H> {
 impl<H: Host> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     fn send(&mut self, to: Destination, frame: &[u8]) {
         self.network.send_datagram(to, frame, self.view);
+    }
+
+    fn send_stream(&mut self, to: agent::StreamPeer, key: &StreamKey, body: &Body<'_>) {
+        let mut buffer = FrameBuffer::EMPTY;
+        self.network
+            .send_bulk(to.endpoint(BULK_PORT), (key, body), &mut buffer, self.view);
+    }
+
+    fn stream_capacity(&mut self, to: agent::StreamPeer) -> usize {
+        self.network.stream_capacity(to.endpoint(BULK_PORT))
     }
 
     fn doubt_link(&mut self, to: Destination) {

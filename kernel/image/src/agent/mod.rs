@@ -55,10 +55,10 @@ use smoltcp::wire::EthernetAddress;
 
 use crate::clock::{now, ticks_at};
 use crate::migration::{events, pending};
-use crate::net;
 use crate::net::datagram::FRAME_BYTES;
 use crate::run_queue::MAX_BOARD_GUESTS;
 use crate::{alert, guests, info, journal, led, memory, random, smp, upgrade, wall_clock, warn};
+use crate::{image_streams, net};
 use state::{AgentHost, State};
 
 /// The cluster state of a board.
@@ -168,6 +168,9 @@ pub fn initialise(package: &Package<'static>, hardware: Hardware) {
     }
     member.agent.expect(package.manifest(), net::datagram::PORT);
     member.agent.expect_links(settings.links);
+    member
+        .agent
+        .enable_image_streams(image_streams::take_rings());
     member.state.begin(package, setup.key, setup.former_key);
     wall_clock::follow_cluster();
     if let Some(network) = net::network() {
@@ -257,7 +260,7 @@ fn capacity(hardware: Hardware) -> Capacity {
 
 /// When core 0 has something to do here, by the counter.
 pub fn next_event() -> u64 {
-    DUE.load(Ordering::Relaxed)
+    DUE.load(Ordering::Relaxed).min(image_streams::next_event())
 }
 
 /// Whether core 0 has something to do here now.
@@ -316,6 +319,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
             break;
         }
     }
+    image_streams::drain(|frame| agent.receive_stream(now(), frame, &mut hands));
     hands.answer_pending_streams(agent, now());
     while let Some(event) = hands.next_event() {
         agent.local(now(), event, &mut hands);

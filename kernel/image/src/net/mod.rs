@@ -372,6 +372,7 @@ impl Network {
                 from.station = neighbours::UNKNOWN_MAC;
             }
             match peek(bytes) {
+                Some((name, _)) if name.is_image() => crate::image_streams::enqueue(bytes),
                 Some((name, _)) if name.id.is_of_volumes() => replication::receive(bytes),
                 _ => inbox::receive(from, bytes),
             }
