@@ -1,5 +1,5 @@
-//! What a virtual machine needs of the board that runs it. The kernel implements it with its drivers; nothing here is
-//! `dyn`.
+//! What a virtual machine needs from the board that runs it. The kernel implements these traits. They are on the exit
+//! path, so they are always used through generics and never as `dyn`.
 
 use crate::device::pl011::Sink;
 use crate::device::virtio::block::disk::BoardDisk;
@@ -8,33 +8,33 @@ use crate::meter::Meter;
 use crate::stage2::{Fault, dirty};
 use crate::switch::{Forwarded, PortId};
 
-/// What a physical interrupt was, once the board has dealt with its own part.
+/// What a physical interrupt means for the loaded vCPU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HostInterrupt {
     /// EL1's virtual timer. It stays active until the guest deactivates it.
     VirtualTimer,
     /// The virtual CPU interface asks for maintenance.
     Maintenance,
-    /// The board's own, dealt with: a kick, its timer, a device.
+    /// An interrupt of the board itself, already handled: an IPI, EL2's timer or a device.
     Other,
 }
 
-/// The board's Ethernet, for a batch of frames.
+/// The board's switch, for one batch of frames.
 pub trait Network {
-    /// Forwards what a guest's card sends, now or when its [gate](crate::gate) clears it.
+    /// Forwards a frame from a guest's NIC, or buffers it until the guest's [gate](crate::gate) releases it.
     fn forward(
         &self,
         guest: usize,
         from: PortId,
         frame: Result<&Frame<'_>, Malformed>,
     ) -> Forwarded;
-    /// A card's queue was reset: it does not wait for room any more.
+    /// Cancels a NIC's wait for space on the uplink, because its queue was reset.
     fn forget(&self, port: PortId);
-    /// The batch is over: whoever got something is told. No lock of a device is held.
+    /// Ends the batch: rings the doorbell and interrupts the receivers. No device lock may be held.
     fn finish(self);
 }
 
-/// The board, on the core that asks. A guest is named by its place among the board's guests.
+/// The board, as the calling core sees it. A guest is named by the number of its slot on the board.
 pub trait Host {
     /// Where a guest's console output goes.
     type Console<'a>: Sink
@@ -53,37 +53,37 @@ pub trait Host {
     fn core(&self) -> u8;
     /// Takes one physical interrupt.
     fn interrupt(&self) -> HostInterrupt;
-    /// Whether this core has been asked to look whether the loaded vCPU should leave it. Looked at before every entry.
+    /// Whether a reschedule was requested on this core. It is checked before every entry into the guest.
     fn is_asked(&self) -> bool;
-    /// The answer, once asked. One that may hold a lock may stay a moment longer than its turn.
+    /// Serves that request, and returns whether the loaded vCPU must leave the core. A vCPU that may hold a spinlock
+    /// gets a short extension of its time slice.
     fn should_leave(&self, may_hold_lock: bool) -> bool;
-    /// Whether vCPUs outnumber cores, so that one that waits should leave.
+    /// Whether others need this core, so that an idle vCPU must leave it.
     fn is_shared(&self) -> bool;
     /// Makes a private physical interrupt of this core active, as if it had been acknowledged.
     fn activate(&self, intid: u32);
     /// Makes a private physical interrupt of this core inactive.
     fn deactivate(&self, intid: u32);
-    /// Makes another core leave its guest for a moment.
+    /// Sends an inter-processor interrupt, which makes another core exit its guest.
     fn kick(&self, core: u8);
-    /// Waits on this core for a physical interrupt, which stays pending, and counts how long with `meter`, too.
+    /// Waits for a physical interrupt, leaves it pending, and adds the idle time to `meter`.
     fn rest(&self, meter: &Meter);
-    /// A vCPU that may be parked should look again.
+    /// Makes a vCPU runnable if it is parked.
     fn wake(&self, guest: usize, vcpu: usize);
-    /// A vCPU that was off is to begin.
+    /// Makes a vCPU runnable that was powered off.
     fn turn_on(&self, guest: usize, vcpu: usize);
-    /// This core must leave its guest at `deadline` (physical counter) at the latest, or need not on the guest's
-    /// account.
+    /// Sets or clears the value of the physical counter at which this core must exit the guest.
     fn set_deadline(&self, deadline: Option<u64>);
-    /// A guest's watchdog is due earlier than when it was looked at last.
+    /// Reports that the deadline of a guest's watchdog has become earlier.
     fn watch(&self, guest: usize);
     /// Seconds since 1970 (UTC), modulo 2^32: as well as the board knows.
     fn time_of_day(&self) -> u32;
-    /// The loaded vCPU of a guest met a fault in the guest's RAM: its stage 2 and its log of written pages see to it.
+    /// Handles a stage 2 fault in the loaded guest's RAM: a first touch, or a write that has to be logged.
     fn memory_fault(&self, guest: usize, fault: Fault) -> dirty::FaultOutcome;
     /// A guest's console.
     fn console(&self, guest: usize) -> Self::Console<'_>;
-    /// The Ethernet that a guest's card is a port of.
+    /// Starts a batch of frames.
     fn network(&self) -> Self::Network<'_>;
-    /// The board's disk, for the device in a slot of a guest. What was submitted begins when the value is dropped.
+    /// The board's disk, for the device in a virtio slot. Submitted requests start when the value is dropped.
     fn disk(&self, guest: usize, slot: usize) -> Self::Disk<'_>;
 }

@@ -1,9 +1,9 @@
-//! A thing that all cores find without a lock, and that can be taken away from under them.
+//! Lock-free lookup with deferred reclamation, in the manner of RCU.
 //!
-//! Each core counts its laps ([`Laps`]): it *passes* where it holds nothing that it has found. Who withdraws a thing
-//! notes how far each core is, and has the thing for itself when each has passed since ([`Withdrawn::take`]): none that
-//! found it before can still have it in hand, and none has found it after. So to find costs one load. Whoever withdraws
-//! sees to it that every core passes soon, and never waits: it asks again.
+//! Each core counts its quiescent points in [`Laps`]: it *passes* where it holds no reference from
+//! [`Published::find`]. Withdrawing a value starts a grace period, a [`Round`]. Once every core has passed, nobody can
+//! still hold the value, and [`Withdrawn::take`] returns it. A lookup thus costs one load. The withdrawing core never
+//! blocks: it wakes the other cores and polls.
 
 use alloc::boxed::Box;
 use core::ptr;

@@ -212,8 +212,11 @@ pub fn clean_to_coherency(start: *const u8, length: usize) {
 ///
 /// # Safety
 /// The range is EL2's to write, page aligned, mapped as normal memory.
-#[cfg(target_os = "none")]
 pub unsafe fn zero_to_coherency(start: *mut u8, length: usize) {
+    if cfg!(not(target_os = "none")) {
+        // SAFETY: the caller's promise. Model cores have neither caches nor a block-zero instruction.
+        return unsafe { start.write_bytes(0, length) };
+    }
     let dczid = super::config::dczid();
     let (block, line) = (4usize << (dczid & 15), line());
     // DZP: the instruction is prohibited. Blocks that are no lines are for cores on which nobody counts.

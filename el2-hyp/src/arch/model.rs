@@ -1,8 +1,8 @@
-//! Cores that are made up, for tests on any machine: as the architecture describes them, as far as this crate drives
-//! one. Their interrupt controller is a GICv3.
+//! A software model of Arm cores with a GICv3, on which this crate and the kernel are tested on any machine.
 //!
-//! Each thread has a board of its own, on which one core at a time [does](on) what EL2 does. Where a guest is entered,
-//! the test is [asked](set_guest) what the guest does. What a real core punishes late or never, these punish at once.
+//! Each thread has its own cores and its own virtual counter. One core at a time [runs](on) EL2's code. Entering a
+//! guest calls a [function of the test](set_guest), which returns the exit. Mistakes that a real core would punish late
+//! or never, such as a missing barrier, panic at once.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,12 +1,11 @@
-//! A guest's virtio devices: what stands in each slot, and what an access, a frame or a completion leads to.
+//! A guest's virtio devices: dispatching register accesses, serving queues and delivering frames.
 //!
-//! **Who works.** A notification is served by the vCPU that made it, on its way out of the guest, in steps of [`STEP`]:
-//! between two of them the core looks whether it is wanted elsewhere, and what is left is noted in `pending` and done
-//! before the next entry. So whoever floods a device pays with its own time.
+//! There are no I/O threads. The vCPU that notifies a queue serves it during that exit, [`STEP`] requests at a time.
+//! Between steps the core checks whether it is needed elsewhere; the remainder is marked in `pending` and finished
+//! before the next entry. So a guest that floods a device pays with its own CPU time.
 //!
-//! **Locks**, each after those before it: a disk, or a card's transmit half; another guest's receive half; the board's
-//! own (disk, card); this guest's `vgic`. The registers of a card have a lock of their own, under which no other is
-//! taken.
+//! **Locks**, first to last: a disk or a NIC's transmit half; another guest's receive half; the board's disk or NIC;
+//! this guest's `vgic`. A NIC's registers have a separate lock.
 
 use alloc::boxed::Box;
 use core::sync::atomic::Ordering;
@@ -31,10 +30,10 @@ use crate::vgic::{Intid, VcpuId, VcpuMask};
 
 pub use crate::guest::nic::Nic;
 
-/// Requests or frames that are served at once, before the core looks whether it is wanted.
+/// How many requests or frames are served before the core checks for other work.
 pub const STEP: u32 = 64;
 
-/// What stands in a slot.
+/// The device in a virtio slot.
 pub enum Device {
     /// A disk.
     Block(Signals, Box<Mutex<Block<'static>>>),
@@ -210,8 +209,7 @@ impl Guest {
         self.update_line(host, slot, signals);
     }
 
-    /// The board's line has got further, or has turned to another guest: consoles that waited for it go on, and others
-    /// wait.
+    /// Resumes console output after the board's serial line has drained or switched to another guest.
     pub fn resume_consoles<H: Host>(&self, host: &H) {
         self.follow_uart(host);
         let mut left = self.console_blocked.swap(0, Ordering::AcqRel);
@@ -300,18 +298,16 @@ impl Guest {
         self.update_line(host, slot, &nic.signals);
     }
 
-    /// There is room for frames of a card that waited.
+    /// Resumes a NIC that found the uplink or its checkpoint buffer full.
     pub fn resume_transmit<H: Host>(&self, host: &H, slot: usize) {
         if let Some(Device::Network(nic)) = self.devices.get(slot) {
             self.serve_transmit(host, slot, nic);
         }
     }
 
-    /// Whether the guest is to do nothing now. Then what the device in a slot would go on with is left to its vCPUs,
-    /// for when they run again.
+    /// If the guest is frozen or stopping, leaves a device's work to the next vCPU that runs, and returns true.
     ///
-    /// The device's lock is held, so that a device does nothing any more when the guest is frozen and its lock was free
-    /// once ([`set_still`](Self::set_still)).
+    /// The caller holds the device's lock, on which [`set_quiesced`](Self::set_quiesced) relies.
     pub(super) fn defer_if_frozen<H: Host>(&self, host: &H, slot: usize) -> bool {
         if !self.is_frozen() && !self.is_stopping() {
             return false;
@@ -358,8 +354,7 @@ impl Guest {
         self.update_line(host, slot, &nic.signals);
     }
 
-    /// Goes on with what was left over, one step of each device; whether more is left. Before an entry, when the vCPU
-    /// was asked to look.
+    /// Takes one step for each device with deferred work, before an entry. Returns whether work remains.
     #[inline]
     pub(super) fn serve_pending<H: Host>(&self, host: &H) -> bool {
         if self.pending.load(Ordering::Relaxed) == 0 {
@@ -395,13 +390,13 @@ impl Guest {
         }
     }
 
-    /// There is more to do in a slot: some vCPU goes on with it before it enters the guest.
+    /// Has some vCPU continue a device's work before it next enters the guest.
     pub(super) fn defer<H: Host>(&self, host: &H, slot: usize) {
         self.pending.fetch_or(1 << slot, Ordering::AcqRel);
         self.notify_vcpus(host, VcpuMask::first(self.vcpus.len()));
     }
 
-    /// No card gets anything any more: the guest has stopped.
+    /// Resets the NICs of a stopped guest, so that they receive nothing more.
     pub fn stop_nics(&self) {
         for device in &self.devices {
             if let Device::Network(nic) = device {
@@ -410,7 +405,7 @@ impl Guest {
         }
     }
 
-    /// Every device as new, before the guest's memory is filled anew. No vCPU runs, and nothing is in flight.
+    /// Resets all devices before a boot. No vCPU may be running, and no disk request in flight.
     pub fn reset_devices(&self) {
         self.pending.store(0, Ordering::Relaxed);
         self.stalled.store(0, Ordering::Relaxed);

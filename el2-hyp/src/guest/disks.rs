@@ -1,4 +1,7 @@
-//! A guest's disks on the board's own: requests that complete later.
+//! The path between a guest's virtio disks and the board's disk.
+//!
+//! The vCPU that notifies a queue submits its requests (`serve_block`). They complete later, on the core that takes the
+//! disk's interrupt ([`Guest::complete`]).
 
 use core::sync::atomic::Ordering;
 
@@ -12,7 +15,7 @@ use crate::host::Host;
 use crate::volume::Extent;
 
 impl Guest {
-    /// One step of a disk's queue.
+    /// Submits up to [`STEP`] requests from a disk's queue.
     pub(super) fn serve_block<H: Host>(
         &self,
         host: &H,
@@ -31,8 +34,8 @@ impl Guest {
             Served::More => self.defer(host, slot),
             Served::Full => {
                 self.stalled.fetch_or(1 << slot, Ordering::AcqRel);
-                // The last completion of another device may have come before that was to be seen. This one's own
-                // cannot: they wait for its lock.
+                // Another device's last completion may have come before the bit was set, and then nobody would resume
+                // this one. Its own completions cannot race, since they need its lock.
                 if block.has_room(&mut host.disk(self.id, slot)) {
                     self.defer(host, slot);
                 }
@@ -40,7 +43,7 @@ impl Guest {
         }
     }
 
-    /// Requests to the board's disk have completed: their tags, and whether all went well.
+    /// Returns finished requests to the guest and interrupts it. `done` has each one's tag, and true if it succeeded.
     pub fn complete<H: Host>(
         &self,
         host: &H,
@@ -60,7 +63,7 @@ impl Guest {
         self.update_line(host, slot, signals);
     }
 
-    /// The board's disk has room again: devices that waited for it go on.
+    /// Resumes the devices that found the queue of the board's disk full.
     pub fn resume_disks<H: Host>(&self, host: &H) {
         let mut left = self.stalled.swap(0, Ordering::AcqRel);
         while left != 0 {
@@ -70,7 +73,7 @@ impl Guest {
         }
     }
 
-    /// The board's disk is broken: what it had has failed.
+    /// Fails all requests in flight, because the board's disk is broken.
     pub fn lose_disk<H: Host>(&self, host: &H) {
         for (slot, device) in self.devices.iter().enumerate() {
             if let Device::Block(signals, block) = device {
@@ -81,7 +84,7 @@ impl Guest {
         }
     }
 
-    /// What was counted of all its disks.
+    /// The counters of all its disks, summed.
     pub fn disk_counters(&self) -> Counters {
         let mut all = Counters::default();
         for device in &self.devices {
@@ -92,7 +95,7 @@ impl Guest {
         all
     }
 
-    /// Its disks in memory that are full, or nearly so.
+    /// Its ephemeral disks whose overlays are full or nearly full.
     pub fn full_disks(&self) -> impl Iterator<Item = FullDisk> {
         self.devices.iter().filter_map(|device| match device {
             Device::Block(_, block) => block.lock().fullness(),
@@ -108,7 +111,8 @@ impl Guest {
         })
     }
 
-    /// Requests that the board's disk has for this guest. Until there are none its memory is not to be used otherwise.
+    /// The number of this guest's requests at the board's disk. They may do DMA, so the guest's RAM must not be reused
+    /// before this is zero.
     pub fn in_flight(&self) -> usize {
         let disks = self.devices.iter().map(|device| match device {
             Device::Block(_, block) => block.lock().in_flight(),

@@ -1,17 +1,14 @@
-//! A virtual machine put together.
+//! A complete virtual machine. This file has its state, its creation and its reset.
 //!
-//! - here: what it is made of, and how it begins and ends.
-//! - [`run`]: a vCPU on a core: load, the loop of entries and exits, unload.
-//! - [`asleep`]: one that sleeps.
-//! - [`record`]: a guest as bytes.
-//! - [`traps`]: what each exit means.
-//! - [`mmio`]: where its devices are.
-//! - [`devices`], [`disks`], [`nic`]: the virtio ones.
-//! - [`liveness`]: its watchdog and its notice of a panic.
+//! - `run`: loading a vCPU onto a core, the loop of entries and exits, and unloading it.
+//! - `traps`: handling each kind of exit. `mmio`: dispatching an access to its device.
+//! - [`devices`], `disks`, `nic`: the virtio devices. `liveness`: the watchdog and the panic register.
+//! - `asleep`: suspend to RAM. `contention`: detecting a vCPU that spins on a lock.
+//! - [`record`]: saving and restoring vCPUs and devices, for migrations and checkpoints.
 //!
-//! Lock order, first to last: a vCPU's context (held while it is loaded), `power`, `uart`, `watchdog` or a virtio
-//! device's, `vgic`. Calls of the [`Host`](crate::host::Host) that kick or wake take locks that are the last of all;
-//! none of `power`, `uart` and `vgic` is held over them.
+//! **Locks**, first to last: a vCPU's context (held while it is loaded), `power`, `uart`, `watchdog` or a virtio
+//! device's, `vgic`. The [`Host`](crate::host::Host) calls that kick or wake a vCPU take locks that come last of all,
+//! and are never made with `power`, `uart` or `vgic` held.
 
 mod asleep;
 mod contention;
@@ -55,11 +52,11 @@ pub use run::Leave;
 pub enum Stop {
     /// It turned itself off.
     PowerOff,
-    /// It asked to begin anew.
+    /// It asked for a reboot.
     Reset,
     /// The board's operator, or the board itself, ended it.
     Ended,
-    /// It did what EL2 has no answer to.
+    /// It caused an exception that EL2 cannot handle.
     Unexpected {
         /// Which vCPU.
         vcpu: u8,
@@ -70,7 +67,7 @@ pub enum Stop {
     },
     /// It did not refresh its watchdog.
     Watchdog,
-    /// It told that it panics.
+    /// It reported a kernel panic.
     Panic,
     /// A physical system error came while it ran.
     SystemError {
@@ -82,7 +79,7 @@ pub enum Stop {
 }
 
 impl Stop {
-    /// Whether a machine of its own would begin anew after this.
+    /// Whether a physical machine would reboot after this.
     pub const fn is_reset(self) -> bool {
         matches!(self, Self::Reset | Self::Watchdog | Self::Panic)
     }
@@ -111,7 +108,7 @@ impl fmt::Display for Stop {
     }
 }
 
-/// What the board brings to a guest.
+/// The properties of the board's cores that a guest depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Hardware {
     /// The list registers, which also decide the kind of interrupt controller that the guest has.
@@ -120,7 +117,7 @@ pub struct Hardware {
     pub list_registers: usize,
     /// The physical virtual timer interrupt.
     pub virtual_timer: u32,
-    /// How its cores stand to Spectre.
+    /// The state of each Spectre mitigation.
     pub spectre: Mitigations,
 }
 
@@ -152,7 +149,7 @@ pub const MAX_CORES: usize = 8;
 
 /// A virtual machine.
 pub struct Guest {
-    /// Its place among the board's guests.
+    /// The number of its slot on the board.
     pub id: usize,
     /// Its name.
     pub name: String,
@@ -173,17 +170,17 @@ pub struct Guest {
     uart: Mutex<Pl011>,
     watchdog: Mutex<Watchdog>,
     clock: Mutex<Pl031>,
-    /// What stands in the virtio slots, from the first on.
+    /// The device in each virtio slot.
     devices: Box<[Device]>,
-    /// Slots in which a step of work is left over, a bit each.
+    /// A bit for each virtio slot with work that a vCPU must finish before its next entry.
     pending: AtomicU32,
-    /// Slots in which work waits for room at the board's disk, a bit each.
+    /// A bit for each virtio slot that waits for space in the queue of the board's disk.
     stalled: AtomicU32,
-    /// Slots in which output waits for room on the board's line, a bit each.
+    /// A bit for each virtio slot whose output waits for the board's serial line.
     console_blocked: AtomicU32,
-    /// The vCPU that each core loaded last, for [`run`]'s care of the TLB.
+    /// The vCPU that each core loaded last. Loading a different one flushes that core's TLB.
     last_loaded: [AtomicU8; MAX_CORES],
-    /// It is to do nothing until it may go on; the board keeps its vCPUs off the cores.
+    /// Devices defer their work. Keeping the vCPUs off the cores is up to the board.
     frozen: AtomicBool,
     stopping: AtomicBool,
     stop: Mutex<Option<Stop>>,
@@ -278,7 +275,7 @@ impl Guest {
         machine::Version::from_number(number).expect("only versions are stored")
     }
 
-    /// It is to start as a guest machine of that version, or goes on as one.
+    /// Sets the version of the guest machine, before a boot or a restore.
     pub fn set_machine(&self, version: machine::Version) {
         self.machine.store(version as u16, Ordering::Relaxed);
     }
@@ -288,7 +285,7 @@ impl Guest {
         (self.machine() >= machine::Version::V3).then(|| *self.generation.lock())
     }
 
-    /// It is to start with that VM generation ID, or goes on with it.
+    /// Sets the VM generation ID, before a boot or a restore.
     pub fn set_generation(&self, id: machine::Generation) {
         *self.generation.lock() = id;
     }
@@ -320,15 +317,13 @@ impl Guest {
         &self.vcpus
     }
 
-    /// Ends the guest: each vCPU leaves its core as soon as it looks, and none is entered again. The first reason
-    /// stands. The caller asks the vCPUs to look.
+    /// Stops the guest: no vCPU enters it again. The first reason is kept. The caller must notify the vCPUs.
     pub fn request_stop(&self, reason: Stop) {
         self.stop.lock().get_or_insert(reason);
         self.stopping.store(true, Ordering::Release);
     }
 
-    /// Says whether its devices are to put off what the board's events would have them do. The caller sees to the
-    /// vCPUs.
+    /// Makes the devices defer all work, or stop doing so. The caller holds or releases the vCPUs.
     pub fn set_frozen(&self, frozen: bool) {
         self.frozen.store(frozen, Ordering::SeqCst);
     }

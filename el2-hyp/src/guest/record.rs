@@ -1,12 +1,12 @@
-//! A guest as bytes, and a guest made of them.
+//! Saving a guest's vCPUs and devices to a [record](crate::record), and restoring them from one.
 //!
-//! **To bytes.** Pages and blocks go while the guest runs (`record::content`). Then it stops: no vCPU is loaded, none
-//! will be, and nothing is in flight at the board's disk (or that is [paused](Guest::pause)), and its cards take no
-//! frames ([`Guest::set_quiesced`]). [`Guest::write_state`] writes the rest, a section a call.
+//! **Saving.** RAM and disk overlays are copied while the guest runs (`record::content`). Then it is stopped: no vCPU
+//! is loaded, its NICs take no frames ([`Guest::set_quiesced`]), and its disk requests have finished or their
+//! completions are [held back](Guest::pause). [`Guest::write_state`] then writes the rest, one section in each call.
 //!
-//! **From bytes.** A guest with the same vCPUs and devices was made, and never ran. Its memory and disks have been
-//! filled. [`Guest::can_adopt`] compares what has come with what was made, and changes nothing; [`Guest::adopt`] then
-//! cannot fail. After that each vCPU that is on is to be put on a core, as after PSCI's CPU_ON.
+//! **Restoring.** The destination creates a guest with the same vCPUs and devices, and fills its RAM and overlays.
+//! [`Guest::can_adopt`] checks the received state without changing anything, so that [`Guest::adopt`] cannot fail after
+//! the cluster has committed the hand-over. The caller then schedules each vCPU that is powered on.
 
 use core::ops::Range;
 use core::sync::atomic::Ordering;
@@ -31,7 +31,7 @@ use crate::vcpu::Context;
 use crate::vgic::{VcpuId, VcpuMask};
 use crate::volume::overlay::Overlay;
 
-/// What has come is not what was made for it.
+/// How a received state differs from the guest that was created for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mismatch {
     /// It has another interrupt controller, or other numbers of vCPUs or bytes.
@@ -54,7 +54,7 @@ impl Hardware {
 }
 
 impl Guest {
-    /// Whether its record has all that is on its disks. Those on boards' disks are in none.
+    /// Whether all its disks are ephemeral. A record does not contain volumes.
     pub fn has_all_in_record(&self) -> bool {
         self.devices.iter().all(|device| match device {
             Device::Block(_, block) => block.lock().extent().is_none(),
@@ -78,10 +78,7 @@ impl Guest {
         }
     }
 
-    /// Why a guest of that header cannot become this one, which was made for it on this board.
-    ///
-    /// # Errors
-    /// [`Incompatible`](crate::record::header::Incompatible).
+    /// Checks that this guest and this board's cores can continue the guest that `header` describes.
     pub fn can_host(&self, header: &Header) -> Result<(), crate::record::header::Incompatible> {
         header.fits(&Board {
             gic: self.gic_version(),
@@ -104,7 +101,7 @@ impl Guest {
         })
     }
 
-    /// Makes all blocks in `range` of the disk in a slot that differ from its image count as changed: a copy begins.
+    /// Starts a copy of a disk: marks as dirty each block in `range` that differs from the disk's image.
     ///
     /// # Panics
     /// If the range goes beyond the disk.
@@ -238,10 +235,7 @@ impl Guest {
         })
     }
 
-    /// Whether this guest, which was made for what has come and never ran, can become it.
-    ///
-    /// # Errors
-    /// What is not the same.
+    /// Checks that a received state matches this guest, which has never run.
     pub fn can_adopt(&self, parts: &GuestState) -> Result<(), Mismatch> {
         let header = &parts.header;
         let same = header.gic == self.gic_version()
@@ -273,11 +267,11 @@ impl Guest {
         Ok(())
     }
 
-    /// Becomes what has come. Its counter goes on from where it stood. Each device looks once for work; a card's guest
-    /// is still to be asked to announce itself. Its memory has been made coherent for a guest whose caches may be off.
+    /// Takes over a received state. The virtual counter never jumps back, and each device checks its queues once. The
+    /// caller has cleaned the RAM to the point of coherency, and calls [`announce`](Self::announce) afterwards.
     ///
     /// # Panics
-    /// If it [cannot](Self::can_adopt).
+    /// If [`can_adopt`](Self::can_adopt) fails.
     pub fn adopt(&self, mut parts: GuestState) {
         assert!(self.can_adopt(&parts).is_ok(), "another guest");
         parts.settle_lines();
@@ -316,9 +310,11 @@ impl Guest {
         crate::arch::maintenance::invalidate_guest(self.vttbr);
     }
 
-    /// Says whether its devices do nothing for now, not even take frames: what they did between the last of its pages
-    /// and their queues would be in the one and not in the other. The guest is frozen, or goes on: a core that is still
-    /// serving a device has its lock, and one that comes later finds the guest frozen.
+    /// Stops or restarts all device activity, the reception of frames included. A device that worked between the copy
+    /// of the last pages and the copy of its queues would make the two inconsistent.
+    ///
+    /// The guest must be frozen first. Taking each device's lock then waits for a core that is still serving it, and a
+    /// core that comes later finds the guest frozen.
     pub fn set_quiesced(&self, is_quiesced: bool) {
         for device in &self.devices {
             match device {
@@ -334,8 +330,8 @@ impl Guest {
         }
     }
 
-    /// As [`set_still`](Self::set_still), for a stop that does not wait for the board's disk: what that completes is
-    /// kept from the guest until it [goes on](Self::unpause).
+    /// Like [`set_quiesced`](Self::set_quiesced), for a checkpoint, which does not wait for the board's disk:
+    /// completions are held back until [`unpause`](Self::unpause).
     pub fn pause(&self) {
         self.set_quiesced(true);
         for device in &self.devices {
@@ -357,9 +353,8 @@ impl Guest {
         self.resume_disks(host);
     }
 
-    /// Asks the guest to announce itself to its networks, by each card whose driver can, and has it look at both queues
-    /// of each: what happened in them last, before it came to this board, it may not have been told. One that sleeps is
-    /// left alone.
+    /// Asks each NIC's driver to announce the guest, and to check both queues, since an interrupt from just before the
+    /// hand-over may have been lost. A suspended guest is left alone.
     pub fn announce<H: Host>(&self, host: &H) {
         if self.is_asleep() {
             return;
