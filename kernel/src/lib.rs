@@ -2,3 +2,18 @@
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
+
+pub mod agent;
+pub mod cores;
+pub mod frame_pool;
+pub mod guests;
+pub mod images;
+pub mod limits;
+pub mod log;
+pub mod memory;
+pub mod random;
+pub mod run_queue;
+pub mod system;
+#[cfg(test)]
+mod testing;
+pub mod time;

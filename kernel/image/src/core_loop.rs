@@ -3,7 +3,6 @@
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use el2_hyp::arch::timer;
-use el2_hyp::guest::Leave;
 use el2_hyp::host::Host;
 use el2_hyp::meter::Meter;
 use el2_hyp::sched::EntityId;
@@ -92,24 +91,7 @@ fn run_entity(host: &CoreHost, entity: EntityId) {
     let leave = slot.guest.run(host, vcpu);
     host.track_timer_of(None);
     own.set_current(None);
-    match leave {
-        Leave::Preempted => run_queue::preempt(entity),
-        Leave::GivesWay => run_queue::give_way(entity),
-        Leave::Parked(until) => {
-            run_queue::park(entity, until, || slot.guest.vcpus()[vcpu].has_attention());
-        }
-        Leave::Off => {
-            run_queue::turn_off(entity, || slot.guest.is_on_pending(vcpu));
-            // Its guest may have been ended meanwhile, and this have been the last to leave.
-            if slot.guest.is_stopping() {
-                guests::vcpu_left(slot);
-            }
-        }
-        Leave::Stopped => {
-            run_queue::turn_off_for_good(entity);
-            guests::vcpu_left(slot);
-        }
-    }
+    guests::GUESTS.requeue(slot, vcpu, leave);
 }
 
 /// Waits for an interrupt and takes what has come.

@@ -42,6 +42,16 @@ impl CoreHost {
         })
     }
 
+    /// The calling core, which has been initialised.
+    pub fn current() -> Self {
+        let core = smp::this_core();
+        Self {
+            core: core as u8,
+            interrupts: interrupts::get(),
+            per_core: percore::of(core),
+        }
+    }
+
     /// What this core keeps.
     pub fn per_core(&self) -> &'static PerCore {
         self.per_core
@@ -53,7 +63,7 @@ impl CoreHost {
         let own = self.per_core;
         let work_at = own.work_at.load(Ordering::Relaxed);
         let mut first = own.guest_deadline.load(Ordering::Relaxed);
-        first = first.min(run_queue::next_event(self.core).unwrap_or(u64::MAX));
+        first = first.min(run_queue::next_due(self.core));
         first = first.min(own.timer_check_at.load(Ordering::Relaxed));
         first = first.min(work_at);
         if self.core == housekeeping::CORE {
@@ -328,7 +338,7 @@ impl Host for CoreHost {
     }
 
     fn memory_fault(&self, guest: usize, fault: Fault) -> dirty::FaultOutcome {
-        guests::slots::memory_fault(guest, fault)
+        guests::GUESTS.memory_fault(guest, fault)
     }
 
     #[inline]

@@ -120,10 +120,9 @@ pub fn virtual_timer() -> u32 {
     INTERRUPTS.get().expect("initialised").virtual_timer.get()
 }
 
-/// The faults of the counter, as the board's tree names them.
-pub fn timer_errata() -> impl Iterator<Item = &'static str> {
-    let interrupts = INTERRUPTS.get().expect("initialised");
-    interrupts.timer_errata.iter().copied().flatten()
+/// The board's interrupts, after [`initialise`].
+pub fn get() -> &'static Interrupts {
+    INTERRUPTS.get().expect("initialised")
 }
 
 /// Makes this core take interrupts; core 0 also takes the board's devices'.

@@ -31,7 +31,6 @@
 extern crate alloc;
 
 mod agent;
-mod assemble;
 mod boot;
 mod clock;
 mod console;
@@ -45,12 +44,10 @@ mod health;
 mod host;
 mod housekeeping;
 mod image_streams;
-mod images;
 mod interrupts;
 mod journal;
 mod led;
 mod libcalls;
-mod loader;
 mod memory;
 mod migration;
 mod net;
@@ -64,10 +61,12 @@ mod run_queue;
 mod smp;
 mod spectre;
 mod standalone;
+mod system;
 mod upgrade;
 mod usage;
 mod volumes;
 mod wall_clock;
+mod wiring;
 mod work;
 
 use alloc::boxed::Box;
@@ -81,6 +80,8 @@ use el2_hyp::arch::lists::Interface;
 use el2_hyp::arch::{maintenance, setup, vectors};
 use el2_hyp::frame::Mac;
 use el2_hyp::guest::Hardware;
+use kernel::guests::GuestHardware;
+use kernel::images;
 use platform::tree::{Gic, Tree};
 use spin::Once;
 
@@ -149,7 +150,11 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     };
     wall_clock::initialise(&tree, package.as_ref().map_or(0, |it| it.settings().date));
     start_devices(&tree, package.as_ref());
-    guests::initialise(hardware, virtual_cpu_interface(&tree));
+    guests::GUESTS.initialise(GuestHardware {
+        cores: hardware,
+        gicv: virtual_cpu_interface(&tree),
+        timer_errata: &interrupts::get().timer_errata,
+    });
     let member = package.as_ref().is_some_and(agent::is_for_member);
     if let Some(package) = package.as_ref().filter(|_| !member) {
         standalone::start_package(package);

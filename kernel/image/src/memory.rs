@@ -2,48 +2,37 @@
 //! own small things, and the frames from which guests get theirs.
 
 use alloc::vec::Vec;
-use core::alloc::Layout;
 use core::cell::UnsafeCell;
 use core::ops::Range;
 
 use aarch64_paging::descriptor::El23Attributes as Attributes;
 use aarch64_paging::idmap::IdMap;
 use aarch64_paging::paging::{El2, MemoryRegion};
-use buddy_system_allocator::{FrameAllocator, LockedHeap};
-use el2_hyp::addr::{BLOCK_2M, PAGE_SIZE, Pa};
+use buddy_system_allocator::LockedHeap;
+use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::lock::Mutex;
+use kernel::frame_pool::FramePool;
+pub use kernel::memory::*;
 use platform::tree::{Gic, ReservedKind, Tree};
 use spin::Once;
 
 use crate::boot::{self, image};
 
 /// EL2's heap: page tables of its own, guests' descriptions, the frame allocator's lists.
-const HEAP_SIZE: usize = 4 << 20;
-
 #[repr(C, align(4096))]
-struct HeapMemory(UnsafeCell<[u8; HEAP_SIZE]>);
+struct HeapMemory(UnsafeCell<[u8; HEAP_BYTES]>);
 
 // SAFETY: the allocator alone hands out the bytes.
 unsafe impl Sync for HeapMemory {}
 
 #[unsafe(link_section = ".noinit.heap")]
-static HEAP_MEMORY: HeapMemory = HeapMemory(UnsafeCell::new([0; HEAP_SIZE]));
+static HEAP_MEMORY: HeapMemory = HeapMemory(UnsafeCell::new([0; HEAP_BYTES]));
 
 #[global_allocator]
 static HEAP: LockedHeap<24> = LockedHeap::empty();
 
-/// Largest run of frames that is handed out as one: 2^18 pages, a block of 1 GiB.
-const FRAME_ORDERS: usize = 19;
-static FRAMES: Mutex<FrameAllocator<FRAME_ORDERS>> = Mutex::new(FrameAllocator::new());
-static STATE: Mutex<Accounts> = Mutex::new(Accounts {
-    free_frames: 0,
-    all_frames: 0,
-});
-
-struct Accounts {
-    free_frames: usize,
-    all_frames: usize,
-}
+/// The RAM that neither the image nor the firmware uses.
+pub static FRAMES: FramePool = FramePool::new();
 
 /// The root of the final tables, read by `secondary_start` on cores whose caches are off.
 #[unsafe(no_mangle)]
@@ -61,30 +50,17 @@ static MAP: Once<Mutex<IdMap<El2>>> = Once::new();
 /// Makes the heap usable. Called once, first of all.
 pub fn initialise_heap() {
     // SAFETY: the memory is this allocator's alone, and nothing was allocated before.
-    unsafe { HEAP.lock().init(HEAP_MEMORY.0.get() as usize, HEAP_SIZE) };
+    unsafe { HEAP.lock().init(HEAP_MEMORY.0.get() as usize, HEAP_BYTES) };
 }
 
-/// Gives the heap as much again, once and for good: boards that keep no checkpoints do not pay for their streams. None
-/// if there is no memory for it.
-pub fn double_heap() -> Option<()> {
-    static DONE: Once = Once::new();
-    let double = || {
-        for block in allocate_blocks(HEAP_SIZE as u64).ok_or(())? {
-            let start = block.0 as usize;
-            // SAFETY: the block was just taken, is never given back, and the identity map covers it.
-            unsafe { HEAP.lock().add_to_heap(start, start + BLOCK_2M as usize) };
-        }
-        Ok::<_, ()>(())
-    };
-    DONE.try_call_once(double).ok().copied()
-}
-
-/// Gives the heap so many more bytes for good, a power of two of pages. None if there is no memory for it.
-pub fn grow_heap(bytes: usize) -> Option<()> {
-    let start = allocate(bytes / PAGE_SIZE as usize)?.0 as usize;
-    // SAFETY: the frames were just taken, are never given back, and the identity map covers them.
+/// Adds memory to the heap.
+///
+/// # Safety
+/// The range is mapped, and nothing else uses it ever again.
+pub unsafe fn add_to_heap(start: Pa, bytes: usize) {
+    let start = start.0 as usize;
+    // SAFETY: the caller's promise.
     unsafe { HEAP.lock().add_to_heap(start, start + bytes) };
-    Some(())
 }
 
 /// What of the heap is in use, in bytes.
@@ -173,17 +149,10 @@ pub fn initialise(tree: &Tree) {
     taken.push(image);
     // The first page holds some boards' spin table, and no address of it is ever a good one.
     taken.push(0..PAGE_SIZE);
-    let mut frames = FRAMES.lock();
-    let mut accounts = STATE.lock();
     for range in subtract(ram, &taken) {
-        let (first, end) = (
-            (range.start / PAGE_SIZE) as usize,
-            (range.end / PAGE_SIZE) as usize,
-        );
-        frames.add_frame(first, end);
-        accounts.free_frames += end - first;
+        // SAFETY: these are whole pages of RAM that were mapped above, and that nobody has reserved.
+        unsafe { FRAMES.add(range) };
     }
-    accounts.all_frames = accounts.free_frames;
 }
 
 fn map_image(map: &mut IdMap<El2>) {
@@ -239,106 +208,7 @@ pub fn publish_to_uncached<T>(value: &T) {
     el2_hyp::arch::maintenance::clean_to_coherency((&raw const *value).cast(), size_of::<T>());
 }
 
-/// Frames that nobody has, and all that there are to have.
+/// The free frames, and all frames.
 pub fn frames() -> (usize, usize) {
-    let accounts = STATE.lock();
-    (accounts.free_frames, accounts.all_frames)
-}
-
-/// A run of `pages` frames (a power of two) aligned to its own size.
-pub fn allocate(pages: usize) -> Option<Pa> {
-    assert!(pages.is_power_of_two());
-    let size = pages * PAGE_SIZE as usize;
-    let layout = Layout::from_size_align(pages, pages).ok()?;
-    let frame = FRAMES.lock().alloc_aligned(layout)?;
-    STATE.lock().free_frames -= pages;
-    let at = Pa(frame as u64 * PAGE_SIZE);
-    debug_assert!(at.is_aligned(size as u64));
-    Some(at)
-}
-
-/// Takes back what [`allocate`] gave.
-pub fn free(at: Pa, pages: usize) {
-    FRAMES.lock().dealloc((at.0 / PAGE_SIZE) as usize, pages);
-    STATE.lock().free_frames += pages;
-}
-
-/// So many frames, a power of two, as bytes for EL2's own use. They hold whatever they did, and are given back when
-/// this is dropped.
-pub struct Owned<const PAGES: usize>(Pa);
-
-impl<const PAGES: usize> Owned<PAGES> {
-    /// How many bytes.
-    pub const LENGTH: usize = PAGES * PAGE_SIZE as usize;
-
-    /// None if the board has not that much to spare.
-    pub fn new() -> Option<Self> {
-        /// Frames that stay free for guests' tables: 8 MiB.
-        const SPARED: usize = 2048;
-        (frames().0 >= PAGES + SPARED)
-            .then(|| allocate(PAGES))?
-            .map(Self)
-    }
-}
-
-impl<const PAGES: usize> AsRef<[u8]> for Owned<PAGES> {
-    fn as_ref(&self) -> &[u8] {
-        // SAFETY: the frames are this value's, and the identity map covers them.
-        unsafe { core::slice::from_raw_parts(self.0.0 as *const u8, Self::LENGTH) }
-    }
-}
-
-impl<const PAGES: usize> AsMut<[u8]> for Owned<PAGES> {
-    fn as_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as above.
-        unsafe { core::slice::from_raw_parts_mut(self.0.0 as *mut u8, Self::LENGTH) }
-    }
-}
-
-impl<const PAGES: usize> Drop for Owned<PAGES> {
-    fn drop(&mut self) {
-        free(self.0, PAGES);
-    }
-}
-
-/// Frames of a block of 2 MiB.
-const BLOCK_PAGES: usize = (BLOCK_2M / PAGE_SIZE) as usize;
-
-/// Frames for `size` bytes, a multiple of 2 MiB, of a guest's RAM, of what it writes to a disk, or of an image: as
-/// blocks of 2 MiB in the order of the bytes, taken from runs as long as there are. `None`, and nothing is taken, where
-/// the board has not that much.
-pub fn allocate_blocks(size: u64) -> Option<Vec<Pa>> {
-    let mut blocks = Vec::with_capacity((size / BLOCK_2M) as usize);
-    let mut run = 1usize << (FRAME_ORDERS - 1);
-    while (blocks.len() as u64) * BLOCK_2M < size {
-        let left = (size / BLOCK_2M) as usize * BLOCK_PAGES - blocks.len() * BLOCK_PAGES;
-        while run > left {
-            run /= 2;
-        }
-        match allocate(run) {
-            Some(at) => {
-                blocks.extend((0..run / BLOCK_PAGES).map(|n| Pa(at.0 + n as u64 * BLOCK_2M)))
-            }
-            None if run > BLOCK_PAGES => run /= 2,
-            None => {
-                free_blocks(&blocks);
-                return None;
-            }
-        }
-    }
-    Some(blocks)
-}
-
-/// Takes back what [`allocate_blocks`] gave, or a part of it, in runs as long as there are.
-pub fn free_blocks(mut blocks: &[Pa]) {
-    const LONGEST: usize = (1 << (FRAME_ORDERS - 1)) / BLOCK_PAGES;
-    while let Some(first) = blocks.first() {
-        let pairs = blocks.windows(2).take(LONGEST - 1);
-        let follow = pairs.take_while(|pair| pair[0].0 + BLOCK_2M == pair[1].0);
-        // A run is as long as a power of two, and lies at a multiple of that.
-        let place = (first.0 / BLOCK_2M).trailing_zeros();
-        let run = 1 << place.min((1 + follow.count()).ilog2());
-        free(*first, run * BLOCK_PAGES);
-        blocks = &blocks[run..];
-    }
+    (free_frames(), total_frames())
 }

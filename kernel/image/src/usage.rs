@@ -4,16 +4,13 @@
 use el2_hyp::arch::timer::{self, microseconds};
 
 use crate::guests::{self, GuestSlot};
-use crate::{info, percore, run_queue};
+use crate::{info, percore};
 
 /// How long a guest's vCPUs have run here, and how long they have waited for cores, microseconds. Where they waited for
 /// interrupts they did not run.
 pub fn times(slot: &GuestSlot, now: u64) -> (u64, u64) {
-    let usage = run_queue::usage(slot.guest.id, now);
-    let vcpus = slot.guest.vcpus().iter();
-    let rested: u64 = vcpus.map(|vcpu| vcpu.rested.total(now)).sum();
-    let used = usage.had.saturating_sub(rested);
-    (microseconds(used), microseconds(usage.waited))
+    let time = guests::GUESTS.cpu_time(slot, kernel::time::Ticks(now));
+    (time.used_us, time.waited_us)
 }
 
 /// How long the cores have had nothing to do, added up, microseconds.

@@ -3,7 +3,6 @@
 use alloc::boxed::Box;
 
 use el2_hyp::arch::timer;
-use el2_hyp::host::Host;
 
 use crate::guests::{self, LoadJob};
 use crate::migration::dirty_rate::{self, DirtyRateProbe};
@@ -49,7 +48,7 @@ pub fn next() -> Option<Work> {
 
 impl Work {
     /// Goes on by a step. None when there is no more to do, or nothing for now.
-    pub fn poll(self, host: &impl Host) -> Option<Self> {
+    pub fn poll(self, host: &crate::host::CoreHost) -> Option<Self> {
         match self {
             Self::Placing(placing) => placing.poll(host).map(Self::Placing),
             Self::Carrying(end) => end.poll(host).map(Self::Carrying),

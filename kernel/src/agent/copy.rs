@@ -8,7 +8,9 @@ use cluster_proto::state::types::{Protection, Reason, Share};
 /// A copy of a guest on this board.
 #[derive(Clone, Copy)]
 pub struct GuestCopy {
+    /// The guest.
     pub guest: GuestId,
+    /// The epoch in which this board owns it.
     pub epoch: Epoch,
     /// Why it goes, once it does.
     pub reason: Reason,
@@ -43,8 +45,11 @@ impl GuestCopy {
 /// An ordered move.
 #[derive(Clone, Copy)]
 pub struct PendingMigration {
+    /// Names the stream.
     pub id: MigrationId,
+    /// The other board.
     pub to: BoardId,
+    /// That board's address.
     pub at: Destination,
     /// How long the guest may be still for it, milliseconds, if that was said.
     pub downtime: Option<u16>,
@@ -53,8 +58,12 @@ pub struct PendingMigration {
 /// An ordered standby.
 #[derive(Clone, Copy)]
 pub struct PendingStandby {
+    /// Names the stream.
     pub id: MigrationId,
+    /// The other board.
     pub to: BoardId,
+    /// That board's address.
     pub at: Destination,
+    /// What the standby protects.
     pub kind: Protection,
 }

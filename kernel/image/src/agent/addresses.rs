@@ -68,7 +68,7 @@ impl<H: Host> AgentHost<'_, H> {
     pub fn sync_reserved_addresses(&mut self, agent: &BoardAgent) {
         let state = agent.node().cluster_state();
         let boards = || agent.stations().map(Mac).filter(|mac| mac.number() != 0);
-        let (index, before) = (state.index, self.state.addresses);
+        let (index, before) = (state.index, *self.addresses);
         let guests = match index == before.index {
             true => before.guests,
             false => {
@@ -82,7 +82,7 @@ impl<H: Host> AgentHost<'_, H> {
             boards: fingerprint(boards().map(Mac::number)),
             guests,
         };
-        self.state.addresses = known;
+        *self.addresses = known;
         if (known.boards, known.guests) == (before.boards, before.guests) {
             return;
         }

@@ -130,7 +130,7 @@ impl<H> Store for AgentHost<'_, H> {
     }
 
     fn pass(&mut self, digest: &Digest, bytes: &[u8]) {
-        self.state.images.pass(digest, bytes);
+        self.state.images.update_checksum(digest, bytes);
     }
 
     fn read(&self, digest: &Digest, from: u32, to: &mut [u8]) -> bool {
@@ -390,9 +390,7 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn unstarted(&self, guest: GuestId) -> StartError {
-        let mut all = self.state.start_errors.iter();
-        let found = all.find(|it| it.0 == guest);
-        found.map(|it| it.1.clone()).unwrap_or_default()
+        self.state.start_error(guest)
     }
 
     fn volume_readiness(&self, state: &BoardClusterState, guest: GuestId) -> Readiness {
@@ -526,7 +524,10 @@ impl<H: Host> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for AgentHost<'_, H> {
     }
 
     fn end_image(&mut self, digest: &Digest, whole: bool) {
-        self.state.images.end(digest, whole);
+        match whole {
+            true => self.state.images.commit(digest),
+            false => self.state.images.abort(digest),
+        }
     }
 
     fn drop_images(&mut self, needs: &dyn Fn(&Digest) -> bool) {

@@ -20,13 +20,11 @@
 
 mod addresses;
 mod arrivals;
-mod copy;
 mod departures;
 mod host;
 mod load;
 mod saves;
 mod services;
-mod source;
 mod standbys;
 mod state;
 mod volumes;
@@ -51,6 +49,7 @@ use el2_hyp::host::{Host, Network as _};
 use el2_hyp::lock::Mutex;
 use el2_hyp::machine::Version;
 use el2_hyp::record::header::VERSIONS;
+use kernel::agent::copy;
 use smoltcp::wire::EthernetAddress;
 
 use crate::clock::{now, ticks_at};
@@ -76,6 +75,8 @@ const RESERVE: usize = 8;
 struct Member {
     agent: BoardAgent,
     state: State,
+    addresses: state::AddressRevision,
+    balancer: services::BalancerSync,
     /// What the console was told last.
     logged: LoggedStatus,
 }
@@ -98,6 +99,8 @@ struct LoggedStatus {
 static MEMBER: Mutex<Member> = Mutex::new(Member {
     agent: Agent::new(),
     state: State::new(),
+    addresses: state::AddressRevision::NOTHING,
+    balancer: services::BalancerSync::NEW,
     logged: LoggedStatus {
         leader: None,
         term: 0,
@@ -295,6 +298,8 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     let view = network.batch(host);
     let mut hands = AgentHost {
         state: &mut member.state,
+        addresses: &mut member.addresses,
+        balancer: &mut member.balancer,
         host,
         network,
         view: &view,
@@ -348,7 +353,7 @@ fn take_turn(host: &impl Host, network: &'static net::Network) {
     if network.has_link() {
         network.set_link_peers(agent.linked());
     }
-    let poll_at = hands.state.balancer.deadline();
+    let poll_at = hands.balancer.deadline();
     let deadline = poll_at.into_iter().fold(agent.deadline(), Ord::min);
     DUE.store(ticks_at(deadline), Ordering::Relaxed);
     view.finish();

@@ -104,11 +104,7 @@ impl<H: Host> AgentHost<'_, H> {
     /// Gives the balancer what has changed, extends its permit with the lease, and polls it when that is due.
     #[inline(never)]
     pub fn sync_services(&mut self, agent: &BoardAgent) {
-        let (node, balancer, sync) = (
-            agent.node(),
-            self.network.balancer(),
-            &mut self.state.balancer,
-        );
+        let (node, balancer, sync) = (agent.node(), self.network.balancer(), &mut *self.balancer);
         let state = node.cluster_state();
         if !sync.is_enabled {
             if state.has_services() && sync.poll_at <= now() {
@@ -158,7 +154,7 @@ impl<H: Host> AgentHost<'_, H> {
         self.network
             .balancer()
             .withdraw(address.into(), vlan_of(vlan));
-        self.state.balancer.configured = None;
+        self.balancer.configured = None;
     }
 
     pub(super) fn report_announcer(&self, service: ServiceId) -> Option<AnnouncerReport> {

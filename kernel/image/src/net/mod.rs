@@ -221,21 +221,6 @@ impl Network {
         self.itself.mac
     }
 
-    /// A port for the card in a slot of a guest.
-    pub fn attach(
-        &self,
-        card: (usize, usize),
-        mac: Mac,
-        rules: &NicPolicy,
-    ) -> Result<PortId, AttachError> {
-        let port = self.reserve(card, rules)?;
-        self.join(port, mac).inspect_err(|_| {
-            self.cards.clear(port);
-            self.release(port);
-        })?;
-        Ok(port)
-    }
-
     /// A port for the card in a slot of a guest that is yet to come: it is on the network once it has
     /// [`join`](Self::join)ed.
     pub fn reserve(

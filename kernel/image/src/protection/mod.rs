@@ -18,11 +18,3 @@ pub use standby::StandbyTask;
 
 /// What checkpoints are kept in.
 type Buffer = crate::memory::Owned<512>;
-
-impl el2_hyp::checkpoint::Buffer for Buffer {
-    const BYTES: usize = Self::LENGTH;
-
-    fn take() -> Option<Self> {
-        Self::new()
-    }
-}

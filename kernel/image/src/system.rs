@@ -1,0 +1,49 @@
+//! The board's memory, cores, random numbers and log, bound to the library.
+
+use core::fmt::Arguments;
+
+use el2_hyp::addr::Pa;
+use kernel::frame_pool::FramePool;
+use kernel::system::{AlertKind, QuiescenceCounters, System};
+
+use crate::{console, memory, percore, random, smp};
+
+struct Image;
+
+kernel::bind_system!(Image);
+
+// SAFETY: the pool and the counters are statics, and a core is counted before it enters its loop.
+unsafe impl System for Image {
+    fn frames() -> &'static FramePool {
+        &memory::FRAMES
+    }
+
+    unsafe fn add_to_heap(start: Pa, bytes: usize) {
+        // SAFETY: the caller's promise.
+        unsafe { memory::add_to_heap(start, bytes) };
+    }
+
+    fn online_cores() -> usize {
+        smp::running()
+    }
+
+    fn reschedule(core: usize) {
+        percore::reschedule(core);
+    }
+
+    fn quiescence() -> &'static QuiescenceCounters {
+        &percore::LAPS
+    }
+
+    fn fill_random(bytes: &mut [u8]) {
+        random::fill(bytes);
+    }
+
+    fn log(message: Arguments<'_>) {
+        console::print_line(message);
+    }
+
+    fn keep_alert(kind: AlertKind, message: Arguments<'_>) {
+        console::remote::raise_silently(kind, message);
+    }
+}

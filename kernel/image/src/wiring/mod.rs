@@ -1,0 +1,3 @@
+//! The library's host traits, implemented for a core of this board.
+
+mod guests;

@@ -1,0 +1,117 @@
+//! A [`System`] with one core, made of the test process's memory.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::fmt::{Arguments, Write as _};
+
+use el2_hyp::addr::{BLOCK_2M, Pa};
+use el2_hyp::arch::model;
+
+use crate::frame_pool::FramePool;
+use crate::system::{AlertKind, QuiescenceCounters, System};
+use crate::time;
+
+/// The operating system backs only the pages that a test touches.
+const RAM_BYTES: u64 = 256 << 20;
+
+thread_local! {
+    static CURRENT: Cell<Option<&'static Machine>> = const { Cell::new(None) };
+    /// The RAM of this thread's machines, which is freed when the test ends.
+    static RAM: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+    static RANDOM: Cell<u64> = const { Cell::new(1) };
+}
+
+#[derive(Default)]
+pub struct Machine {
+    name: String,
+    frames: FramePool,
+    quiescence: QuiescenceCounters,
+    pub log: RefCell<String>,
+    /// Called instead of an inter-processor interrupt.
+    pub on_reschedule: OnceCell<Box<dyn Fn()>>,
+}
+
+impl Machine {
+    /// `name` prefixes the log lines in the output of a failed test.
+    pub fn new(name: &str) -> &'static Self {
+        let machine = Box::leak(Box::new(Self {
+            name: name.into(),
+            ..Self::default()
+        }));
+        let mut ram = vec![0_u8; (RAM_BYTES + BLOCK_2M) as usize];
+        let start = (ram.as_mut_ptr() as u64).next_multiple_of(BLOCK_2M);
+        RAM.with_borrow_mut(|all| all.push(ram));
+        // SAFETY: the range lies in `ram`, which is not accessed otherwise, and the machine cannot leave this thread.
+        unsafe { machine.frames.add(start..start + RAM_BYTES) };
+        machine
+    }
+
+    /// Makes the library use this machine.
+    pub fn select(&'static self) {
+        CURRENT.set(Some(self));
+    }
+
+    pub fn current() -> &'static Self {
+        let machine = CURRENT.get().unwrap_or_else(|| Self::new("board"));
+        machine.select();
+        machine
+    }
+}
+
+// SAFETY: a board selects its own machine before it runs, and has one core.
+unsafe impl System for Machine {
+    fn frames() -> &'static FramePool {
+        &Self::current().frames
+    }
+
+    /// The process's heap grows by itself.
+    unsafe fn add_to_heap(_: Pa, _: usize) {}
+
+    fn online_cores() -> usize {
+        1
+    }
+
+    fn reschedule(_: usize) {
+        if let Some(reschedule) = Self::current().on_reschedule.get() {
+            reschedule();
+        }
+    }
+
+    fn quiescence() -> &'static QuiescenceCounters {
+        &Self::current().quiescence
+    }
+
+    /// Knuth's linear congruential generator, so that every run of a test is the same.
+    fn fill_random(bytes: &mut [u8]) {
+        bytes.fill_with(|| {
+            RANDOM.set(
+                RANDOM
+                    .get()
+                    .wrapping_mul(6_364_136_223_846_793_005)
+                    .wrapping_add(1),
+            );
+            RANDOM.get().to_be_bytes()[0]
+        });
+    }
+
+    fn log(message: Arguments<'_>) {
+        let machine = Self::current();
+        println!("{:>9} {}: {message}", time::now_micros().0, machine.name);
+        writeln!(machine.log.borrow_mut(), "{message}").unwrap();
+    }
+
+    fn keep_alert(kind: AlertKind, message: Arguments<'_>) {
+        Self::log(format_args!("alert {kind:?}: {message}"));
+    }
+}
+
+crate::bind_system!(Machine);
+
+/// Everything that the current machine has logged.
+pub fn log() -> String {
+    Machine::current().log.borrow().clone()
+}
+
+/// Advances the virtual clock.
+pub fn advance_us(microseconds: u64) {
+    model::pass(time::ticks(microseconds).0);
+}

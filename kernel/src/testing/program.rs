@@ -1,0 +1,270 @@
+//! The code that test guests run. Model cores execute no instructions, so this module plays the guest's part.
+//!
+//! It keeps all its state in the guest's registers and RAM, and reaches that RAM through the real stage 2 tables,
+//! faults included. So it survives a migration or a failover only if the kernel has carried everything over.
+
+use el2_hyp::arch::enter::Frame;
+use el2_hyp::arch::model::{self, Exit};
+use el2_hyp::machine::{RAM_BASE, UART_BASE, VIRTIO_BASE, WATCHDOG_CONTROL_BASE};
+
+/// A kernel that counts once in each [`PERIOD_US`]. It checks its RAM, sends the number to [`CLIENT_MAC`], prints the
+/// last digit, and obeys a key.
+pub const COUNTER: &[u8] = b"counter\0";
+/// A kernel that does nothing.
+pub const SILENT: &[u8] = b"silent\0\0";
+
+pub const PERIOD_US: u64 = 5_000;
+pub const CLIENT_MAC: [u8; 6] = [2, 0, 0, 0, 1, 1];
+pub const KEY_POWER_OFF: u8 = b'o';
+pub const KEY_RESET: u8 = b'r';
+/// Starts the watchdog, which the guest never refreshes.
+pub const KEY_WATCHDOG: u8 = b'w';
+/// The watchdog resets the guest after two of these.
+pub const WATCHDOG_US: u64 = 50_000;
+
+const PAGE: u64 = 4096;
+/// The NIC's transmit queue and its buffers share this page.
+const DESCRIPTORS: u64 = RAM_BASE + (1 << 20);
+const AVAILABLE: u64 = DESCRIPTORS + 0x100;
+const USED: u64 = DESCRIPTORS + 0x200;
+const BUFFERS: u64 = DESCRIPTORS + 0x800;
+const QUEUE_SIZE: u16 = 16;
+/// Each number goes to the next of these pages.
+const HISTORY: u64 = DESCRIPTORS + PAGE;
+const HISTORY_PAGES: u64 = 32;
+
+// The registers that the program uses.
+const SCRATCH: usize = 1;
+const KEY: usize = 2;
+const MAC_LOW: usize = 3;
+const MAC_HIGH: usize = 4;
+const COUNT: usize = 19;
+const DEADLINE: usize = 20;
+
+/// One instruction. After a fault it is executed again.
+#[derive(Clone, Copy, PartialEq)]
+enum Op {
+    Store(u64, u64),
+    Load(u64, usize),
+    Count,
+    QueueFrame,
+    Print,
+    Obey,
+    Wait,
+    Repeat,
+}
+
+const PROGRAM: &[Op] = &[
+    Op::Store(
+        WATCHDOG_CONTROL_BASE + 8,
+        WATCHDOG_US * model::HERTZ / 1_000_000,
+    ),
+    // Virtio 1.2, section 4.2.2: accept VERSION_1, set up queue 1, report DRIVER_OK, and read the MAC address.
+    Op::Store(VIRTIO_BASE + 0x70, 0x3),
+    Op::Store(VIRTIO_BASE + 0x24, 1),
+    Op::Store(VIRTIO_BASE + 0x20, 1),
+    Op::Store(VIRTIO_BASE + 0x70, 0xb),
+    Op::Store(VIRTIO_BASE + 0x30, 1),
+    Op::Store(VIRTIO_BASE + 0x38, QUEUE_SIZE as u64),
+    Op::Store(VIRTIO_BASE + 0x80, DESCRIPTORS),
+    Op::Store(VIRTIO_BASE + 0x90, AVAILABLE),
+    Op::Store(VIRTIO_BASE + 0xa0, USED),
+    Op::Store(VIRTIO_BASE + 0x44, 1),
+    Op::Store(VIRTIO_BASE + 0x70, 0xf),
+    Op::Load(VIRTIO_BASE + 0x100, MAC_LOW),
+    Op::Load(VIRTIO_BASE + 0x104, MAC_HIGH),
+    Op::Count,
+    Op::QueueFrame,
+    // QueueNotify.
+    Op::Store(VIRTIO_BASE + 0x50, 1),
+    Op::Print,
+    Op::Load(UART_BASE, KEY),
+    Op::Obey,
+    Op::Wait,
+    Op::Repeat,
+];
+
+/// The number in a frame that a counting guest has sent.
+pub fn number_in(frame: &[u8]) -> Option<u64> {
+    frame
+        .starts_with(&CLIENT_MAC)
+        .then(|| u64::from_le_bytes(frame[14..22].try_into().unwrap()))
+}
+
+/// Runs the loaded vCPU up to its next exit.
+pub fn run(frame: &mut Frame) -> Exit {
+    loop {
+        if let Err(exit) = execute(frame) {
+            return exit;
+        }
+    }
+}
+
+fn execute(frame: &mut Frame) -> Result<(), Exit> {
+    let entry = frame.pc & !(PAGE - 1);
+    let kernel: [u8; 8] = read(entry)?;
+    if kernel == SILENT {
+        return Err(yield_core(frame));
+    }
+    assert_eq!(kernel, COUNTER, "the kernel is in RAM");
+    let now = model::now().wrapping_sub(register("cntvoff_el2"));
+    match PROGRAM[(frame.pc - entry) as usize / 4] {
+        Op::Store(address, value) => return Err(store(frame, address, value)),
+        Op::Load(address, to) => {
+            return Err(data_abort(
+                address,
+                WORD_ACCESS | (to as u64) << 16 | TRANSLATION_FAULT,
+            ));
+        }
+        Op::Count => {
+            let number = frame.x[COUNT] + 1;
+            let address = HISTORY + number % HISTORY_PAGES * PAGE;
+            let previous = u64::from_le_bytes(read(address)?);
+            assert_eq!(
+                previous,
+                number.saturating_sub(HISTORY_PAGES),
+                "RAM matches the registers"
+            );
+            write(address, &number.to_le_bytes())?;
+            frame.x[COUNT] = number;
+            frame.x[DEADLINE] = now + PERIOD_US * model::HERTZ / 1_000_000;
+        }
+        Op::QueueFrame => queue_frame(frame)?,
+        Op::Print => {
+            return Err(store(
+                frame,
+                UART_BASE,
+                u64::from(b'0') + frame.x[COUNT] % 10,
+            ));
+        }
+        Op::Obey => match frame.x[KEY] as u8 {
+            KEY_POWER_OFF => return Err(psci(frame, SYSTEM_OFF)),
+            KEY_RESET => return Err(psci(frame, SYSTEM_RESET)),
+            KEY_WATCHDOG => return Err(store(frame, WATCHDOG_CONTROL_BASE, 1)),
+            _ => {}
+        },
+        Op::Wait if now < frame.x[DEADLINE] => return Err(yield_core(frame)),
+        Op::Wait => {}
+        Op::Repeat => {
+            frame.pc = entry + 4 * PROGRAM.iter().position(|op| *op == Op::Count).unwrap() as u64;
+            return Ok(());
+        }
+    }
+    frame.pc += 4;
+    Ok(())
+}
+
+/// Drops the frame if the queue is full.
+fn queue_frame(frame: &Frame) -> Result<(), Exit> {
+    const VIRTIO_HEADER: [u8; 12] = [0; 12];
+    const EXPERIMENTAL_ETHERTYPE: [u8; 2] = [0x88, 0xb5];
+    let available = u16::from_le_bytes(read(AVAILABLE + 2)?);
+    if available.wrapping_sub(u16::from_le_bytes(read(USED + 2)?)) == QUEUE_SIZE {
+        return Ok(());
+    }
+    let index = available % QUEUE_SIZE;
+    let buffer = BUFFERS + 128 * u64::from(index);
+    let mac = (frame.x[MAC_HIGH] << 32 | frame.x[MAC_LOW]).to_le_bytes();
+    let number = frame.x[COUNT].to_le_bytes();
+    let bytes = [
+        &VIRTIO_HEADER[..],
+        &CLIENT_MAC,
+        &mac[..6],
+        &EXPERIMENTAL_ETHERTYPE,
+        &number,
+        &[0; 38],
+    ]
+    .concat();
+    write(buffer, &bytes)?;
+    write(
+        DESCRIPTORS + 16 * u64::from(index),
+        [buffer, bytes.len() as u64]
+            .map(u64::to_le_bytes)
+            .as_flattened(),
+    )?;
+    write(AVAILABLE + 4 + 2 * u64::from(index), &index.to_le_bytes())?;
+    write(AVAILABLE + 2, &available.wrapping_add(1).to_le_bytes())
+}
+
+// PSCI functions.
+const SYSTEM_OFF: u64 = 0x8400_0008;
+const SYSTEM_RESET: u64 = 0x8400_0009;
+// Fields of ESR_EL2.
+const WFE: u64 = 0x01 << 26 | 1;
+const HVC: u64 = 0x16 << 26;
+const DATA_ABORT: u64 = 0x24 << 26;
+const LONG_INSTRUCTION: u64 = 1 << 25;
+const WORD_ACCESS: u64 = 1 << 24 | 2 << 22;
+const WRITE: u64 = 1 << 6;
+const TRANSLATION_FAULT: u64 = 0b0111;
+const PERMISSION_FAULT: u64 = 0b1111;
+
+fn trap(syndrome: u64, address: u64) -> Exit {
+    Exit::Synchronous {
+        esr: syndrome | LONG_INSTRUCTION,
+        far: address,
+        hpfar: address >> 12 << 4,
+    }
+}
+
+fn data_abort(address: u64, details: u64) -> Exit {
+    trap(DATA_ABORT | details, address)
+}
+
+fn store(frame: &mut Frame, address: u64, value: u64) -> Exit {
+    frame.x[SCRATCH] = value;
+    data_abort(
+        address,
+        WORD_ACCESS | (SCRATCH as u64) << 16 | WRITE | TRANSLATION_FAULT,
+    )
+}
+
+fn psci(frame: &mut Frame, function: u64) -> Exit {
+    frame.x[0] = function;
+    trap(HVC, 0)
+}
+
+/// A trapped WFE always takes the vCPU off its core, which gives control back to the test.
+fn yield_core(frame: &mut Frame) -> Exit {
+    // EL2 steps over the instruction, and the guest is to execute it again.
+    frame.pc -= 4;
+    trap(WFE, 0)
+}
+
+fn register(name: &str) -> u64 {
+    // SAFETY: reading a model register has no precondition.
+    unsafe { model::read(name) }
+}
+
+/// Walks stage 2 as the MMU does. `access` is zero or [`WRITE`].
+fn translate(address: u64, access: u64) -> Result<*mut u8, Exit> {
+    const OUTPUT_ADDRESS: u64 = 0xffff_ffff_f000;
+    const VALID: u64 = 1;
+    const TABLE: u64 = 1 << 1;
+    const WRITABLE: u64 = 1 << 7;
+    let (mut descriptor, mut shift) = (register("vttbr_el2") | TABLE, 39);
+    while shift > 12 && descriptor & TABLE != 0 {
+        shift -= 9;
+        let entry = (descriptor & OUTPUT_ADDRESS) + 8 * (address >> shift & 511);
+        // SAFETY: the loaded guest's tables lie in the machine's RAM.
+        descriptor = unsafe { *(entry as *const u64) };
+        if descriptor & VALID == 0 {
+            return Err(data_abort(address, access | TRANSLATION_FAULT));
+        }
+    }
+    if access == WRITE && descriptor & WRITABLE == 0 {
+        return Err(data_abort(address, access | PERMISSION_FAULT));
+    }
+    Ok(((descriptor & OUTPUT_ADDRESS) + address % (1 << shift)) as *mut u8)
+}
+
+fn read<const N: usize>(address: u64) -> Result<[u8; N], Exit> {
+    // SAFETY: the page is mapped, and no access of the program crosses its end.
+    Ok(unsafe { *translate(address, 0)?.cast() })
+}
+
+fn write(address: u64, bytes: &[u8]) -> Result<(), Exit> {
+    // SAFETY: as in `read`.
+    unsafe { translate(address, WRITE)?.copy_from(bytes.as_ptr(), bytes.len()) };
+    Ok(())
+}
