@@ -1,60 +1,66 @@
-//! The output gate: what a guest sends leaves the board only with a [`Permit`].
+//! The output gate: a guest's output needs a [`Permit`] from the board's lease, and a [`Cleared`] from its standby.
 //!
-//! At most one board's copy of a guest may have effects at any moment. A board that is not sure that its copy is the
-//! one must not let anything out, so a way out does not begin with asking whether one may; it takes a value that only
-//! the authority can make:
+//! **Leases.** At most one board's copy of a guest may affect the outside world at any time. So that no output path can
+//! forget the check, each takes a value that only the [`Authority`] can create:
 //!
 //! ```compile_fail,E0451
 //! use el2_hyp::gate::{Permit, Ticks};
 //! let forged = Permit { until: Ticks(u64::MAX), epoch: 0 };
 //! ```
 //!
-//! The one way onto the wire for guests' frames is [`Uplink::send`](crate::switch::Uplink::send): it demands a permit,
-//! compares its end with the time that it is given, and owns the network card's transmit side. The time must be read
-//! after the decision to send, and nothing may come between the check and the doorbell: EL2 runs with interrupts
-//! masked, so that a core cannot be taken away in between.
+//! Guest frames reach the wire only through [`Uplink::send`](crate::switch::Uplink::send), which owns the NIC's
+//! transmit side and compares the permit's expiry with the current time. That time must be read after the decision to
+//! send, and nothing may delay the doorbell after the check. EL2 runs with interrupts masked, so the core cannot be
+//! preempted in between.
 //!
-//! What decides over leases and what sends run on different cores, so between them stands a [`Gate`] for each guest:
-//! the authority opens it until a moment, in an epoch, and who sends takes from it the permit that stands. Opening it
-//! wants the authority, too:
+//! Leases are renewed on one core and guests send on others, so each guest has a [`Gate`] between them. The lease
+//! holder opens it until a deadline, and senders take the current permit from it. Opening it needs the authority too:
 //!
 //! ```compile_fail,E0061
 //! use el2_hyp::gate::{Gate, Ticks};
 //! Gate::shut().open(Ticks::NEVER, 0);
 //! ```
 //!
-//! **What waits for a standby.** If another board keeps a copy of the guest that is to go on in its stead, nothing may
-//! leave it before that copy has all that led to it. So a guest's frame enters the switch, its byte is shown on a
-//! console, and its write goes to replicated volumes only with a [`Cleared`] value, which the guest's gate alone makes:
-//! for what was sent before a checkpoint that is safe there, or of a guest without such a copy.
+//! **Checkpoints.** A protected guest's output must not leave before its standby has the checkpoint that produced it,
+//! or a failover would undo something that others have seen. So forwarding a frame, showing a console byte and writing
+//! to a replicated volume each take a [`Cleared`]. Only the gate creates one: for output from before an acknowledged
+//! checkpoint, or for a guest whose output is not held.
 //!
 //! ```compile_fail,E0423
 //! use el2_hyp::gate::Cleared;
 //! let forged = Cleared(());
 //! ```
 
+use core::ops::AddAssign;
 use core::sync::atomic::{AtomicU64, Ordering};
 
-/// A moment, as the board's physical counter has it; also a distance between two, in the same unit.
+/// A value of the board's physical counter, or a duration in the same unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticks(pub u64);
 
 impl Ticks {
-    /// The end of time.
+    /// A deadline that is never reached.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// The moment `distance` later; the end of time if that is past it.
+    /// The time `distance` later, saturating at [`NEVER`](Self::NEVER).
     pub const fn after(self, distance: Self) -> Self {
         Self(self.0.saturating_add(distance.0))
     }
 
-    /// How far this moment is past `earlier`; nothing if it is before.
+    /// The time elapsed since `earlier`, or zero if that is in the future.
     pub const fn since(self, earlier: Self) -> Self {
         Self(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// Leave for a guest's output, until a moment, in an epoch of its ownership. Only an [`Authority`] makes one.
+impl AddAssign for Ticks {
+    #[inline]
+    fn add_assign(&mut self, distance: Self) {
+        *self = self.after(distance);
+    }
+}
+
+/// Proof that this board owns a guest until a deadline, in an ownership epoch. It originates from an [`Authority`].
 #[derive(Debug)]
 pub struct Permit {
     until: Ticks,
@@ -62,19 +68,19 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Whether output at `now` is covered. The moment of the end itself is not.
+    /// True if `now` is before the deadline.
     #[inline]
     pub fn covers(&self, now: Ticks) -> bool {
         now < self.until
     }
 
-    /// The epoch of ownership in which it was given.
+    /// The ownership epoch for which the permit was issued.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 }
 
-/// Who gives permits. The kernel makes the board's one, and hands it to nobody but what decides over leases.
+/// The capability to issue permits. The kernel gives it only to the code that tracks the board's lease.
 #[derive(Debug)]
 pub struct Authority(());
 
@@ -88,7 +94,7 @@ impl Authority {
         Self(())
     }
 
-    /// A permit without end, in epoch 0: for a board that belongs to no cluster, whose guests exist nowhere else.
+    /// A permit that never expires, in epoch 0. It is for a board without a cluster, whose guests exist nowhere else.
     pub const fn always(&self) -> Permit {
         self.until(Ticks::NEVER, 0)
     }
@@ -99,20 +105,20 @@ impl Authority {
     }
 }
 
-/// Leave for a guest's output: whoever would go on in the guest's stead has all that led to it. Only a [`Gate`] makes
+/// Proof that output may be released: the standby, if any, has the checkpoint that produced it. Only a [`Gate`] creates
 /// one.
 #[derive(Debug)]
 pub struct Cleared(());
 
-/// A guest's gate, as all cores see it: shut, or open until a moment in an epoch of the guest's ownership.
+/// The lease deadline and the checkpoint numbers that govern one guest's output. All cores read it without a lock.
 #[derive(Debug)]
 pub struct Gate {
-    /// Zero while it is shut.
+    /// The lease's deadline in ticks, or zero while the gate is shut.
     until: AtomicU64,
     epoch: AtomicU64,
-    /// The checkpoint for which what the guest sends now waits; zero if it does not wait. Numbers only grow.
+    /// The checkpoint that new output waits for, or zero if output is not held. Numbers are never reused.
     awaited: AtomicU64,
-    /// The newest checkpoint that is safe elsewhere.
+    /// The latest checkpoint that the standby has acknowledged.
     acknowledged: AtomicU64,
 }
 
@@ -127,8 +133,7 @@ impl Gate {
         }
     }
 
-    /// The guest is at rest for a checkpoint, whose number this gives. What it sends from now on waits for the next
-    /// one.
+    /// Assigns a number to the checkpoint for which the guest is paused. Later output waits for the next one.
     pub fn checkpoint(&self) -> u64 {
         let number = self
             .awaited()
@@ -137,52 +142,54 @@ impl Gate {
         number
     }
 
-    /// The guest can go on elsewhere from that checkpoint, or will never go on from an earlier one.
+    /// Releases the output from before `checkpoint`. Either the standby has acknowledged it, or the cluster has dropped
+    /// the standby, so the guest will never resume from an earlier state.
     pub fn note_acknowledged(&self, checkpoint: u64) {
         self.acknowledged.fetch_max(checkpoint, Ordering::AcqRel);
     }
 
-    /// The guest has no standby, and nothing of it waits: what it sends from now on does not either.
+    /// Lets new output pass at once. The guest must have no standby, and all held output must have left.
     pub fn stop_holding(&self) {
         self.awaited.store(0, Ordering::Release);
     }
 
-    /// The checkpoint for which what the guest sends now has to wait; zero, which is always safe, if there is none.
+    /// The checkpoint that new output has to wait for. It is zero, which counts as acknowledged, if output is not held.
     #[inline]
     pub fn awaited(&self) -> u64 {
         self.awaited.load(Ordering::Acquire)
     }
 
-    /// Leave for what the guest sends now, unless that has to wait.
+    /// Clears new output, unless it has to be held.
     #[inline]
     pub fn clear(&self) -> Option<Cleared> {
         (self.awaited() == 0).then_some(Cleared(()))
     }
 
-    /// Leave for what the guest sent before that checkpoint, if that is safe.
+    /// Clears the output from before `checkpoint`, if that is acknowledged.
     pub fn clear_before(&self, checkpoint: u64) -> Option<Cleared> {
         (self.acknowledged.load(Ordering::Acquire) >= checkpoint).then_some(Cleared(()))
     }
 
-    /// Opens it until a moment, exclusive, or shuts it with moment zero. One core at a time opens gates.
+    /// Opens the gate until the deadline `until` (exclusive), or shuts it if that is zero. Only one core may call this
+    /// at a time.
     ///
-    /// Whoever has taken a permit just before may still send with it; so an end that is brought forward is in force
-    /// when the cores have left what they did.
+    /// A core may still use a permit that it took just before. A shortened deadline therefore takes full effect only
+    /// when all cores have finished their current batch.
     pub fn open(&self, _: &Authority, until: Ticks, epoch: u64) {
         if self.epoch.load(Ordering::Relaxed) != epoch {
-            // Nobody is to see the new end with the old epoch.
+            // No reader may see the new deadline with the old epoch.
             self.until.store(0, Ordering::SeqCst);
             self.epoch.store(epoch, Ordering::SeqCst);
         }
         self.until.store(until.0, Ordering::Release);
     }
 
-    /// Shuts it, which needs no authority.
+    /// Shuts the gate. That is always safe, so it needs no authority.
     pub fn close(&self) {
         self.until.store(0, Ordering::Release);
     }
 
-    /// The permit that stands now. It may cover nothing.
+    /// The current permit, which may have expired.
     #[inline]
     pub fn permit(&self) -> Permit {
         loop {
@@ -231,7 +238,7 @@ mod tests {
         assert!(!gate.permit().covers(Ticks(0)));
     }
 
-    /// Each end that is ever published belongs to one epoch; no reader sees it with another.
+    /// A reader never sees a deadline together with the wrong epoch.
     #[test]
     fn end_and_epoch_belong_together() {
         static GATE: Gate = Gate::shut();
@@ -268,7 +275,7 @@ mod tests {
         assert!(gate.clear().is_none() && gate.clear_before(sent).is_some());
         gate.stop_holding();
         assert!(gate.clear().is_some());
-        // With another standby, what was cleared stays so, and nothing else is.
+        // With a new standby, released output stays released and new output is held.
         gate.note_acknowledged(gate.checkpoint());
         assert!(gate.clear_before(sent).is_some() && gate.clear_before(gate.awaited()).is_none());
     }

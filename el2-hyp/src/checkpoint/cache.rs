@@ -1,8 +1,8 @@
-//! The pages that a guest wrote lately, as its standby has them or is about to.
+//! A cache of the pages that a protected guest has written recently, with their contents as of the latest checkpoint.
 //!
-//! They serve twice. A stop copies pages aside into them, so that the guest goes on before anything is sent. And of a
-//! page that was here before, only the words that differ are sent. A page that was not written for long makes room, by
-//! the clock algorithm.
+//! It has two purposes. Dirty pages are copied into it during the pause, so that the guest can resume before anything
+//! is sent. And if a page is cached already, only the 8-byte words that differ are sent. Pages are evicted by the clock
+//! algorithm.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -17,15 +17,15 @@ use crate::record::Encoder;
 use crate::record::changes::{self, MAX_CHANGE};
 use crate::record::units::UNIT_BYTES;
 
-/// Pages of a cache, at most: 32 MiB.
+/// The largest cache, in pages: 32 MiB.
 pub const MAX_PAGES: usize = 8192;
-/// Bytes of a page, and of which of its words are to be sent.
+/// A slot holds a page and the mask of its changed words.
 const SLOT_BYTES: usize = size_of::<Page>() + size_of::<Mask>();
-/// The number of no slot.
+/// Ends a bucket's chain of slots.
 const NONE: u16 = u16::MAX;
-/// The number of no page.
+/// The page number of an unused slot.
 const VACANT: u32 = u32::MAX;
-/// One of so many slots never waits to be sent, so that the clock's hand finds room soon.
+/// One slot in this many is never queued, so that eviction finds a victim quickly.
 const SLACK: usize = 8;
 
 #[derive(Clone, Copy)]
@@ -33,27 +33,27 @@ struct Slot {
     page: u32,
     /// The next slot of the same bucket.
     next: u16,
-    /// It was written again since the hand passed.
+    /// The page has been written again since the clock's hand last passed it.
     is_hot: bool,
-    /// It is in the queue.
+    /// The page has changes to send, and must not be evicted.
     is_queued: bool,
 }
 
-/// Pages in buffers `B`.
+/// A page cache, stored in buffers of type `B`.
 pub struct Cache<B> {
     buffers: Vec<B>,
     slots: Box<[Slot]>,
-    /// The first slot of the pages whose numbers leave the same remainder.
+    /// A chained hash table: the first slot of each bucket.
     buckets: Box<[u16]>,
     hand: usize,
-    /// Slots with words to be sent.
+    /// The slots whose changes have not been encoded yet.
     queue: VecDeque<u16>,
 }
 
 impl<B: Buffer> Cache<B> {
     const PER_BUFFER: usize = B::BYTES / SLOT_BYTES;
 
-    /// One of about so many pages, or as many as there is memory for; none without any.
+    /// Allocates a cache of about `pages` pages, or fewer if memory is short. Returns `None` if there is none at all.
     pub fn new(pages: usize) -> Option<Self> {
         let wanted = pages.clamp(1, MAX_PAGES).div_ceil(B::BYTES / UNIT_BYTES);
         let buffers: Vec<B> = iter::from_fn(B::take).take(wanted).collect();
@@ -73,20 +73,20 @@ impl<B: Buffer> Cache<B> {
         })
     }
 
-    /// How many pages can wait to be sent.
+    /// The number of pages that can be queued for sending.
     pub fn capacity(&self) -> usize {
         self.slots.len() - self.slots.len() / SLACK
     }
 
-    /// How many do.
+    /// The number of pages that are queued for sending.
     pub fn waiting(&self) -> usize {
         self.queue.len()
     }
 
-    /// Copies a page aside.
+    /// Copies a page out of the guest, notes which words have changed, and queues it.
     ///
     /// # Panics
-    /// If as many wait as can, this one does, or `memory` has no such page.
+    /// If the queue is full, the page is already queued, or `memory` has no such page.
     pub fn put(&mut self, memory: &GuestMemory, page: u32) {
         assert!(self.waiting() < self.capacity());
         let known = self.find(page);
@@ -109,7 +109,7 @@ impl<B: Buffer> Cache<B> {
         self.queue.push_back(at as u16);
     }
 
-    /// Writes what has changed of up to `limit` pages that wait, as long as there is room.
+    /// Encodes the changes of up to `limit` queued pages, or as many as fit.
     pub fn drain(&mut self, limit: usize, to: &mut Encoder<'_>) {
         for _ in 0..limit {
             let Some(at) = self.queue.pop_front_if(|_| to.left() >= MAX_CHANGE) else {
@@ -134,7 +134,7 @@ impl<B: Buffer> Cache<B> {
         page as usize % self.buckets.len()
     }
 
-    /// The first slot in the bucket of `page` that is wanted.
+    /// Finds the first matching slot in the bucket of `page`.
     fn search(&self, page: u32, is_wanted: impl Fn(&Slot) -> bool) -> Option<usize> {
         let mut at = usize::from(self.buckets[self.bucket(page)]);
         while !is_wanted(self.slots.get(at)?) {
@@ -147,7 +147,7 @@ impl<B: Buffer> Cache<B> {
         self.search(page, |slot| slot.page == page)
     }
 
-    /// Gives a slot to a page that has none.
+    /// Evicts a page and assigns its slot to `page`.
     fn evict_for(&mut self, page: u32) -> usize {
         let at = loop {
             self.hand = (self.hand + 1) % self.slots.len();

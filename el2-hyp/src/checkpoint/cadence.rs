@@ -1,29 +1,29 @@
-//! When a guest stops for its next checkpoint. All times are microseconds.
+//! The interval between the starts of two checkpoints. All times are in microseconds.
 
-/// From one stop to the next, at least.
+/// The shortest interval.
 pub const MIN_GAP: u64 = 5_000;
-/// The same at most, for a guest whose output waits.
+/// The longest interval for a guest whose output is held.
 pub const MAX_GAP: u64 = 100_000;
-/// The same for one whose output does not.
+/// The interval for a guest whose output is never held.
 pub const SNAPSHOT_GAP: u64 = 2_000_000;
-/// A guest that has work runs so many times as long as its last stop took.
+/// A busy guest runs this many times as long as its last pause took.
 const RUNS_PER_STOP: u64 = 8;
 
-/// How a guest stands.
+/// How urgently a guest needs its next checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demand {
-    /// Its output never waits.
+    /// The guest only gets periodic snapshots, and its output is never held.
     Snapshot,
-    /// None waits.
+    /// No output is waiting.
     Quiet,
-    /// Some waits, and the guest has more to do.
+    /// Output is waiting, and the guest is computing.
     Busy,
-    /// Some waits, and the guest does, too.
+    /// Output is waiting, and the guest is idle, probably until it gets a reply.
     Idle,
 }
 
 impl Demand {
-    /// How long after the beginning of a stop the next one is due. It took `last_pause` to copy the guest aside then.
+    /// The interval to the next checkpoint, given how long the guest was paused for the last one.
     pub fn gap(self, last_pause: u64) -> u64 {
         match self {
             Self::Snapshot => SNAPSHOT_GAP,

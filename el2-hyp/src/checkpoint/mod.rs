@@ -1,13 +1,16 @@
-//! A copy of a running guest is kept up to date, by one [record](crate::record) after the other
-//! (`docs/concepts/protection.md`). How the bytes get from one end to the other is not known here, nor who decides that
-//! the copy becomes the guest.
+//! Incremental checkpoints, which keep a standby copy of a running guest up to date (`docs/concepts/protection.md`).
 //!
-//! - [`primary`]: where the guest runs.
-//! - [`cache`]: its pages as the other end has them.
-//! - [`cadence`]: when it stops next.
-//! - [`standby`]: where the copy is. - [`spool`]: sections that wait at either end.
+//! Each checkpoint is one [record](crate::record): a sequence of checksummed sections with pages and device state. This
+//! module captures and applies them. It does not know how they are transported, or who decides on a failover.
 //!
-//! What the guest sends meanwhile waits at its [gate](crate::gate).
+//! In reading order:
+//! - [`primary`]: captures and encodes checkpoints where the guest runs.
+//! - [`cache`]: recently written pages, so that only their changed words are sent.
+//! - [`spool`]: a queue of encoded sections, used at both ends.
+//! - [`standby`]: stages checkpoints and applies them to the copy.
+//! - [`cadence`]: the interval between checkpoints.
+//!
+//! The guest's [gate](crate::gate) holds its output until the standby has the checkpoint that produced it.
 
 pub mod cache;
 pub mod cadence;
@@ -17,11 +20,11 @@ pub mod standby;
 #[cfg(test)]
 mod tests;
 
-/// Memory of the board, in a piece that is given back when it is dropped.
+/// A block of the board's memory, which is freed when it is dropped.
 pub trait Buffer: AsRef<[u8]> + AsMut<[u8]> + Sized {
-    /// The bytes of each: whole pages, and room for a section at least.
+    /// The size of a buffer: a multiple of the page size, and at least one section.
     const BYTES: usize;
 
-    /// One more, with whatever bytes; none if the board has no memory to spare.
+    /// Allocates a buffer with arbitrary contents. Returns `None` if the board is out of memory.
     fn take() -> Option<Self>;
 }

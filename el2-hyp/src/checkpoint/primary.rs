@@ -1,8 +1,10 @@
-//! The end at which the guest runs.
+//! Captures and encodes checkpoints on the board where the guest runs.
 //!
-//! The first record begins as a move's does, with all of the guest while it runs. From there on each is what the guest
-//! has written since the last stop, and its state. The caller stops the guest, lets it go on, and takes the bytes from
-//! the [spool](Primary::spool).
+//! The first checkpoint starts like a live migration: all memory is pre-copied while the guest runs. Each later one
+//! holds the pages and disk blocks written since the previous pause, and the state of the vCPUs and devices.
+//!
+//! The caller pauses the guest, calls [`Primary::begin`], and steps until [`Step::Taken`]. It then resumes the guest,
+//! keeps stepping until [`Step::Idle`], and meanwhile sends the bytes from the [spool](Primary::spool).
 
 use super::Buffer;
 use super::cache::{Cache, MAX_PAGES};
@@ -14,69 +16,70 @@ use crate::record::precopy::{Divergence, Limits};
 use crate::record::{Kind, MAX_SECTION, NoRoom, Writer};
 use crate::volume::SECTOR_BYTES;
 
-/// Rounds of the first copy after which the guest stops, unless very much is left.
+/// The initial copy ends after this many rounds, unless more than [`MANY_PAGES`] are dirty.
 const INITIAL_ROUNDS: u32 = 4;
-/// With so few pages left the first copy needs no further round.
+/// The initial copy ends early when no more than this many pages are dirty.
 const FEW_PAGES: u64 = 256;
-/// With more the guest is slowed down instead of stopped: half a second of a gigabit line.
+/// With more dirty pages the guest is throttled rather than paused. They take half a second on a gigabit link.
 const MANY_PAGES: u64 = 2 * MAX_PAGES as u64;
-/// Bytes that a stop may leave in the spool: what the guest wrote to its ephemeral disks.
+/// The most bytes that one pause may put into the spool. They are mainly writes to ephemeral (RAM-backed) disks.
 const MAX_SPOOLED: usize = 8 << 20;
-/// The cache is one of so many parts of the guest's memory.
+/// The page cache is at most the guest's memory divided by this.
 const CACHE_SHARE: usize = 8;
 
-/// What a step has led to.
+/// The result of [`Primary::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// There is more to do.
     More,
-    /// Nothing, until some of the spool was sent.
+    /// The spool is full, and some of it has to be sent first.
     Full,
-    /// The guest was copied aside, with so many pages, and may go on.
+    /// The checkpoint has been captured, with this many pages. The guest may resume.
     Taken(u32),
-    /// All is in the spool. The next checkpoint may [begin](Primary::begin).
+    /// The whole checkpoint has been encoded. The next one may [begin](Primary::begin).
     Idle,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// All of the guest goes, while it runs.
+    /// Running: all memory is pre-copied.
     InitialCopy,
     Idle,
-    /// It is to come to rest.
+    /// Waiting for the vCPUs to leave their cores.
     Stopping,
-    /// It rests, and its pages go aside: those of this word of the log that are left, and the words behind.
+    /// Paused: dirty pages are copied to the cache. Holds the index and the remaining bits of a word of the dirty
+    /// bitmap.
     Pages(usize, u64),
-    /// It rests, and the blocks of its disks and the connections of its NICs go.
+    /// Paused: changed blocks of ephemeral disks and load-balanced connections are encoded.
     Blocks(Pass),
-    /// It rests, and this section of its state goes.
+    /// Paused: this section of the vCPU and device state is encoded.
     State(usize),
-    /// It runs, and what was copied aside goes.
+    /// Running: the changes of the cached pages are encoded.
     Changes,
-    /// The next record begins ahead of its stop, which is the shorter for it.
+    /// Running: the next record's header and image digests are encoded in advance, to shorten its pause.
     Header,
     Images,
 }
 
-/// A guest whose copy elsewhere is kept up to date.
+/// The checkpoint encoder of one guest.
 pub struct Primary<P: Migratable, B> {
-    /// What is to be sent.
+    /// Encoded bytes for the caller to send.
     pub spool: Spool<B>,
-    /// It has the log of what the guest writes to the end.
+    /// Makes the initial copy, and keeps dirty logging on until protection ends.
     initial_copy: Sender<P>,
     cache: Cache<B>,
     writer: Writer,
     phase: Phase,
-    /// Pages that this stop has copied aside.
+    /// The number of pages captured in the current pause.
     pages: u32,
-    /// How much the guest had said on its console at the last stop.
+    /// The number of bytes that the guest had written to its console at the last checkpoint.
     console_position: u64,
-    /// How many sectors it had written to its disks then.
+    /// The number of sectors that it had written to its disks by then.
     sectors: u64,
 }
 
 impl<P: Migratable, B: Buffer> Primary<P, B> {
-    /// For the guest of a place, with a cache of `limit` pages at most; none if the board has no memory for it.
+    /// Creates an encoder with a cache of at most `limit` pages. Returns `None` if the board is out of memory.
     pub fn new(slot: &P, limit: usize) -> Option<Self> {
         Some(Self {
             spool: Spool::new()?,
@@ -90,25 +93,26 @@ impl<P: Migratable, B: Buffer> Primary<P, B> {
         })
     }
 
-    /// Bytes that the round of the first copy has left, at most; none when that copy is over.
+    /// An upper bound on the bytes left in the current round of the initial copy, or `None` after that copy.
     pub fn initial_copy_left(&self) -> Option<u64> {
         (self.phase == Phase::InitialCopy).then(|| self.initial_copy.current_round().left)
     }
 
-    /// Whether the guest has written so much since its last stop that it is to stop: the standby must have room for a
-    /// whole checkpoint.
+    /// True if the guest has written so much that it must be paused. The standby has to stage a whole checkpoint, so
+    /// its size must be bounded.
     pub fn is_overdue(&self, slot: &P) -> bool {
         let sectors = slot.guest().disk_counters().sectors_written - self.sectors;
         dirty_pages(slot) >= self.cache.capacity() as u64
             || sectors * SECTOR_BYTES >= MAX_SPOOLED as u64
     }
 
-    /// How many bytes the guest had said on its console at the last stop.
+    /// The number of bytes that the guest had written to its console at the last checkpoint.
     pub fn console_position(&self) -> u64 {
         self.console_position
     }
 
-    /// A checkpoint begins. The guest was ordered to stop, and its devices are [paused](crate::guest::Guest::pause).
+    /// Begins a checkpoint. The caller has asked the vCPUs to stop and has [paused](crate::guest::Guest::pause) the
+    /// devices.
     ///
     /// # Panics
     /// Unless the last step was [`Step::Idle`].
@@ -117,10 +121,10 @@ impl<P: Migratable, B: Buffer> Primary<P, B> {
         self.phase = Phase::Stopping;
     }
 
-    /// Goes on by a step of bounded length.
+    /// Does a bounded amount of work.
     ///
     /// # Errors
-    /// [`SendError`]: the caller [ends](Self::end) it.
+    /// If the guest cannot be checkpointed. The caller must then call [`end`](Self::end).
     pub fn step(&mut self, slot: &P) -> Result<Step, SendError> {
         let limit = match self.phase {
             Phase::Idle => return Ok(Step::Idle),
@@ -131,7 +135,7 @@ impl<P: Migratable, B: Buffer> Primary<P, B> {
                 return Ok(Step::More);
             }
             Phase::Pages(..) if self.cache.waiting() < self.cache.capacity() => {
-                self.copy_aside(slot);
+                self.capture_pages(slot);
                 return Ok(Step::More);
             }
             Phase::InitialCopy | Phase::Changes => MAX_SECTION,
@@ -143,13 +147,13 @@ impl<P: Migratable, B: Buffer> Primary<P, B> {
         self.write(slot)
     }
 
-    /// Goes on with ending the log of what the guest writes; whether it has ended.
+    /// Runs one step of turning dirty logging off. Returns true when it is off.
     pub fn end(&mut self, slot: &P) -> bool {
         self.initial_copy.abort(slot);
         self.initial_copy.step(slot, &mut []) != Ok(sender::Step::More)
     }
 
-    fn copy_aside(&mut self, slot: &P) {
+    fn capture_pages(&mut self, slot: &P) {
         let memory = &slot.guest().memory;
         for _ in 0..PAGES_PER_STEP.min(self.cache.capacity() - self.cache.waiting()) {
             let Phase::Pages(word, left) = self.phase else {
@@ -166,7 +170,7 @@ impl<P: Migratable, B: Buffer> Primary<P, B> {
         }
     }
 
-    /// A step that may write a section.
+    /// Encodes at most one section into the spool.
     fn write(&mut self, slot: &P) -> Result<Step, SendError> {
         let Some(buffer) = self.spool.reserve() else {
             return Ok(Step::Full);
@@ -226,8 +230,8 @@ impl<P: Migratable, B: Buffer> Primary<P, B> {
     }
 }
 
-/// A round of the first copy is over: whether it was the last. A guest that stays far ahead has half its speed for each
-/// further one.
+/// Decides whether the round that has just ended was the last of the initial copy. A guest that dirties memory too fast
+/// has its speed halved for each further round.
 fn ends_initial_copy<P: Migratable>(first: &mut Sender<P>, slot: &P) -> Result<bool, SendError> {
     let left = dirty_pages(slot);
     let rounds = first.another_round(left);
@@ -241,13 +245,14 @@ fn ends_initial_copy<P: Migratable>(first: &mut Sender<P>, slot: &P) -> Result<b
     Ok(is_last)
 }
 
-/// How many pages the guest has written since they were last taken.
+/// The number of pages written since they were last harvested.
 fn dirty_pages(slot: &impl Migratable) -> u64 {
     let log = slot.guest().memory.dirty();
     log.count(0..log.words())
 }
 
-/// Takes the first word of the log from `from` on that has pages; what is to be done next.
+/// Takes the first non-zero word of the dirty bitmap at or after `from`, and write-protects its pages again. Returns
+/// the next phase.
 fn harvest(slot: &impl Migratable, from: usize) -> Phase {
     let log = slot.guest().memory.dirty();
     let Some(word) = log.next_word(from) else {

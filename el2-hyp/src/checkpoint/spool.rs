@@ -1,6 +1,7 @@
-//! Sections that wait, in their order: written faster than a line takes them, or come before their checkpoint is whole.
+//! A first-in, first-out queue of record sections. The primary queues what the network has not taken yet, and the
+//! standby what belongs to an incomplete checkpoint.
 //!
-//! Each lies in one piece. Buffers are taken when there is no room left, and given back when what was in them is gone.
+//! Each section is contiguous in memory. Buffers are allocated as the queue grows, and freed as it drains.
 
 use alloc::collections::VecDeque;
 
@@ -9,20 +10,21 @@ use crate::record::MAX_SECTION;
 
 struct Segment<B> {
     buffer: B,
-    /// Where what waits in it begins, and where that ends.
+    /// The queued bytes are `first..end`.
     first: usize,
     end: usize,
 }
 
-/// Sections in buffers `B`.
+/// A queue of sections, stored in buffers of type `B`.
 pub struct Spool<B> {
-    /// Never none. Only the last may be empty.
+    /// There is always at least one, and only the last may be empty.
     segments: VecDeque<Segment<B>>,
     waiting: usize,
 }
 
 impl<B: Buffer> Spool<B> {
-    /// An empty one, with its first buffer: while it is empty it always has room.
+    /// Creates a spool, or returns `None` if the board is out of memory. It keeps one buffer for good, so an empty
+    /// spool always has space.
     pub fn new() -> Option<Self> {
         let mut it = Self {
             segments: VecDeque::new(),
@@ -32,13 +34,13 @@ impl<B: Buffer> Spool<B> {
         Some(it)
     }
 
-    /// How many bytes wait.
+    /// The number of queued bytes.
     pub fn waiting(&self) -> usize {
         self.waiting
     }
 
-    /// Room for the next section, whatever its length; none if there is no memory. It is the same room, with the same
-    /// bytes, until it is [filled](Self::commit).
+    /// Returns space for a section of any length, or `None` if the board is out of memory. Until the next
+    /// [`commit`](Self::commit), every call returns the same space with its contents intact.
     pub fn reserve(&mut self) -> Option<&mut [u8; MAX_SECTION]> {
         let is_full = |segment: &Segment<B>| B::BYTES - segment.end < MAX_SECTION;
         if self.segments.back().is_none_or(is_full) {
@@ -55,7 +57,7 @@ impl<B: Buffer> Spool<B> {
         segment.buffer.as_mut()[segment.end..].first_chunk_mut()
     }
 
-    /// So many bytes of the [room](Self::reserve) are the next section.
+    /// Appends the first `length` bytes of the [reserved](Self::reserve) space as a section.
     pub fn commit(&mut self, length: usize) {
         if let Some(segment) = self.segments.back_mut() {
             segment.end += length;
@@ -63,13 +65,13 @@ impl<B: Buffer> Spool<B> {
         }
     }
 
-    /// The first of the bytes that wait, up to the end of some section; empty only if none waits.
+    /// The oldest queued bytes, up to a section boundary. The slice is empty only if the spool is.
     pub fn first(&self) -> &[u8] {
         let segment = &self.segments[0];
         &segment.buffer.as_ref()[segment.first..segment.end]
     }
 
-    /// So many of the [first](Self::first) bytes wait no longer.
+    /// Removes `length` of the bytes that [`first`](Self::first) has returned.
     pub fn consume(&mut self, length: usize) {
         self.segments[0].first += length;
         self.waiting -= length;

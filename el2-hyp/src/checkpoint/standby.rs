@@ -1,13 +1,15 @@
-//! The end at which the copy is.
+//! Applies checkpoints to the standby copy of a guest.
 //!
-//! What comes is staged, and changes the copy only when its record is whole: half a checkpoint never touches the last
-//! good one. The first record has none to spoil, and goes in as it comes.
+//! Incoming bytes are staged, and change the copy only when their checkpoint is complete. So if the primary fails half
+//! way, the previous checkpoint is intact. The first checkpoint has no predecessor to protect, and is applied as it
+//! arrives.
 
 use alloc::boxed::Box;
 
 use super::Buffer;
 use super::spool::Spool;
 use crate::arch::timer;
+use crate::gate::Ticks;
 use crate::guest::Guest;
 use crate::migration::Migratable;
 use crate::migration::receiver::{ReceiveError, Receiver};
@@ -15,46 +17,49 @@ use crate::record::intake::GuestState;
 use crate::record::section::{HEAD_BYTES, peek_head};
 use crate::record::{Kind, MAX_SECTION};
 
-/// Why no more is taken. What was whole before is as good as it was.
+/// Why bytes could not be staged. Earlier complete checkpoints remain valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StageError {
-    /// The board has no memory for it.
+    /// The board is out of memory.
     NoMemory,
-    /// It is no section.
+    /// A section's header gives an impossible length.
     Malformed,
 }
 
 /// The copy of a guest that runs elsewhere.
 pub struct Standby<B> {
     staged: Spool<B>,
-    /// Bytes of the section that is coming.
+    /// How much of the current section has arrived.
     partial_bytes: usize,
-    /// Records that are staged whole.
+    /// The number of checkpoints that are completely staged, but not yet applied.
     complete_records: u32,
-    /// When the guest's time came, by the counter: of the record that is coming, and of the last whole one.
-    time_came: (u64, u64),
+    /// When the current checkpoint's reading of the guest's clock arrived.
+    staged_clock_at: Ticks,
+    /// The same for the last complete checkpoint. After a failover the guest's clock continues from then.
+    complete_clock_at: Ticks,
     receiver: Receiver,
-    /// The guest's state that goes with its memory, when no whole record is staged.
+    /// The vCPU and device state of the last applied checkpoint.
     state: Option<Box<GuestState>>,
 }
 
 impl<B: Buffer> Standby<B> {
-    /// Nothing has come for `guest`, which was made for it; none if the board has no memory.
+    /// Prepares to receive into `guest`, which must be newly created. Returns `None` if the board is out of memory.
     pub fn new(guest: &Guest) -> Option<Self> {
         Some(Self {
             staged: Spool::new()?,
             partial_bytes: 0,
             complete_records: 0,
-            time_came: (0, 0),
+            staged_clock_at: Ticks(0),
+            complete_clock_at: Ticks(0),
             receiver: Receiver::new(guest),
             state: None,
         })
     }
 
-    /// Takes the next bytes of the stream. A checkpoint is safe when its last byte was taken.
+    /// Stages the next bytes of the stream. A checkpoint may be acknowledged once its last byte is staged.
     ///
     /// # Errors
-    /// [`StageError`].
+    /// If the bytes cannot be staged. The stream must then be refused.
     pub fn stage(&mut self, mut bytes: &[u8]) -> Result<(), StageError> {
         while !bytes.is_empty() {
             let buffer = self.staged.reserve().ok_or(StageError::NoMemory)?;
@@ -73,9 +78,9 @@ impl<B: Buffer> Standby<B> {
             };
             self.staged.commit(core::mem::take(&mut self.partial_bytes));
             match kind {
-                Some(Kind::Time) => self.time_came.0 = timer::now(),
+                Some(Kind::Time) => self.staged_clock_at = Ticks(timer::now()),
                 Some(Kind::End) => {
-                    self.time_came.1 = self.time_came.0;
+                    self.complete_clock_at = self.staged_clock_at;
                     self.complete_records += 1;
                 }
                 _ => {}
@@ -84,7 +89,7 @@ impl<B: Buffer> Standby<B> {
         Ok(())
     }
 
-    /// Whether a first record has gone into the copy.
+    /// True once the first checkpoint has been applied.
     pub fn has_copy(&self) -> bool {
         self.state.is_some()
     }
@@ -94,10 +99,10 @@ impl<B: Buffer> Standby<B> {
         self.complete_records > 0 || !self.has_copy() && self.staged.waiting() > 0
     }
 
-    /// Puts a section into the copy, if that [is behind](Self::is_behind).
+    /// Applies one staged section, if the copy [is behind](Self::is_behind).
     ///
     /// # Errors
-    /// [`ReceiveError`]: the copy is of no use any more, and this value neither.
+    /// If the section is invalid or does not fit this board. The copy is then inconsistent and must be discarded.
     pub fn apply(&mut self, slot: &impl Migratable) -> Result<(), ReceiveError> {
         let first = self.staged.first();
         let Some((_, length)) = peek_head(first).filter(|_| self.is_behind()) else {
@@ -113,10 +118,11 @@ impl<B: Buffer> Standby<B> {
         Ok(())
     }
 
-    /// The guest as of the last whole checkpoint; none if there was none, or the copy [is behind](Self::is_behind) it.
+    /// Returns the state to resume the guest with, or `None` if no checkpoint is complete or the copy [is
+    /// behind](Self::is_behind).
     pub fn finish(self) -> Option<Box<GuestState>> {
-        let mut parts = self.state.filter(|_| self.complete_records == 0)?;
-        parts.since = self.time_came.1;
-        Some(parts)
+        let mut state = self.state.filter(|_| self.complete_records == 0)?;
+        state.since = self.complete_clock_at.0;
+        Some(state)
     }
 }

@@ -1,9 +1,10 @@
-//! One pass over what is too large for a device's own section: the blocks of disks, then the connections of NICs.
+//! One pass over the device data that is too large for a device's state section: first the changed blocks of ephemeral
+//! disks, then the connections that the load balancer tracks for each NIC.
 
 use super::{Migratable, disks};
 use crate::record::{Kind, NoRoom, Writer};
 
-/// How far a pass has come.
+/// The position of a pass. `slot` is a virtio slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pass {
     Disks(disks::Pass),
@@ -13,7 +14,7 @@ pub enum Pass {
 impl Pass {
     pub const START: Self = Self::Disks(disks::Pass::from(0));
 
-    /// May write a section to `buffer`. Returns its length, and how the pass goes on unless it is over.
+    /// Writes at most one section to `buffer`. Returns its length and the next position, or `None` at the end.
     pub fn step(
         self,
         guest_slot: &impl Migratable,

@@ -1,16 +1,16 @@
-//! One pass over what a guest has changed of its ephemeral disks, a section at a time.
+//! One pass over the changed blocks of a guest's ephemeral (RAM-backed) disks, a section at a time.
 //!
-//! Of each disk the blocks go first that have become zeros. They give memory back, which the others may need where the
-//! disk is nearly full.
+//! Blocks that have become zero are sent first. They free memory at the receiver, which the other blocks may need if
+//! the disk is nearly full.
 
 use crate::guest::Guest;
 use crate::record::content::BlockFilter;
 use crate::record::{NoRoom, Writer};
 
-/// Blocks of a disk that a step looks at.
+/// The number of blocks that one step examines.
 pub const BLOCKS_PER_STEP: u32 = 4096;
 
-/// How far a pass is.
+/// The position of a pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pass {
     slot: usize,
@@ -19,7 +19,7 @@ pub struct Pass {
 }
 
 impl Pass {
-    /// From the disk in a slot on.
+    /// Starts at the disk in this virtio slot.
     pub const fn from(slot: usize) -> Self {
         Self {
             slot,
@@ -28,7 +28,7 @@ impl Pass {
         }
     }
 
-    /// Perhaps writes a section to `buffer`: its length, and how the pass goes on, unless it is over.
+    /// Writes at most one section to `buffer`. Returns its length and the next position, or `None` at the end.
     pub fn step(
         self,
         guest: &Guest,

@@ -1,4 +1,4 @@
-//! The log of what a guest writes, from its beginning to its end, in steps.
+//! Turns a guest's dirty page logging on and off, in steps short enough not to delay the board's other work.
 
 use spin::relax::RelaxStrategy as _;
 
@@ -6,26 +6,25 @@ use super::{Migratable, tlb};
 use crate::lock::Yield;
 use crate::stage2::dirty::Progress;
 
-/// The board has no memory for the tables of a log.
+/// The board has no memory for the page tables that dirty logging needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoTables;
 
 #[derive(Clone, Copy, Debug)]
 enum Phase<L> {
-    /// It has not begun.
+    /// Logging has not been started.
     Off,
-    /// Blocks are taken apart.
+    /// Stage 2 block mappings are being split into write-protected pages.
     Starting,
-    /// Every core is to have seen that the log is on, so that none still has a write of EL2's own in hand that it does
-    /// not log.
+    /// Waiting for a grace period, after which no core is in the middle of an unlogged write on the guest's behalf.
     Lap(L),
-    /// It is on.
+    /// Every write is logged.
     On,
-    /// Blocks are put together.
+    /// Pages are being merged into block mappings again.
     Ending,
 }
 
-/// A guest's log, as somebody uses it who has marked the guest as copied.
+/// Controls a guest's dirty log. The caller must be the log's only user.
 #[derive(Debug)]
 pub struct DirtyLogging<P: Migratable>(Phase<P::Lap>);
 
@@ -36,15 +35,15 @@ impl<P: Migratable> Default for DirtyLogging<P> {
 }
 
 impl<P: Migratable> DirtyLogging<P> {
-    /// It has not begun.
+    /// Starts with logging off.
     pub const fn new() -> Self {
         Self(Phase::Off)
     }
 
-    /// Goes on with beginning; whether it is on.
+    /// Runs one step of turning logging on. Returns true when it is on.
     ///
     /// # Errors
-    /// [`NoTables`].
+    /// If the board is out of memory.
     pub fn begin(&mut self, slot: &P) -> Result<bool, NoTables> {
         match self.0 {
             Phase::Off => {
@@ -53,7 +52,7 @@ impl<P: Migratable> DirtyLogging<P> {
                 if stage2.begin(log).is_ok() {
                     self.0 = Phase::Starting;
                 } else {
-                    // One that is still ending begins when it has.
+                    // The previous user's logging is still being turned off, which has to finish first.
                     let step = stage2.step(log, &mut tlb(slot.guest()));
                     let _ = step.map_err(|_| NoTables)?;
                 }
@@ -73,14 +72,14 @@ impl<P: Migratable> DirtyLogging<P> {
         Ok(false)
     }
 
-    /// Goes on with ending; whether it has ended.
+    /// Runs one step of turning logging off. Returns true when it is off.
     pub fn end(&mut self, slot: &P) -> bool {
         if !matches!(self.0, Phase::Ending) {
             let log = slot.guest().memory.dirty();
             slot.stage2().lock().end(log);
             self.0 = Phase::Ending;
         }
-        // To end takes no memory.
+        // Merging allocates nothing, so it cannot fail.
         step(slot) != Ok(Progress::More)
     }
 }

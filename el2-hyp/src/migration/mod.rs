@@ -1,10 +1,11 @@
-//! A guest becomes a record while it runs, and a record becomes a guest. How the bytes get from one to the other is not
-//! known here, nor who decides which of the two copies is the guest.
+//! Serialises a running guest into a [record](crate::record), and restores a guest from one. This module does not know
+//! how the bytes are transported, or who decides which of the two copies runs.
 //!
-//! - [`sender`]: pages and blocks in rounds, then the guest is stopped for the rest.
-//! - [`receiver`]: the other end.
-//! - [`log`]: the log of what the guest writes.
-//! - here: what both need of the board.
+//! In reading order:
+//! - [`Migratable`]: what both ends need from the board.
+//! - [`sender`]: pre-copy rounds, and then the final copy while the guest is paused.
+//! - [`log`]: turns dirty page logging on and off.
+//! - [`receiver`]: restores the guest.
 
 pub(crate) mod devices;
 mod disks;
@@ -33,41 +34,41 @@ use crate::switch::{PortId, Stations};
 /// The digests of a guest's images: the kernel's, the initial RAM disk's, and each disk's.
 pub type Images = Vec<Digest, { 2 + VIRTIO_SLOTS as usize }>;
 
-/// A guest where it is, as whoever copies it uses the board.
+/// A guest, together with the services of its board that are needed to copy it.
 pub trait Migratable {
-    /// Where the tables of its stage 2 are.
+    /// The allocator of the guest's stage 2 tables.
     type Tables: Tables;
-    /// A moment that every core of the board is to pass.
+    /// A grace period, as in RCU: it is over when every core has passed a point where it accesses no guest's memory.
     type Lap: Copy + fmt::Debug;
 
     /// The guest.
     fn guest(&self) -> &Guest;
-    /// Its stage 2, with the log of what it writes.
+    /// The guest's stage 2 translation, with dirty logging.
     fn stage2(&self) -> &Mutex<Logged<Self::Tables>>;
-    /// What it was started from.
+    /// The digests of the images that the guest was booted from.
     fn images(&self) -> Images;
-    /// Every core is to pass from now on: to come to where it has nothing of a guest in hand.
+    /// Starts a grace period.
     fn begin_lap(&self) -> Self::Lap;
-    /// Whether every core has.
+    /// True if the grace period is over.
     fn is_over(&self, lap: &Self::Lap) -> bool;
-    /// Takes its vCPUs off the cores, soon, and has its devices do nothing.
+    /// Pauses the guest's devices, and asks its vCPUs to leave their cores. It does not wait for them.
     fn stop(&self);
-    /// Ends that.
+    /// Resumes the guest after [`stop`](Self::stop).
     fn go_on(&self);
-    /// Whether it is stopped, and no vCPU is on a core any more.
+    /// True if the guest is paused and none of its vCPUs is on a core.
     fn is_at_rest(&self) -> bool;
-    /// Leaves it so many percent of its speed, or all.
+    /// Throttles the vCPUs to `speed` percent. `None` removes the throttle.
     fn slow(&self, speed: Option<u8>);
-    /// The stations that the board's switch knows behind a port.
+    /// The MAC addresses that the board's switch has learned behind a port.
     fn behind(&self, port: PortId) -> Stations;
     /// The board's balancer, which has the guest's connections if it is a back end.
     fn balancer(&self) -> Option<&Balancer> {
         None
     }
-    /// What it has said on its console from `from` on, counted in bytes, as far as that is kept: where it begins, and
-    /// how much was read.
+    /// Reads the guest's console output from byte position `from`, or from the nearest position that is buffered.
+    /// Returns that position and the number of bytes read.
     fn said(&self, from: u64, to: &mut [u8]) -> Option<(u64, usize)>;
-    /// It had said this elsewhere, from byte `from` on.
+    /// Restores console output that the guest has produced on another board, from byte position `from` on.
     fn has_said(&self, from: u64, said: &[u8]);
 }
 
@@ -75,8 +76,8 @@ pub(crate) fn tlb(guest: &Guest) -> GuestTlb {
     GuestTlb(guest.vttbr())
 }
 
-/// Writes a page of a guest's RAM back from the caches and drops it there. The guest's own may be off: then it finds
-/// what EL2 wrote, and EL2 what it wrote.
+/// Cleans and invalidates a page of guest RAM in the data caches. The guest may run with its caches off, and it and EL2
+/// must still see each other's writes.
 pub(crate) fn clean_page(memory: &GuestMemory, page: u32) {
     let page = memory.page(page);
     if !memory.is_untouched(page)

@@ -1,4 +1,7 @@
-//! A record becomes a guest in a place that was made for it.
+//! Restores a record into a newly created guest.
+//!
+//! Pages and disk blocks are written as they arrive. The state of the vCPUs and devices is collected, and returned only
+//! when the record is complete and matches the guest.
 
 use core::fmt;
 
@@ -12,19 +15,19 @@ use crate::record::intake::{Error, Event, GuestState, RecordReader, Taken};
 use crate::record::units::{Content, Units};
 use crate::record::{Malformed, header};
 
-/// Why a record is not taken.
+/// Why a record cannot be restored.
 pub enum ReceiveError {
-    /// The board is no host for the guest.
+    /// This board's hardware cannot run the guest.
     Host(header::Incompatible),
-    /// It is no record.
+    /// The record is malformed.
     Record(Error),
-    /// A page or a block is none.
+    /// A page or a disk block is malformed or out of range.
     Content(Malformed),
-    /// It is another guest's.
+    /// The record describes other vCPUs or devices than the guest has.
     Other(Mismatch),
-    /// It was started from other images.
+    /// The guest was booted from other images.
     Images,
-    /// A section was cut.
+    /// The bytes do not end at a section boundary, or follow the end of the record.
     Cut,
     /// The board cannot track all of its connections.
     Connections,
@@ -47,16 +50,16 @@ impl fmt::Display for ReceiveError {
     }
 }
 
-/// A guest that comes.
+/// The receiving end of one record.
 pub struct Receiver {
-    /// None once its parts were given out.
+    /// `None` after [`finish`](Self::finish).
     intake: Option<RecordReader>,
-    /// When its time came, by the counter.
+    /// The physical count at which the reading of the guest's clock arrived. The guest's clock continues from then.
     time_received_at: u64,
 }
 
 impl Receiver {
-    /// Nothing has come. `like` is a guest of this board.
+    /// Prepares to receive. `like` is any guest of this board, and supplies the virtual timer's interrupt number.
     pub fn new(like: &Guest) -> Self {
         Self {
             intake: Some(RecordReader::new(like.mapped_interrupt())),
@@ -64,10 +67,11 @@ impl Receiver {
         }
     }
 
-    /// Takes the next section if all of it is in `bytes`, and nothing else is; whether it was the last.
+    /// Applies the next section, which must be all of `bytes`. Returns whether it was the record's last, or `None` if
+    /// the section is not complete yet.
     ///
     /// # Errors
-    /// [`Refused`]: the guest cannot come any more.
+    /// If the record cannot be restored. The receiver must not be used again.
     pub fn take_if_complete(
         &mut self,
         guest_slot: &impl Migratable,
@@ -118,10 +122,10 @@ impl Receiver {
         taken.map(|()| Some(is_last))
     }
 
-    /// All of the guest, if it has come and is the one that the guest at `guest_slot` was made for.
+    /// Returns the state to resume the guest with.
     ///
     /// # Errors
-    /// [`Refused`].
+    /// If the record is incomplete or does not match the guest.
     pub fn finish(&mut self, guest_slot: &impl Migratable) -> Result<GuestState, ReceiveError> {
         let intake = self.intake.take().ok_or(ReceiveError::Cut)?;
         let parts = intake
@@ -135,7 +139,7 @@ impl Receiver {
     }
 }
 
-/// Puts the changed words of a page into the guest, and writes them back.
+/// Writes the changed words of a page, and cleans them to the point of coherency.
 fn put_change(guest: &Guest, change: Change<'_>) -> Result<(), ReceiveError> {
     let beyond = |_| ReceiveError::Content(Malformed::Value("the number of a page"));
     let page = guest.memory.write_words(change.page, &change.words);
@@ -144,7 +148,7 @@ fn put_change(guest: &Guest, change: Change<'_>) -> Result<(), ReceiveError> {
     Ok(())
 }
 
-/// Writes pages back, for a guest whose caches may be off.
+/// Cleans pages to the point of coherency, because the guest's caches may be off.
 fn clean(guest: &Guest, units: Units<'_>) {
     for (first, content) in units {
         let count = match content {

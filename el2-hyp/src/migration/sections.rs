@@ -1,9 +1,9 @@
-//! The sections of a record that tell of a guest's place. Each function writes one to `buffer`, and gives its length.
+//! Sections that migrations and checkpoints share. Each function writes one to `buffer` and returns its length.
 
 use super::Migratable;
 use crate::record::{self, Kind, NoRoom, Writer};
 
-/// What guest it is.
+/// Writes the guest's configuration and hardware requirements.
 pub fn header(
     slot: &impl Migratable,
     writer: &mut Writer,
@@ -13,7 +13,7 @@ pub fn header(
     writer.section(buffer, Kind::Header, 0, |to| header.to_record(to))
 }
 
-/// What it was started from.
+/// Writes the digests of the guest's boot images.
 pub fn images(
     slot: &impl Migratable,
     writer: &mut Writer,
@@ -24,7 +24,7 @@ pub fn images(
     })
 }
 
-/// What it has said on its console. It is at rest.
+/// Writes the guest's recent console output. The guest must be paused.
 pub fn backlog(
     slot: &impl Migratable,
     writer: &mut Writer,

@@ -1,5 +1,8 @@
-//! A guest becomes a record: pages and blocks while it runs, in rounds, and then, when little is left, the rest while
-//! it is still.
+//! Serialises a running guest by pre-copy.
+//!
+//! The first round sends all pages and ephemeral disk blocks, and each later round those that were written meanwhile.
+//! After each round [`Precopy`] decides whether to continue, throttle the guest, give up, or pause the guest and send
+//! the remainder with the state of its vCPUs and devices.
 
 use core::fmt;
 
@@ -16,159 +19,159 @@ use crate::record::precopy::{Divergence, Limits, Next, Precopy, Round, Stop};
 use crate::record::{NoRoom, Writer};
 use crate::stage2::dirty::HARVEST_WORDS;
 
-/// Bytes that a page takes of a record, with its number and form.
+/// The size of a page in a record, including its number and encoding.
 const PAGE_BYTES: u64 = PAGE_SIZE + 5;
-/// Pages that a step looks at.
+/// The number of pages that one step examines.
 pub(crate) const PAGES_PER_STEP: usize = 64;
-/// Empty words of the log that a step skips, at most: those of 1 GiB.
+/// The most empty words of the dirty bitmap that one step skips. They cover 1 GiB.
 const SKIPPED_WORDS: usize = 4096;
-/// Bytes of a guest's state besides memory and disks, at most: of each vCPU and device, and of what it has once.
+/// An upper bound on one section of vCPU or device state, for the downtime estimate.
 const STATE_BYTES: u64 = 2048;
-/// What a stop takes whatever is left, by estimate: to bring vCPUs off their cores, and to begin elsewhere.
+/// The estimated fixed part of the downtime: taking the vCPUs off their cores, and resuming them at the destination.
 const STOP_US: u64 = 1000;
-/// Percent of its speed that a guest has which nobody slows.
+/// The speed of an unthrottled guest, in percent.
 pub(crate) const FULL_SPEED: u8 = 100;
 
-/// Why a guest is not sent on.
+/// Why a guest cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// What it writes cannot be logged.
+    /// Dirty logging could not be turned on.
     NoTables(NoTables),
-    /// It writes faster than it can be sent.
+    /// Pre-copy does not converge within the limits.
     Diverges(Divergence),
-    /// The board's disk takes too long to end what the guest has asked of it.
+    /// The guest's disk requests in flight did not complete within the allowed downtime.
     DiskSlow,
-    /// A part of it fits no section.
+    /// Part of the guest's state is too large for a section.
     NoRoom,
 }
 
 impl fmt::Display for SendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoTables(NoTables) => {
-                f.write_str("no frames are left for the log of what it writes")
-            }
+            Self::NoTables(NoTables) => f.write_str("no memory is left for its dirty log"),
             Self::Diverges(Divergence::TooFast) => {
                 f.write_str("it writes its memory faster than that can be copied")
             }
             Self::Diverges(Divergence::Downtime(least)) => {
-                write!(f, "it would be still for {least} us at the least")
+                write!(f, "its downtime would be at least {least} us")
             }
             Self::Diverges(Divergence::Rounds) => f.write_str("it took too many rounds"),
-            Self::DiskSlow => {
-                f.write_str("its volumes take too long to end what it has asked of them")
-            }
-            Self::NoRoom => f.write_str("a part of it fits no section"),
+            Self::DiskSlow => f.write_str("its disk requests take too long to complete"),
+            Self::NoRoom => f.write_str("part of its state is too large for a record section"),
         }
     }
 }
 
-/// What a step has led to.
+/// The result of [`Sender::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// There is more to do.
     More,
-    /// A section of so many bytes is in the buffer.
+    /// The buffer holds a section of this length.
     Section(usize),
-    /// All of the guest was sent, and it is still.
+    /// The record is complete and the guest is paused. After [`Sender::abort`]: dirty logging is off.
     End,
 }
 
-/// How a guest was sent. Times are by the counter.
+/// The figures of a migration. Times are values of the physical counter, and zero until they are reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// When it began.
+    /// When the migration began.
     pub begun: u64,
     /// Rounds while the guest ran.
     pub rounds: u32,
     /// Bytes of the record.
     pub sent: u64,
-    /// When the guest was ordered to be still.
+    /// When the guest was asked to pause. The downtime starts here.
     pub frozen_at: u64,
-    /// When it was.
+    /// When its vCPUs and disk requests had stopped.
     pub still_at: u64,
-    /// When the last of it was sent.
+    /// When the caller had taken the last section.
     pub copied_at: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
-    /// The log begins.
+    /// Dirty logging is being turned on.
     Logging,
     /// The header is next.
     Header,
-    /// The digests of its images are.
+    /// The digests of the boot images are next.
     Images,
-    /// The disk in this slot, from this block on, counts as changed where it differs from its image.
+    /// Blocks that differ from their disk's image are being marked as changed. Holds a virtio slot and a block number.
     Marking(usize, u32),
-    /// Pages from this word of the log on.
+    /// Dirty pages are being sent, from this word of the dirty bitmap on.
     Pages(usize),
-    /// Blocks of its disks, and connections of its NICs.
+    /// Changed disk blocks and load-balanced connections are being sent.
     Blocks(Pass),
-    /// What follows the round that has just been read is to be decided.
+    /// A round has been read, and the next step decides what follows.
     RoundOver,
-    /// The guest is to come to a stop.
+    /// Waiting for the vCPUs and the disk requests to stop.
     Stopping,
-    /// This section of its state.
+    /// This section of the vCPU and device state is next.
     State(usize),
-    /// The last section.
+    /// The end marker is next.
     Ending,
-    /// All was sent.
+    /// The record is complete.
     Ended,
-    /// The log ends.
+    /// Dirty logging is being turned off.
     Aborting,
 }
 
-/// How far a round has got.
+/// The progress of a pre-copy round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoundProgress {
-    /// Bytes that have gone in it.
+    /// The bytes sent in this round.
     pub sent: u64,
-    /// Bytes that it had to send, as was known when it began.
+    /// The bytes that were dirty when the round began.
     pub due: u64,
-    /// Those of them that were not looked at yet.
+    /// The part of `due` that has not been harvested yet.
     pub left: u64,
-    /// When it began, by the counter.
+    /// The physical count at which the round began.
     pub began: u64,
 }
 
-/// A guest that is sent.
+/// The sending end of one record.
 pub struct Sender<P: Migratable> {
     log: DirtyLogging<P>,
     phase: Phase,
     writer: Writer,
     precopy: Precopy,
-    /// Pages of the log that were taken and not sent yet: the first word, and those words.
-    taken: (usize, [u64; HARVEST_WORDS]),
-    /// Bytes that went in this round, and those of them that were disks'.
-    round: (u64, u64),
-    /// Bytes that the round has to send, as was known when it began, and those of its pages that were not looked at
-    /// yet.
-    due: (u64, u64),
-    round_began: u64,
-    /// The last that is over.
+    /// Words of the dirty bitmap whose pages have been harvested but not sent, and the index of the first.
+    harvested: [u64; HARVEST_WORDS],
+    harvested_from: usize,
+    /// The part of this round's bytes that were disk blocks and connections.
+    device_bytes: u64,
+    /// The current round.
+    round: RoundProgress,
+    /// The last completed round.
     last: Round,
-    /// What the hand-over takes, by estimate, where the guest may not be still for longer than was said, microseconds.
+    /// The estimated handover time, if it counts against the downtime limit.
     handover_us: u64,
-    /// It is held still by us.
+    /// This sender has paused the guest.
     is_paused: bool,
-    /// Percent of its speed that we leave it.
+    /// The guest's speed, in percent.
     speed: u8,
     report: Report,
 }
 
 impl<P: Migratable> Sender<P> {
-    /// A guest that is to be sent within `limits`.
+    /// Prepares to send a guest within `limits`.
     pub fn new(limits: Limits) -> Self {
         Self {
             log: DirtyLogging::new(),
             phase: Phase::Logging,
             writer: Writer::new(),
             precopy: Precopy::new(limits),
-            taken: (0, [0; HARVEST_WORDS]),
-            round: (0, 0),
-            due: (0, 0),
-            round_began: 0,
+            harvested: [0; HARVEST_WORDS],
+            harvested_from: 0,
+            device_bytes: 0,
+            round: RoundProgress {
+                sent: 0,
+                due: 0,
+                left: 0,
+                began: 0,
+            },
             last: Round {
                 sent: 0,
                 took: 0,
@@ -184,74 +187,68 @@ impl<P: Migratable> Sender<P> {
         }
     }
 
-    /// How it went so far.
+    /// The figures so far.
     pub fn report(&self) -> &Report {
         &self.report
     }
 
-    /// The last round that is over, if any is.
+    /// The last completed round. It is all zeros during the first.
     pub fn last_round(&self) -> &Round {
         &self.last
     }
 
-    /// The round that is under way.
+    /// The progress of the current round.
     pub fn current_round(&self) -> RoundProgress {
-        RoundProgress {
-            sent: self.round.0,
-            due: self.due.0,
-            left: self.due.1,
-            began: self.round_began,
-        }
+        self.round
     }
 
-    /// Percent of its speed that the guest has.
+    /// The speed to which the guest is throttled, in percent.
     pub fn speed(&self) -> u8 {
         self.speed
     }
 
-    /// Whether it was ordered to be still.
+    /// True if the guest has been asked to pause for the final copy.
     pub fn is_paused(&self) -> bool {
         self.is_paused
     }
 
-    /// The hand-over takes so long, by estimate, and counts as a part of the stop from now on, microseconds.
+    /// Counts a handover of `took` microseconds as part of the expected downtime.
     pub fn set_handover_estimate(&mut self, took: u64) {
         self.handover_us = took;
     }
 
-    /// The receiver has begun to take the guest: how fast that goes is measured from now on.
+    /// Measures the round's bandwidth from now on. Call it when the receiver has accepted the stream.
     pub fn restart_round_timer(&mut self) {
-        self.round_began = timer::now();
+        self.round.began = timer::now();
     }
 
-    /// Whether the next step decides what follows a round. It goes by how long that took, and may stop the guest: the
-    /// receiver is to have taken all of it before.
+    /// True if the next step ends a round. That step measures the round's duration and may pause the guest, so the
+    /// caller should first wait until the receiver has acknowledged everything.
     pub fn is_round_over(&self) -> bool {
         matches!(self.phase, Phase::RoundOver)
     }
 
-    /// When a round [is over](Self::is_round_over), the caller decides instead: another follows, of so many pages. How
-    /// many rounds there were.
+    /// Starts another round of `pages` pages without consulting [`Precopy`]. Returns the number of completed rounds.
     pub(crate) fn another_round(&mut self, pages: u64) -> u32 {
-        self.due = (pages * PAGE_BYTES, pages * PAGE_BYTES);
+        (self.round.due, self.round.left) = (pages * PAGE_BYTES, pages * PAGE_BYTES);
         self.phase = Phase::Pages(0);
         self.report.rounds += 1;
         self.report.rounds
     }
 
-    /// The caller writes the rest of the record. The log stays on until this is [given up](Self::abort).
+    /// Lets the caller write the rest of the record. Dirty logging stays on until [`abort`](Self::abort).
     pub(crate) fn take_writer(&mut self) -> Writer {
         core::mem::take(&mut self.writer)
     }
 
-    /// Goes on by a step of bounded length. A section is written to `buffer`.
+    /// Does a bounded amount of work, and writes at most one section to `buffer`.
     ///
     /// # Errors
-    /// [`SendError`]: the caller [gives up](Self::abort).
+    /// If the guest cannot be sent. The caller must then [`abort`](Self::abort).
     pub fn step(&mut self, slot: &P, buffer: &mut [u8]) -> Result<Step, SendError> {
         let step = self.take_step(slot, buffer)?;
         if let Step::Section(length) = step {
-            self.round.0 += length as u64;
+            self.round.sent += length as u64;
             self.report.sent += length as u64;
         }
         Ok(step)
@@ -264,7 +261,7 @@ impl<P: Migratable> Sender<P> {
                 if self.log.begin(slot).map_err(SendError::NoTables)? {
                     let log = guest.memory.dirty();
                     let due = log.count(0..log.words()) * PAGE_BYTES;
-                    self.due = (due, due);
+                    (self.round.due, self.round.left) = (due, due);
                     devices::forget_sent(slot);
                     self.phase = Phase::Header;
                 }
@@ -277,7 +274,7 @@ impl<P: Migratable> Sender<P> {
             Phase::Images => {
                 let length = sections::images(slot, &mut self.writer, buffer);
                 self.phase = Phase::Marking(0, 0);
-                self.round_began = timer::now();
+                self.round.began = timer::now();
                 return section(length);
             }
             Phase::Marking(disk, from) => self.mark(slot, disk, from),
@@ -319,7 +316,7 @@ impl<P: Migratable> Sender<P> {
         Ok(Step::More)
     }
 
-    /// The next blocks of a disk that differ from its image are to be sent.
+    /// Marks the next blocks that differ from the disk's image as changed, so that the first round sends them.
     fn mark(&mut self, slot: &P, disk: usize, from: u32) {
         let guest = slot.guest();
         self.phase = match guest.disk_blocks(disk) {
@@ -333,17 +330,17 @@ impl<P: Migratable> Sender<P> {
         };
     }
 
-    /// A section of the pages that were taken from the log, or else the next that are to be taken.
+    /// Writes a section of harvested pages, or harvests more if there are none.
     fn send_pages(&mut self, slot: &P, word: usize, buffer: &mut [u8]) -> Result<Step, SendError> {
-        let (first, words) = &mut self.taken;
+        let (first, words) = (&mut self.harvested_from, &mut self.harvested);
         if words.iter().any(|word| *word != 0) {
             let memory = &slot.guest().memory;
-            // The receiver's memory is clear when it begins.
+            // The receiver's memory starts out zeroed, so the first round skips zero pages.
             let is_clear = self.report.rounds == 0 && !self.is_paused;
             let mut pages = (0..PAGES_PER_STEP).map_while(|_| next_page(*first, words));
             let next = || {
                 pages.find(|page| {
-                    // The page is closed: what is written from here on is written again in the log.
+                    // The page is write-protected again, so any later write marks it dirty.
                     clean_page(memory, *page);
                     !(is_clear && is_zero(memory, *page))
                 })
@@ -363,16 +360,19 @@ impl<P: Migratable> Sender<P> {
         let taken = &mut words[..count];
         let tlb = &mut tlb(slot.guest());
         let pages = slot.stage2().lock().harvest(log, word, taken, tlb);
-        self.due.1 = self.due.1.saturating_sub(u64::from(pages) * PAGE_BYTES);
+        self.round.left = self
+            .round
+            .left
+            .saturating_sub(u64::from(pages) * PAGE_BYTES);
         self.phase = Phase::Pages(word + count);
         Ok(Step::More)
     }
 
-    /// A section of the blocks that were changed.
+    /// Writes a section of changed disk blocks or connections.
     fn send_blocks(&mut self, slot: &P, pass: Pass, buffer: &mut [u8]) -> Result<Step, SendError> {
         let step = pass.step(slot, &mut self.writer, buffer);
         let (length, next) = step.map_err(|_| SendError::NoRoom)?;
-        self.round.1 += length as u64;
+        self.device_bytes += length as u64;
         self.phase = match next {
             Some(pass) => Phase::Blocks(pass),
             None if self.is_paused => Phase::State(0),
@@ -381,19 +381,20 @@ impl<P: Migratable> Sender<P> {
         section(Ok(length))
     }
 
-    /// A round is over: another, or the guest is to be still.
+    /// Ends a round, and either starts the next or pauses the guest.
     fn end_round(&mut self, slot: &P) -> Result<(), SendError> {
         let (now, log) = (timer::now(), slot.guest().memory.dirty());
-        let (sent, disks) = core::mem::take(&mut self.round);
+        let sent = core::mem::take(&mut self.round.sent);
+        let disks = core::mem::take(&mut self.device_bytes);
         let round = Round {
             sent,
-            took: microseconds(now - core::mem::replace(&mut self.round_began, now)).max(1),
-            // What the disks had in this round they may have again.
+            took: microseconds(now - core::mem::replace(&mut self.round.began, now)).max(1),
+            // Assume that the disks change as much in the next round as in this one.
             left: log.count(0..log.words()) * PAGE_BYTES
                 + if self.report.rounds == 0 { 0 } else { disks },
         };
         self.report.rounds += 1;
-        self.due = (round.left, round.left);
+        (self.round.due, self.round.left) = (round.left, round.left);
         self.last = round;
         let stop = Stop {
             state: STATE_BYTES * slot.guest().state_sections() as u64,
@@ -406,7 +407,7 @@ impl<P: Migratable> Sender<P> {
             Next::Stop(_) => {
                 self.report.frozen_at = timer::now();
                 slot.stop();
-                // If it goes on here after all, that is at full speed.
+                // If the migration fails, the guest resumes here at full speed.
                 self.throttle(slot, FULL_SPEED);
                 self.is_paused = true;
                 self.phase = Phase::Stopping;
@@ -415,12 +416,12 @@ impl<P: Migratable> Sender<P> {
         Ok(())
     }
 
-    /// Whether the guest has been still for as long as it may be, and its disks are not.
+    /// True if waiting for disk requests has used up the allowed downtime.
     fn has_disk_timed_out(&self) -> bool {
         microseconds(timer::now() - self.report.frozen_at) >= self.precopy.limits().at_worst
     }
 
-    /// Leaves the guest so many percent of its speed.
+    /// Throttles the guest to `speed` percent.
     pub(crate) fn throttle(&mut self, slot: &P, speed: u8) {
         if core::mem::replace(&mut self.speed, speed) == speed {
             return;
@@ -428,7 +429,7 @@ impl<P: Migratable> Sender<P> {
         slot.slow((speed < FULL_SPEED).then_some(speed));
     }
 
-    /// The guest goes on where it is. Further steps end its log, up to [`Step::End`].
+    /// Lifts this sender's pause and throttle. Further steps turn dirty logging off, until [`Step::End`].
     pub fn abort(&mut self, slot: &P) {
         if core::mem::take(&mut self.is_paused) {
             slot.go_on();
@@ -439,7 +440,7 @@ impl<P: Migratable> Sender<P> {
     }
 }
 
-/// The lowest page that is set in `words`, which begin with word `first` of the log; it is cleared.
+/// Removes and returns the lowest page in `words`, which start at word `first` of the dirty bitmap.
 fn next_page(first: usize, words: &mut [u64; HARVEST_WORDS]) -> Option<u32> {
     let (at, word) = words.iter_mut().enumerate().find(|(_, word)| **word != 0)?;
     let page = (first + at) as u64 * PAGES_PER_WORD + u64::from(word.trailing_zeros());
@@ -451,7 +452,7 @@ fn is_zero(memory: &GuestMemory, page: u32) -> bool {
     memory.is_zero(memory.page(page), PAGE_SIZE as usize) == Ok(true)
 }
 
-/// What was written, if it was something.
+/// Converts the length of a section to a step's result. Zero means that none was written.
 fn section(length: Result<usize, NoRoom>) -> Result<Step, SendError> {
     match length {
         Ok(0) => Ok(Step::More),

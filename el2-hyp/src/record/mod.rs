@@ -1,20 +1,19 @@
-//! A guest as bytes: what is saved, and what moves from board to board.
+//! The record: a serialised guest. Live migrations, checkpoints and saved files all use this format.
 //!
 //! The format is explicit and versioned (docs/internals/record.md has it, byte for byte); no memory layout becomes
 //! bytes. A record is a stream of [`section`]s, each of bounded length, so that writer and reader need room for one at
 //! a time and neither a heap nor the whole.
 //!
 //! In reading order:
-//! - [`codec`], [`checksum`]: numbers as bytes. - [`section`]: what a stream is made of.
-//! - [`header`]: what guest it is, and which boards can host it.
-//! - [`images`]: what it was started from.
-//! - [`units`], [`content`], [`changes`]: its pages and disks.
-//! - [`vcpu`], [`device`]: its parts.
-//! - [`intake`]: a record that is taken in. - [`precopy`]: when a guest that moves has been copied far enough to stop.
+//! - [`codec`], [`checksum`], [`section`]: integers, CRC-32C and framing.
+//! - [`header`], [`images`]: the guest's configuration, hardware requirements and boot images.
+//! - [`units`], [`content`], [`changes`]: pages and disk blocks, whole or as deltas.
+//! - [`vcpu`], [`device`]: the state of vCPUs and virtio devices.
+//! - [`intake`]: reads and validates a whole record.
+//! - [`precopy`]: decides when a migrating guest is throttled or paused.
 //!
-//! **Where a part is described.** Each part of a guest has its `to_record` and `from_record` beside it
-//! (`vgic/record.rs`, `device/pl011/record.rs`, …), where its fields are. `from_record` yields the part itself, with
-//! all that must hold of it, or says what is wrong: there is no half-checked state.
+//! Each component has its `to_record` and `from_record` next to its fields (`vgic/record.rs`, `device/pl011/record.rs`
+//! and so on). `from_record` returns either a component with all its invariants checked or an error.
 
 pub mod changes;
 pub mod checksum;
