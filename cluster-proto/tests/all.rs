@@ -1,5 +1,6 @@
 //! All of these tests in one program: the protocol is compiled and linked once for them.
 
+mod agent;
 mod client;
 mod codec;
 mod conversion;

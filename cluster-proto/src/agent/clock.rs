@@ -280,10 +280,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
 #[cfg(test)]
 mod tests {
-    use super::super::lab::{Lab, home};
     use super::*;
     use crate::service::time::{END_MS, FIRST_MS};
-    use crate::state::types::Operation;
 
     /// Some day of 2026, milliseconds since 1970.
     const DAY: u64 = 1_797_818_400_000;
@@ -354,86 +352,5 @@ mod tests {
             ..said(Source::Ntp, DAY, 0)
         };
         assert!(!clock.offer(at(2), old));
-    }
-
-    /// The dates of events, hours behind [`DAY`], as the leader's cluster state has them.
-    fn dates(lab: &Lab) -> std::vec::Vec<Option<u64>> {
-        let mut agents = lab.agents.iter().enumerate();
-        let leads = |(at, agent): &(usize, &std::boxed::Box<super::super::lab::Small>)| {
-            !lab.off.contains(at) && agent.node().leads()
-        };
-        let state = agents
-            .find(leads)
-            .expect("a leader")
-            .1
-            .node()
-            .cluster_state();
-        let events = state.events.iter();
-        let date = |index| state.happened_at(index).filter(|&at| is_time(at));
-        events
-            .map(|event| Some((date(event.index)? - DAY) / HOUR))
-            .collect()
-    }
-
-    #[test]
-    fn one_board_that_is_told_dates_what_happens_whoever_leads() {
-        let mut lab = Lab::new(&[0, 1, 2]);
-        lab.run(Span::millis(2_000));
-        let follower = (0..3).find(|&at| !lab.agents[at].node().leads());
-        let follower = follower.expect("two of them");
-        let now = Micros(lab.now);
-        lab.agents[follower].set_time(now, Source::Ntp, DAY + HOUR + 10_000);
-        lab.run(Span::millis(1_000));
-        let all = dates(&lab);
-        assert!(
-            !all.is_empty() && all.iter().all(|it| *it == Some(1)),
-            "{all:?}"
-        );
-        // The third has heard of it, too, and is the only one left to know it.
-        let knows = |lab: &Lab, at: usize| lab.agents[at].time_of_day(Micros(lab.now));
-        assert!((0..3).all(|at| knows(&lab, at).is_some_and(|it| it.source == Source::Ntp)));
-        let third = (0..3).find(|&at| at != follower && !lab.agents[at].node().leads());
-        let third = third.expect("one of three");
-        for at in (0..3).filter(|&at| at != third) {
-            lab.turn_off(at);
-            lab.run(Span::millis(3_000));
-            lab.boot(at, &[0, 1, 2]);
-            lab.run(Span::millis(3_000));
-        }
-        assert!((0..3).all(|at| knows(&lab, at).is_some()));
-        assert!(dates(&lab).iter().all(Option::is_some));
-    }
-
-    #[test]
-    fn what_happened_before_anybody_knew_the_time_has_none() {
-        let mut lab = Lab::new(&[0, 1, 2]);
-        lab.run(Span::millis(65_000));
-        let before = dates(&lab).len();
-        let (board, on) = (BoardId(1), true);
-        let tool = said(Source::Ntp, DAY + 2 * HOUR, 0);
-        while !lab.post(0, &ServiceMessage::Time { time: Some(tool) }) {
-            lab.run(Span::millis(5));
-        }
-        lab.run(Span::millis(1_000));
-        let time = lab.agents[0].time_of_day(Micros(lab.now));
-        assert_eq!(
-            time.map(|it| it.source),
-            Some(Source::Tool),
-            "{:?}",
-            home(0)
-        );
-        lab.order(Operation::Disarm { board, on });
-        lab.run(Span::millis(1_000));
-        let all = dates(&lab);
-        assert!(all[..before].iter().all(Option::is_none), "{all:?}");
-        assert_eq!(all[before..], [Some(2)]);
-        lab.messages.clear();
-        lab.post(0, &ServiceMessage::AskTime {});
-        lab.run(Span::millis(5));
-        let answer = ServiceMessage::get(&lab.messages[0].1);
-        let Ok(ServiceMessage::Time { time: Some(time) }) = answer else {
-            panic!("{answer:?}");
-        };
-        assert!(time.unix_ms.abs_diff(DAY + 2 * HOUR) < 10_000);
     }
 }

@@ -13,33 +13,15 @@
 //! - [`Agent::local`] when a guest has started or ended, or its migration or standby has made progress.
 
 mod balancing;
-#[cfg(test)]
-mod balancing_tests;
 pub mod clock;
 mod console;
 mod host;
-#[cfg(test)]
-mod image_tests;
 pub mod images;
-#[cfg(test)]
-mod lab;
 mod load;
 mod messages;
-#[cfg(test)]
-mod migration_tests;
 pub mod peers;
-#[cfg(test)]
-mod readiness_tests;
-#[cfg(test)]
-mod repair_tests;
 mod repairs;
-#[cfg(test)]
-mod restore_tests;
-#[cfg(test)]
-mod service_tests;
 mod services;
-#[cfg(test)]
-mod standby_tests;
 #[cfg(test)]
 mod tests;
 mod twin;

@@ -11,7 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::termios::{LocalFlags, Termios, tcgetattr};
 use nix::unistd::Pid;
 
-use super::boards::{Boards, SAID, TIMEOUT};
+use super::boards::{Boards, CONSOLE_OUTPUT, TIMEOUT};
 use super::protect::described;
 use super::{NAMES, named};
 
@@ -92,7 +92,7 @@ fn a_console_follows_a_guest_to_its_backup_with_what_was_typed_meanwhile() {
         .stdin(Stdio::piped())
         .stdout(File::create(&shown).unwrap());
     let mut console = command.spawn().unwrap();
-    until(|| fs::read(&shown).unwrap() == SAID);
+    until(|| fs::read(&shown).unwrap() == CONSOLE_OUTPUT);
     let home = named(&status, "guests", "web")["board"].as_str().unwrap();
     boards.off(home);
     boards.eventually(&["status"], |it| {

@@ -1,13 +1,13 @@
 //! Guests with more vCPUs than any board has cores.
 
-use super::boards::{Boards, Moves};
+use super::boards::{Boards, Migrations};
 use super::{NAMES, THREE, named};
 
 #[test]
 fn a_guest_shares_cores_rather_than_not_run_and_moves_so_too() {
     let wide = THREE.replace("name = 'web'", "name = 'web'\nvcpus = 8");
     let boards = Boards::start(&wide, &NAMES, &[]);
-    boards.moves(Moves::Done);
+    boards.moves(Migrations::Done);
     let status = boards.well();
     let home = named(&status, "guests", "web")["board"].as_str().unwrap();
     let why = boards.says(0, &["why", "web"]);

@@ -7,7 +7,6 @@ mod cores;
 mod create;
 mod damage;
 mod data_safety;
-mod disks;
 mod groups;
 mod protect;
 mod replicas;
@@ -21,7 +20,7 @@ use std::io::{BufRead as _, BufReader};
 use std::net::{SocketAddrV4, UdpSocket};
 use std::process::{Child, Command, Stdio};
 
-use boards::{Boards, Moves, hearth};
+use boards::{Boards, Migrations, hearth};
 use serde_json::Value;
 
 const THREE: &str = "\
@@ -349,7 +348,7 @@ fn a_guest_is_moved_while_it_runs() {
         "{list}"
     );
 
-    boards.moves(Moves::Done);
+    boards.moves(Migrations::Done);
     let output = boards.hearth(&[&follow[..], &["--json"]].concat());
     let told: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(0), "{told:#}");
@@ -366,7 +365,7 @@ fn a_guest_is_moved_while_it_runs() {
     );
 
     // One that takes its time is shown, may not go elsewhere, and can be called off.
-    boards.moves(Moves::Endless);
+    boards.moves(Migrations::Endless);
     let text = boards.says(0, &["migrate", "web", "--to", home]);
     let moves = format!("web moves from {there} to {home} while it runs");
     assert!(text.contains(&moves), "{text}");
@@ -402,7 +401,7 @@ fn a_guest_is_moved_while_it_runs() {
     assert!(text.contains("spare is stopped, and only"), "{text}");
 
     // A drain moves it, too.
-    boards.moves(Moves::Done);
+    boards.moves(Migrations::Done);
     boards.says(0, &["drain", there, "--timeout", "50"]);
     let events = boards.says(0, &["events"]);
     let newest = events.lines().rfind(|line| line.contains("handed over"));

@@ -2,61 +2,10 @@
 
 use std::fs;
 
-use cluster_proto::ids::{Epoch, GuestId, MigrationId};
-use cluster_proto::node::Local;
-use cluster_proto::service::checkpoints::Checkpoints;
-use cluster_proto::state::types::Reason;
+use test_kit::Standbys;
 
 use super::boards::Boards;
 use super::{NAMES, THREE, named};
-
-/// What boards make of an order to keep a standby.
-#[derive(Clone, Copy, Default, PartialEq)]
-pub enum Standbys {
-    /// It is ready at once.
-    #[default]
-    Ready,
-    /// And the guest waits for the line.
-    Throttled,
-    /// The first copy goes on for ever.
-    Endless,
-    /// The other board has no memory.
-    Refused,
-}
-
-impl Standbys {
-    /// What a board reports.
-    pub fn outcome(self, (guest, epoch, id): (GuestId, Epoch, MigrationId)) -> Option<Local> {
-        match self {
-            Self::Ready | Self::Throttled => Some(Local::Backed { guest, epoch, id }),
-            Self::Endless => None,
-            Self::Refused => Some(Local::Unbacked {
-                guest,
-                epoch,
-                id,
-                reason: Reason::DestinationRefused,
-            }),
-        }
-    }
-
-    /// What it measures.
-    pub fn measured(self, guest: GuestId) -> Checkpoints {
-        let throttled_us = if self == Self::Throttled { 800_000 } else { 0 };
-        Checkpoints {
-            guest,
-            first_left: if self == Self::Endless { 48 << 20 } else { 0 },
-            lag_us: 12_000,
-            window_ms: 2_000,
-            count: 80,
-            pages: 2_000,
-            bytes: 5_000_000,
-            still_us: 20_000 + throttled_us,
-            throttled_us,
-            delay_us: 1_500,
-            work_us: 60_000,
-        }
-    }
-}
 
 /// The cluster with `web` protected that way.
 pub fn described(kind: &str) -> String {

@@ -1,62 +1,11 @@
 //! `hearth service`, and what the other commands show of services and guests' addresses.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use cluster_proto::ids::GuestId;
-use cluster_proto::service::balancing::{
-    AnnouncerReport, BackendReport, CheckFailure, LearnedAddresses,
-};
 use serde_json::{Value, json};
 
 use super::boards::{Boards, hearth};
 use super::{NAMES, THREE, named};
-
-/// What the switches of the fake boards report.
-#[derive(Default)]
-pub struct Switches {
-    /// The names of the guests that were started.
-    pub names: BTreeMap<GuestId, String>,
-    /// The guests that answer health checks with an error.
-    pub failing: Vec<&'static str>,
-    /// Whether checks have no verdict yet, as after a change.
-    undecided: bool,
-    /// The open connections of each healthy back end.
-    connections: u32,
-    /// Another station that claims every service's address.
-    conflict: Option<[u8; 6]>,
-}
-
-impl Switches {
-    pub fn backend(&self, guest: GuestId) -> BackendReport {
-        let fails = self.failing.contains(&self.names[&guest].as_str());
-        BackendReport {
-            verdict: (!self.undecided).then_some(!fails),
-            failure: fails.then_some(CheckFailure::Status { code: 503 }),
-            connections: if fails { 0 } else { self.connections },
-            accepted: 40,
-        }
-    }
-
-    pub fn announcer(&self) -> AnnouncerReport {
-        AnnouncerReport {
-            conflict: self.conflict,
-            forwarded: 900,
-            refused: 2,
-        }
-    }
-
-    pub fn learned(&self, guest: GuestId) -> LearnedAddresses {
-        let host = match self.names.get(&guest).map(String::as_str) {
-            Some("one") => 21,
-            Some("two") => 22,
-            Some("tagged") => 23,
-            _ => return LearnedAddresses::new(),
-        };
-        let address = Ipv4Addr::new(10, 7, 0, host).to_ipv6_mapped().octets();
-        [[address].into_iter().collect()].into_iter().collect()
-    }
-}
 
 /// Three boards with the usual guests, which have no NIC, and three that have one.
 pub fn cluster() -> Boards {
@@ -71,6 +20,9 @@ pub fn cluster() -> Boards {
         )
     });
     let boards = Boards::start(&format!("{THREE}{}", guests.concat()), &NAMES, &[]);
+    let addresses = [("one", 21), ("two", 22), ("tagged", 23)]
+        .map(|(name, host)| (name, Ipv4Addr::new(10, 7, 0, host)));
+    boards.switches(|it| it.addresses = addresses.into());
     boards.well();
     boards
 }

@@ -7,47 +7,14 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use cluster_proto::ids::Micros;
-use cluster_proto::service::alerts::{Alerts, Kind};
+use cluster_proto::service::alerts::Kind;
 use cluster_proto::service::log::{LOG_BYTES, LogRing};
-use cluster_proto::wire::frame::{HEADER, is_service_message};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::boards::{Boards, Moves, TIMEOUT};
+use super::boards::{Boards, Migrations, TIMEOUT};
 use super::{NAMES, THREE, named};
-
-/// The first service message that the previous release does not know.
-const FIRST_NEW_MESSAGE: u8 = 54;
-/// How many bytes a guest takes at once.
-const FIFO: usize = 100;
-
-/// The consoles of the fake boards and their guests.
-#[derive(Default)]
-pub struct Consoles {
-    /// The log of every board.
-    pub log: Box<LogRing>,
-    /// The first board's alerts.
-    pub alerts: Alerts,
-    /// How many more bytes guests read; none for all.
-    appetite: Option<usize>,
-    /// Whether boards have the previous release.
-    is_old: bool,
-}
-
-impl Consoles {
-    /// How many of so many bytes a guest takes now.
-    pub fn take(&mut self, offered: usize) -> usize {
-        let taken = offered.min(FIFO).min(self.appetite.unwrap_or(FIFO));
-        self.appetite = self.appetite.map(|left| left - taken);
-        taken
-    }
-
-    /// Whether boards do nothing with this frame.
-    pub fn ignores(&self, frame: &[u8]) -> bool {
-        self.is_old && is_service_message(frame) && frame[HEADER] >= FIRST_NEW_MESSAGE
-    }
-}
 
 fn until(is_so: impl Fn() -> bool) {
     let begun = Instant::now();
@@ -76,17 +43,17 @@ fn paste(boards: &Boards) -> (Child, Vec<u8>) {
 fn a_paste_waits_for_the_guest_and_follows_its_migration() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     let status = boards.well();
-    boards.consoles(|it| it.appetite = Some(1_500));
+    boards.consoles(|it| it.input_budget = Some(1_500));
     let (console, text) = paste(&boards);
     until(|| boards.typed().len() == 1_500);
-    boards.moves(Moves::Done);
+    boards.moves(Migrations::Done);
     let home = &named(&status, "guests", "web")["board"];
     let other = NAMES.iter().find(|it| home != **it).unwrap();
     boards.says(0, &["migrate", "web", "--to", other]);
     boards.eventually(&["status"], |it| {
         named(it, "guests", "web")["board"] == *other
     });
-    boards.consoles(|it| it.appetite = None);
+    boards.consoles(|it| it.input_budget = None);
     until(|| boards.typed().len() >= text.len());
     end(console);
     assert_eq!(boards.typed(), text);

@@ -13,11 +13,11 @@ use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::record::{Decoder, Section};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use test_kit::Disk;
 
 use super::{Row, Step};
 use crate::NAMES;
-use crate::boards::{Boards, Moves, TIMEOUT, command};
-use crate::disks::Disk;
+use crate::boards::{Boards, Migrations, TIMEOUT, command};
 
 /// The cluster from which every row starts. `db.hearth` is a saved `db` of another cluster.
 pub const CLUSTER: &str = "\
@@ -162,8 +162,8 @@ impl Rig {
             }
             disk
         });
-        let boards = Boards::with_disks(folder, CLUSTER, &NAMES, (disks.into(), class));
-        boards.moves(Moves::Done);
+        let boards = Boards::with_disks(folder, CLUSTER, &NAMES, disks.into(), class);
+        boards.moves(Migrations::Done);
         boards.well();
         Self {
             boards,

@@ -1,52 +1,50 @@
 //! Agents that are told how busy their boards are: which guests leave, and which caps change.
 
-use super::lab::{Lab, spec};
-use crate::ids::{BoardId, BoardSet, GuestId, Span};
-use crate::service::load::{GuestTotals, Totals};
-use crate::state::ClusterState;
-use crate::state::types::{CapLimits, EventKind, Operation, Outcome, Overload, Phase, Reason};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Span};
+use cluster_proto::service::load::{GuestTotals, Totals};
+use cluster_proto::state::types::{
+    CapLimits, EventKind, Operation, Outcome, Overload, Phase, Reason,
+};
+use test_kit::{Cluster, guest_spec};
 
-const WEB: GuestId = GuestId(0);
+use super::{WEB, new_cluster};
+
 const JOB: GuestId = GuestId(1);
 /// What each guest wants of a board's two cores, thousandths of one.
 type Wants = [(GuestId, u64); 2];
 const BUSY: Wants = [(WEB, 900), (JOB, 2_000)];
 
 struct Scene {
-    lab: Lab,
+    cluster: Cluster,
     /// On whose board both guests are.
     board: usize,
 }
 
 /// Three boards of two cores; `job` may run where `web` runs, and nowhere else.
 fn scene() -> Scene {
-    let mut lab = Lab::new(&[0, 1, 2]);
-    lab.until("a guest", Span::millis(3_000), |lab| lab.owner().is_some());
-    let board = lab.owner().expect("just seen");
-    let kernel = cluster_state(&lab).guest(WEB).expect("there").spec.kernel;
-    let mut job = spec("job", kernel);
+    let mut cluster = new_cluster(&[0, 1, 2]);
+    cluster.run_until("a guest", Span::millis(3_000), |cluster| {
+        cluster.owner(WEB).is_some()
+    });
+    let board = cluster.owner(WEB).expect("just seen");
+    let kernel = cluster.state().guest(WEB).expect("there").spec.kernel;
+    let mut job = guest_spec("job", kernel);
     (job.vcpus, job.allowed) = (2, BoardSet(1 << board));
-    let made = lab.order(Operation::CreateGuest { spec: job });
+    let made = cluster.submit(Operation::CreateGuest { spec: job });
     assert_eq!(made, Outcome::Done { number: JOB.0 });
-    lab.until("both guests", Span::millis(3_000), |lab| {
-        let job = cluster_state(lab).guest(JOB);
+    cluster.run_until("both guests", Span::millis(3_000), |cluster| {
+        let job = cluster.state().guest(JOB);
         job.is_some_and(|job| job.phase == Phase::Running)
     });
-    Scene { lab, board }
-}
-
-fn cluster_state(lab: &Lab) -> &ClusterState<4, 4, 4> {
-    let leads = |at: &usize| !lab.off.contains(at) && lab.agents[*at].node().leads();
-    let leader = (0..3).find(leads);
-    lab.agents[leader.unwrap_or(0)].node().cluster_state()
+    Scene { cluster, board }
 }
 
 impl Scene {
     /// Lets time pass with guests that want so much, and share their board if that is more than there is.
     fn run(&mut self, seconds: u64, wants: Wants) {
         for _ in 0..seconds * 10 {
-            for (at, body) in self.lab.bodies.iter_mut().enumerate() {
-                let totals = body.totals.get_or_insert_with(|| Totals {
+            for (at, board) in self.cluster.boards.iter_mut().enumerate() {
+                let totals = board.totals.get_or_insert_with(|| Totals {
                     cores: 2,
                     ..Totals::default()
                 });
@@ -68,21 +66,17 @@ impl Scene {
                     its.waited.0 += 100 * (wants - wants * served / all);
                 }
             }
-            self.lab.run(Span::millis(100));
+            self.cluster.run(Span::millis(100));
         }
     }
 
     fn order(&mut self, operation: Operation) {
-        let done = self.lab.order(operation);
+        let done = self.cluster.submit(operation);
         assert!(matches!(done, Outcome::Done { .. }), "{done:?}");
     }
 
     fn cap(&self) -> u16 {
-        cluster_state(&self.lab)
-            .guest(WEB)
-            .expect("there")
-            .share
-            .cap
+        self.cluster.state().guest(WEB).expect("there").share.cap
     }
 }
 
@@ -90,13 +84,13 @@ impl Scene {
 fn a_new_cluster_has_a_guest_leave_a_busy_board_and_says_why() {
     let mut scene = scene();
     scene.run(50, BUSY);
-    assert!(cluster_state(&scene.lab).terms.balances);
+    assert!(scene.cluster.state().terms.balances);
     assert_eq!(
-        cluster_state(&scene.lab).guest(WEB).expect("there").moving,
+        scene.cluster.state().guest(WEB).expect("there").moving,
         None
     );
     scene.run(30, BUSY);
-    let state = cluster_state(&scene.lab);
+    let state = scene.cluster.state();
     let order = state.guest(WEB).expect("there").moving.clone();
     let order = order.expect("it has been busy for more than a minute");
     assert_eq!(order.reason, Reason::Balanced);
@@ -116,21 +110,24 @@ fn a_new_cluster_has_a_guest_leave_a_busy_board_and_says_why() {
 
 #[test]
 fn a_new_cluster_balances_itself_whoever_leads_it() {
-    let leader =
-        |lab: &Lab| (0..3).find(|at| !lab.off.contains(at) && lab.agents[*at].node().leads());
+    let leader = |cluster: &Cluster| {
+        (0..3).find(|at| !cluster.off.contains(at) && cluster.agents[*at].node().leads())
+    };
     // The first leader is lost when it has said nothing yet, or a little, or all.
     for said_for in [0, 1_000, 100_000] {
-        let mut lab = Lab::new(&[0, 1, 2]);
-        lab.until("a leader", Span::millis(3_000), |lab| leader(lab).is_some());
-        lab.run(Span(said_for));
-        let first = leader(&lab).expect("just seen");
-        lab.turn_off(first);
-        lab.until("another one", Span::millis(5_000), |lab| {
-            leader(lab).is_some()
+        let mut cluster = new_cluster(&[0, 1, 2]);
+        cluster.run_until("a leader", Span::millis(3_000), |cluster| {
+            leader(cluster).is_some()
         });
-        lab.run(Span::millis(1_000));
-        let next = leader(&lab).expect("just seen");
-        let balances = lab.agents[next].node().cluster_state().terms.balances;
+        cluster.run(Span(said_for));
+        let first = leader(&cluster).expect("just seen");
+        cluster.turn_off(first);
+        cluster.run_until("another one", Span::millis(5_000), |cluster| {
+            leader(cluster).is_some()
+        });
+        cluster.run(Span::millis(1_000));
+        let next = leader(&cluster).expect("just seen");
+        let balances = cluster.agents[next].node().cluster_state().terms.balances;
         assert!(balances, "its first leader led for {said_for} us");
     }
 }
@@ -139,19 +136,21 @@ fn a_new_cluster_balances_itself_whoever_leads_it() {
 fn nobody_moves_while_a_board_does_not_hear_another() {
     let mut scene = scene();
     scene.run(5, BUSY);
-    let leads = |at: &usize| scene.lab.agents[*at].node().leads();
+    let leads = |at: &usize| scene.cluster.agents[*at].node().leads();
     let others: Vec<_> = (0..3).filter(|at| !leads(at)).collect();
-    scene.lab.unheard = Some((others[0], others[1]));
+    scene.cluster.network.cuts.insert((others[0], others[1]));
     scene.run(120, BUSY);
     let moving = |scene: &Scene| {
-        cluster_state(&scene.lab)
+        scene
+            .cluster
+            .state()
             .guest(WEB)
             .expect("there")
             .moving
             .clone()
     };
     assert_eq!(moving(&scene), None);
-    scene.lab.unheard = None;
+    scene.cluster.network.cuts.clear();
     scene.run(10, BUSY);
     assert!(moving(&scene).is_some());
 }
@@ -162,25 +161,21 @@ fn a_guest_whose_board_is_lost_goes_where_cores_are_free() {
     let mut scene = scene();
     let lost = scene.board;
     let [busy, idle] = [1, 2].map(|step| (lost + step) % 3);
-    let kernel = cluster_state(&scene.lab)
-        .guest(WEB)
-        .expect("there")
-        .spec
-        .kernel;
+    let kernel = scene.cluster.state().guest(WEB).expect("there").spec.kernel;
     // By its memory the busy board is the better one.
     for (name, board, memory_mib) in [("busy", busy, 32), ("idle", idle, 128)] {
-        let mut spec = spec(name, kernel);
+        let mut spec = guest_spec(name, kernel);
         (spec.vcpus, spec.allowed, spec.memory_mib) = (2, BoardSet(1 << board), memory_mib);
         scene.order(Operation::CreateGuest { spec });
     }
     scene.order(Operation::Balance { on: false });
     for _ in 0..150 {
-        for (at, body) in scene.lab.bodies.iter_mut().enumerate() {
-            let totals = body.totals.get_or_insert_with(|| Totals {
+        for (at, board) in scene.cluster.boards.iter_mut().enumerate() {
+            let totals = board.totals.get_or_insert_with(|| Totals {
                 cores: 2,
                 ..Totals::default()
             });
-            let guests = body.copies.keys().map(|&guest| {
+            let guests = board.guests.keys().map(|&guest| {
                 let wants = if at == idle { 10 } else { 900 };
                 let before = totals.guests.iter().find(|it| it.guest == guest);
                 let used = before.map_or(0, |it| it.used.0) + 100 * wants;
@@ -192,12 +187,14 @@ fn a_guest_whose_board_is_lost_goes_where_cores_are_free() {
             });
             totals.guests = guests.collect();
         }
-        scene.lab.run(Span::millis(100));
+        scene.cluster.run(Span::millis(100));
     }
-    scene.lab.turn_off(lost);
-    let went = |lab: &Lab| lab.owner().is_some_and(|owner| owner != lost);
-    scene.lab.until("its next board", Span::millis(5_000), went);
-    assert_eq!(scene.lab.owner(), Some(idle));
+    scene.cluster.turn_off(lost);
+    let went = |cluster: &Cluster| cluster.owner(WEB).is_some_and(|owner| owner != lost);
+    scene
+        .cluster
+        .run_until("its next board", Span::millis(5_000), went);
+    assert_eq!(scene.cluster.owner(WEB), Some(idle));
 }
 
 #[test]
@@ -206,9 +203,9 @@ fn who_does_not_want_it_has_it_off() {
     scene.run(10, BUSY);
     scene.order(Operation::Balance { on: false });
     scene.run(150, BUSY);
-    let state = cluster_state(&scene.lab);
+    let state = scene.cluster.state();
     assert_eq!(state.guest(WEB).expect("there").moving, None);
-    let off = |it: &crate::state::types::Event| it.what == EventKind::Unbalancing;
+    let off = |it: &cluster_proto::state::types::Event| it.what == EventKind::Unbalancing;
     assert!(state.events.iter().any(off));
 }
 
@@ -232,11 +229,13 @@ fn a_cap_follows_its_guests_need() {
     assert_eq!(scene.cap(), 45);
     scene.run(315, [(WEB, 50), (JOB, 100)]);
     assert_eq!(scene.cap(), 20);
-    let by_itself = |it: &&crate::state::types::Event| {
+    let by_itself = |it: &&cluster_proto::state::types::Event| {
         (it.what, it.reason) == (EventKind::Scaled, Reason::Needed)
     };
     assert_eq!(
-        cluster_state(&scene.lab)
+        scene
+            .cluster
+            .state()
             .events
             .iter()
             .filter(by_itself)
@@ -247,16 +246,15 @@ fn a_cap_follows_its_guests_need() {
     let (weight, cap) = (None, Some(50));
     scene.order(Operation::Scale { guest, weight, cap });
     scene.run(10, [(WEB, 500), (JOB, 100)]);
-    assert_eq!(
-        (scene.cap(), cluster_state(&scene.lab).limits(WEB)),
-        (50, None)
-    );
+    assert_eq!((scene.cap(), scene.cluster.state().limits(WEB)), (50, None));
 }
 
 #[test]
 fn who_is_to_stay_goes_when_an_operator_wants_it() {
     let mut scene = scene();
-    let spec = cluster_state(&scene.lab)
+    let spec = scene
+        .cluster
+        .state()
         .guest(WEB)
         .expect("there")
         .spec
@@ -270,7 +268,9 @@ fn who_is_to_stay_goes_when_an_operator_wants_it() {
     scene.order(Operation::Limit { guest: WEB, limits });
     scene.run(150, BUSY);
     let moving = |scene: &Scene| {
-        cluster_state(&scene.lab)
+        scene
+            .cluster
+            .state()
             .guest(WEB)
             .expect("there")
             .moving

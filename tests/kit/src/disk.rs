@@ -7,10 +7,11 @@ use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
 use cluster_proto::service::volumes::{
     DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeError, VolumeRequest, VolumeState, VolumeTask,
 };
-use cluster_proto::state::types::{Reason, Sizes, VolumeKind};
-use hearth_pack::FullClusterState;
+use cluster_proto::state::types::{Reason, VolumeKind};
 
-const MIB: usize = 1 << 20;
+use crate::FullState;
+
+pub(crate) const MIB: usize = 1 << 20;
 const DISK_MIB: usize = 64;
 const DONE: VolumeState = VolumeState {
     done: VolumeState::DONE,
@@ -18,8 +19,10 @@ const DONE: VolumeState = VolumeState {
     gathered: None,
 };
 
+/// A volume on a fake disk.
 #[derive(Clone, Default)]
 pub struct Volume {
+    /// Its contents.
     pub bytes: Vec<u8>,
     /// Whether it has been a member of an in-sync set.
     pub is_replica: bool,
@@ -27,13 +30,15 @@ pub struct Volume {
 
 /// A volume whose contents the tool is sending or reading.
 struct Transfer {
-    order: VolumeRequest,
+    request: VolumeRequest,
     bytes: Vec<u8>,
     gathered: ChunkProgress,
 }
 
+/// A disk of 64 MiB.
 #[derive(Default)]
 pub struct Disk {
+    /// Its volumes, by name.
     pub volumes: BTreeMap<String, Volume>,
     /// The volumes that the board's running guests have open.
     open: BTreeMap<GuestId, Vec<String>>,
@@ -48,14 +53,14 @@ impl Disk {
     /// Whether the tool is sending a volume.
     pub fn is_filling(&self) -> bool {
         let transfer = self.transfer.as_ref();
-        transfer.is_some_and(|it| it.order.task == VolumeTask::Fill)
+        transfer.is_some_and(|it| it.request.task == VolumeTask::Fill)
     }
 
     /// Opens the volumes of a guest that starts on this disk's board. Those that were never used begin on their first
     /// board only.
-    pub fn open(
+    pub(crate) fn open(
         &mut self,
-        state: &FullClusterState,
+        state: &FullState,
         guest: GuestId,
         here: BoardId,
     ) -> Result<(), Reason> {
@@ -74,7 +79,7 @@ impl Disk {
     }
 
     /// Closes a guest's volumes, or those of all guests.
-    pub fn close(&mut self, guest: Option<GuestId>) {
+    pub(crate) fn close(&mut self, guest: Option<GuestId>) {
         self.open
             .retain(|it, _| guest.is_some_and(|guest| guest != *it));
     }
@@ -83,7 +88,7 @@ impl Disk {
         self.open.values().flatten().any(|it| it == name)
     }
 
-    pub fn list(&self, from: u8) -> DiskVolumes {
+    pub(crate) fn list(&self, from: u8) -> DiskVolumes {
         let used: usize = self.volumes.values().map(|it| it.bytes.len() / MIB).sum();
         let page = self.volumes.iter().skip(from.into()).take(VOLUMES_AT_ONCE);
         let listed = |(name, volume): (&String, &Volume)| DiskVolume {
@@ -102,17 +107,17 @@ impl Disk {
         }
     }
 
-    pub fn change(&mut self, order: &VolumeRequest) -> VolumeState {
-        if self.state(order.id).trouble == VolumeError::Unknown
-            && let Err(why) = self.begin(order)
+    pub(crate) fn change(&mut self, request: &VolumeRequest) -> VolumeState {
+        if self.state(request.id).trouble == VolumeError::Unknown
+            && let Err(why) = self.begin(request)
         {
             return VolumeState::refused(why);
         }
-        self.state(order.id)
+        self.state(request.id)
     }
 
     fn state(&self, id: u64) -> VolumeState {
-        match self.transfer.as_ref().filter(|it| it.order.id == id) {
+        match self.transfer.as_ref().filter(|it| it.request.id == id) {
             Some(transfer) => VolumeState {
                 done: 0,
                 gathered: (!self.stalls).then_some(transfer.gathered),
@@ -123,26 +128,26 @@ impl Disk {
         }
     }
 
-    fn begin(&mut self, order: &VolumeRequest) -> Result<(), VolumeError> {
+    fn begin(&mut self, request: &VolumeRequest) -> Result<(), VolumeError> {
         use VolumeTask::{Copy, CopyWhenSaved, Exchange, Fill, Grow, Make, Read, Remove, Salvage};
-        let (name, length) = (order.name.to_string(), order.mib as usize * MIB);
+        let (name, length) = (request.name.to_string(), request.mib as usize * MIB);
         let contents = |name: &str| {
             let volume = self.volumes.get(name).ok_or(VolumeError::Unknown);
             volume.map(|it| it.bytes.clone())
         };
-        let mut bytes = match order.task {
+        let mut bytes = match request.task {
             Make | Fill | Copy if contents(&name).is_ok() => return Err(VolumeError::Exists),
             Remove | Grow | Exchange if self.is_open(&name) => return Err(VolumeError::Taken),
             CopyWhenSaved => return Err(VolumeError::Busy),
             Make | Fill => vec![0; length],
-            Copy | Exchange => contents(&order.others[0])?,
+            Copy | Exchange => contents(&request.others[0])?,
             Remove | Grow | Read | Salvage => contents(&name)?,
         };
-        match order.task {
+        match request.task {
             Fill | Read | Salvage => {
-                let (order, gathered) = (order.clone(), ChunkProgress::NONE);
+                let (request, gathered) = (request.clone(), ChunkProgress::NONE);
                 self.transfer = Some(Transfer {
-                    order,
+                    request,
                     bytes,
                     gathered,
                 });
@@ -151,8 +156,8 @@ impl Disk {
             Remove => _ = self.volumes.remove(&name),
             Exchange => {
                 let former = contents(&name)?;
-                self.volumes.remove(order.others[0].as_str());
-                self.put(&order.others[1], former);
+                self.volumes.remove(request.others[0].as_str());
+                self.put(&request.others[1], former);
                 self.put(&name, bytes);
             }
             _ => {
@@ -160,7 +165,7 @@ impl Disk {
                 self.volumes.entry(name).or_default().bytes = bytes;
             }
         }
-        self.finished.insert(order.id);
+        self.finished.insert(request.id);
         Ok(())
     }
 
@@ -171,18 +176,18 @@ impl Disk {
             .insert(name.into(), Volume { bytes, is_replica });
     }
 
-    /// Takes a piece of a chunk. An empty one ends the transfer, or cancels it if it is of no chunk.
-    pub fn fill(&mut self, id: u64, (chunk, piece): (u32, u8), bytes: &[u8]) -> VolumeState {
+    /// Takes a fragment of a chunk. An empty one ends the transfer, or cancels it if it is of no chunk.
+    pub(crate) fn fill(&mut self, id: u64, chunk: u32, fragment: u8, bytes: &[u8]) -> VolumeState {
         if let Some(ended) = self
             .transfer
-            .take_if(|it| it.order.id == id && bytes.is_empty())
+            .take_if(|it| it.request.id == id && bytes.is_empty())
         {
-            if ended.order.task == VolumeTask::Fill && chunk != u32::MAX {
-                self.put(&ended.order.name, ended.bytes);
+            if ended.request.task == VolumeTask::Fill && chunk != u32::MAX {
+                self.put(&ended.request.name, ended.bytes);
             }
             self.finished.insert(id);
-        } else if let Some(transfer) = self.transfer.as_mut().filter(|it| it.order.id == id)
-            && let Some(at) = transfer.gathered.take(chunk, piece)
+        } else if let Some(transfer) = self.transfer.as_mut().filter(|it| it.request.id == id)
+            && let Some(at) = transfer.gathered.take(chunk, fragment)
         {
             transfer.bytes[chunk as usize * CHUNK + at..][..CHUNK_PIECE].copy_from_slice(bytes);
             transfer.gathered.has_room = transfer.gathered.missing == 0;
@@ -191,8 +196,8 @@ impl Disk {
     }
 
     /// Finds the first chunk from `from` on that is not all zeros.
-    pub fn seek(&mut self, id: u64, from: u32) -> VolumeState {
-        if let Some(transfer) = self.transfer.as_mut().filter(|it| it.order.id == id) {
+    pub(crate) fn seek(&mut self, id: u64, from: u32) -> VolumeState {
+        if let Some(transfer) = self.transfer.as_mut().filter(|it| it.request.id == id) {
             let mut chunks = (0..).zip(transfer.bytes.chunks(CHUNK)).skip(from as usize);
             let found = chunks.find(|it| it.1 != [0; CHUNK]);
             transfer.gathered = found.map_or(ChunkProgress::NONE, |(chunk, _)| ChunkProgress {
@@ -204,32 +209,10 @@ impl Disk {
         self.state(id)
     }
 
-    /// Reads a piece of the chunk that was found.
-    pub fn read(&self, piece: u8, to: &mut [u8; CHUNK_PIECE]) {
+    /// Reads a fragment of the chunk that was found.
+    pub(crate) fn read(&self, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
         let transfer = self.transfer.as_ref().expect("a chunk was found");
-        let at = transfer.gathered.chunk as usize * CHUNK + usize::from(piece) * CHUNK_PIECE;
+        let at = transfer.gathered.chunk as usize * CHUNK + usize::from(fragment) * CHUNK_PIECE;
         to.copy_from_slice(&transfer.bytes[at..][..CHUNK_PIECE]);
     }
-}
-
-/// Overwrites the members' copies of a guest's replicated volumes with the owner's, and returns their sizes. Boards
-/// without disks pretend to have 1 MiB.
-pub fn resync(
-    disks: &mut [Disk],
-    (state, guest): (&FullClusterState, GuestId),
-    owner: BoardId,
-    members: impl Iterator<Item = BoardId> + Clone,
-) -> Sizes {
-    let resynced = |name: &str| {
-        let mut volume = disks.get(owner.at())?.volumes.get(name)?.clone();
-        volume.is_replica = true;
-        for member in members.clone() {
-            disks[member.at()]
-                .volumes
-                .insert(name.into(), volume.clone());
-        }
-        Some((volume.bytes.len() / MIB) as u32)
-    };
-    let names = state.replicated(guest).map(|it| it.name.as_str());
-    names.map(resynced).map(|mib| mib.unwrap_or(1)).collect()
 }

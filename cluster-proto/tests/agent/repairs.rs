@@ -1,0 +1,133 @@
+//! Agents of a guest that has lost a copy of its volumes: who makes a new one, and when.
+
+use cluster_proto::agent::Provision;
+use cluster_proto::ids::{BoardId, BoardSet, Span};
+use cluster_proto::state::types::*;
+use test_kit::Cluster;
+
+use super::{WEB, new_cluster};
+
+const AFTER: Span = Span::millis(20_000);
+const SOON: Span = Span::millis(6_000);
+
+/// A guest that runs with a replicated volume which only its owner has; the board that is to have the other copy, and
+/// the third one.
+fn lacking(replace_after_s: u32) -> (Cluster, [usize; 3]) {
+    let mut cluster = new_cluster(&[0, 1, 2]);
+    cluster.run_until("an owner", SOON, |cluster| cluster.owner(WEB).is_some());
+    let guest = WEB;
+    cluster.submit(Operation::Want {
+        guest,
+        wanted: Wanted::Stopped,
+    });
+    cluster.run(Span::millis(500));
+    let volume = Volume {
+        name: "data".try_into().expect("short"),
+        guest,
+        kind: VolumeKind::Replicated,
+        board: BoardId(0),
+        size_mib: 0,
+        image: NO_IMAGE,
+    };
+    cluster.submit(Operation::CreateVolume { volume });
+    let rules = ReplicaRules {
+        replace_after_s,
+        ..ReplicaRules::DEFAULT
+    };
+    assert_eq!(
+        cluster.submit(Operation::SetRules { guest, rules }),
+        Outcome::Done { number: 0 }
+    );
+    cluster.submit(Operation::Want {
+        guest,
+        wanted: Wanted::Running,
+    });
+    cluster.run_until("an owner", SOON, |cluster| cluster.owner(WEB).is_some());
+    let owner = cluster.owner(WEB).expect("just seen");
+    let node = cluster.agents[owner].node();
+    let own = Replica {
+        board: node.board(),
+        incarnation: node.incarnation(),
+        name: 1,
+    };
+    let change = SetChange {
+        from: 0,
+        to: 1,
+        in_sync: [own].into_iter().collect(),
+        sizes: [8].into_iter().collect(),
+    };
+    cluster.request_in_sync_set(owner, guest, change);
+    cluster.run_until("a set", SOON, |cluster| set(cluster, owner).generation == 1);
+    (cluster, [owner, 1 - owner, 2])
+}
+
+fn set(cluster: &Cluster, board: usize) -> &Replicas {
+    let state = cluster.agents[board].node().cluster_state();
+    state.replicas(WEB).expect("it has a volume")
+}
+
+fn boards(all: [usize; 2]) -> BoardSet {
+    all.into_iter().map(|it| BoardId(it as u8)).collect()
+}
+
+#[test]
+fn a_board_that_is_there_makes_what_it_lacks_and_keeps_its_place() {
+    let (mut cluster, [owner, other, third]) = lacking(20);
+    cluster.run(Span(2 * AFTER.0));
+    assert_eq!(set(&cluster, owner).boards, boards([owner, other]));
+    let asked = [owner, other, third].map(|it| cluster.boards[it].provision);
+    assert_eq!(asked, [None, Some(Provision::Make), None]);
+}
+
+#[test]
+fn the_copy_of_a_board_that_stays_out_is_made_elsewhere_and_may_come_back() {
+    let (mut cluster, [owner, other, third]) = lacking(20);
+    cluster.turn_off(other);
+    cluster.run(AFTER);
+    assert_eq!(
+        set(&cluster, owner).boards,
+        boards([owner, other]),
+        "not yet"
+    );
+    cluster.run_until("another copy", SOON, |cluster| {
+        set(cluster, owner).boards == boards([owner, third])
+    });
+    cluster.boot(other);
+    cluster.boards[third].replica_obstacle = Some(ReplicaObstacle::DiskFailed);
+    cluster.run_until("the former copy", Span(2 * SOON.0), |cluster| {
+        set(cluster, owner).boards == boards([owner, other])
+    });
+    assert_eq!(cluster.boards[other].provision, Some(Provision::OfferAgain));
+}
+
+#[test]
+fn a_board_says_why_it_cannot_and_nobody_without_room_takes_its_place() {
+    let (mut cluster, [owner, other, third]) = lacking(20);
+    cluster.boards[other].replica_obstacle = Some(ReplicaObstacle::NoDisk);
+    cluster.boards[third].replica_obstacle = Some(ReplicaObstacle::NoRoom);
+    let said = |cluster: &Cluster| {
+        cluster.agents[owner]
+            .node()
+            .cluster_state()
+            .obstacle(WEB, BoardId(other as u8))
+    };
+    cluster.run(AFTER);
+    assert_eq!(said(&cluster), Some(ReplicaObstacle::NoDisk));
+    assert_eq!(set(&cluster, owner).boards, boards([owner, other]));
+    cluster.boards[other].replica_obstacle = None;
+    cluster.run_until("its word", SOON, |cluster| said(cluster).is_none());
+}
+
+#[test]
+fn nothing_is_replaced_against_the_operator() {
+    for (replace_after_s, on) in [(0, false), (20, true)] {
+        let (mut cluster, [owner, other, _]) = lacking(replace_after_s);
+        cluster.submit(Operation::Disarm {
+            board: BoardId(other as u8),
+            on,
+        });
+        cluster.turn_off(other);
+        cluster.run(Span(2 * AFTER.0));
+        assert_eq!(set(&cluster, owner).boards, boards([owner, other]));
+    }
+}

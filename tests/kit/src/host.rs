@@ -1,0 +1,463 @@
+//! The agent's host traits for a fake board. They assert that the agent keeps its side of the contract.
+
+use cluster_proto::agent::peers::Destination;
+use cluster_proto::agent::{AgentHost, GuestHost, Provision, RestoreProgress};
+use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
+use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
+use cluster_proto::node::{Journal, Local};
+use cluster_proto::service::alerts::Alert;
+use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
+use cluster_proto::service::checkpoints::BoardCheckpoints;
+use cluster_proto::service::contents::CHUNK_PIECE;
+use cluster_proto::service::damage::DamagePage;
+use cluster_proto::service::fetch::Store;
+use cluster_proto::service::health::BoardHealth;
+use cluster_proto::service::load::Totals;
+use cluster_proto::service::log::LogRange;
+use cluster_proto::service::overlays::{FullDisk, FullDisks};
+use cluster_proto::service::silent::{SilentGuest, SilentGuests};
+use cluster_proto::service::volumes::{
+    DiskVolume, DiskVolumes, VolumeError, VolumeRequest, VolumeState,
+};
+use cluster_proto::service::{SaveRefusal, StartError};
+use cluster_proto::state::readiness::Readiness;
+use cluster_proto::state::types::{Digest, Protection, Reason, ReplicaObstacle};
+
+use crate::FullState;
+use crate::board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
+use crate::disk::Disk;
+use crate::script::{CONSOLE_OUTPUT, Migrations, Script, Standbys};
+
+/// One board and the cluster's script, borrowed for one call into the agent.
+pub(crate) struct Host<'a> {
+    pub id: BoardId,
+    pub board: &'a mut FakeBoard,
+    pub script: &'a mut Script,
+}
+
+impl Host<'_> {
+    fn has(&self, guest: GuestId) -> bool {
+        self.board.guests.contains_key(&guest)
+    }
+
+    fn guest_ids(&self) -> impl Iterator<Item = GuestId> {
+        self.board.guests.keys().copied()
+    }
+
+    /// The copy that the agent names, which must exist in that epoch.
+    #[track_caller]
+    fn copy(&mut self, guest: GuestId, epoch: Epoch) -> &mut FakeGuest {
+        let copy = self
+            .board
+            .guests
+            .get_mut(&guest)
+            .expect("the guest is here");
+        assert_eq!(copy.epoch, epoch);
+        copy
+    }
+
+    fn image_mut(&mut self, digest: &Digest) -> &mut StoredImage {
+        self.board
+            .images
+            .get_mut(digest)
+            .expect("the image was begun")
+    }
+
+    fn with_disk(&mut self, action: impl FnOnce(&mut Disk) -> VolumeState) -> VolumeState {
+        self.board
+            .disk
+            .as_mut()
+            .map_or(VolumeState::refused(VolumeError::NoDisk), action)
+    }
+}
+
+impl Store for Host<'_> {
+    fn write(&mut self, digest: &Digest, from: u32, bytes: &[u8]) {
+        self.image_mut(digest).bytes[from as usize..][..bytes.len()].copy_from_slice(bytes);
+    }
+
+    fn read(&self, digest: &Digest, from: u32, to: &mut [u8]) -> bool {
+        let image = self.board.images.get(digest);
+        let bytes = image.and_then(|it| it.bytes.get(from as usize..from as usize + to.len()));
+        bytes.map(|bytes| to.copy_from_slice(bytes)).is_some()
+    }
+}
+
+impl AgentHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
+    fn send(&mut self, to: Destination, frame: &[u8]) {
+        self.board.sent.push((to, frame.to_vec()));
+    }
+
+    fn persist(&mut self, _: Journal, _: &[u8]) {
+        panic!("fake boards have no journal");
+    }
+
+    fn read_log(&self, from: u64, to: &mut [u8]) -> LogRange {
+        self.script.consoles.log.read(from, to)
+    }
+
+    fn alert(&self, index: u8) -> Option<Alert> {
+        self.script
+            .consoles
+            .alerts
+            .get(index)
+            .filter(|_| self.id == BoardId(0))
+    }
+}
+
+impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
+    fn start(
+        &mut self,
+        guest: GuestId,
+        epoch: Epoch,
+        arrived: Option<MigrationId>,
+        state: &FullState,
+    ) -> Result<(), Reason> {
+        let spec = &state.guest(guest).expect("a known guest").spec;
+        assert!(
+            arrived.is_some() || self.has_image(&spec.kernel),
+            "a guest is started without its kernel"
+        );
+        if self.script.is_busy {
+            self.board.busy_starts += 1;
+            return Err(Reason::Busy);
+        }
+        let is_delivered = self.board.arrived.remove(&guest) == arrived
+            || self.script.migrations != Migrations::Endless;
+        if let Some(disk) = &mut self.board.disk {
+            disk.open(state, guest, self.id)?;
+        }
+        if !is_delivered || self.script.start_error.is_some() {
+            return Err(Reason::StartFailed);
+        }
+        let copy = FakeGuest {
+            epoch,
+            frozen: false,
+            until: Micros(0),
+        };
+        let before = self.board.guests.insert(guest, copy);
+        assert!(before.is_none(), "a guest is started twice");
+        self.script
+            .switches
+            .names
+            .insert(guest, spec.name.to_string());
+        self.board.started.push((guest, epoch));
+        self.board.events.push_back(Local::Started { guest, epoch });
+        Ok(())
+    }
+
+    fn unstarted(&self, _: GuestId) -> StartError {
+        self.script
+            .start_error
+            .unwrap_or_default()
+            .try_into()
+            .expect("a short message")
+    }
+
+    fn freeze(&mut self, guest: GuestId, epoch: Epoch) {
+        self.copy(guest, epoch).frozen = true;
+    }
+
+    fn resume(&mut self, guest: GuestId, epoch: Epoch) {
+        self.copy(guest, epoch).frozen = false;
+    }
+
+    fn destroy(&mut self, guest: GuestId, epoch: Epoch) {
+        assert_eq!(
+            self.board.guests.remove(&guest).map(|it| it.epoch),
+            Some(epoch)
+        );
+        self.board.migrations.remove(&guest);
+        if let Some(disk) = &mut self.board.disk {
+            disk.close(Some(guest));
+        }
+        self.board.events.push_back(Local::Gone {
+            guest,
+            epoch,
+            reason: Reason::Operator,
+        });
+    }
+
+    fn permit(&mut self, guest: GuestId, epoch: Epoch, until: Micros) {
+        if let Some(copy) = self.board.guests.get_mut(&guest)
+            && copy.epoch == epoch
+        {
+            copy.until = until;
+        }
+    }
+
+    fn send_guest(
+        &mut self,
+        guest: GuestId,
+        epoch: Epoch,
+        id: MigrationId,
+        to: BoardId,
+        at: Destination,
+        _: Option<u16>,
+    ) {
+        assert!(matches!(at, Destination::One(_)), "a guest is multicast");
+        assert_eq!(self.board.guests[&guest].epoch, epoch);
+        let events = &mut self.board.events;
+        match self.script.migrations {
+            Migrations::Refused => {
+                return events.push_back(Local::Stays {
+                    guest,
+                    epoch,
+                    id,
+                    reason: Reason::CannotMove,
+                });
+            }
+            Migrations::Done => events.push_back(Local::Ready { guest, epoch, id }),
+            Migrations::Endless => {}
+        }
+        let before = self
+            .board
+            .migrations
+            .insert(guest, OutgoingMigration { epoch, id, to });
+        assert!(before.is_none(), "a guest has two migrations");
+    }
+
+    fn abandon_move(&mut self, guest: GuestId, epoch: Epoch, id: MigrationId) {
+        match self.board.migrations.remove(&guest) {
+            Some(migration) => assert_eq!((migration.epoch, migration.id), (epoch, id)),
+            // A cancellation may overtake the refusal.
+            None => assert!(self.script.migrations == Migrations::Refused),
+        }
+    }
+
+    fn renew(&mut self, guest: GuestId, from: Epoch, to: Epoch) {
+        assert_eq!(
+            self.board.migrations.remove(&guest).map(|it| it.epoch),
+            Some(from)
+        );
+        let copy = self.copy(guest, from);
+        (copy.epoch, copy.frozen) = (to, true);
+    }
+
+    fn brought(&self, guest: GuestId, _: Epoch, id: MigrationId) -> RestoreProgress {
+        match self.board.restores.get(&guest) {
+            Some(&(uploaded, progress)) if uploaded == id => progress,
+            _ => RestoreProgress::Nothing,
+        }
+    }
+
+    fn save(
+        &mut self,
+        _: GuestId,
+        _: Epoch,
+        _: MigrationId,
+        _: Destination,
+    ) -> Option<SaveRefusal> {
+        // A fake guest has no memory to save.
+        Some(SaveRefusal::NotHere)
+    }
+
+    fn protect(
+        &mut self,
+        (guest, epoch, id): (GuestId, Epoch, MigrationId),
+        _: (BoardId, Destination),
+        _: Protection,
+    ) {
+        self.board.events.push_back(match self.script.standbys {
+            Standbys::Ready | Standbys::Throttled => Local::Backed { guest, epoch, id },
+            Standbys::Refused => Local::Unbacked {
+                guest,
+                epoch,
+                id,
+                reason: Reason::DestinationRefused,
+            },
+            Standbys::Endless => return,
+        });
+    }
+
+    fn checkpoints(&self) -> BoardCheckpoints {
+        self.guest_ids()
+            .map(|guest| self.script.standbys.stats(guest))
+            .collect()
+    }
+
+    fn backend_report(&self, _: ServiceId, guest: GuestId) -> Option<BackendReport> {
+        let switches = &self.script.switches;
+        (self.has(guest) || switches.report.is_some()).then(|| switches.backend(guest))
+    }
+
+    fn announcer_report(&self, _: ServiceId) -> Option<AnnouncerReport> {
+        Some(self.script.switches.announcer())
+    }
+
+    fn learned_addresses(&self, guest: GuestId) -> LearnedAddresses {
+        self.script.switches.learned(guest)
+    }
+
+    fn withdraw_address(&mut self, address: [u8; 4], _: Option<u16>) {
+        self.board.withdrawn.push(address);
+    }
+
+    fn is_asleep(&self, guest: GuestId) -> bool {
+        self.has(guest) && self.script.asleep.contains(&guest)
+    }
+
+    fn wake(&mut self, guest: GuestId) -> bool {
+        if self.has(guest) {
+            self.script.asleep.remove(&guest);
+        }
+        self.has(guest)
+    }
+
+    fn silent(&self) -> SilentGuests {
+        let silent = |guest| {
+            self.script
+                .silent_seconds
+                .map(|seconds| SilentGuest { guest, seconds })
+        };
+        self.guest_ids().filter_map(silent).collect()
+    }
+
+    fn health(&mut self) -> Option<BoardHealth> {
+        Some(BoardHealth {
+            temperature: self.script.temperature?,
+            slowed: 0,
+            slowed_earlier: 1,
+        })
+    }
+
+    fn totals(&self) -> Option<Totals> {
+        self.board.totals.clone()
+    }
+
+    fn damage(&self, from: u32) -> DamagePage {
+        self.board.damage.page(Micros(1), from)
+    }
+
+    fn full_disks(&self) -> FullDisks {
+        let full = |guest| {
+            Some(FullDisk {
+                guest,
+                serial: *b"disk-of-20-letters--",
+                written_mib: 30,
+                most_mib: 32,
+                failed: self.script.failed_writes?,
+            })
+        };
+        self.guest_ids().filter_map(full).collect()
+    }
+
+    fn volume_readiness(&self, _: &FullState, _: GuestId) -> Readiness {
+        self.board.readiness.unwrap_or(Readiness::Ready)
+    }
+
+    fn provide_replica(
+        &mut self,
+        _: &FullState,
+        _: (BoardId, GuestId),
+        provision: Provision,
+    ) -> Result<(), ReplicaObstacle> {
+        self.board.provision = Some(provision);
+        self.board.replica_obstacle.map_or(Ok(()), Err)
+    }
+
+    fn volumes(&self, from: u8) -> Option<DiskVolumes> {
+        if let Some(disk) = &self.board.disk {
+            return Some(disk.list(from));
+        }
+        let names = self.script.volume_names;
+        let volume = |&name: &&str| DiskVolume {
+            name: name.try_into().expect("a short name"),
+            mib: 1,
+            read_only: false,
+            taken: true,
+            ready: true,
+            replica: 0,
+        };
+        (!names.is_empty()).then(|| DiskVolumes {
+            mib: 64,
+            free_mib: 32,
+            count: names.len() as u8,
+            volumes: names.iter().skip(from.into()).map(volume).collect(),
+        })
+    }
+
+    fn change_volume(&mut self, command: &VolumeRequest) -> VolumeState {
+        self.with_disk(|disk| disk.change(command))
+    }
+
+    fn fill_volume(&mut self, id: u64, (chunk, fragment): (u32, u8), bytes: &[u8]) -> VolumeState {
+        self.with_disk(|disk| disk.fill(id, chunk, fragment, bytes))
+    }
+
+    fn seek_volume(&mut self, id: u64, chunk: u32) -> VolumeState {
+        self.with_disk(|disk| disk.seek(id, chunk))
+    }
+
+    fn read_volume(&mut self, _: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
+        if let Some(disk) = &self.board.disk {
+            disk.read(fragment, to);
+        }
+    }
+
+    fn has_image(&self, digest: &Digest) -> bool {
+        self.image_length(digest).is_some()
+    }
+
+    fn image_length(&self, digest: &Digest) -> Option<u32> {
+        let image = self.board.images.get(digest)?;
+        image.is_complete.then_some(image.bytes.len() as u32)
+    }
+
+    fn is_fetched(&self, digest: &Digest) -> bool {
+        self.board
+            .images
+            .get(digest)
+            .is_some_and(|it| it.is_complete && !it.is_packaged)
+    }
+
+    fn begin_image(&mut self, digest: &Digest, length: u32) -> bool {
+        let used: usize = self.board.images.values().map(|it| it.bytes.len()).sum();
+        if used + length as usize > self.script.image_capacity.unwrap_or(usize::MAX) {
+            return false;
+        }
+        let image = StoredImage {
+            bytes: vec![0; length as usize],
+            is_complete: false,
+            is_packaged: false,
+        };
+        let before = self.board.images.insert(*digest, image);
+        assert!(before.is_none(), "an image is begun twice");
+        true
+    }
+
+    fn end_image(&mut self, digest: &Digest, is_complete: bool) {
+        if is_complete {
+            self.image_mut(digest).is_complete = true;
+        } else {
+            self.board.images.remove(digest);
+        }
+    }
+
+    fn drop_images(&mut self, needs: &dyn Fn(&Digest) -> bool) {
+        self.board
+            .images
+            .retain(|digest, it| !it.is_complete || it.is_packaged || needs(digest));
+    }
+
+    fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)> {
+        let rest = CONSOLE_OUTPUT.get(from as usize..).unwrap_or_default();
+        to[..rest.len()].copy_from_slice(rest);
+        self.has(guest).then_some((from, rest.len()))
+    }
+
+    fn type_in(&mut self, guest: GuestId, bytes: &[u8]) -> bool {
+        if self.has(guest) {
+            self.script.consoles.typed.extend(bytes);
+        }
+        self.has(guest)
+    }
+
+    fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {
+        if self.has(guest) {
+            self.script.consoles.read(bytes)
+        } else {
+            0
+        }
+    }
+}

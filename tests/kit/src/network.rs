@@ -1,0 +1,158 @@
+//! A deterministic network in memory, with latency, loss and partitions.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddrV4;
+
+use cluster_proto::agent::peers::{Destination, Endpoint};
+use cluster_proto::ids::{Micros, Span};
+use cluster_proto::node::Path;
+
+/// The UDP port on which boards receive the cluster protocol.
+const CLUSTER_PORT: u16 = 7_266;
+
+/// The default endpoint of a board: 10.7.0.1 for board 0, and so on.
+#[must_use]
+pub fn board_endpoint(board: usize) -> Endpoint {
+    Endpoint {
+        address: [10, 7, 0, board as u8 + 1],
+        port: CLUSTER_PORT,
+        station: [0; 6],
+    }
+}
+
+pub(crate) fn endpoint_of(address: SocketAddrV4) -> Endpoint {
+    Endpoint {
+        address: address.ip().octets(),
+        port: address.port(),
+        station: [0; 6],
+    }
+}
+
+pub(crate) fn address_of(endpoint: Endpoint) -> SocketAddrV4 {
+    SocketAddrV4::new(endpoint.address.into(), endpoint.port)
+}
+
+/// A datagram for one receiver.
+#[derive(Clone, Debug)]
+pub struct Datagram {
+    /// The sender.
+    pub from: Endpoint,
+    /// The receiver.
+    pub to: Endpoint,
+    /// The receiver's number, if it is a board.
+    pub board: Option<usize>,
+    /// The network that carries it.
+    pub path: Path,
+    /// The UDP payload.
+    pub bytes: Vec<u8>,
+}
+
+/// The network between boards, and between them and outsiders such as tools. A fault applies to the datagrams that
+/// are sent while it is set.
+pub struct Network {
+    /// The one-way delay of every datagram.
+    pub latency: Span,
+    /// How many of 1,000 datagrams are dropped.
+    pub loss_per_mille: u32,
+    /// One-way cuts between boards, as (sender, receiver).
+    pub cuts: BTreeSet<(usize, usize)>,
+    /// The networks between boards; each delivers its own copy. Outsiders always use [`Path::Network`].
+    pub paths: Vec<Path>,
+    /// A board that is unplugged from [`Path::Network`], but not from the cluster's own link.
+    pub unplugged: Option<usize>,
+    /// Outsiders that also receive multicasts, such as a witness in another process.
+    pub listeners: Vec<Endpoint>,
+    boards: Vec<Endpoint>,
+    in_flight: Vec<(Micros, Datagram)>,
+    random: u32,
+}
+
+impl Network {
+    /// A network without faults between boards at these endpoints.
+    #[must_use]
+    pub fn new(boards: Vec<Endpoint>) -> Self {
+        Self {
+            latency: Span(300),
+            loss_per_mille: 0,
+            cuts: BTreeSet::new(),
+            paths: vec![Path::Network],
+            unplugged: None,
+            listeners: Vec::new(),
+            boards,
+            in_flight: Vec::new(),
+            random: 1,
+        }
+    }
+
+    /// The boards' endpoints, by number.
+    #[must_use]
+    pub fn endpoints(&self) -> &[Endpoint] {
+        &self.boards
+    }
+
+    /// A board has all ports of its address, except on loopback, where boards and tools share an address.
+    pub(crate) fn board_at(&self, endpoint: Endpoint) -> Option<usize> {
+        let is_shared = address_of(endpoint).ip().is_loopback();
+        self.boards.iter().position(|board| {
+            board.address == endpoint.address && (!is_shared || board.port == endpoint.port)
+        })
+    }
+
+    /// Sends a datagram. A multicast does not return to its sender.
+    pub fn send(&mut self, now: Micros, from: Endpoint, to: Destination, bytes: &[u8]) {
+        if self.is_lost() {
+            return;
+        }
+        let sender = self.board_at(from);
+        let receivers = match to {
+            Destination::One(endpoint) => vec![endpoint],
+            Destination::Everyone => [&self.boards[..], &self.listeners].concat(),
+        };
+        for to in receivers {
+            let board = self.board_at(to);
+            let paths = match sender.zip(board) {
+                Some(pair) if sender == board || self.cuts.contains(&pair) => continue,
+                Some(_) => &self.paths[..],
+                None => &[Path::Network],
+            };
+            let is_unplugged =
+                self.unplugged.is_some() && [sender, board].contains(&self.unplugged);
+            for &path in paths {
+                let station = match path {
+                    Path::Network if is_unplugged => continue,
+                    Path::Network => from.station,
+                    Path::Link => [2, 0, 0, 0, 0, from.address[3]],
+                };
+                let datagram = Datagram {
+                    from: Endpoint { station, ..from },
+                    to,
+                    board,
+                    path,
+                    bytes: bytes.to_vec(),
+                };
+                self.in_flight.push((now.after(self.latency), datagram));
+            }
+        }
+    }
+
+    fn is_lost(&mut self) -> bool {
+        // A linear congruential generator, so that every run loses the same datagrams.
+        self.random = self
+            .random
+            .wrapping_mul(1_664_525)
+            .wrapping_add(1_013_904_223);
+        (self.random >> 16) % 1_000 < self.loss_per_mille
+    }
+
+    /// When the next datagram arrives, if one is in flight.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Micros> {
+        self.in_flight.iter().map(|(due, _)| *due).min()
+    }
+
+    /// Removes the datagrams that have arrived by `now`, in the order in which they were sent.
+    pub fn take_due(&mut self, now: Micros) -> Vec<Datagram> {
+        let arrived = self.in_flight.extract_if(.., |(due, _)| *due <= now);
+        arrived.map(|(_, datagram)| datagram).collect()
+    }
+}
