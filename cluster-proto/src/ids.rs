@@ -2,6 +2,8 @@
 
 use core::fmt;
 
+pub use crate::deprecated::in_ids::*;
+
 macro_rules! quantity {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*

@@ -11,6 +11,8 @@ use crate::ids::{BoardId, Epoch, Micros, Span, StorageId, Tenure};
 use crate::limits::VOTER_SLOTS;
 use crate::state::types::Membership;
 
+pub use crate::deprecated::in_lease::*;
+
 /// How long a promise must last on the voter's clock to outlast `lease`, even if the voter's clock is fast and the
 /// lease holder's is slow, each by `drift_ppm` parts per million.
 #[must_use]

@@ -25,6 +25,7 @@ pub mod balance;
 pub mod bulk;
 pub mod client;
 pub mod contention;
+mod deprecated;
 pub mod detector;
 pub mod guest_from_manifest;
 pub mod guest_from_state;
@@ -46,3 +47,5 @@ pub mod shares;
 pub mod state;
 pub mod timing;
 pub mod wire;
+
+pub use crate::deprecated::in_root::*;

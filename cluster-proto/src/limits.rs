@@ -3,6 +3,8 @@
 
 use crate::ids::Span;
 
+pub use crate::deprecated::in_limits::*;
+
 /// Boards that the largest supported cluster may have (board numbers are below this).
 pub const BOARDS_MAX: usize = 64;
 /// Boards of a cluster, by default.

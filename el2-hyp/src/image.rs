@@ -21,6 +21,8 @@ use core::fmt;
 
 use crate::machine::RAM_BASE;
 
+pub use crate::deprecated::in_image::*;
+
 /// How much of a kernel's start is looked at, bytes.
 pub const HEAD_BYTES: usize = 64;
 /// Where a flat binary goes: QEMU's place for one, a multiple of 64 KiB.

@@ -31,6 +31,7 @@ pub mod balancer;
 pub mod checkpoint;
 pub mod clock;
 pub mod debug;
+mod deprecated;
 pub mod device;
 pub mod errata;
 pub mod exit;

@@ -7,7 +7,7 @@
 //! - [`device`]: these, time and memory, as drivers that are tested against models take them.
 //! - [`dma`], [`cache`]: memory that a device reads and writes by itself.
 //! - [`nic`]: network cards.
-//! - [`disk`]: disks.
+//! - [`disk`]: block devices.
 //! - [`virtio`]: what emulated boards have of either.
 //! - [`gic`]: the physical interrupt controller.
 //! - [`smp`]: other cores, and the power switch.
@@ -21,6 +21,7 @@
 pub mod bcm2835;
 pub mod cache;
 pub mod clock;
+mod deprecated;
 pub mod device;
 pub mod disk;
 pub mod dma;

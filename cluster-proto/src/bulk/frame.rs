@@ -23,6 +23,8 @@ use super::{Ack, CHUNK, ReceiverStatus};
 use crate::ids::{Epoch, Era, GuestId, MigrationId};
 use crate::wire::auth::{IncarnationKey, TAG, is_tag, migration_key, tag};
 
+pub use crate::deprecated::in_bulk_frame::*;
+
 /// The version of the format.
 const VERSION: u8 = 3;
 /// The length of the header, in bytes.

@@ -39,6 +39,8 @@ pub use nic::{
 };
 pub use values::{CommandLine, Digest, MemoryMib, Name, OutOfRange, VcpuCount};
 
+pub use crate::deprecated::in_manifest::*;
+
 /// Most boards in a cluster, witnesses among them.
 pub const MAX_BOARDS: usize = 16;
 /// Most guests in a cluster.

@@ -89,6 +89,8 @@ use services::ServiceState;
 use stable::Stable;
 use state::{BootstrapState, Forwarding, IncomingSnapshot, Peer, VoteTally};
 
+pub use crate::deprecated::in_node::*;
+
 /// The state machine of one board, with capacity for `B` boards, `G` guests, `D` volumes and `L` log entries.
 #[derive(Clone, Hash)]
 pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usize> {

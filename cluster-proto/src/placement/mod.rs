@@ -27,6 +27,8 @@ pub(crate) use spare::{fits_instead_of, fits_somewhere};
 pub use spread::{Crowding, crowding, is_more_crowded, less_crowded_board, unwanted_neighbours};
 pub use standbys::{choose_standby, displaces_standby, free_mib_as_standby, is_overfull};
 
+pub use crate::deprecated::in_placement::*;
+
 /// The first protocol version in which a guest may migrate to a board with fewer cores than it has vCPUs.
 pub const SHARED_SINCE: u8 = 6;
 /// The first protocol version in which all boards count the memory of images.

@@ -25,6 +25,8 @@ use crate::state::types::{Replica, SetChange};
 
 pub use super::membership::{ClusterView, OwnerError, PeerBoard, PeerBoards};
 
+pub use crate::deprecated::in_replication_owner::*;
+
 /// Sends a frame to a board, under the key of the stream to that board.
 pub type Send<'a> = dyn FnMut(BoardId, &StreamKey, &Body<'_>) + 'a;
 

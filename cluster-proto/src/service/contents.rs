@@ -6,6 +6,8 @@
 
 use crate::wire::codec::record;
 
+pub use crate::deprecated::in_service_contents::*;
+
 /// Bytes of a chunk.
 pub const CHUNK: usize = 64 << 10;
 /// Bytes of a piece.

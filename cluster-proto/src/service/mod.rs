@@ -50,6 +50,8 @@ use seal::Seal;
 use time::TimeOfDay;
 use volumes::VolumeState;
 
+pub use crate::deprecated::in_service::*;
+
 /// Bytes of an image in one piece; the last of an image may be shorter.
 pub const PIECE: usize = 1_280;
 /// Pieces that are asked for at once: few enough that a heartbeat that they overtake is still inside of a session's

@@ -10,6 +10,8 @@ use crate::manifest::MAX_DISKS;
 use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
 
+pub use crate::deprecated::in_service_volumes::*;
+
 /// Volumes in one service message, at most.
 pub const VOLUMES_AT_ONCE: usize = 12;
 /// Bytes of the longest name, encoded.

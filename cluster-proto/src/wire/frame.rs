@@ -5,6 +5,8 @@ use crate::limits::{BOARDS_MAX, MAX_FRAME};
 use crate::wire::auth::TAG;
 use crate::wire::message::KIND_SERVICE_MESSAGE;
 
+pub use crate::deprecated::in_wire_frame::*;
+
 /// The first bytes of every frame.
 pub const MAGIC: [u8; 2] = *b"He";
 /// The version that this code speaks.

@@ -15,6 +15,7 @@
 //! ```
 
 mod clock;
+mod deprecated;
 pub mod instant;
 mod pace;
 mod page;
@@ -26,3 +27,5 @@ mod threads;
 pub use clock::{Clock, Served};
 pub use instant::{Instant, Reader};
 pub use pace::Pace;
+
+pub use crate::deprecated::in_root::*;

@@ -6,6 +6,7 @@
 //! [`interrupt`] Ctrl-C, [`terminal`] a console in this terminal, and [`wire`] carries datagrams to boards. [`units`]
 //! parses sizes and times.
 
+mod deprecated;
 pub mod interrupt;
 pub mod process;
 pub mod progress;

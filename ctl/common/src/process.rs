@@ -12,6 +12,8 @@ use std::process::{Command, Stdio};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use crate::deprecated::in_process::*;
+
 /// Starts this program with the words `verb`, which are to [`read_request`]. What it tells of its beginning; nothing,
 /// if it ended before.
 ///

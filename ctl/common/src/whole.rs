@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use crate::report::Failure;
 
+pub use crate::deprecated::in_whole::*;
+
 /// Has `write` make a file beside `path`, which then takes that name, in place of one that may be there. A file that
 /// comes only half into being goes away again.
 ///

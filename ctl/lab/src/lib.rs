@@ -27,6 +27,7 @@ mod client;
 mod commands;
 mod configuration;
 mod datagrams;
+mod deprecated;
 pub mod drill;
 mod emulator;
 mod forward;
@@ -53,6 +54,8 @@ pub use datagrams::LabWire;
 pub use protocol::{Ask, Journal, LabEventKind, PAUSED, STARVED};
 pub use switch::faults::duration;
 pub use up::{Arguments as UpArguments, check_free};
+
+pub use crate::deprecated::in_root::*;
 
 /// What has happened to a lab, from this number on.
 ///

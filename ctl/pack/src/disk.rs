@@ -14,6 +14,8 @@ use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
 use crate::Size;
 use crate::content::{START_BYTES, not_raw};
 
+pub use crate::deprecated::in_disk::*;
+
 /// What is to be done with a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {

@@ -15,6 +15,7 @@ mod balancing;
 mod boards;
 mod capacity;
 pub mod content;
+mod deprecated;
 mod devices;
 pub mod disk;
 mod disk_image;
@@ -67,6 +68,8 @@ use content::Use;
 use guest::PlannedGuest;
 use images::Images;
 pub use planned::{GuestFiles, NewVolume, Plan};
+
+pub use crate::deprecated::in_root::*;
 
 /// Make a board's boot package from a description of the cluster.
 #[derive(clap::Args)]

@@ -7,6 +7,8 @@
 
 use super::part_of_arm;
 
+pub use crate::deprecated::in_errata_spectre::*;
+
 /// A way in which a core's speculation tells of memory.
 #[derive(Debug)]
 pub struct Leak {

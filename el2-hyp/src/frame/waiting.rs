@@ -3,6 +3,8 @@
 use super::{Finished, Frame, MAX_WIRE};
 use crate::switch::PortId;
 
+pub use crate::deprecated::in_frame_waiting::*;
+
 /// Bytes before a frame: a number, its length, and a port.
 const HEAD: usize = 12;
 /// Bytes that a frame takes, at most.

@@ -47,6 +47,9 @@ pub use devices::Device;
 pub use liveness::WatchdogStatus;
 pub use run::Leave;
 
+#[cfg(target_os = "none")]
+pub use crate::deprecated::in_guest::*;
+
 /// Why a guest stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {

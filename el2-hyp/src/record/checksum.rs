@@ -6,6 +6,8 @@
 
 use crc::{CRC_32_ISCSI, Crc, Table};
 
+pub use crate::deprecated::in_record_checksum::*;
+
 /// A small table on boards, whose cores have the instruction.
 #[cfg(target_os = "none")]
 type Lanes = Table<1>;

@@ -9,6 +9,8 @@ use crate::device::virtio::signals::Signals;
 use crate::device::virtio::{DeviceId, block, net};
 use crate::machine;
 
+pub use crate::deprecated::in_record_device::*;
+
 /// A device that has come, of one kind.
 pub enum DeviceKindState {
     /// A disk, without its blocks.

@@ -32,3 +32,5 @@ pub mod vcpu;
 
 pub use codec::{Decoder, Encoder, Malformed, NoRoom};
 pub use section::{Kind, MAX_SECTION, Section, SectionError, Writer};
+
+pub use crate::deprecated::in_record::*;

@@ -15,6 +15,8 @@ use core::fmt;
 use super::checksum::checksum;
 use super::codec::{Decoder, Encoder, NoRoom};
 
+pub use crate::deprecated::in_record_section::*;
+
 /// Bytes before a payload.
 pub const HEAD_BYTES: usize = 16;
 /// Bytes of a section, at most, its head among them: what a reader needs room for.

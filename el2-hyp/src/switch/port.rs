@@ -13,6 +13,8 @@ use crate::frame::{Frame, Malformed};
 use crate::gate::Permit;
 use crate::lock::Mutex;
 
+pub use crate::deprecated::in_switch_port::*;
+
 /// Guests' network cards on a board, at most: 16 guests with three each.
 pub const MAX_GUEST_NICS: usize = 48;
 /// Ports, at most.

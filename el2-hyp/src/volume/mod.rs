@@ -49,6 +49,8 @@ use core::fmt;
 
 use heapless::String;
 
+pub use crate::deprecated::in_volume::*;
+
 /// Bytes of a sector, the unit in which disks and virtio count, whatever the medium's own is.
 pub const SECTOR_BYTES: u64 = 512;
 

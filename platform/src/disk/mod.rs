@@ -22,6 +22,8 @@ use core::fmt;
 pub use crate::virtio::Interrupts;
 use crate::virtio::queue;
 
+pub use crate::deprecated::in_disk::*;
+
 /// The unit in which disks are addressed, bytes.
 pub const SECTOR_BYTES: u64 = 512;
 /// Most pieces of memory of a request. A disk may take fewer: [`Disk::most_segments`].

@@ -6,6 +6,8 @@ use super::{
 };
 use crate::device::BoardHost;
 
+pub use crate::deprecated::in_nic_any::*;
+
 /// A part of a card of one kind, or of the other.
 pub enum Either<V, G> {
     /// Of an emulated board's.

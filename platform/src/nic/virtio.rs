@@ -13,6 +13,8 @@ use crate::mmio::Mmio;
 use crate::virtio::queue::{Access, Fault, Head, Queue, Rings};
 use crate::virtio::{self, Device, Kind, OpenError, Registers, feature, register};
 
+pub use crate::deprecated::in_nic_virtio::*;
+
 /// Frames that may wait to be looked at.
 pub const RECEIVE_SLOTS: usize = 256;
 

@@ -47,6 +47,8 @@ use error::cut;
 use led::Led;
 use node::{Node, Nodes};
 
+pub use crate::deprecated::in_tree::*;
+
 /// Most memory regions kept.
 pub const MAX_MEMORY: usize = 32;
 /// Most reserved regions kept; a tree with more is refused, since forgetting one would be unsafe.

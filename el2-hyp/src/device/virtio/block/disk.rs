@@ -4,6 +4,8 @@
 use crate::addr::Pa;
 use crate::volume::Sector;
 
+pub use crate::deprecated::in_device_virtio_block_disk::*;
+
 /// Most pieces of memory of one request.
 pub const MAX_DMA_SEGMENTS: usize = 126;
 
