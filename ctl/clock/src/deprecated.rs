@@ -5,7 +5,7 @@
 #![allow(missing_docs, reason = "each item is documented under its new name")]
 
 use crate::Pace;
-use lab_clock::page::Course;
+use crate::page::Course;
 
 pub mod in_root {
 

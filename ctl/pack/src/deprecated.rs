@@ -11,6 +11,7 @@ use std::path::Path;
 
 pub mod in_root {
     pub use crate::FullClusterState as FullLedger;
+    #[cfg(feature = "cli")]
     pub use crate::print_notes as tell;
 }
 

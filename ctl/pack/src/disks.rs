@@ -26,11 +26,12 @@ const EXAMPLE_COPIES: &str = "copies = 2";
 const EXAMPLE_SIZE: &str = "size = \"8G\"";
 const EXAMPLE_OVERLAY: &str = "overlay = \"256M\"";
 /// The keys that only a volume has.
-const VOLUME_KEYS: [&str; 5] = [
+const VOLUME_KEYS: [&str; 6] = [
     "volume",
     "copies",
     "min_copies",
-    "patience",
+    "replica_timeout",
+    super::keys::FORMER_TIMEOUT_KEY,
     "replace_after",
 ];
 /// The largest `size`, MiB: below 2 TiB.

@@ -102,6 +102,13 @@ pub struct Images {
 }
 
 impl Images {
+    pub(crate) fn new(progress: Progress) -> Self {
+        Self {
+            progress,
+            ..Self::default()
+        }
+    }
+
     /// Reads the file at `path`, which is relative to `folder`, unless it has been read. Notes why not.
     pub fn add(
         &mut self,

@@ -1,8 +1,8 @@
 //! From the text of `cluster.toml` to what a package will hold, with every mistake found on the way.
 
-use std::io::{Write as _, stderr};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::limits::{GROUPS, SERVICES};
@@ -30,6 +30,7 @@ use super::lock::Lock;
 use super::network::{Macs, check_listed};
 use super::nic_address::DhcpOptions;
 use super::planned::{GuestFiles, Plan};
+use super::progress::{Observer, Progress};
 use super::service::{read_services, service_mac};
 use super::state::check_cluster_state;
 use super::values::{limit, read_name};
@@ -44,13 +45,17 @@ const EXAMPLE_LAB: &str = "[lab]";
 ///
 /// # Errors
 /// All mistakes that could be found.
-pub fn plan(source: &Source, board: Option<&str>, lock: &Lock) -> Result<Plan, Vec<Problem>> {
+pub fn plan(
+    source: &Source,
+    board: Option<&str>,
+    lock: &Lock,
+    progress: Progress,
+) -> Result<Plan, Vec<Problem>> {
     let document = parse(source)?;
     let mut problems = Vec::new();
     let folder = source.path.parent().unwrap_or(Path::new(""));
-    let images = Images::default();
-    let place = (folder, lock);
-    let plan = read(&document, place, board, images, &mut problems);
+    let images = Images::new(progress);
+    let plan = read(&document, folder, lock, board, images, &mut problems);
     problems.sort_by_key(|problem| problem.span.as_ref().map(|span| span.start));
     match plan {
         Some(plan) if problems.is_empty() => Ok(plan),
@@ -163,10 +168,11 @@ pub fn outline(source: &Source) -> Result<Outline, Vec<Problem>> {
 ///
 /// # Errors
 /// All mistakes that were found.
-pub fn one_guest(
+pub fn load_guest(
     source: &Source,
     folder: &Path,
     outline: &Outline,
+    observer: &Arc<dyn Observer>,
 ) -> Result<GuestFiles, Vec<Problem>> {
     let document = parse(source)?;
     let mut problems = Vec::new();
@@ -185,7 +191,7 @@ pub fn one_guest(
             link: None,
         })
         .collect();
-    let images = Images::default();
+    let images = Images::new(Progress::new(observer));
     let cluster = (Some(&outline.cluster), &outline.lock);
     let mut shared = Shared::new(folder, cluster, &hosts, Macs::default(), images);
     shared.dhcp = outline.dhcp.clone();
@@ -193,7 +199,11 @@ pub fn one_guest(
     let read = tables
         .first()
         .map(|table| read_guest(table, &mut shared, &mut problems));
-    print_notes(shared.images.notes());
+    shared
+        .images
+        .notes()
+        .iter()
+        .for_each(|it| observer.note(it));
     match read.and_then(|read| read.planned) {
         Some(planned) if problems.is_empty() => Ok(GuestFiles {
             guest: planned.guest,
@@ -201,15 +211,6 @@ pub fn one_guest(
             images: shared.images.iter().cloned().collect(),
         }),
         _ => Err(problems),
-    }
-}
-
-/// Tells the operator what he should know of the files, where the answer has no place for it.
-pub fn print_notes(notes: impl IntoIterator<Item: AsRef<str>>) {
-    for note in notes {
-        let note = note.as_ref();
-        // Nobody may be reading.
-        let _ = writeln!(stderr(), "note: {note}");
     }
 }
 
@@ -236,7 +237,8 @@ fn parse(source: &Source) -> Result<DeTable<'_>, Vec<Problem>> {
 /// Reads the whole document. A value that is wrong is noted in `problems`; there is no plan then.
 fn read(
     document: &DeTable<'_>,
-    (folder, lock): (&Path, &Lock),
+    folder: &Path,
+    lock: &Lock,
     board: Option<&str>,
     images: Images,
     problems: &mut Vec<Problem>,
@@ -401,11 +403,11 @@ fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) -> R
     let ntp = read_server(&mut keys);
     let escape = read_escape(&mut keys);
     let range = LEASE_MS_MIN.into()..=LEASE_MS_MAX.into();
-    let timeout = keys.amount(
-        "patience",
+    let timeout = keys.timeout(
+        "failover_timeout",
         Unit::MILLISECONDS,
         range,
-        "patience = \"250ms\"",
+        "failover_timeout = \"250ms\"",
     );
     let dhcp = DhcpOptions::read(&mut keys);
     keys.finish();

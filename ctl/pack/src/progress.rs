@@ -1,29 +1,54 @@
-//! How far a long packing has come.
+//! Progress and notes while a configuration's images are read and written.
 
 use std::cell::Cell;
+use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 
-use hearth_common::progress::Line;
 use hearth_common::size::Size;
 
-/// How far packing has come.
-#[derive(Debug, Default)]
+/// Receives what an operator may want to see while images are processed.
+pub trait Observer: Send + Sync {
+    /// The current activity, which replaces the previous one. It is called for every buffer, so it must be cheap.
+    fn status(&self, text: fmt::Arguments<'_>);
+    /// A remark about the files for which the result has no place.
+    fn note(&self, text: &str);
+}
+
+/// Counts the bytes of the current activity for an [`Observer`]. The default reports to nobody.
+#[derive(Default)]
 pub struct Progress {
-    line: Line,
-    /// Bytes of the present file.
-    done: Cell<u64>,
-    doing: Cell<&'static str>,
+    observer: Option<Arc<dyn Observer>>,
+    bytes: Cell<u64>,
+    activity: Cell<&'static str>,
+}
+
+impl fmt::Debug for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Progress").finish_non_exhaustive()
+    }
 }
 
 impl Progress {
-    /// Another `bytes` of `path` are done.
-    pub fn more(&self, doing: &'static str, path: &Path, bytes: usize) {
-        if self.doing.replace(doing) != doing {
-            self.done.set(0);
+    pub fn new(observer: &Arc<dyn Observer>) -> Self {
+        Self {
+            observer: Some(Arc::clone(observer)),
+            ..Self::default()
         }
-        self.done.set(self.done.get() + bytes as u64);
-        let name = path.file_name().unwrap_or(path.as_os_str()).display();
-        self.line
-            .show(|| format!("{doing} {name}: {} so far", Size(self.done.get())));
+    }
+
+    /// Reports that `activity` has processed another `bytes` of `path`.
+    pub fn more(&self, activity: &'static str, path: &Path, bytes: usize) {
+        if self.activity.replace(activity) != activity {
+            self.bytes.set(0);
+        }
+        self.bytes.update(|sum| sum + bytes as u64);
+        if let Some(observer) = &self.observer {
+            let name = path.file_name().unwrap_or(path.as_os_str()).display();
+            observer.status(format_args!(
+                "{activity} {name}: {} so far",
+                Size(self.bytes.get())
+            ));
+        }
     }
 }

@@ -7,10 +7,12 @@ mod services;
 mod units;
 
 use std::fs;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use cluster_proto::manifest::{ConsoleMode, Priority};
+use cluster_proto::manifest::{ConsoleMode, ManifestView, Priority};
 use cluster_proto::package::Package;
+use hearth_common::report::Failure;
 use tempfile::TempDir;
 
 use super::*;

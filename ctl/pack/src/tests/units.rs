@@ -23,9 +23,9 @@ const BARE: [&str; 7] = ["1500", "2048", "512", "8192", "6", "30", "5400"];
 #[test]
 fn the_same_values_give_the_same_package_however_they_are_written() {
     let folder = folder();
-    let package = |values| {
+    let package = |text: String| {
         let path = folder.path().join("cluster.toml");
-        fs::write(&path, configuration(values)).unwrap();
+        fs::write(&path, text).unwrap();
         // A package has the time of its newest file.
         let file = fs::File::options().write(true).open(&path).unwrap();
         file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
@@ -41,7 +41,37 @@ fn the_same_values_give_the_same_package_however_they_are_written() {
         "'30s'",
         "'1h30m'",
     ];
-    assert!(package(BARE) == package(with_units));
+    let expected = package(configuration(BARE));
+    assert!(package(configuration(with_units)) == expected);
+    assert!(package(with_standard_keys(with_units)) == expected);
+}
+
+fn with_standard_keys(values: [&str; 7]) -> String {
+    configuration(values)
+        .replace("cluster.patience", "cluster.failover_timeout")
+        .replace("patience", "replica_timeout")
+}
+
+#[test]
+fn a_timeout_needs_its_unit_and_has_one_name_at_a_time() {
+    let bare = |line, key| {
+        (
+            Some(line),
+            format!("`{key}` is a time with its unit, in quotes, not an integer"),
+        )
+    };
+    assert_eq!(
+        mistakes(&with_standard_keys(BARE)),
+        [bare(2, "failover_timeout"), bare(7, "replica_timeout")]
+    );
+    let both = format!("cluster.failover_timeout = '1s'\n{}", configuration(BARE));
+    assert_eq!(
+        mistakes(&both),
+        [(
+            Some(3),
+            "`patience` and `failover_timeout` are the same setting".into()
+        )]
+    );
 }
 
 #[test]
