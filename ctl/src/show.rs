@@ -53,7 +53,7 @@ struct ShownBoard {
     address: Option<String>,
     gateway: Option<String>,
     mac: Option<String>,
-    /// Whether it has a second network card, on a link of the cluster's own.
+    /// Whether it has a second NIC, on a link of the cluster's own.
     link: bool,
     witness: bool,
 }
@@ -137,7 +137,7 @@ fn contents(path: PathBuf, archive: &[u8]) -> Result<Contents, Vec<String>> {
         patience: package.settings().pace.milliseconds(),
         boards: {
             let links = package.settings().links;
-            // A description has at most 16.
+            // A configuration has at most 16.
             let boards = (0..).map(BoardId).zip(manifest.boards());
             let used = boards.filter(|(_, board)| !board.is_unused());
             used.map(|(id, board)| show_board(board, links.has(id)))
@@ -241,7 +241,7 @@ impl fmt::Display for ShownBoard {
             write!(f, ", gateway {gateway}")?;
         }
         if let Some(mac) = &self.mac {
-            write!(f, ", network card {mac}")?;
+            write!(f, ", NIC {mac}")?;
         }
         if self.link {
             write!(f, ", on the cluster's own link")?;
@@ -271,7 +271,7 @@ impl fmt::Display for Contents {
             _ => {}
         }
         if self.patience != LEASE_MS_MIN {
-            writeln!(f, "patience {} ms", self.patience)?;
+            writeln!(f, "failover timeout {} ms", self.patience)?;
         }
         for board in &self.boards {
             writeln!(f, "{board}")?;

@@ -22,7 +22,7 @@ pub fn network(text: &str) -> Result<(Ipv4Addr, u8), String> {
 /// # Errors
 /// How to write it.
 pub fn parse_mac(text: &str) -> Result<[u8; 6], String> {
-    let wrong = || format!("`{text}` is no address of a network card: write 02:68:6c:00:00:01");
+    let wrong = || format!("`{text}` is no address of a NIC: write 02:68:6c:00:00:01");
     let mut mac = [0; 6];
     let mut parts = text.split(':');
     for byte in &mut mac {

@@ -44,7 +44,7 @@ pub struct Board {
     pub plan: BoardPlan,
     /// Its link.
     pub port: PortId,
-    /// That of its second card, if it has one.
+    /// That of its second NIC, if it has one.
     pub second: Option<PortId>,
     /// How it is.
     pub condition: Condition,

@@ -100,10 +100,10 @@ struct Capture {
     end: bool,
 }
 
-/// Let a port of this machine lead to a guest's port, wherever the guest lives.
+/// Let a port of this machine lead to a guest's port, wherever the guest runs.
 ///
 /// The lab is a station of its own network: it finds the guest by ARP, and speaks TCP with it. Connections go
-/// on when the guest moves to another board.
+/// on when the guest migrates to another board.
 #[derive(Args)]
 struct Forward {
     /// This machine's end, a loopback address: 127.0.0.1:6379; port 0 takes a free one.
@@ -198,7 +198,7 @@ struct Wait {
     /// How long to wait.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration)]
     timeout: Duration,
-    /// Only behind this place on the console, such as the `at` of an earlier wait.
+    /// Only after this offset on the console, such as the `at` of an earlier wait.
     #[arg(long, value_name = "PLACE")]
     after: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! What a lab's description, or a cluster's, says of boards.
+//! What a lab's configuration, or a cluster's, says of boards.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use super::plan::{ForwardPlan, LAB_LINK, MAX_BOARDS};
 use super::protocol::check_name;
 
 /// For the help.
-pub const FORMAT: &str = r#"A lab's description; paths start from its folder, or with ~/ from your home folder, and all of it is optional:
+pub const FORMAT: &str = r#"A lab's configuration; paths start from its folder, or with ~/ from your home folder, and all of it is optional:
   [lab]
   name = "home"
   cluster = "cluster.toml"   # packed for each of its boards
@@ -43,11 +43,11 @@ pub const FORMAT: &str = r#"A lab's description; paths start from its folder, or
   initrd = "initramfs.gz"
   append = "console=ttyAMA0"
 
-A cluster's description may have the table [lab], too; `cluster` is that file itself then.
+A cluster's configuration may have the table [lab], too; `cluster` is that file itself then.
 
 The lab's own link is called lab; what clients of `forward` send comes from there."#;
 
-/// A lab's description.
+/// A lab's configuration.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Configuration {
@@ -80,7 +80,7 @@ pub struct LabTable {
     pub forward: Vec<ForwardPlan>,
 }
 
-/// What of a cluster's description is about a lab; packing checks the rest.
+/// What of a cluster's configuration is about a lab; packing checks the rest.
 #[derive(Debug, Default, Deserialize)]
 struct OfCluster {
     #[serde(default)]
@@ -130,7 +130,7 @@ fn disk_bytes<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Err
     Size::parse(&text).map(Some).map_err(D::Error::custom)
 }
 
-/// Reads the description, whichever kind it is: of a lab, of a cluster, and the folder from which its paths start.
+/// Reads the configuration, whichever kind it is: of a lab, of a cluster, and the folder from which its paths start.
 pub fn describe(path: Option<&Path>) -> Result<(Configuration, Option<PathBuf>, PathBuf), Failure> {
     let Some(path) = path else {
         return Ok((Configuration::default(), None, PathBuf::new()));
@@ -162,7 +162,7 @@ pub fn describe(path: Option<&Path>) -> Result<(Configuration, Option<PathBuf>, 
     Ok((configuration, cluster, base))
 }
 
-/// What a lab takes from a cluster's description itself.
+/// What a lab takes from a cluster's configuration itself.
 #[derive(Debug, Default)]
 pub struct Cluster {
     /// The cluster's.
@@ -175,7 +175,7 @@ pub struct Cluster {
     pub escape: Option<EscapeKey>,
 }
 
-/// A board of a cluster's description.
+/// A board of a cluster's configuration.
 #[derive(Clone, Debug)]
 pub struct ClusterBoard {
     /// Its name.
@@ -184,7 +184,7 @@ pub struct ClusterBoard {
     pub witness: bool,
     /// Its address.
     pub address: Option<Ipv4Addr>,
-    /// Whether it has a second card, on the cluster's own link.
+    /// Whether it has a second NIC, on the cluster's own link.
     pub link: bool,
 }
 
@@ -219,7 +219,7 @@ pub fn read_cluster(path: &Path) -> Result<Cluster, Failure> {
     })
 }
 
-/// The boards: those that the lab's description lists, the cluster's, or so many.
+/// The boards: those that the lab's configuration lists, the cluster's, or so many.
 pub fn tables(
     described: &[BoardTable],
     cluster: &[ClusterBoard],
@@ -248,7 +248,7 @@ pub fn tables(
         };
         tables = names.into_iter().map(table).collect();
     } else if count.is_some() {
-        return Err("the description lists the boards: --boards is for one that does not".into());
+        return Err("the configuration lists the boards: --boards is for one that does not".into());
     }
     if tables.is_empty() || tables.len() > MAX_BOARDS {
         return Err(format!(

@@ -65,10 +65,10 @@ pub fn events(lab: &str, after: u64) -> Result<Journal, String> {
     client::get(lab, protocol::Request::Events { after })
 }
 
-/// Starts a lab from a description, whatever `arguments` name.
+/// Starts a lab from a configuration, whatever `arguments` name.
 ///
 /// # Errors
-/// What is wrong with the description, or why the lab does not run.
+/// What is wrong with the configuration, or why the lab does not run.
 pub fn up(
     name: Option<&str>,
     arguments: &UpArguments,
@@ -79,7 +79,7 @@ pub fn up(
     up::run(name, &arguments)
 }
 
-/// The cluster's description that a description of a lab, or of a cluster itself, is about.
+/// The cluster's configuration that a configuration of a lab, or of a cluster itself, is about.
 ///
 /// # Errors
 /// What is wrong with it.
@@ -154,7 +154,7 @@ pub fn kill(lab: &str, board: &str) -> Result<(), String> {
     client::get::<protocol::Done>(lab, protocol::Request::Kill { board }).map(drop)
 }
 
-/// Starts a board anew.
+/// Starts a board again.
 ///
 /// # Errors
 /// Why the lab cannot.
@@ -171,8 +171,8 @@ pub fn restart(lab: &str, board: &str) -> Result<(), String> {
     .map(drop)
 }
 
-/// Starts a board anew from other files, on trial: unless it is [kept](keep) within so much of the lab's time, or is
-/// started anew otherwise, it has its former ones again.
+/// Starts a board again from other files, on trial: unless it is [kept](keep) within so much of the lab's time, or is
+/// started again otherwise, it has its former ones again.
 ///
 /// # Errors
 /// Why the lab cannot.

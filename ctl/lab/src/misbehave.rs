@@ -9,7 +9,7 @@ use super::switch::{Direction, Segment};
 /// A link, or one direction of it.
 #[derive(Args)]
 pub struct Link {
-    /// A board's link, `BOARD.link` for that of its second card, or `lab` for that of the lab's clients; all links
+    /// A board's link, `BOARD.link` for that of its second NIC, or `lab` for that of the lab's clients; all links
     /// unless given.
     pub link: Option<String>,
     /// Only what the board sends.
@@ -42,7 +42,7 @@ impl Link {
 pub struct Faults {
     #[command(flatten)]
     link: Link,
-    /// Nothing passes, and what is under way is lost; `--cut off` joins it again.
+    /// Nothing passes, and what is in flight is lost; `--cut off` joins it again.
     #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = switch)]
     cut: Option<bool>,
     /// Frames to groups are lost, as on many wireless and virtual networks, but for ARP's broadcasts.

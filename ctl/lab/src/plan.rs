@@ -15,7 +15,7 @@ pub const MAX_BOARDS: usize = 16;
 /// The forwarder's link, which no board can have.
 pub const LAB_LINK: &str = "lab";
 
-/// What stands behind a board's name in that of its second card's link. No board is called so.
+/// What stands behind a board's name in that of its second NIC's link. No board is called so.
 pub const SECOND: &str = ".link";
 
 /// A board, or a witness, which is to the lab a board that needs no QEMU.
@@ -23,9 +23,9 @@ pub const SECOND: &str = ".link";
 pub struct BoardPlan {
     /// Its name.
     pub name: String,
-    /// Its network card's address.
+    /// Its NIC's address.
     pub mac: [u8; 6],
-    /// That of its second card, on the cluster's own link, if it has one.
+    /// That of its second NIC, on the cluster's own link, if it has one.
     #[serde(default)]
     pub link: Option<[u8; 6]>,
     /// What it is.
@@ -118,7 +118,7 @@ pub struct GuestPlan {
     pub name: String,
     /// The board on which it starts.
     pub board: String,
-    /// Its network cards' addresses.
+    /// Its NICs' addresses.
     pub macs: Vec<[u8; 6]>,
     /// Its first configured IP address.
     pub address: Option<Ipv4Addr>,
@@ -204,7 +204,7 @@ impl BoardPlan {
 
 impl Emulated {
     /// QEMU's arguments for the board of this name, with these descriptors for console and control, and the addresses
-    /// and descriptors of its network card and of its second one.
+    /// and descriptors of its NIC and of its second one.
     pub fn arguments(
         &self,
         name: &str,
@@ -285,7 +285,7 @@ pub fn mac(place: usize) -> [u8; 6] {
     [0x02, 0x68, 0x6c, 0x00, high, low]
 }
 
-/// That of its second card.
+/// That of its second NIC.
 pub fn second_mac(place: usize) -> [u8; 6] {
     let [high, low] = (place as u16 + 1).to_be_bytes();
     [0x02, 0x68, 0x6c, 0x01, high, low]

@@ -56,7 +56,7 @@ pub enum Request {
         /// Its name.
         board: String,
     },
-    /// Start a board anew, whether it runs or not.
+    /// Restart a board, whether it runs or not.
     Restart {
         /// Its name.
         board: String,
@@ -67,7 +67,7 @@ pub enum Request {
         #[serde(default)]
         package: Option<PathBuf>,
     },
-    /// Start a board anew from other files, and from those that it had if it is not kept in time.
+    /// Start a board again from other files, and from those that it had if it is not kept in time.
     Try {
         /// Its name.
         board: String,
@@ -290,7 +290,7 @@ pub struct BoardState {
     pub condition: Condition,
     /// QEMU's process.
     pub pid: Option<u32>,
-    /// Its network card's address.
+    /// Its NIC's address.
     pub mac: String,
     /// How often it was started.
     pub starts: u32,
@@ -354,7 +354,7 @@ pub struct DirectionState {
 /// A link, for [`Request::Links`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LinkState {
-    /// Its name: its board's, with `.link` behind it for that of the board's second card.
+    /// Its name: its board's, with `.link` behind it for that of the board's second NIC.
     pub name: String,
     /// What the board sends.
     pub from: DirectionState,

@@ -33,9 +33,9 @@ const LAB: &str = "lab";
 #[derive(clap::Args, Clone)]
 #[command(after_long_help = FORMAT)]
 pub struct Arguments {
-    /// A cluster's description (cluster.toml, packed for each board) or a lab's (see below).
+    /// A cluster's configuration (cluster.toml, packed for each board) or a lab's (see below).
     pub description: Option<PathBuf>,
-    /// How many boards, if no description lists them; they are called board-1 and so on.
+    /// How many boards, if no configuration lists them; they are called board-1 and so on.
     #[arg(long, value_name = "N")]
     boards: Option<usize>,
     /// Stay in this terminal until Ctrl-C.
@@ -70,7 +70,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     disk: Option<String>,
     /// Disks that are not there are made of this size, ready for volumes; without --disk they are `{board}.img` beside
-    /// the description.
+    /// the configuration.
     #[arg(long, value_name = "SIZE", value_parser = Size::parse)]
     disk_size: Option<u64>,
     /// What becomes of a disk's writes: writeback, writethrough, none, directsync or unsafe.
@@ -99,7 +99,7 @@ pub struct Arguments {
     folder: Option<PathBuf>,
 }
 
-/// Start a board anew, whether it runs or not.
+/// Restart a board, whether it runs or not.
 #[derive(clap::Args)]
 pub struct Restart {
     /// Its name.
@@ -134,7 +134,7 @@ impl Restart {
 /// Starts a lab.
 ///
 /// # Errors
-/// What is wrong with the description, or why the lab does not run.
+/// What is wrong with the configuration, or why the lab does not run.
 pub fn run(name: Option<&str>, arguments: &Arguments) -> Result<Answer, Failure> {
     let plan = plan(name, arguments)?;
     let result = match arguments.foreground {
@@ -158,7 +158,7 @@ fn foreground(plan: Plan) -> Result<Done, String> {
     })
 }
 
-/// Starts this program anew as the lab's process, and waits until its boards run.
+/// Starts this program again as the lab's process, and waits until its boards run.
 fn background(plan: &Plan) -> Result<LabState, String> {
     let trouble = |error: std::io::Error| format!("cannot start the lab's process: {error}");
     let log = plan.folder.join("lab.log");

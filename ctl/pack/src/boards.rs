@@ -205,7 +205,7 @@ pub fn read_links(boards: &[ReadBoard], problems: &mut Vec<Problem>) -> BoardSet
     if let [lone] = linked[..] {
         let span = lone.link.clone().unwrap_or_default();
         let message = "no other board has a `[[board.link]]`";
-        let help = "it joins the second network cards of boards: add it to each that has one, or remove it";
+        let help = "it joins the second NICs of boards: add it to each that has one, or remove it";
         problems.push(Problem::at(span, message, help));
     }
     linked.iter().map(|board| BoardId(board.number)).collect()

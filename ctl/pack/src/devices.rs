@@ -50,7 +50,7 @@ enum Disk {
     },
 }
 
-/// What a network card may do.
+/// What a NIC may do.
 #[derive(Debug, Serialize)]
 struct Rules {
     nic: String,
@@ -213,7 +213,7 @@ impl fmt::Display for Devices {
             writeln!(f, "  disk: {disk}")?;
         }
         for nic in &self.nics {
-            write!(f, "  network card: {nic}")?;
+            write!(f, "  NIC: {nic}")?;
             if let Some(rules) = self.nic_rules.iter().find(|rules| rules.nic == *nic) {
                 if !rules.macs.is_empty() {
                     write!(f, ", and from {}", rules.macs.join(", "))?;

@@ -268,7 +268,7 @@ fn find_volume_region(
                 "make one, for example with `echo ',,da' | sfdisk --append {shown}`. \
                  (`hearth volume init --force {shown}` takes all of it, and its partitions are lost)"
             ),
-            PartitionError::Unfit => "make it anew".into(),
+            PartitionError::Unfit => "make it again".into(),
             PartitionError::Small => "take another".into(),
         };
         Failure::Trouble(format!("{shown} cannot be used: {why}; {help}"))

@@ -174,7 +174,8 @@ fn read_disk(
         (true, false) => {
             if keys.has("copies") {
                 let message = "`copies` is for a disk that is a volume";
-                let help = "remove it; a disk over an image is made anew wherever the guest starts";
+                let help =
+                    "remove it; a disk over an image is made again wherever the guest starts";
                 keys.problem(keys.span.clone(), message, help);
             }
             read_image(keys, owner, images, &image?, (size, overlay, read_only))
@@ -438,7 +439,7 @@ fn not_replicated(
     if read_only {
         return Some((
             "a volume with several `copies` cannot be `read_only`",
-            "remove one of them: nothing is written that would have to be kept in step",
+            "remove one of them: nothing is written that would have to be kept in sync",
         ));
     }
     if !owner.replicas.is_empty() && !owner.replicas.contains(&owner.board) {

@@ -152,7 +152,7 @@ fn check_name(keys: &mut Keys<'_, '_, '_>, name: &Located<Name>, shared: &Shared
         let help = format!("shorten it to {GROUP_NAME_BYTES} characters");
         keys.problem(
             name.span.clone(),
-            "this name leaves no room for members' numbers",
+            "this name leaves no space for members' numbers",
             help,
         );
     }

@@ -7,7 +7,7 @@ pub fn long_help() -> String {
     format!("{FORMAT}\n\n{EXIT_CODES}")
 }
 
-const FORMAT: &str = r#"The description, cluster.toml:
+const FORMAT: &str = r#"The configuration, cluster.toml:
   [cluster]
   name = "home"              # a to z, digits, hyphens; up to 63
   console = "focus"          # or "all"; default "focus"
@@ -22,9 +22,9 @@ const FORMAT: &str = r#"The description, cluster.toml:
   name = "alpha"
   memory = 2048              # MiB; if given, guests are checked against it
   address = "10.7.0.1/24"    # its own; optional for a single board; then also gateway = "10.7.0.254"
-  mac = "02:00:5e:10:20:30"  # optional; otherwise its network card's own
+  mac = "02:00:5e:10:20:30"  # optional; otherwise its NIC's own
 
-  [[board.link]]             # optional: it has a second network card, on a link of the cluster's own; nothing to set
+  [[board.link]]             # optional: it has a second NIC, on a link of the cluster's own; nothing to set
 
   [[witness]]                # optional: votes from any machine that runs `hearth witness`; two boards need one
   name = "desk"

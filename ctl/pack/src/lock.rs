@@ -1,4 +1,4 @@
-//! `cluster.lock` beside `cluster.toml`: what has to stay the same from one edition of a description to the next.
+//! `cluster.lock` beside `cluster.toml`: what has to stay the same from one edition of a configuration to the next.
 //!
 //! A board keeps its number, whatever is written before it later; a guest keeps the Ethernet addresses that were made
 //! for it, even under another name; and editions are counted, so that nobody carries out an older one over a newer. A
@@ -27,7 +27,7 @@ const ABOUT: &str = "\
 pub struct Lock {
     /// From what guests' Ethernet addresses are made; none: from the cluster's name.
     pub id: Option<String>,
-    /// How many different descriptions there were.
+    /// How many different configurations there were.
     #[serde(default)]
     pub edition: u32,
     /// What tells the newest from another.
@@ -52,7 +52,7 @@ pub struct Lock {
     pub later: BTreeMap<String, toml::Value>,
 }
 
-/// Where the lock of `description` is.
+/// Where the lock of `configuration` is.
 pub fn path_of(configuration: &Path) -> PathBuf {
     configuration.with_extension("lock")
 }
@@ -69,7 +69,7 @@ impl Lock {
         })
     }
 
-    /// Reads the lock of `description`, if there is one.
+    /// Reads the lock of `configuration`, if there is one.
     ///
     /// # Errors
     /// It cannot be read, or was edited.
@@ -238,7 +238,7 @@ impl Lock {
         Ok(())
     }
 
-    /// How patient the cluster may be, whatever the newest description says.
+    /// How patient the cluster may be, whatever the newest configuration says.
     pub fn pace(&self) -> Timing {
         self.patience.and_then(Timing::new).unwrap_or_default()
     }

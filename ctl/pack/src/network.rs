@@ -1,4 +1,4 @@
-//! Addresses: where boards are on the network, and what network cards are called.
+//! Addresses: where boards are on the network, and what NICs are called.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -81,7 +81,7 @@ pub fn read_mac(keys: &mut Keys<'_, '_, '_>) -> Option<Located<Mac>> {
             span: text.span,
         }),
         Err(rule) => {
-            let message = format!("\"{}\" cannot be a network card's address", text.value);
+            let message = format!("\"{}\" cannot be a NIC's address", text.value);
             let rule: OutOfRange = rule;
             keys.problem(text.span, message, rule.to_string());
             None
@@ -103,7 +103,7 @@ impl Macs {
     pub fn take(&mut self, keys: &mut Keys<'_, '_, '_>, mac: &Located<Mac>, is_made: bool) -> bool {
         let free = self.owned.insert(mac.value, mac.span.clone()).is_none();
         if !free {
-            let message = format!("{} is another network card's address already", mac.value);
+            let message = format!("{} is another NIC's address already", mac.value);
             let why = if is_made {
                 "it was made from this guest's name, which another guest had before and keeps it; "
             } else {
@@ -137,8 +137,8 @@ pub fn check_listed(macs: &Macs, problems: &mut Vec<Problem>) {
         if let Ok(mac) = Mac::new(*octets)
             && macs.has(mac)
         {
-            let message = format!("{mac} is a network card's own address already");
-            let help = "no other card can send from it; list an address that is nobody's";
+            let message = format!("{mac} is a NIC's own address already");
+            let help = "no other NIC can send from it; list an address that is nobody's";
             problems.push(Problem::at(span.clone(), message, help));
         }
     }
@@ -175,7 +175,7 @@ impl Seed {
         }
     }
 
-    /// The address of network card `index` if the description gives none: the same whenever and wherever it is packed.
+    /// The address of NIC `index` if the configuration gives none: the same whenever and wherever it is packed.
     /// 02, and the first five bytes of the SHA-256 of `CLUSTER/GUEST/INDEX`.
     fn mac(&self, index: usize) -> Option<Mac> {
         if let Some(pinned) = self.pinned.get(index) {
@@ -186,7 +186,7 @@ impl Seed {
     }
 }
 
-/// The network cards of a guest, if all are sound. Those without a seed are only read.
+/// The NICs of a guest, if all are sound. Those without a seed are only read.
 pub fn read_nics(
     tables: &[Located<&DeTable<'_>>],
     guest: &str,
@@ -235,13 +235,13 @@ pub fn read_nics(
     (nics.len() == tables.len()).then_some(nics)
 }
 
-/// The tables of a guest's network cards.
+/// The tables of a guest's NICs.
 pub fn nic_tables<'a, 'i>(
     keys: &mut Keys<'_, 'a, 'i>,
     role: Role,
 ) -> Vec<Located<&'a DeTable<'i>>> {
     let tables = keys.tables("nic", role.nic_heading());
-    limit(keys, &tables, MAX_NICS, ("a guest", "network cards"));
+    limit(keys, &tables, MAX_NICS, ("a guest", "NICs"));
     tables
 }
 

@@ -1,4 +1,4 @@
-//! What a guest's network card may do: the keys of `[[guest.nic]]` beyond its address.
+//! What a guest's NIC may do: the keys of `[[guest.nic]]` beyond its address.
 
 use std::ops::Range;
 
@@ -28,7 +28,7 @@ pub fn read_rules(keys: &mut Keys<'_, '_, '_>, listed: &mut Listed) -> Option<Ni
     };
     if let Some(extra) = texts.get(MAX_NIC_MACS) {
         let help = format!(
-            "a card lists at most {MAX_NIC_MACS} besides its own; macs = \"any\" allows all"
+            "a NIC lists at most {MAX_NIC_MACS} besides its own; macs = \"any\" allows all"
         );
         keys.problem(
             extra.span.clone(),
@@ -63,8 +63,8 @@ pub fn read_rules(keys: &mut Keys<'_, '_, '_>, listed: &mut Listed) -> Option<Ni
     rules.trunk = trunk.value;
     if rules.trunk && rules.vlan.is_some() {
         let help =
-            "leave out `trunk` for a card in that VLAN alone, or `vlan` for one in all of them";
-        keys.problem(trunk.span, "a card with `vlan` is no trunk", help);
+            "leave out `trunk` for a NIC in that VLAN alone, or `vlan` for one in all of them";
+        keys.problem(trunk.span, "a NIC with `vlan` is no trunk", help);
         sound = false;
     }
     sound.then_some(rules)

@@ -78,7 +78,7 @@ pub fn pack(arguments: &Arguments, observer: &Arc<dyn Observer>) -> Result<Packe
 /// The manifest of the package for `board` of the cluster that `configuration` describes.
 ///
 /// # Errors
-/// All mistakes in the description.
+/// All mistakes in the configuration.
 pub fn manifest(configuration: &Path, board: &str) -> Result<Vec<u8>, Failure> {
     let source = Source::read(configuration)?;
     let lock = Lock::read(configuration)?.unwrap_or_default();
@@ -91,7 +91,7 @@ pub fn manifest(configuration: &Path, board: &str) -> Result<Vec<u8>, Failure> {
 /// Reads `configuration` with its images and its lock file, as it would be packed for the first board.
 ///
 /// # Errors
-/// All mistakes in the description.
+/// All mistakes in the configuration.
 pub fn load(configuration: &Path, observer: &Arc<dyn Observer>) -> Result<(Plan, Lock), Failure> {
     let source = Source::read(configuration)?;
     let lock = Lock::read(configuration)?.unwrap_or_default();

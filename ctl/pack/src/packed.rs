@@ -178,7 +178,7 @@ impl fmt::Display for Packed {
 /// Describes the package of `bytes` bytes that was written to `package`.
 pub fn summary(
     package: &Path,
-    pub(crate) bytes: u64,
+    bytes: u64,
     plan: &Plan,
     key: PathBuf,
     secret: &secret::Secret,

@@ -63,18 +63,18 @@ pub fn plan(
     }
 }
 
-/// What a description says of the cluster itself.
+/// What a configuration says of the cluster itself.
 #[derive(Clone, Debug)]
 pub struct Outline {
     /// Its name.
     pub cluster: Name,
     /// Its boards and witnesses, by number.
     pub boards: Vec<Board>,
-    /// Where the description says that the key is, from the description's folder.
+    /// Where the configuration says that the key is, from the configuration's folder.
     pub key: Option<PathBuf>,
     /// How patient it is.
     pub pace: Timing,
-    /// What stays the same from one edition of the description to the next.
+    /// What stays the same from one edition of the configuration to the next.
     pub lock: Lock,
     /// The defaults for NICs with an address.
     pub dhcp: DhcpOptions,
@@ -99,7 +99,7 @@ impl Outline {
     /// The number of the board or witness called `name`.
     pub fn find(&self, name: &str) -> Option<BoardId> {
         let at = self.boards.iter().position(|it| it.name.as_str() == name);
-        // A description has at most 16.
+        // A configuration has at most 16.
         at.map(|at| BoardId(at as u8))
     }
 
@@ -114,7 +114,7 @@ impl Outline {
     }
 }
 
-/// What is kept beside the description; nothing if it has no such file.
+/// What is kept beside the configuration; nothing if it has no such file.
 fn lock_of(source: &Source, problems: &mut Vec<Problem>) -> Lock {
     match Lock::read(&source.path) {
         Ok(lock) => lock.unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! What a package will hold, once its description was read.
+//! What a package will hold, once its configuration was read.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -8,7 +8,7 @@ use super::keys::{Keys, Located};
 /// All kinds of protection.
 pub const KINDS: [Protection; 3] = [Protection::Memory, Protection::Snapshot, Protection::None];
 
-/// What a description calls it.
+/// What a configuration calls it.
 pub fn name(kind: Protection) -> &'static str {
     match kind {
         Protection::None => "none",
@@ -41,7 +41,7 @@ pub(crate) fn read(keys: &mut Keys<'_, '_, '_>) -> Option<Located<Protection>> {
     let Located { value, span } = keys.text("protect", "protect = \"memory\"")?;
     let Some(value) = KINDS.into_iter().find(|kind| name(*kind) == value) else {
         let message = format!("there is no protection called \"{value}\"");
-        let help = "write \"memory\" (the guest loses nothing with its board), \"snapshot\" (it loses some seconds) or \"none\" (it boots anew)";
+        let help = "write \"memory\" (the guest loses nothing with its board), \"snapshot\" (it loses some seconds) or \"none\" (it boots again)";
         keys.problem(span, message, help);
         return None;
     };
@@ -55,7 +55,7 @@ pub(crate) fn check(key: Located<Protection>, guest: &Guest, boards: usize) -> O
     let has_replicated = backings().any(|it| matches!(it, Backing::Replicated { .. }));
     let is_alone = boards <= 1 || guest.allowed.is_power_of_two();
     let alone = (is_alone && key.value != Protection::None).then_some((
-        "only one board may run it, so none can be its backup",
+        "only one board may run it, so none can be its standby",
         "describe a second [[board]] on which it is `allowed`, or leave `protect` out",
     ));
     let (why, help) = against(key.value, has_local, has_replicated).or(alone)?;

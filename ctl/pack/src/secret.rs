@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use cluster_proto::package::KEY_BYTES;
 use hearth_common::report::Failure;
 
-/// What the key's file is called, beside the description of the cluster, where nothing else is said.
+/// What the key's file is called, beside the configuration of the cluster, where nothing else is said.
 pub const KEY_FILE: &str = "cluster.key";
 /// The bits of a file's mode that are others' and the group's.
 const NOT_OWNER: u32 = 0o077;
@@ -90,7 +90,7 @@ pub fn read_former(path: &Path) -> Result<Option<[u8; KEY_BYTES]>, Failure> {
 }
 
 /// Puts a new key in the place of the one in `path`, which is kept beside it. Whoever was interrupted in this begins
-/// anew.
+/// again.
 ///
 /// # Errors
 /// There is no key, another is being changed, or the files cannot be written.
@@ -105,7 +105,7 @@ pub fn renew(path: &Path) -> Result<(), Failure> {
         Some(kept) if kept == key.key => {}
         Some(_) => {
             return Err(Failure::Trouble(format!(
-                "the key is being changed already: {} is still there. `hearth status` says who has to be packed anew, and `hearth key done` ends it",
+                "the key is being changed already: {} is still there. `hearth status` says who has to be packed again, and `hearth key done` ends it",
                 former.display()
             )));
         }
@@ -247,7 +247,7 @@ mod tests {
         let second = read(&path).unwrap().unwrap();
         assert!(second.key != first && !second.open);
         assert_eq!(read_former(&path).unwrap(), Some(first));
-        assert!(renew(&path).is_err(), "one is under way");
+        assert!(renew(&path).is_err(), "one is in flight");
         assert!(forget_former(&path).unwrap() && !forget_former(&path).unwrap());
         renew(&path).unwrap();
         assert_eq!(read_former(&path).unwrap(), Some(second.key));

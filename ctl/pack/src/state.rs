@@ -50,7 +50,7 @@ impl Plan {
         Ok(bytes.map_err(|error| error.to_string())?.to_vec())
     }
 
-    /// The cluster state with which a cluster of this description begins.
+    /// The cluster state with which a cluster of this configuration begins.
     ///
     /// # Errors
     /// It does not hold all of it.
@@ -63,8 +63,8 @@ impl Plan {
         Ok(state)
     }
 
-    /// Takes note in `lock`, which is kept beside `description`, of what is described here, and in the package of which
-    /// edition it is. A cluster whose lock nobody has made counts none.
+    /// Takes note in `lock`, which is kept beside `configuration`, of what is described here, and in the package of
+    /// which edition it is. A cluster whose lock nobody has made counts none.
     ///
     /// # Errors
     /// It cannot be written.
@@ -80,7 +80,7 @@ impl Plan {
     /// The same, and leaves the file as it is.
     ///
     /// # Errors
-    /// There is too much in the description.
+    /// There is too much in the configuration.
     pub fn count(&mut self, lock: &mut Lock) -> Result<(), Failure> {
         if *lock == Lock::default() {
             return Ok(());
@@ -166,7 +166,7 @@ pub fn check_cluster_state(plan: &Plan, tables: &[Range<usize>]) -> Option<Probl
             (None, "describe a smaller cluster".into())
         }
     };
-    let message = format!("the cluster's ledger cannot hold this: {error}");
+    let message = format!("the cluster state cannot hold this: {error}");
     let span = table.and_then(|at| tables.get(at));
     Some(match span {
         Some(span) => Problem::at(span.clone(), message, help),

@@ -17,7 +17,7 @@ use cluster_proto::node::Journal as Place;
 const HEAD: [u8; 12] = *b"HEARTHJL\x01\0\0\0";
 /// Bytes of a record's length.
 const LENGTH: usize = 4;
-/// The longest journal that is read; one is begun anew after some thousand records.
+/// The longest journal that is read; one is begun again after some thousand records.
 const MAX_BYTES: u64 = 64 << 20;
 
 /// The journal's file.

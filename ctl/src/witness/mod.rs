@@ -49,7 +49,7 @@ const LOCK: &str = "lock";
 const ABOUT: &str = "\
 A witness runs no guests. It needs no privileges: it hears boards by UDP port 7266 and multicast group 239.72.69.65. What it promised is kept in a folder, written before it
 answers; keep that folder, and give it to one witness only. A memory that is damaged is put aside, and the witness begins as a newcomer, which the cluster lets in by itself.
-It needs the package that `hearth pack --board WITNESS` made (it carries no images), or the description with all that belongs to it.";
+It needs the package that `hearth pack --board WITNESS` made (it carries no images), or the configuration with all that belongs to it.";
 
 /// Vote in a cluster from this machine, until Ctrl-C.
 #[derive(clap::Args)]
@@ -57,7 +57,7 @@ It needs the package that `hearth pack --board WITNESS` made (it carries no imag
 pub struct Arguments {
     /// Which of the cluster's witnesses; needed where there are several.
     witness: Option<String>,
-    /// The package that was packed for it; otherwise it is made from the description.
+    /// The package that was packed for it; otherwise it is made from the configuration.
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
     /// Where its memory is; otherwise ~/.local/state/hearth/witness/CLUSTER/WITNESS.
@@ -69,8 +69,8 @@ pub struct Arguments {
     /// This machine's address on the boards' network, if it is on several.
     #[arg(long, value_name = "ADDRESS", default_value_t = Ipv4Addr::UNSPECIFIED)]
     interface: Ipv4Addr,
-    /// A board's address, where the description has another; may be given several times, and replaces the group and the
-    /// description then.
+    /// A board's address, where the configuration has another; may be given several times, and replaces the group and
+    /// the configuration then.
     #[arg(long = "peer", value_name = "ADDRESS:PORT")]
     peers: Vec<SocketAddrV4>,
     #[command(flatten)]
@@ -261,7 +261,7 @@ fn from_package(path: &Path) -> Result<Identity, Failure> {
     Ok(identity)
 }
 
-/// From the cluster's description, as `hearth pack` reads it.
+/// From the cluster's configuration, as `hearth pack` reads it.
 fn from_configuration(arguments: &Arguments) -> Result<Identity, Failure> {
     let known = arguments.reach.config()?;
     let outline = &known.outline;
@@ -272,7 +272,7 @@ fn from_configuration(arguments: &Arguments) -> Result<Identity, Failure> {
         (None, [only]) => (*only).to_string(),
         (_, []) => {
             return Err(Failure::Trouble(format!(
-                "{} has no witness: add [[witness]] with a name, and pack the boards anew",
+                "{} has no witness: add [[witness]] with a name, and pack the boards again",
                 arguments.reach.cluster.display()
             )));
         }
@@ -433,7 +433,7 @@ impl Reporter {
         };
         self.report_change("votes", votes.into());
         for at in 0..self.names.len() {
-            // A description has at most 16.
+            // A configuration has at most 16.
             let board = BoardId(at as u8);
             if let Some(peer) = node.peer(board).filter(|_| board != self.own) {
                 let name = self.name(board);

@@ -32,7 +32,7 @@ const LOOK: Duration = Duration::from_millis(100);
 pub struct Cost {
     /// On the cluster: what its agent takes.
     pub heartbeat_cpu: f64,
-    /// On everything at EL2: the network card's frames and the guests' exits, too.
+    /// On everything at EL2: the NIC's frames and the guests' exits, too.
     pub el2_cpu: f64,
     /// For how long that was counted, seconds of the boards' time.
     pub counted_s: f64,

@@ -292,7 +292,7 @@ fn over(figures: &Figures, kills: &[Kill]) -> Vec<String> {
 }
 
 /// Kills boards until the guest's was killed so often: in turn the guest's, and the one that leads; often they are one.
-/// Each comes back, and the guest has answered anew, before the next one goes.
+/// Each comes back, and the guest has answered again, before the next one goes.
 ///
 /// # Errors
 /// If the cluster does not become whole again.
@@ -314,7 +314,7 @@ pub fn kill_often(
         let (owner, leader) = viewer.wait_for(guest, LIMIT, whole)?;
         if viewer.is_protected(guest) {
             return Err(format!(
-                "{guest} is protected, and this measures how a guest boots anew: `hearth protect {guest} --off` first"
+                "{guest} is protected, and this measures how a guest boots again: `hearth protect {guest} --off` first"
             ));
         }
         std::thread::sleep(REST + REST.mul_f64(chance(&mut dice)));

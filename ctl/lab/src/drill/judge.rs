@@ -81,7 +81,7 @@ pub struct Verdict {
     pub unasked: Stall,
     /// The guest's boots.
     pub boots: Vec<Boot>,
-    /// Boards that owned the guest, one after the other; one that owned it anew is there again.
+    /// Boards that owned the guest, one after the other; one that owned it again is there again.
     pub owners: Vec<String>,
     /// Boards that led, one after the other; one that led in another term is there again.
     pub leaders: Vec<String>,
@@ -285,7 +285,7 @@ fn longest_times(
     (stall, longest(asked, &[], start))
 }
 
-/// The longest time between two moments; at each of `anew` the count begins again.
+/// The longest time between two moments; at each of `again` the count begins again.
 fn longest(
     moments: impl Iterator<Item = Timestamp>,
     again: &[Timestamp],
@@ -455,7 +455,7 @@ impl fmt::Display for Verdict {
         if self.late > 0 {
             writeln!(
                 f,
-                "answers that left a card late, when its board woke: {}",
+                "answers that left a NIC late, when its board woke: {}",
                 self.late
             )?;
         }

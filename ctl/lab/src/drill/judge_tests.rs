@@ -147,7 +147,7 @@ fn two_copies_are_seen_when_the_old_one_answers_again() {
 
 #[test]
 fn a_late_answer_of_the_old_copy_is_none_of_a_second_one() {
-    // Asked before the new one was heard: it may have been under way.
+    // Asked before the new one was heard: it may have been in flight.
     trace()
         .both(1, "one", 1)
         .ask(2)

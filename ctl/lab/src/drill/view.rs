@@ -155,7 +155,7 @@ impl Viewer {
             return Ok(None);
         };
         let (era, commit) = (status.era, status.commit);
-        // A cluster that was founded anew begins to count anew.
+        // A cluster that was founded again begins to count again.
         if (self.era != era || self.cluster_state.index < commit)
             && self.read_cluster_state(*knows, status.speaks)?
         {
@@ -407,7 +407,7 @@ impl Viewer {
     }
 }
 
-/// Of which edition of its description a package is, and whether it has a former key, too, as far as it can be read.
+/// Of which edition of its configuration a package is, and whether it has a former key, too, as far as it can be read.
 fn edition(path: &Path) -> Option<(u32, bool)> {
     let archive = fs::read(path).ok()?;
     let package = Package::parse(&archive).ok()?;

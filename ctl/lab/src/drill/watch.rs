@@ -270,7 +270,7 @@ fn view(order: &WatchSpec, notes: Sender<Note>, ended: Arc<AtomicBool>) -> Resul
             if view.is_some() {
                 answered = Instant::now();
             } else if answered.elapsed() > AGAIN {
-                // The boards may have been packed anew with another key.
+                // The boards may have been packed again with another key.
                 answered = Instant::now();
                 viewer = Viewer::of_lab(&lab).ok().flatten().unwrap_or(viewer);
             }

@@ -5,7 +5,7 @@
 //! connection to the guest. So the guest is found as anyone on that network finds it, by ARP and by what the switch has
 //! learned. When it lives on another board, the switch learns that from the guest's next frame, and connections go on.
 //!
-//! [`wire`] is its network card, [`connection`] joins two streams.
+//! [`wire`] is its NIC, [`connection`] joins two streams.
 
 mod connection;
 #[cfg(test)]
@@ -38,7 +38,7 @@ const MAX_FORWARDS: usize = 64;
 const MAX_CONNECTIONS: usize = 512;
 /// Networks that the forwarder may be in; smoltcp is built with so many addresses.
 const MAX_NETWORKS: usize = 8;
-/// What is under way in each direction of a connection, bytes.
+/// What is in flight in each direction of a connection, bytes.
 const BUFFER: usize = 256 << 10;
 /// The ports that clients' connections come from (RFC 6335, section 6).
 const FIRST_PORT: u16 = 49152;

@@ -1,4 +1,4 @@
-//! The forwarder's network card: two bounded queues between smoltcp and the lab's switch.
+//! The forwarder's NIC: two bounded queues between smoltcp and the lab's switch.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The lab's time server: boards whose description names an NTP server find one at its address, which tells the lab's
+//! The lab's time server: boards whose configuration names an NTP server find one at its address, which tells the lab's
 //! time.
 //!
 //! A lab has no way out, so nobody else could be there. It shares the forwarder's MAC address, since both may be host
@@ -59,7 +59,7 @@ impl TimeServer {
     }
 }
 
-/// Where the boards of a cluster's description expect a time server: its address, and those of the routers by which
+/// Where the boards of a cluster's configuration expect a time server: its address, and those of the routers by which
 /// boards of other networks reach it.
 pub fn expected(cluster: &toml::Table) -> Vec<Ipv4Addr> {
     let server = cluster.get("cluster").and_then(|it| it.get("ntp"));

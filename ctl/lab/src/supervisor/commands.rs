@@ -217,7 +217,7 @@ impl Supervisor<'_> {
             let ports: Vec<_> = self.switch.ports().filter(is_there).collect();
             return match ports.is_empty() {
                 true => Err(format!(
-                    "no board of lab {} has a second card: its cluster's description has no `[[board.link]]`",
+                    "no board of lab {} has a second NIC: its cluster's configuration has no `[[board.link]]`",
                     self.plan.name
                 )),
                 false => Ok(ports),

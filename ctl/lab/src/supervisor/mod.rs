@@ -285,7 +285,7 @@ impl<'r> Supervisor<'r> {
             Token::Second(board) => self.on_network(self.boards[board].second, flags),
             Token::Forwarder => self.forward = true,
             Token::Timer => {
-                // It is armed anew for whatever is due next.
+                // It is armed again for whatever is due next.
                 let _ = self.timer.wait();
                 self.armed = None;
                 self.news = true;

@@ -264,7 +264,7 @@ impl FromStr for Mtu {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Faults {
-    /// Nothing passes, and what was under way is lost.
+    /// Nothing passes, and what was in flight is lost.
     pub cut: bool,
     /// Frames to groups are lost, but for ARP's broadcasts.
     pub no_multicast: bool,

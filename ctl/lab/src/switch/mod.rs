@@ -71,7 +71,7 @@ impl Direction {
 pub enum Segment {
     /// That of the boards' network, which guests and the lab's clients are on.
     Network,
-    /// That of the cluster's own link, which the boards' second cards are on.
+    /// That of the cluster's own link, which the boards' second NICs are on.
     Link,
 }
 
@@ -111,7 +111,7 @@ pub trait Wire {
     fn look(&mut self, at: Time, place: TapPoint, port: PortId, frame: &[u8]);
 }
 
-/// A frame under way.
+/// A frame in flight.
 #[derive(Debug)]
 struct Event {
     due: Time,
@@ -226,7 +226,7 @@ impl Switch {
         self.pipe(port, direction).faults()
     }
 
-    /// Sets what is wrong with a direction of a link; its dice begin anew.
+    /// Sets what is wrong with a direction of a link; its dice begin again.
     pub fn set_faults(&mut self, port: PortId, direction: Direction, faults: Faults) {
         self.pipe_mut(port, direction).set_faults(faults);
     }
@@ -250,7 +250,7 @@ impl Switch {
         self.links[port.0].malformed
     }
 
-    /// The link has lost its board: what was under way is lost, and its stations are forgotten.
+    /// The link has lost its board: what was in flight is lost, and its stations are forgotten.
     pub fn unplug(&mut self, port: PortId) {
         for direction in Direction::BOTH {
             self.pipe_mut(port, direction).lose();

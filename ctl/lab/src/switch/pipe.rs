@@ -6,9 +6,9 @@ use super::faults::{Faults, HOLD};
 use super::random::Seed;
 use super::{filter, tamper};
 
-/// Frames that may be under way in one direction.
+/// Frames that may be in flight in one direction.
 pub const MAX_FRAMES: usize = 8192;
-/// Bytes that may be under way in one direction.
+/// Bytes that may be in flight in one direction.
 pub const MAX_BYTES: usize = 16 << 20;
 /// A frame that would wait longer than this for its turn on a slow line is dropped, nanoseconds.
 pub const MAX_WAIT: u64 = 50_000_000;
@@ -91,7 +91,7 @@ pub struct Pipe {
     last: Time,
     frames: usize,
     bytes: usize,
-    /// Goes up whenever the line is interrupted: what was under way before is lost.
+    /// Goes up whenever the line is interrupted: what was in flight before is lost.
     generation: u32,
     /// What happened.
     pub counters: Counters,
@@ -118,7 +118,7 @@ impl Pipe {
         self.faults
     }
 
-    /// Sets what is wrong with it. The dice begin anew.
+    /// Sets what is wrong with it. The dice begin again.
     pub fn set_faults(&mut self, faults: Faults) {
         if faults.cut && !self.faults.cut {
             self.lose();
@@ -128,7 +128,7 @@ impl Pipe {
         self.free = Time(0);
     }
 
-    /// Loses what is under way.
+    /// Loses what is in flight.
     pub fn lose(&mut self) {
         self.generation = self.generation.wrapping_add(1);
     }
@@ -227,7 +227,7 @@ impl Pipe {
         due
     }
 
-    /// Accounts for a frame that is under way.
+    /// Accounts for a frame that is in flight.
     pub fn hold(&mut self, length: usize) {
         self.frames += 1;
         self.bytes += length;

@@ -167,7 +167,7 @@ impl Program {
     fn lead_in(&self, bytes: &mut Vec<u8>) -> Result<(), Unusable> {
         if self.is_dynamic {
             return Err(Unusable::new(
-                "is an ELF file that was not linked to a place",
+                "is an ELF file that was not linked to a fixed address",
                 format!(
                     "link it to {RAM_BASE:#x} or above; one that relocates itself can be made flat: objcopy -O binary"
                 ),

@@ -315,7 +315,7 @@ fn programs_that_cannot_start_are_refused_with_the_reason() {
     );
     assert_eq!(
         with(16, &[3]),
-        "is an ELF file that was not linked to a place"
+        "is an ELF file that was not linked to a fixed address"
     );
     assert_eq!(with(16, &[1]), "is an ELF file that is no program");
     assert_eq!(

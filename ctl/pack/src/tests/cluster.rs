@@ -296,7 +296,7 @@ fn what_the_ledger_cannot_hold_is_refused() {
         .collect();
     let found = mistakes(&format!("cluster.name = 'a'\n{guests}"));
     let message =
-        "the cluster's ledger cannot hold this: a disk of guest 42: there is no room for more";
+        "the cluster state cannot hold this: a disk of guest 42: there is no room for more";
     assert_eq!(found, [(Some(2 + 42 * 16), message.to_string())]);
 }
 

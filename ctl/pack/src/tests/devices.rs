@@ -107,7 +107,7 @@ fn devices_are_packed_as_written() {
         "initrd (5000 bytes), up to 6 MiB written, serial web-initrd\n",
         "disk: volume web-data, serial web-web-data\n",
         "serial web-root, read-only\n",
-        "network card: 02:45:9e:db:4a:a1\n",
+        "NIC: 02:45:9e:db:4a:a1\n",
         "also: virtio console, random numbers\n",
     ] {
         assert!(text.contains(line), "{line} is not in {text}");
@@ -190,13 +190,13 @@ fn mistakes_of_devices_have_their_line() {
         assert!(found.1.ends_with(message), "{lines}: {found:?}");
     }
     let five = "[[guest.nic]]\n".repeat(5);
-    assert_eq!(mistake(&five), (10, "5 network cards".to_string()));
+    assert_eq!(mistake(&five), (10, "5 NICs".to_string()));
     let five: String = (0..5)
         .map(|n| format!("[[guest.disk]]\nvolume = 'v{n}'\n"))
         .collect();
     assert_eq!(mistake(&five), (14, "5 disks".to_string()));
     let nic = |mac: &str| mistake(&format!("[[guest.nic]]\nmac = '{mac}'")).1;
-    let wrong = "\"01:00:5e:10:20:30\" cannot be a network card's address";
+    let wrong = "\"01:00:5e:10:20:30\" cannot be a NIC's address";
     assert_eq!(nic("01:00:5e:10:20:30"), wrong);
     assert_eq!(
         mistake("[[guest.nic]]\nmtu = 1").1,
@@ -227,13 +227,13 @@ fn addresses_that_clash_are_found() {
     let lines: Vec<_> = found.iter().filter_map(|(line, _)| *line).collect();
     assert_eq!(lines, [9, 10, 13, 17, 20, 23], "{found:#?}");
     assert_eq!(found[1].1, "another board has the address 10.7.0.1");
-    let message = "02:00:00:00:00:01 is another network card's address already";
+    let message = "02:00:00:00:00:01 is another NIC's address already";
     assert_eq!(found[2].1, message);
 
     // A derived address, too, may be somebody's.
     let text = "cluster.name = 'home'\n[[board]]\nname = 'a'\nmac = '02:45:9e:db:4a:a1'\n\
         [[guest]]\nname = 'web'\nmemory = 64\nkernel = 'flat.bin'\n[[guest.nic]]\n";
-    let message = "02:45:9e:db:4a:a1 is another network card's address already";
+    let message = "02:45:9e:db:4a:a1 is another NIC's address already";
     assert_eq!(mistakes(text), [(Some(9), message.to_string())]);
 }
 
@@ -360,14 +360,11 @@ fn what_a_card_may_do_is_packed_and_shown() {
             "\"01:00:5e:00:00:01\" is no station's address",
         ),
         (nine.as_str(), "9 addresses"),
-        (
-            own,
-            "02:00:5e:10:20:31 is a network card's own address already",
-        ),
+        (own, "02:00:5e:10:20:31 is a NIC's own address already"),
         ("multicast = 5", "`multicast` is out of range"),
         ("vlan = 4095", "`vlan` is out of range"),
         ("vlan = 0\ntrunk = true", "`vlan` is out of range"),
-        ("vlan = 20\ntrunk = true", "a card with `vlan` is no trunk"),
+        ("vlan = 20\ntrunk = true", "a NIC with `vlan` is no trunk"),
     ] {
         assert_eq!(mistake(lines), message, "{lines}");
     }
