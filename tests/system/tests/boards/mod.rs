@@ -1,0 +1,7 @@
+//! Booting boards: the image, boot packages, SD cards, the console, and faults of EL2.
+
+mod console;
+mod fault;
+mod flash;
+mod image;
+mod package;

@@ -1,0 +1,10 @@
+//! Operating a cluster: changes, upgrades, load and failure drills.
+
+mod apply;
+mod balance;
+mod dates;
+mod drills;
+mod load;
+mod operate;
+mod scale;
+mod upgrade;

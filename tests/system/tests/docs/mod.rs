@@ -1,0 +1,7 @@
+//! The commands and figures that the documentation promises.
+
+mod demos;
+mod figures;
+mod install;
+mod readme;
+mod tutorial;

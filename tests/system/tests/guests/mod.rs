@@ -1,0 +1,12 @@
+//! Guests on a board: the guest machine, their lifecycle, and their isolation.
+
+mod conformance;
+mod debian;
+mod debug;
+mod endurance;
+mod generation;
+mod hostile;
+mod kernels;
+mod lifecycle;
+mod liveness;
+mod sleep;

@@ -1,0 +1,7 @@
+//! Guests' NICs, service addresses and the cluster's own link.
+
+mod io_neighbour;
+mod io_redis;
+mod links;
+mod nics;
+mod services;

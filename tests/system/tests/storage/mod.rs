@@ -1,0 +1,7 @@
+//! Disks, local volumes and replicated volumes.
+
+mod io_card;
+mod io_volume;
+mod postgres;
+mod replicas;
+mod volumes;
