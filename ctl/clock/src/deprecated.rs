@@ -1,11 +1,8 @@
 //! The names under which earlier releases published this crate's items. All are deprecated: use the new ones.
-//!
-//! Each `in_*` module holds the former names of one module, which re-exports them. Enums, traits and the like are plain
-//! re-exports, since a type alias cannot stand in for them everywhere; the compiler does not warn about those.
 #![allow(missing_docs, reason = "each item is documented under its new name")]
 
 use crate::Pace;
-use crate::page::Course;
+use crate::page::Timebase;
 
 pub mod in_root {
 
@@ -17,7 +14,7 @@ pub mod in_root {
 
 impl Pace {
     #[deprecated = "use `timebase`"]
-    pub fn course(self, real: u64, lab: u64) -> Course {
+    pub fn course(self, real: u64, lab: u64) -> Timebase {
         self.timebase(real, lab)
     }
 }
