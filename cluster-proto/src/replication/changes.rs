@@ -1,12 +1,12 @@
-//! What other replicas' disks may lack, so that only that is compared when their boards are back.
+//! The dirty bitmaps: the regions in which other replicas may differ, so that a resync compares only those.
 //!
-//! All ends note which regions are written. From time to time the owner has all disks flushed: a **barrier**. When it
-//! has ended, only what was written since it began may be lacking. The owner begins the next one when its disk and
-//! those of all members are done with the last, so a member knows by a barrier what these have, too, and can take the
-//! owner's place.
+//! Owner and followers all mark the regions that are written. Periodically the owner flushes all replicas, which is
+//! called a **barrier**. Once it has completed, a replica can lack only what was written since it began. The owner
+//! starts a barrier only when the previous one has completed on its own disk and on all in-sync followers. A follower
+//! thus learns from each barrier what the other disks have, and can take over as the owner.
 //!
-//! That holds because the owner's disk gets a write only when all members have it. Another member may have got more
-//! than this one: it names that itself ([`Tail`](super::word::Tail)).
+//! This relies on the owner writing to its disk only after all in-sync followers have the data. Another follower may
+//! have received more than this one, and reports that in its [`Tail`](super::status::Tail).
 
 use heapless::Vec;
 

@@ -1,7 +1,7 @@
-//! What is under way, in its order, with its bytes in a ring of memory.
+//! The request queue of an owner or a follower: the requests in flight, in order, with their data in a ring buffer.
 //!
-//! Of two entries that overlap, the later one reaches the disk when the earlier one has ended. So all boards' disks
-//! have the same bytes, whatever they do at the same time.
+//! A request goes to the disk only when all earlier ones that overlap it have finished. All replicas therefore end up
+//! with the same data, however their disks reorder the rest.
 
 use heapless::Deque;
 
@@ -9,25 +9,25 @@ use super::fault::{Fault, Mutation};
 use super::{BLOCK, Board, Operation, RING, SECTOR, SEGMENT, Tag};
 use crate::manifest::MAX_DISKS;
 
-/// Entries at once, at most.
+/// The capacity of a queue.
 pub const ENTRIES: usize = 128;
 
-/// Sectors of a block.
+/// The number of sectors in a block.
 const BLOCK_SECTORS: u32 = (BLOCK / SECTOR) as u32;
 
-/// Sectors of one of a guest's volumes.
+/// A range of sectors in one of a guest's volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SectorRange {
-    /// Which of its replicated volumes, in their order.
+    /// The volume's index among the guest's replicated volumes.
     pub volume: u8,
     /// The first sector.
     pub first: u64,
-    /// How many.
+    /// The number of sectors.
     pub sectors: u32,
 }
 
 impl SectorRange {
-    /// None of any volume.
+    /// The empty range.
     pub const NONE: Self = Self {
         volume: 0,
         first: 0,
@@ -40,7 +40,7 @@ impl SectorRange {
         self.sectors as usize * SECTOR
     }
 
-    /// Whether volumes with so many sectors have all of it.
+    /// Whether the range lies within volumes of these `sizes`, in sectors.
     #[must_use]
     pub fn is_within(&self, sizes: &[u64]) -> bool {
         let end = self.first.saturating_add(self.sectors.into());
@@ -48,7 +48,7 @@ impl SectorRange {
         size.is_some_and(|sectors| end <= *sectors)
     }
 
-    /// Whether a record may be of it: it has sectors, at most a [`SEGMENT`], of a volume that a guest can have.
+    /// Whether the range is valid in a record: not empty, at most a [`SEGMENT`], and with a possible volume index.
     pub(super) fn is_segment(&self) -> bool {
         (1..=SEGMENT / SECTOR).contains(&(self.sectors as usize))
             && usize::from(self.volume) < MAX_DISKS
@@ -97,63 +97,63 @@ impl SectorRange {
     }
 }
 
-/// How far the board's disk is with an entry.
+/// The state of a request at this board's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskState {
-    /// It is not to have it yet, or has no room.
+    /// The request has not been submitted: it is not ready, or the disk's queue is full.
     Waits,
-    /// It has it.
+    /// The request is in flight.
     Underway,
-    /// It is done, and well.
+    /// The request has succeeded.
     Done,
-    /// It has failed.
+    /// The request has failed.
     Failed,
 }
 
-/// Something under way.
+/// A queued request.
 #[derive(Clone, Debug)]
 pub struct Entry<T> {
     /// Its number: one more than that of the entry before.
     pub number: u64,
-    /// What it is about.
+    /// The sectors that it reads or writes.
     pub run: SectorRange,
-    /// Where its bytes are in the ring.
+    /// The offset of its data in the ring buffer.
     pub at: usize,
-    /// How far the disk is.
+    /// Its state at the disk.
     pub disk: DiskState,
-    /// What else is to be known of it.
+    /// The owner's or follower's own state for it.
     pub part: T,
     bytes: usize,
-    /// No entry from that number on keeps it from its sectors, so none is looked at twice.
+    /// Entries from this number on are known not to block this one, and are not checked again.
     clear_from: u64,
 }
 
 impl<T> Entry<T> {
-    /// Whether the disk has ended with it.
+    /// Whether the disk has finished the request, with or without success.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         matches!(self.disk, DiskState::Done | DiskState::Failed)
     }
 
-    /// What the disk calls it: no two at once have the same.
+    /// The tag of its disk request, which is unique within the queue.
     #[must_use]
     pub fn tag(&self) -> Tag {
         Tag(self.number as u32 & !Tag::OWN.0)
     }
 }
 
-/// What is under way.
+/// The requests in flight, oldest first.
 pub struct RequestQueue<T> {
     entries: Deque<Entry<T>, ENTRIES>,
     next: u64,
-    /// Bytes that entries have of the ring.
+    /// The bytes of the ring buffer that are in use.
     used: usize,
     /// Which deliberate fault to make.
     pub fault: Fault,
 }
 
 impl<T> RequestQueue<T> {
-    /// Nothing.
+    /// An empty queue.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -170,7 +170,7 @@ impl<T> RequestQueue<T> {
         self.used
     }
 
-    /// Whether there is nothing.
+    /// Whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -182,7 +182,7 @@ impl<T> RequestQueue<T> {
         ENTRIES - self.entries.len()
     }
 
-    /// Where the next entry's bytes can be, if there is room for so many.
+    /// The offset in the ring buffer at which `bytes` more fit, if they do.
     fn find_space(&self, bytes: usize) -> Option<usize> {
         let (Some(oldest), Some(newest)) = (self.entries.front(), self.entries.back()) else {
             return (bytes <= RING).then_some(0);
@@ -199,13 +199,13 @@ impl<T> RequestQueue<T> {
         }
     }
 
-    /// Whether an entry of so many bytes finds room.
+    /// Whether a request with this much data fits.
     #[must_use]
     pub fn has_space(&self, bytes: usize) -> bool {
         !self.entries.is_full() && self.find_space(bytes).is_some()
     }
 
-    /// Adds an entry, with room for so many bytes; its number. None if there is no room.
+    /// Appends a request and reserves `bytes` for its data. Returns `None` if it does not fit.
     pub fn push(&mut self, run: SectorRange, bytes: usize, part: T) -> Option<&mut Entry<T>> {
         let at = self.find_space(bytes)?;
         let entry = Entry {
@@ -223,12 +223,12 @@ impl<T> RequestQueue<T> {
         self.entries.back_mut()
     }
 
-    /// All, the oldest first.
+    /// The entries, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Entry<T>> {
         self.entries.iter()
     }
 
-    /// Those from that number on.
+    /// The entries from this number on.
     pub fn from(&self, number: u64) -> impl Iterator<Item = &Entry<T>> {
         let first = self.next - self.entries.len() as u64;
         // There are few entries.
@@ -236,7 +236,7 @@ impl<T> RequestQueue<T> {
         (skipped..self.entries.len()).filter_map(|at| self.entries.get(at))
     }
 
-    /// All, the oldest first, to be changed.
+    /// The entries, oldest first.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry<T>> {
         self.entries.iter_mut()
     }
@@ -248,16 +248,17 @@ impl<T> RequestQueue<T> {
         self.entries.get_mut(at)
     }
 
-    /// Whether sectors are under way.
+    /// Whether an entry that satisfies the predicate overlaps `run`.
     #[must_use]
     pub fn overlaps(&self, run: &SectorRange, is_in_flight: impl Fn(&Entry<T>) -> bool) -> bool {
         let mut entries = self.entries.iter();
         entries.any(|entry| entry.run.overlaps(run) && is_in_flight(entry))
     }
 
-    /// Gives the disk what waits for it and may go. `operation` says what is to be done with an entry, if anything;
-    /// `keeps` whether one that the disk is done with still keeps others from its sectors, which it never begins to do
-    /// again. False when the disk takes nothing more.
+    /// Submits the waiting requests that no earlier one blocks. Returns false if the disk's queue is full.
+    ///
+    /// `operation` returns what the disk should do for an entry, if anything. `keeps` returns whether a finished entry
+    /// still blocks its sectors; once that is false for an entry, it has to stay false.
     pub fn submit(
         &mut self,
         board: &mut impl Board,
@@ -296,7 +297,7 @@ impl<T> RequestQueue<T> {
         true
     }
 
-    /// The disk is done with an entry. None if it is none of these.
+    /// Records a disk completion, and returns the entry with this tag if there is one.
     pub fn complete(&mut self, tag: Tag, succeeded: bool) -> Option<&mut Entry<T>> {
         let mut entries = self.entries.iter_mut();
         let entry = entries.find(|it| it.tag() == tag && it.disk == DiskState::Underway)?;
@@ -308,7 +309,7 @@ impl<T> RequestQueue<T> {
         Some(entry)
     }
 
-    /// The disk does nothing any more: what it had, or was to have, has failed.
+    /// Fails all unfinished requests, after the loss of the disk.
     pub fn fail(&mut self) {
         for entry in &mut self.entries {
             if !entry.is_settled() {
@@ -317,7 +318,7 @@ impl<T> RequestQueue<T> {
         }
     }
 
-    /// Drops the oldest entries that are over.
+    /// Removes entries from the front as long as `is_over` holds.
     pub fn release(&mut self, is_over: impl Fn(&Entry<T>) -> bool) {
         while self.entries.front().is_some_and(&is_over)
             && let Some(entry) = self.entries.pop_front()
