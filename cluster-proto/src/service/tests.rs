@@ -6,6 +6,12 @@ use crate::ids::{Epoch, MigrationId, Span};
 use crate::wire::codec::{Malformed, Reader, Wire, Writer};
 
 const DIGEST: Digest = [7; 32];
+const STREAM_REQUEST: image_stream::StreamRequest = image_stream::StreamRequest {
+    digest: DIGEST,
+    offset: 0x0102,
+    nonce: 3,
+    cluster: 5,
+};
 
 fn all() -> std::vec::Vec<ServiceMessage<'static>> {
     let guest = GuestId(3);
@@ -21,6 +27,9 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             bytes: &[1, 2, 3]
         },
         ServiceMessage::NotHere { digest: DIGEST },
+        ServiceMessage::AskStream {
+            request: STREAM_REQUEST
+        },
         ServiceMessage::Offer {
             digest: DIGEST,
             length: 70_000
@@ -420,6 +429,55 @@ fn what_is_cut_off_or_too_long_is_refused() {
     long[0] = 1;
     assert_eq!(ServiceMessage::get(&long), Err(Malformed::Long));
     assert_eq!(ServiceMessage::get(&[200]), Err(Malformed::Range));
+}
+
+#[test]
+fn a_stream_request_and_its_first_frame_match_their_golden_vectors() {
+    use crate::bulk::frame::{self, Body, StreamKey};
+
+    struct Hex(std::string::String);
+    impl image_stream::ImageIo for Hex {
+        type Error = ();
+        fn read(&mut self, offset: u32, buffer: &mut [u8]) -> Result<(), ()> {
+            buffer.copy_from_slice(&offset.to_be_bytes());
+            Ok(())
+        }
+        fn send(&mut self, key: &StreamKey, body: &Body<'_>) {
+            let mut frame = [0; frame::MAX_FRAME];
+            let length = key.write(body, &mut frame);
+            self.0
+                .extend(frame[..length].iter().map(|it| std::format!("{it:02x}")));
+        }
+    }
+
+    let request = STREAM_REQUEST;
+    let golden = [
+        &[74][..],
+        &DIGEST,
+        &[2, 1, 0, 0],
+        &[3, 0, 0, 0, 0, 0, 0, 0],
+        &[5, 0, 0, 0],
+    ]
+    .concat();
+    assert_eq!(
+        ServiceMessage::get(&golden),
+        Ok(ServiceMessage::AskStream { request })
+    );
+
+    let key = crate::node::FrameKey {
+        key: [9; 32],
+        cluster: 5,
+    };
+    let (now, mut sent) = (crate::ids::Micros(0), Hex("".into()));
+    let mut sender =
+        image_stream::ImageSender::new(&request, 0x0106, &key, [crate::bulk::Chunk::EMPTY], now);
+    sender.poll(now, &mut sent).unwrap();
+    let golden = concat!(
+        "0300ffff05000000030000000000000005060707070707870000000004000000",
+        "00000102",
+        "ecb4037c140c2df620a2dd8fd6d9c53b"
+    );
+    assert_eq!(sent.0, golden);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod balancing;
 mod clock;
 mod failures;
+mod image_streams;
 mod images;
 mod load;
 mod migration;
@@ -78,7 +79,7 @@ fn upload(
                     }
                 }
                 ServiceMessage::Have { bytes, .. } if bytes == length => return Ok(()),
-                ServiceMessage::Have { .. } => {}
+                ServiceMessage::Have { .. } | ServiceMessage::AskStream { .. } => {}
                 ServiceMessage::Refuse { why, .. } => return Err(why),
                 other => panic!("unexpected: {other:?}"),
             }

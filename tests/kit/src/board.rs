@@ -67,6 +67,8 @@ pub struct FakeBoard {
     pub events: VecDeque<Local>,
     /// Frames that go to the network in the next step.
     pub sent: Vec<(Destination, Vec<u8>)>,
+    /// The bytes of all frames that its image streams have sent since it booted.
+    pub streamed_bytes: usize,
     /// Its CPU counters.
     pub totals: Option<Totals>,
     /// The service addresses that it was told to stop announcing.

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use cluster_proto::agent::ArrivalStatus;
+use cluster_proto::agent::images::StreamRings;
 use cluster_proto::agent::peers::Endpoint;
+use cluster_proto::bulk::Chunk;
+use cluster_proto::bulk::frame::peek;
 use cluster_proto::client::Reply;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MigrationId, Span};
 use cluster_proto::node::Path;
@@ -12,7 +15,7 @@ use cluster_proto::state::types::{Operation, Outcome, Phase, SetChange};
 
 use crate::board::FakeBoard;
 use crate::host::Host;
-use crate::network::{Datagram, Network};
+use crate::network::{BULK_PORT, Datagram, Network};
 use crate::operator::Operator;
 use crate::replicas::resync;
 use crate::script::Script;
@@ -49,6 +52,10 @@ pub struct Cluster {
     operator: Operator,
     outcome: Option<Outcome>,
     boots: u64,
+}
+
+fn is_image_frame(bytes: &[u8]) -> bool {
+    peek(bytes).is_some_and(|(id, _)| id.is_image())
 }
 
 fn new_agents(count: usize) -> Vec<FullAgent> {
@@ -113,6 +120,12 @@ impl Cluster {
         self.agents[board].boot(&spec.setup, self.now, |state| {
             state.clone_from(&spec.initial_state)
         });
+    }
+
+    /// Lets a board transfer images as bulk streams. Without this it uses pieces, like a board of an earlier release.
+    pub fn enable_image_streams(&mut self, board: usize) {
+        let rings = vec![Chunk::EMPTY; size_of::<StreamRings>() / size_of::<Chunk>()].leak();
+        self.agents[board].enable_image_streams(rings.try_into().expect("as many chunks"));
     }
 
     /// Pulls a board's plug.
@@ -215,6 +228,11 @@ impl Cluster {
         let bytes = &datagram.bytes;
         match datagram.board {
             Some(board) if self.off.contains(&board) || self.script.consoles.ignores(bytes) => {}
+            Some(board) if is_image_frame(bytes) => {
+                let now = self.now;
+                let (agent, mut host) = self.agent_and_host(board);
+                agent.receive_stream(now, bytes, &mut host);
+            }
             Some(board) => _ = self.receive(board, datagram.path, datagram.from, bytes),
             None if datagram.to != Operator::ENDPOINT => self.outbox.push(datagram),
             None => match self.operator.receive(self.now, bytes, &mut self.network) {
@@ -259,8 +277,11 @@ impl Cluster {
             }
         }
         for (to, frame) in self.boards[board].sent.drain(..) {
-            self.network
-                .send(now, self.specs[board].endpoint, to, &frame);
+            let mut from = self.specs[board].endpoint;
+            if is_image_frame(&frame) {
+                from.port = BULK_PORT;
+            }
+            self.network.send(now, from, to, &frame);
         }
     }
 

@@ -1,7 +1,8 @@
 //! The agent's host traits for a fake board. They assert that the agent keeps its side of the contract.
 
 use cluster_proto::agent::peers::Destination;
-use cluster_proto::agent::{AgentHost, GuestHost, Provision, RestoreProgress};
+use cluster_proto::agent::{AgentHost, GuestHost, Provision, RestoreProgress, StreamPeer};
+use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::node::{Journal, Local};
@@ -26,6 +27,7 @@ use cluster_proto::state::types::{Digest, Protection, Reason, ReplicaObstacle};
 use crate::FullState;
 use crate::board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
 use crate::disk::Disk;
+use crate::network::BULK_PORT;
 use crate::script::{CONSOLE_OUTPUT, Migrations, Script, Standbys};
 
 /// One board and the cluster's script, borrowed for one call into the agent.
@@ -86,6 +88,13 @@ impl Store for Host<'_> {
 impl AgentHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     fn send(&mut self, to: Destination, frame: &[u8]) {
         self.board.sent.push((to, frame.to_vec()));
+    }
+
+    fn send_stream(&mut self, to: StreamPeer, key: &StreamKey, body: &Body<'_>) {
+        let mut frame = [0; MAX_FRAME];
+        let length = key.write(body, &mut frame);
+        self.board.streamed_bytes += length;
+        self.send(Destination::One(to.endpoint(BULK_PORT)), &frame[..length]);
     }
 
     fn persist(&mut self, _: Journal, _: &[u8]) {

@@ -9,6 +9,10 @@ use cluster_proto::node::Path;
 
 /// The UDP port on which boards receive the cluster protocol.
 const CLUSTER_PORT: u16 = 7_266;
+/// The UDP port of boards' bulk streams.
+pub(crate) const BULK_PORT: u16 = CLUSTER_PORT + 1;
+/// The bytes of a packet's IPv4 and UDP headers.
+const PACKET_HEADERS: usize = 28;
 
 /// The default endpoint of a board: 10.7.0.1 for board 0, and so on.
 #[must_use]
@@ -54,6 +58,10 @@ pub struct Network {
     pub latency: Span,
     /// How many of 1,000 datagrams are dropped.
     pub loss_per_mille: u32,
+    /// The speed in Mbit/s, which all senders share; `None` is unlimited.
+    pub megabits: Option<u64>,
+    /// The longest IPv4 packet, in bytes. Longer ones are dropped silently.
+    pub mtu: usize,
     /// One-way cuts between boards, as (sender, receiver).
     pub cuts: BTreeSet<(usize, usize)>,
     /// The networks between boards; each delivers its own copy. Outsiders always use [`Path::Network`].
@@ -64,6 +72,8 @@ pub struct Network {
     pub listeners: Vec<Endpoint>,
     boards: Vec<Endpoint>,
     in_flight: Vec<(Micros, Datagram)>,
+    /// When the datagrams sent so far have left, at a limited speed.
+    busy_until: Micros,
     random: u32,
 }
 
@@ -80,6 +90,9 @@ impl Network {
             listeners: Vec::new(),
             boards,
             in_flight: Vec::new(),
+            megabits: None,
+            mtu: 1_500,
+            busy_until: Micros(0),
             random: 1,
         }
     }
@@ -100,8 +113,17 @@ impl Network {
 
     /// Sends a datagram. A multicast does not return to its sender.
     pub fn send(&mut self, now: Micros, from: Endpoint, to: Destination, bytes: &[u8]) {
-        if self.is_lost() {
+        let length = PACKET_HEADERS + bytes.len();
+        if self.is_lost() || length > self.mtu {
             return;
+        }
+        let mut leaves_at = now;
+        if let Some(megabits) = self.megabits {
+            leaves_at = self
+                .busy_until
+                .max(now)
+                .after(Span(8 * length as u64 / megabits));
+            self.busy_until = leaves_at;
         }
         let sender = self.board_at(from);
         let receivers = match to {
@@ -130,7 +152,8 @@ impl Network {
                     path,
                     bytes: bytes.to_vec(),
                 };
-                self.in_flight.push((now.after(self.latency), datagram));
+                self.in_flight
+                    .push((leaves_at.after(self.latency), datagram));
             }
         }
     }

@@ -306,7 +306,7 @@ fn a_credit_matches_its_golden_vector() {
     let golden = concat!(
         "030307000500000003000000000000000000000000010000000000000d000000",
         "fe020000000000000004030000",
-        "TAG",
+        "7a798f2e691f27fb9f0dba3b48a9ad4a",
     );
     assert_eq!(hex, golden);
     assert_eq!(Credit::from_bytes(&frame[32..45]), Some(credit));
