@@ -4,6 +4,7 @@
 //! re-exports, since a type alias cannot stand in for them everywhere; the compiler does not warn about those.
 #![allow(missing_docs, reason = "each item is documented under its new name")]
 
+#[cfg(feature = "cli")]
 pub mod in_process {
     pub use crate::process::read_request as take_order;
     pub use crate::process::report_start as tell;

@@ -1,14 +1,21 @@
-//! What the commands of `hearth` share.
+//! Small utilities that the `hearth` commands and the libraries under them share. Nothing here knows the cluster's
+//! protocol.
 //!
-//! [`report`] prints how a command has ended, [`source`] what is wrong in the operator's files. [`whole`] makes files
-//! that are there whole or not at all, and [`state`] knows where the tool keeps its own. [`progress`] shows how far
-//! something long is, [`size`] is a number of bytes for people, [`process`] what goes on when a command has returned,
-//! [`interrupt`] Ctrl-C, [`terminal`] a console in this terminal, and [`wire`] carries datagrams to boards. [`units`]
-//! parses sizes and times.
+//! - [`report`]: a command's answer or failure, and its exit code.
+//! - [`source`]: the operator's text files, and mistakes in them.
+//! - [`units`] and [`size`]: parse and format sizes and durations.
+//! - [`whole`]: writes files atomically. [`state`]: the tool's own state directory.
+//! - [`wire`]: datagram sockets.
+//!
+//! The default feature `cli` adds what only a command line needs: `interrupt` (Ctrl-C), `progress` (bars), `process`
+//! (background processes), most of [`terminal`] (raw mode), and all printing.
 
 mod deprecated;
+#[cfg(feature = "cli")]
 pub mod interrupt;
+#[cfg(feature = "cli")]
 pub mod process;
+#[cfg(feature = "cli")]
 pub mod progress;
 pub mod report;
 pub mod size;

@@ -1,10 +1,12 @@
 //! How a command ends: its answer, or what was wrong, for people or as JSON, and the exit code.
 
 use std::fmt;
+#[cfg(feature = "cli")]
 use std::io::{IsTerminal, Write as _, stderr, stdout};
 use std::path::Path;
 use std::process::ExitCode;
 
+#[cfg(feature = "cli")]
 use annotate_snippets::Renderer;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -31,14 +33,24 @@ pub struct Answer {
 
 impl<T: fmt::Display + Serialize> From<T> for Answer {
     fn from(answer: T) -> Self {
-        Self {
-            text: answer.to_string(),
-            json: serde_json::to_value(&answer),
-        }
+        Self::new(answer.to_string(), &answer)
     }
 }
 
 impl Answer {
+    /// An answer with this text for people, and this value for programs.
+    pub fn new(text: String, value: &impl Serialize) -> Self {
+        Self {
+            text,
+            json: serde_json::to_value(value),
+        }
+    }
+
+    /// The answer as one JSON object whose `ok` is false.
+    pub fn failed_json(self) -> String {
+        with_ok(self.json, false)
+    }
+
     /// The answer as one JSON object, for commands that print several.
     pub fn json(self) -> String {
         with_ok(self.json, true)
@@ -71,6 +83,14 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// The exit code that [`EXIT_CODES`] promises for this failure.
+    pub fn exit_code(&self) -> ExitCode {
+        ExitCode::from(match self {
+            Self::Mistakes(..) | Self::Found(_) => MISTAKES,
+            Self::Trouble(_) => TROUBLE,
+        })
+    }
+
     /// Trouble with a file: what was tried, and what the system said.
     pub fn file(doing: &str, path: &Path, error: impl fmt::Display) -> Self {
         Self::Trouble(format!("cannot {doing} {}: {error}", path.display()))
@@ -78,12 +98,11 @@ impl Failure {
 }
 
 /// Prints how a command ended, and gives the exit code.
+#[cfg(feature = "cli")]
 pub fn print(outcome: Result<Answer, Failure>, as_json: bool) -> ExitCode {
-    let code = match &outcome {
-        Ok(_) => 0,
-        Err(Failure::Mistakes(..) | Failure::Found(_)) => MISTAKES,
-        Err(Failure::Trouble(_)) => TROUBLE,
-    };
+    let code = outcome
+        .as_ref()
+        .map_or_else(Failure::exit_code, |_| ExitCode::SUCCESS);
     let (text, to_stdout) = match outcome {
         Ok(answer) | Err(Failure::Found(answer)) if !as_json => (answer.text, true),
         Ok(answer) => (with_ok(answer.json, true), true),
@@ -97,7 +116,7 @@ pub fn print(outcome: Result<Answer, Failure>, as_json: bool) -> ExitCode {
     } else {
         writeln!(stderr(), "{}", text.trim_end())
     };
-    ExitCode::from(code)
+    code
 }
 
 /// The object with `"ok"` in front; an answer that JSON cannot hold becomes a failure that says so.
@@ -112,6 +131,7 @@ fn with_ok(json: Result<Value, serde_json::Error>, ok: bool) -> String {
     object.to_string()
 }
 
+#[cfg(feature = "cli")]
 fn to_json(failure: &Failure) -> Value {
     match failure {
         Failure::Mistakes(source, problems) => {
@@ -127,6 +147,7 @@ fn to_json(failure: &Failure) -> Value {
     }
 }
 
+#[cfg(feature = "cli")]
 fn to_text(failure: &Failure) -> String {
     match failure {
         Failure::Mistakes(source, problems) => {

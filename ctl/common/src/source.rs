@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{fs, io};
 
+#[cfg(feature = "cli")]
 use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
 use serde::Serialize;
 
@@ -117,6 +118,16 @@ impl Located<'_> {
     pub fn line(&self) -> Option<usize> {
         self.line
     }
+
+    /// The column in characters, from 1.
+    pub fn column(&self) -> Option<usize> {
+        self.column
+    }
+
+    /// The text of the line.
+    pub fn quoted(&self) -> Option<&str> {
+        self.quoted
+    }
 }
 
 impl Source {
@@ -153,6 +164,7 @@ impl Source {
     }
 
     /// `problem` for people: message, place, the line itself, and what to do.
+    #[cfg(feature = "cli")]
     pub fn render(&self, problem: &Problem, renderer: &Renderer) -> String {
         let title = Level::ERROR.primary_title(problem.message.as_str());
         let help = Level::HELP.message(problem.help.as_str());
@@ -166,7 +178,7 @@ impl Source {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "cli"))]
 mod tests {
     use super::*;
 

@@ -1,13 +1,13 @@
-//! This terminal as somebody else's console: every key passes, but for the one with which the operator leaves.
+//! The terminal's raw mode, and the keyboard.
 
-use std::fmt;
 use std::io::{IsTerminal as _, Read as _, Write as _, stderr, stdin, stdout};
 use std::os::fd::AsFd as _;
 use std::panic;
-use std::str::FromStr;
 
 use nix::libc::termios;
 use nix::sys::termios::{LocalFlags, SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
+
+use super::EscapeKey;
 
 /// To the terminal's other screen, without a cursor, where long lines are cut and not broken; and back (xterm's DECSET
 /// and DECRST, which all know).
@@ -26,44 +26,6 @@ pub struct Escape {
         default_value = "^\\"
     )]
     pub key: EscapeKey,
-}
-
-/// A key with Ctrl, as the byte that a terminal sends for it. Ctrl-\ is the one that scripts/run has for QEMU, too.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EscapeKey(u8);
-
-impl EscapeKey {
-    /// A board's own, unless its description chooses another.
-    pub const BOARDS: Self = Self(0x1d);
-
-    /// What a terminal sends for it.
-    pub fn byte(self) -> u8 {
-        self.0
-    }
-}
-
-impl FromStr for EscapeKey {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let text = text.to_ascii_lowercase();
-        let key = text.strip_prefix('^').or(text.strip_prefix("ctrl-"));
-        let key = match key.map(str::as_bytes) {
-            Some([key @ (b'a'..=b'z' | b'\\' | b']' | b'^' | b'_')]) => key & 0x1f,
-            _ => return Err("give ^ and a letter, such as ^a, or one of ^\\ ^] ^^ ^_".into()),
-        };
-        match key {
-            b'\t' => Err("that is the Tab key".into()),
-            b'\n' | b'\r' => Err("that is the Enter key".into()),
-            key => Ok(Self(key)),
-        }
-    }
-}
-
-impl fmt::Display for EscapeKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Ctrl-{}", char::from(self.0 | 0x40))
-    }
 }
 
 fn help(escape: EscapeKey) -> String {
